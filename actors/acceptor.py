@@ -108,7 +108,7 @@ class AcceptorShell(Shell):
     def _mark(self) -> JournalMark:
         """Return the position of the journal, for peers to remember. Until the node votes, it is unknown."""
         assert self.journal is not None
-        return UNKNOWN_MARK if self.core.comparing else self.journal.mark
+        return self.journal.mark if self.core.is_remembered else UNKNOWN_MARK
 
     def commit(self, writes: Sequence[Any]) -> None:
         """Write everything in one transaction, and sync it."""

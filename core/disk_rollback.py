@@ -6,6 +6,8 @@ requests to promise or accept until
 - every peer has answered, or
 - a majority has answered, and the other peers are unreachable or had a second to answer.
 
+It does the same when it is admitted, or when other members are: they may have joined before its disk was restored.
+
 A peer answers even if it may not vote yet, so nodes that start together do not wait for each other. A peer that was
 unreachable is asked as soon as it is there. If it remembers more than the journal has, the node stops, even if it has
 voted meanwhile.
@@ -66,6 +68,7 @@ class ComparingAcceptor(Acceptor):
         self.comparing = False
         self.connected: Sequence[int] = ()
         """The peers with a connection. While this node compares, the shell sets this before each batch."""
+        self._recovered = False  # until then, changes of members are from the saved state
         self._counts_commits = False  # whether the journal counts its commits yet
         self._unanswered = tuple([member for member in self.members if member != self.node])
         self._held_back: deque[Prepare | Accept] = deque(maxlen=limits.HELD_BACK_MAX)
@@ -79,6 +82,7 @@ class ComparingAcceptor(Acceptor):
     def recover(self) -> Effects:
         """Begin a life, and tell the learner what the journal has beyond the lease state."""
         effects = super().recover()
+        self._recovered = True
         if self.lives or self.version > versions.FIRST:
             self._begin_life(effects)
             self.comparing = bool(self._unanswered)
@@ -100,19 +104,8 @@ class ComparingAcceptor(Acceptor):
             case Remembered():
                 effects = Effects()
                 self._compare(message, effects)
-            case Membership(_, nodes, _, voters):
-                # the journals of former nodes with the same numbers say nothing about those of the new ones
-                joined = [voter.node for voter in voters if voter.since > self.promised.epoch]
-                if self.node in joined:  # until now it listened to everybody
-                    joined = [voter.node for voter in voters]
-                self.peer_journals.forget(joined)
-                self._unanswered = tuple([peer for peer in self._unanswered if peer in nodes and peer not in joined])
-                effects = super().step(message)
-                self.peer_journals.used = self.votes_here
-                if joined:
-                    effects.write(WriteHeard(self.peer_journals.all()))
-                if self.comparing and not self._unanswered:
-                    self._start_voting(effects)
+            case Membership():
+                effects = self._follow_members(message)
             case Tick(now_ms):
                 effects = super().step(message)
                 self._now_ms = now_ms
@@ -130,6 +123,40 @@ class ComparingAcceptor(Acceptor):
         if not self._counts_commits or not self._unanswered:
             return None
         return self._ask_at_ms
+
+    @property
+    def is_remembered(self) -> bool:
+        """Whether peers may remember how far the journal is: once it was compared, and this node votes.
+
+        Otherwise a node that stops because it runs on an older copy could not return with its newest disk.
+        """
+        return self.votes_here and not self.comparing
+
+    def _follow_members(self, changed: Membership) -> Effects:
+        """Compare the journal with what new members remember, too.
+
+        They may have joined before this node's disk was restored, even if the older copy does not know them.
+        """
+        # the journals of former nodes with the same numbers say nothing about those of the new ones
+        joined = [voter.node for voter in changed.voters if voter.since > self.promised.epoch]
+        if self.node in joined:  # until now it listened to everybody
+            joined = [voter.node for voter in changed.voters]
+        self.peer_journals.forget(joined)
+        peers = [peer for peer in changed.nodes if peer != self.node] if changed.votes else []
+        new = [peer for peer in peers if peer in joined or peer not in self.members]
+        self._unanswered = tuple([peer for peer in peers if peer in new or peer in self._unanswered])
+        if new and self._recovered:
+            self.comparing = True
+            self._majority_at_ms = None
+        effects = super().step(changed)
+        self.peer_journals.used = self.votes_here
+        if joined:
+            effects.write(WriteHeard(self.peer_journals.all()))
+        if self.comparing and not self._counts_commits:
+            self._begin_life(effects)
+        elif self.comparing and not self._unanswered:
+            self._start_voting(effects)
+        return effects
 
     def _begin_life(self, effects: Effects) -> None:
         self._counts_commits = True

@@ -8,13 +8,15 @@ from typing import Any
 import pytest
 
 from lessor.core import limits
-from lessor.core.ballot import Ballot
+from lessor.core.ballot import EPOCH_STEP, Ballot, first_ballot
 from lessor.core.disk_rollback import ComparingAcceptor, JournalRolledBack
 from lessor.core.effects import Address, Effects, Role, Send
 from lessor.core.journal_marks import RANDOM_RANGE, UNKNOWN_MARK, PeerJournals, next_life
 from lessor.core.learner import Learner
+from lessor.core.members import Membership
 from lessor.core.proposer import Proposer, Stage
 from lessor.core.wire import versions
+from lessor.core.wire.entries import Voter
 from lessor.core.wire.messages import (
     Accept,
     Compare,
@@ -391,6 +393,70 @@ def test_an_answer_for_an_earlier_life_is_ignored() -> None:  # a forged or late
     assert one.comparing
     with pytest.raises(JournalRolledBack, match="node 2 remembers more"):
         one.step(Remembered(2, one.life, (JournalMark(99 * RANDOM_RANGE, 9),)))
+
+
+def changed(epoch: int, *voters: tuple[int, int], votes: bool = True) -> Membership:
+    """Return these members, each with the epoch since which it is one."""
+    members = tuple([Voter(node, f"tcp://n{node}:1", 10 * since, since) for node, since in voters])
+    return Membership(epoch, tuple([node for node, _ in voters]), votes, members)
+
+
+def test_a_node_that_starts_asks_the_present_members() -> None:  # P1
+    """Its `--cluster` may name members of long ago."""
+    one = acceptor(JournalMark(RANDOM_RANGE, 0))
+    one.promised = first_ballot(3)  # its journal knows the last change
+    one.step(changed(3, (1, 0), (4, 1), (5, 3)))
+    one.recover()
+    assert one.comparing
+    assert asked(one.step(Tick(0))) == [4, 5]
+
+
+def test_a_node_that_is_admitted_asks_all_members_before_it_votes() -> None:  # P1
+    """Its disk may have been restored from a copy that was made before it had a vote, and votes that it gave later."""
+    one = acceptor(version=versions.FIRST)
+    one.step(changed(0, votes=False))
+    one.recover()
+    one.step(changed(1, (2, 0), (3, 0), votes=False))
+    assert not asked(one.step(Tick(0)))
+    assert not one.is_remembered
+    assert one.step(changed(2, (1, 2), (2, 0), (3, 0))).writes
+    assert asked(one.step(Tick(5))) == [2, 3]
+    assert not one.step(Accept(Ballot(2 * EPOCH_STEP + 1, 2), 1, b"x", 0)).writes
+    one.step(Remembered(2, one.life, ()))
+    assert not one.is_remembered
+    with pytest.raises(JournalRolledBack, match="node 3 remembers more"):
+        one.step(Remembered(3, one.life, (JournalMark(2 * RANDOM_RANGE, 9),)))
+    assert one.step(Remembered(3, one.life, ())).writes
+    assert one.is_remembered
+
+
+def test_a_node_asks_members_that_join_before_it_votes_with_them() -> None:  # P1
+    """They may have joined before its disk was restored."""
+    one = acceptor(JournalMark(RANDOM_RANGE, 0))
+    one.recover()
+    one.step(Tick(0))
+    one.step(Remembered(2, one.life, ()))
+    one.step(Remembered(3, one.life, ()))
+    assert one.is_remembered
+    one.step(changed(1, (1, 0), (2, 0), (3, 1)))
+    assert asked(one.step(Tick(5_000))) == [3]
+    assert not one.step(Prepare(Ballot(EPOCH_STEP + 1, 2), 1)).sends
+    assert one.step(Remembered(3, one.life, ())).sends
+
+
+def test_a_member_that_joins_and_is_away_delays_the_others_for_a_moment() -> None:
+    one = acceptor(JournalMark(RANDOM_RANGE, 0))
+    one.recover()
+    one.step(Tick(0))
+    one.step(Remembered(2, one.life, ()))
+    one.step(Tick(1))  # a majority has answered
+    one.step(Remembered(3, one.life, ()))
+    one.step(changed(1, (1, 0), (2, 0), (3, 0), (4, 1)))
+    one.step(Tick(5_000))
+    one.step(Tick(4_999 + limits.COMPARE_MS))
+    assert one.comparing
+    one.step(Tick(5_000 + limits.COMPARE_MS))
+    assert not one.comparing
 
 
 def test_a_single_node_votes_without_comparing() -> None:

@@ -94,6 +94,7 @@ class MemberChanges:
         for voter in members.voters:
             if voter.node not in world.nodes:
                 node = world.nodes[voter.node] = self.node_of(voter)
+                world.older_copy.joined(node)
                 world.at(world.now_us, world._start_if_down, node, node.life)
 
     def tell_clients(self) -> None:

@@ -87,6 +87,7 @@ class Node:
         self.clock = Clock(0, 0.0, 0.0)
         self.paused_until_us = 0
         self.slow_disk_until_us = 0
+        self.slow_commit_until_us = 0  # it takes its time, even if the disk is fast again meanwhile
         self.full_until_us = 0  # the disk
         self.running_roles: dict[Role, RunningRole] = {}
         self.hung: dict[Role, list[Callable[[], None]]] = {}  # hanging roles with their pending commits
@@ -214,17 +215,21 @@ class Node:
             running.inbox += messages
             self._wake_now(running)
 
-    def _knows(self, sender: int, incarnation: int) -> bool:
+    def knows(self, sender: int, incarnation: int) -> bool:
         """Return whether it reads packets of this node. One that does not vote yet reads all, to catch up."""
-        acceptor = self.acceptor
-        voters = [(voter.node, voter.incarnation) for voter in acceptor.voters]
-        return not acceptor.votes_here or (sender, incarnation) in (voters or [(sender, 0)])
+        return not self.acceptor.votes_here or self._is_voter(sender, incarnation)
+
+    def _is_voter(self, node: int, incarnation: int) -> bool:
+        voters = [(voter.node, voter.incarnation) for voter in self.acceptor.voters]
+        return (node, incarnation) in (voters or [(node, 0)])
 
     def hear(self, sender: int, incarnation: int, mark: JournalMark, role: Role, messages: Sequence[Any]) -> None:
         """Receive a packet from another node, with the position of that node's journal."""
-        if self.up and self._knows(sender, incarnation):
+        if self.up and self.knows(sender, incarnation):
             current = self.journals.hear(sender, mark)
             heard = messages if current else [message for message in messages if type(message) is Compare]
+            if not self.acceptor.votes_here and not self._is_voter(sender, incarnation):
+                heard = [message for message in heard if type(message) not in (Fetch, FetchSnapshot)]
             if heard:
                 self.arrive(role, heard)
 
@@ -232,7 +237,7 @@ class Node:
         """Return the position of its journal, as in each packet; see `actors/acceptor.py`."""
         return (
             JournalMark(self.disk.life, self.disk.position)
-            if self.disk.life and not self.acceptor.comparing
+            if self.disk.life and self.acceptor.is_remembered
             else UNKNOWN_MARK
         )
 
@@ -328,6 +333,7 @@ class Node:
             commit_us = world.commit_us()
             if world.now_us < self.slow_disk_until_us:
                 commit_us *= 20
+                self.slow_commit_until_us = max(self.slow_commit_until_us, world.now_us + commit_us)
             world.at(world.now_us + commit_us, self._commit, running, writes, sends)
             if world.speaks_early:
                 self._speak(running, sends)
@@ -433,7 +439,7 @@ class Node:
         for (number, role), messages in packets.items():
             others = world.member_changes.at(number)
             if type(messages[0]) in (Fetch, FetchSnapshot):  # answers of several nodes would not fit together
-                others = [other for other in others if self._knows(number, other.incarnation)][:1]
+                others = [other for other in others if self.knows(number, other.incarnation)][:1]
             for other in others:
                 packet = (self.number, self.incarnation, self._mark(), role, messages)
                 world.network.send(self.number, number, other.hear, *packet)

@@ -2,6 +2,8 @@
 
 The copy is made at some moment of the fault phase. When the faults are over and all nodes run, one of them is killed
 and started on its copy. It must stop by itself. Then it returns on its newest disk, and the world goes on.
+
+If members change, the copy may be from before some of them joined, or from before the node itself was admitted.
 """
 
 import random
@@ -9,13 +11,15 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lessor.core.disk_rollback import JournalRolledBack
-from lessor.core.journal_marks import RANDOM_RANGE, was_rolled_back
+from lessor.core.journal_marks import next_life, was_rolled_back
+from lessor.core.members import membership
 from lessor.core.wire.messages import JournalMark
 
 from .clock import MS
 from .disk import Disk
 
 if TYPE_CHECKING:
+    from .node import Node
     from .world import World
 
 SETTLE_MS = 500
@@ -33,6 +37,7 @@ class OlderCopy:
         self.world = world
         self.luck = random.Random(world.options.older_copy)
         self.number = self.luck.choice(world.members)
+        self.node: Node | None = None  # that the copy is of
         self.copy: Disk | None = None
         self.votes_count = False
         """Whether the node runs on the copy while a peer remembers more."""
@@ -43,24 +48,32 @@ class OlderCopy:
             self.world.at(int(self.world.options.duration_ms * MS * self.luck.random()), self._make_copy)
 
     def _make_copy(self) -> None:
-        disk = self.world.nodes[self.number].disk
-        if disk.lives:
-            self.copy = replace(disk, votes=dict(disk.votes), failing=False)
+        node = self.world.nodes.get(self.number)
+        if node is not None and node.disk.lives:
+            self.node, self.copy = node, replace(node.disk, votes=dict(node.disk.votes), failing=False)
+
+    def joined(self, node: "Node") -> None:
+        """Perhaps copy the disk of a node that is to be admitted, instead of another one."""
+        if self.world.options.older_copy and self.world.faulty and self.luck.random() < 0.5:
+            self.number, self.node, self.copy = node.number, node, Disk()
 
     def put_back(self) -> None:
         """Start the node on its copy, and later on its newest disk again."""
-        world, copy = self.world, self.copy
-        if copy is None:
+        world, node, copy = self.world, self.node, self.copy
+        if node is None or copy is None or world.nodes.get(self.number) is not node:
             return
-        node = world.nodes[self.number]
+        members = copy.lease_state().header.members
+        if membership(members, node.started_with, self.number, node.incarnation).nodes == (self.number,):
+            return  # it would lead alone, and ask nobody
         world.run_until(world.now_us + SETTLE_MS * MS)
-        lives = (*copy.lives, JournalMark(copy.lives[-1].life + RANDOM_RANGE, copy.position))
+        lives = (*copy.lives, JournalMark(next_life(copy.lives, 0.5), copy.position))
         awake = [other for other in world.nodes.values() if other.up and world.now_us >= other.paused_until_us]
-        others = [other for other in awake if other is not node]
+        others = [other for other in awake if other is not node and other.knows(node.number, node.incarnation)]
         if not node.up or not any(was_rolled_back(lives, other.journals.of(self.number)) for other in others):
             return
         world.count_fault("a disk put back to an older copy")
-        node.crash()
+        for gone in (node, *world.member_changes.former):  # the copy may name former members: they would answer
+            gone.crash()
         newest, node.disk = node.disk, copy
         passing, world.passing = world.passing, (*world.passing, JournalRolledBack)
         self.votes_count = True
@@ -77,4 +90,6 @@ class OlderCopy:
         if node.up:
             node.crash()
         node.disk = newest
-        node.start()
+        for back in (node, *world.member_changes.former):
+            if not back.up:
+                back.start()

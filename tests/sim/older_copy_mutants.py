@@ -1,15 +1,40 @@
-"""A known bug of nodes with restored disks, put in for a test."""
+"""Known bugs of nodes with restored disks, put in for a test."""
 
 from collections.abc import Iterator
+from typing import Any
 from unittest import mock
 
 from lessor.core import disk_rollback
+from lessor.core.disk_rollback import ComparingAcceptor
+from lessor.core.effects import Effects
+from lessor.core.members import Membership
 
 from .checkers.p1_older_copy import VotesRemembered
-from .mutants import _mutant
+from .mutants import _mutant, _replacing
 
 
 @_mutant("a node votes although its peers remember more of its journal", VotesRemembered, 200)
 def _nothing_compared() -> Iterator[None]:
     with mock.patch.object(disk_rollback, "was_rolled_back", return_value=False):
+        yield
+
+
+@_mutant(
+    "a node that is admitted votes without asking the other members",
+    VotesRemembered,
+    100,
+    changes={"members": 150, "older_copy": 7, "nodes": 3, "one_faulty": 0, "replaced": 0},
+)
+def _admitted_unasked() -> Iterator[None]:
+    def make(original: Any) -> Any:
+        def follow(self: ComparingAcceptor, changed: Membership) -> Effects:
+            effects: Effects = original(self, changed)
+            if self.comparing:
+                self._unanswered = ()
+                self._start_voting(effects)
+            return effects
+
+        return follow
+
+    with _replacing(ComparingAcceptor, "_follow_members", make):
         yield

@@ -120,7 +120,7 @@ class OneFaulty:
 
     def _settled(self) -> bool:
         nodes = list(self.world.nodes.values())
-        if any(self.world.now_us < node.paused_until_us for node in nodes):
+        if any(self.world.now_us < max(node.paused_until_us, node.slow_commit_until_us) for node in nodes):
             return False  # a stalled leader, and those who have not missed it yet, look like a healthy cluster
         leaders = [node.proposer.ballot for node in nodes if node.up and node.leads]
         if len(leaders) != 1 or not all(node.up and node.proposer.leader == leaders[0] for node in nodes):

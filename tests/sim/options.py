@@ -209,6 +209,8 @@ class Options:
         replaced = 4 if replaced == 1 and rng.random() < 0.5 else replaced
         members = rng.choice((60, 150, 400)) if rng.random() < 0.25 else 0
         later = {"replaced": replaced, "slewed": slewed, "uneven": uneven, "any_order": any_order, "members": members}
+        if self.limits and rng.random() < 0.2:  # worlds with one faulty machine have none: this may delay an election
+            later["limits"] = tuple(sorted((*self.limits, ("ELECTION_BEHIND_SLOTS", rng.choice((1, 6))))))
         return self.changed(**later).consistent()
 
     def consistent(self) -> "Options":
@@ -217,7 +219,7 @@ class Options:
         replaced, uneven = self.replaced * alone, self.uneven * (not self.one_faulty)
         slewed = self.slewed * (alone and not replaced)
         any_order = self.any_order * (not (self.one_faulty or self.older_copy or replaced or slewed))
-        members = self.members * (not (self.one_faulty or self.older_copy or replaced))
+        members = self.members * (not (self.one_faulty or replaced))
         damage = self.damage * (not members)
         return self.changed(
             replaced=replaced, slewed=slewed, uneven=uneven, any_order=any_order, members=members, damage=damage

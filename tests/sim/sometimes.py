@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final
 
+from lessor.core.ballot import NO_BALLOT
 from lessor.core.effects import Send
 from lessor.core.errors import LessorError
 from lessor.core.proposer import Stage
@@ -29,6 +30,7 @@ SOMETIMES: Final = (
     "two that believe to lead",
     "duelling candidates",
     "a candidate that had to catch up first",
+    "a node far behind that let the others stand",
     "catch-up by votes",
     "catch-up by a snapshot",
     "a journal truncated",
@@ -39,7 +41,7 @@ SOMETIMES: Final = (
     "a lease that expired",
     "a wait that timed out",
     "a turn that came in a longer queue",
-    "a claim refused for want of room",
+    "a claim refused for lack of room",
     "a lease in jeopardy",
     "a lease called lost",
     "a client that lost a lease and got one again",
@@ -68,7 +70,7 @@ COMMON: Final = (
     "catch-up by votes",
     "a journal truncated",
     "a lease that expired",
-    "a claim refused for want of room",
+    "a claim refused for lack of room",
     "a lease in jeopardy",
     "a lease called lost",
     "an acquire given up",
@@ -140,6 +142,8 @@ class Observer(Checker):
                     mark("duelling candidates")
                 if len(self.world.leaders()) > 1:
                     mark("two that believe to lead")
+                if any(other.proposer._abstention._yielded_after != NO_BALLOT for other in others):
+                    mark("a node far behind that let the others stand")
             elif type(message) is CatchUpFrom:
                 mark("a candidate that had to catch up first")
 
@@ -164,7 +168,7 @@ class Observer(Checker):
             return
         self.since_lead += isinstance(entry, Batch)
         if any(isinstance(result, Failed) and result.code == TOO_MANY for _, result in outcome.answers):
-            mark("a claim refused for want of room")
+            mark("a claim refused for lack of room")
         for event in outcome.events:
             match event.kind:
                 case "granted":

@@ -20,7 +20,7 @@ class VotesRemembered(Checker):
     def acceptor_sends(self, node: "Node", sends: Sequence[Send]) -> None:
         """Check who votes."""
         older = self.world.older_copy
-        if older.votes_count and node.number == older.number:
+        if older.votes_count and node is older.node:
             for send in sends:
                 if isinstance(send.message, Promise | Accepted):
                     raise self.fail(f"node {node.number} votes with an older copy of its disk: {send.message}")
