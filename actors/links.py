@@ -343,7 +343,11 @@ class Links:
     # --- receiving ---------------------------------------------------------------------------------------------------
 
     def reader(self, socket: Socket, role: Role, guard: Guard | None = None) -> Callable[[list[Any]], None]:
-        """Return a function that reads the port of `role`: only valid messages of known members get through (P11)."""
+        """Return a function that reads the port of `role`: only valid messages of known members get through (P11).
+
+        A node without a vote listens to others, too, but sends them nothing of the log: who waits to be admitted must
+        have an empty directory.
+        """
         kinds = ACCEPTED_KINDS[role]
 
         def read(batch: list[Any]) -> None:
@@ -360,8 +364,10 @@ class Links:
                 elif self._known(sender, header, role):
                     current = self.headers.hear(sender.node, header.journal)
                     self.peers.heard(sender.node, current=current)
+                    stranger = self._waits and not self.roster.check_peer(sender.node, sender.incarnation)
+                    refused = (Fetch, FetchSnapshot) if stranger else ()
                     for message in messages:
-                        if current or isinstance(message, Compare):
+                        if (current or isinstance(message, Compare)) and not isinstance(message, refused):
                             self._take(message, sender, kinds, batch)
                 taken += len(messages)
                 if taken >= limits.PACKET_MESSAGES_MAX:

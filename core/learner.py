@@ -59,7 +59,7 @@ Message = (
 
 PEER_SILENT_MS = 5 * limits.FETCH_RETRY_MS
 """A peer that has sent part of a snapshot is asked for the rest, even if it no longer leads. Once it is silent for this
-long, the leader is asked for another one, too. Whoever answers first sends it."""
+long, the others are asked for one, too, in turn. Whoever answers first sends it."""
 
 
 @value
@@ -130,7 +130,8 @@ class Learner:
         self._gap_since_ms: int | None = None
         self._fetched = False
         self._asked = False  # for votes, since some last came
-        self._asks_leader = False  # and not the node that the proposer has named, which did not answer
+        self._unanswered = 0  # requests for votes: after each, the next source is asked
+        self._asks_leader = False  # for a snapshot, and not the node that the proposer has named, which is silent
         self._now_ms = 0
         self._events: list[Event] = []  # not published yet
         self._publish_at_ms = 0
@@ -146,7 +147,7 @@ class Learner:
         self._log_held_bytes = 0
         self._unsaved_bytes = 0  # of the entries applied since the last save
         self._download: tuple[int, int, int, bytearray] | None = None  # peer, slot, total size, received bytes
-        self._other_source = 0  # a node that was also asked for a snapshot, since the first one is silent
+        self._other_sources: dict[int, None] = {}  # nodes that were also asked for a snapshot
         self._requested_chunk_at_ms = 0
         self._chunk_at_ms = 0
         self.warning = ""
@@ -221,6 +222,7 @@ class Learner:
     def _advance_watermark(self, ballot: Ballot, chosen_upto: int) -> None:
         if ballot > self.watermark[0] or ballot.epoch > self.membership.epoch:
             self._catch_up_from = None  # the new leader has every chosen slot
+            self._asked, self._unanswered = False, 0
         self.watermark = max(self.watermark, (ballot, chosen_upto))
 
     def _chosen_value(self, slot: int) -> Vote | None:
@@ -399,13 +401,16 @@ class Learner:
         (_, node), upto = self.watermark
         named = self._catch_up_from
         leads_on = self._asks_leader and applied_upto < upto and node != self.node
+        if named is not None and 0 < named.epoch <= self.membership.epoch:
+            named = self._catch_up_from = None  # from now on, the leaders of this epoch say what is chosen
         if named is not None and applied_upto < named.chosen_upto and not leads_on:
             # newer than the watermark, whose leader may be dead, or be this node before a restart
             node, upto = named.node, named.chosen_upto
         if applied_upto >= upto or node == self.node:
             self._gap_since_ms = None
             self._download = None
-            self._fetched = self._asked = self._asks_leader = False
+            self._fetched = self._asks_leader = False
+            self._asked, self._unanswered = False, 0
             return
         if self._download is not None:
             if self._now_ms - self._requested_chunk_at_ms >= limits.FETCH_RETRY_MS:
@@ -415,9 +420,11 @@ class Learner:
                     self._asks_leader = not self._asks_leader
                 if source != node and not slot:
                     self._fetch_snapshot_from(node)
-                elif source != node and silent:
-                    self._other_source = node
-                    effects.send(Address(node, Role.LEARNER), FetchSnapshot(self.node, 0, applied_upto))
+                    self._other_sources = {source: None}  # it may still be making one
+                elif silent and (other := self._source(node, besides=source)):
+                    self._unanswered += 1
+                    self._other_sources[other] = None
+                    effects.send(Address(other, Role.LEARNER), FetchSnapshot(self.node, 0, applied_upto))
                 self._request_chunk(effects)
             return
         if self._gap_since_ms is None and not self._fetched:
@@ -425,14 +432,24 @@ class Learner:
             self._gap_since_ms = self._now_ms
         elif self._fetched or self._now_ms - (self._gap_since_ms or 0) >= limits.FETCH_RETRY_MS:
             if self._asked and not self._fetched:
-                self._asks_leader = not self._asks_leader  # the other one may be gone, or no member any more
+                self._unanswered += 1
             self._asked = True
             self._fetched = False
             self._gap_since_ms = self._now_ms
-            effects.send(Address(node, Role.ACCEPTOR), Fetch(self.node, applied_upto + 1))
+            effects.send(Address(self._source(node), Role.ACCEPTOR), Fetch(self.node, applied_upto + 1))
+
+    def _source(self, likeliest: int, *, besides: int = 0) -> int:
+        """Return whom to ask: the next member after each that did not answer, or 0 if there is none `besides` one.
+
+        The likeliest source may be a leader that has just died. This node should have caught up before it leads, since
+        it would have to propose every missing slot again.
+        """
+        sources = dict.fromkeys((likeliest, self.watermark[0].node, *self.members))
+        others = [node for node in sources if node not in (self.node, NO_BALLOT.node, besides)]
+        return others[self._unanswered % len(others)] if others else 0
 
     def _fetch_snapshot_from(self, node: int) -> None:
-        self._download, self._other_source = (node, 0, 0, bytearray()), 0
+        self._download, self._other_sources = (node, 0, 0, bytearray()), {}
         self._chunk_at_ms = self._now_ms
 
     def _request_chunk(self, effects: Effects) -> None:
@@ -450,11 +467,11 @@ class Learner:
     def _take_chunk(self, chunk: SnapshotChunk, effects: Effects) -> None:
         if self._download is None:
             return
-        if chunk.node == self._other_source != 0 and not chunk.offset:
+        if chunk.node in self._other_sources and not chunk.offset:
             self._fetch_snapshot_from(chunk.node)
         if chunk.node != self._download[0]:
             return
-        self._other_source = 0
+        self._other_sources = {}
         if chunk.total > limits.SNAPSHOT_BYTES_MAX:
             most = limits.SNAPSHOT_BYTES_MAX
             self.warning = f"node {chunk.node} has a snapshot of {chunk.total} bytes; the limit is {most}"

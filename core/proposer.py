@@ -218,9 +218,9 @@ class Proposer:
             self._follow(NO_BALLOT, effects)
 
     def _learn_of_epoch(self, ballot: Ballot, node: int, effects: Effects) -> None:
-        """If a ballot is of the latest epoch and not of this one, catch up from `node` until there is a new leader."""
+        """If a ballot is of the latest epoch and not of this one, catch up from `node` to that epoch."""
         if max(self.highest, self._highest_pre_vote, first_ballot(self.epoch + 1)).epoch <= ballot.epoch:
-            effects.send(self._learner, CatchUpFrom(node, INT_MAX))
+            effects.send(self._learner, CatchUpFrom(node, INT_MAX, ballot.epoch))
 
     # --- following ---------------------------------------------------------------------------------------------------
 

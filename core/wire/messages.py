@@ -328,10 +328,14 @@ class Watermark:
 
 @value
 class CatchUpFrom:
-    """From the proposer to its own learner: catch up from `node`, which has all chosen slots up to `chosen_upto`."""
+    """From the proposer to its own learner: catch up from `node`, which has all chosen slots up to `chosen_upto`.
+
+    If only a later epoch was seen, `epoch` is that one, and all slots until then are wanted.
+    """
 
     node: int
     chosen_upto: int
+    epoch: int = 0
 
 
 @value

@@ -8,7 +8,8 @@ from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Address, Effects, Role, Send
 from lessor.core.learner import PEER_SILENT_MS, Learner
-from lessor.core.wire.encoding import INT_MAX
+from lessor.core.wire.encoding import INT_MAX, encode
+from lessor.core.wire.entries import Members, Voter
 from lessor.core.wire.messages import (
     CatchUpFrom,
     Chosen,
@@ -21,6 +22,7 @@ from lessor.core.wire.messages import (
     SnapshotChunk,
     SnapshotNeeded,
     Tick,
+    Vote,
     Watermark,
 )
 
@@ -67,11 +69,12 @@ def test_a_gap_is_fetched_after_a_while_and_again_until_it_is_closed() -> None:
         learner, since = CheckedLearner.at(applied), 1000
         learner.step(Watermark(ballot, upto))
         gap = upto > applied and ballot != OF_ME  # it knows its own proposals without asking
-        fetch = [Send(Address(ballot.node, Role.ACCEPTOR), Fetch(ME, applied + 1))]
+        leader, other = (1, 3) if ballot == TERM else (3, 1)
+        due = {RETRY: leader, 2 * RETRY: other, 5 * RETRY: leader} if gap else {}
         for after in (0, 1, RETRY - 1, RETRY, RETRY + 1, 2 * RETRY - 1, 2 * RETRY, 5 * RETRY, 5 * RETRY + 1):
             sends = learner.without_summary(Tick(since + after)).sends
-            due = gap and after in {RETRY, 2 * RETRY, 5 * RETRY}
-            assert sends == (fetch if due else []), (applied, upto, ballot, after)
+            fetch = [Send(Address(due[after], Role.ACCEPTOR), Fetch(ME, applied + 1))] if after in due else []
+            assert sends == fetch, (applied, upto, ballot, after)
 
 
 def test_a_successful_fetch_is_followed_by_the_next_one_at_once() -> None:
@@ -127,7 +130,7 @@ def test_a_candidate_that_is_behind_catches_up_from_the_peer_that_showed_it(mark
         for retry in range(5):
             learner.step(Tick(1000 + retry * RETRY))
             asked += [send.to for send in learner.effects.sends if isinstance(send.message, Fetch)]
-        assert (Address(3, Role.ACCEPTOR) in asked) == (behind > applied), (upto, applied, behind, asked)
+        assert (asked[:1] == [Address(3, Role.ACCEPTOR)]) == (behind > applied), (upto, applied, behind, asked)
 
 
 def test_a_learner_catches_up_from_the_new_leader() -> None:
@@ -150,12 +153,37 @@ def fetched_from(learner: CheckedLearner, now_ms: int, times: int) -> list[int]:
     return asked
 
 
+def test_each_member_is_asked_in_turn_until_one_answers() -> None:
+    """If the leader has died, this node should have caught up before it stands for election."""
+    learner = CheckedLearner.at(members=(1, 2, 3, 4, 5))
+    learner.step(Watermark(OF_THREE, 9))
+    assert fetched_from(learner, 1000, 7) == [3, 1, 4, 5, 3, 1]
+    learner.step(Chosen(vote(1)))
+    assert fetched_from(learner, 10_000, 2) == [1, 4], "the one that answers is asked again"
+    learner.step(Watermark(Ballot(9, 5), 9))
+    assert fetched_from(learner, 20_000, 2) == [5, 1], "the new leader comes first"
+    for slot in range(2, 10):
+        learner.step(Chosen(vote(slot)))
+    learner.step(Tick(30_000))
+    learner.step(Watermark(Ballot(9, 5), 10))
+    assert fetched_from(learner, 40_000, 3) == [5, 1], "the next time, the leader comes first again"
+
+
+@pytest.mark.parametrize(("leader", "asked"), [(NO_BALLOT, [3, 1, 3]), (Ballot(9, 4), [3, 4, 1])])
+def test_besides_the_members_only_a_known_leader_is_asked(leader: Ballot, asked: list[int]) -> None:
+    """The members may have changed in the slots that this node is missing."""
+    learner = CheckedLearner.at()
+    learner.step(Watermark(leader, 5 if leader != NO_BALLOT else 0))
+    learner.step(CatchUpFrom(3, INT_MAX))
+    assert fetched_from(learner, 1000, 4) == asked
+
+
 def test_a_peer_that_does_not_answer_is_asked_in_turns_with_the_leader() -> None:
     """Seed 8000003770: it was a member no more, and was asked for ever. Seed 8100000893: it was the only one left."""
     learner = CheckedLearner.at()
     learner.step(Watermark(TERM, 5))
     learner.step(CatchUpFrom(3, INT_MAX))
-    assert fetched_from(learner, 1000, 6) == [3, 3, 1, 3, 1]
+    assert fetched_from(learner, 1000, 6) == [3, 1, 3, 1, 3]
     learner.step(CatchUpFrom(3, INT_MAX))
     learner.step(SnapshotNeeded(3))
     assert set(fetched_from(learner, 10_000, 8)) == {1, 3}
@@ -450,6 +478,31 @@ def test_a_snapshot_is_fetched_from_the_new_leader_at_once_if_nothing_has_arrive
     assert asked == 3 * ask(0, 0, 3)
     learner.step(chunk_of(4, 0, 10_000, 3))
     assert learner.applied_upto == 4
+
+
+@pytest.mark.parametrize("lost", [False, True], ids=["it takes long", "its first piece is lost"])
+def test_a_snapshot_of_another_member_arrives_although_the_leader_never_answers(*, lost: bool) -> None:
+    """The leader may be heard and not be reached. The node asked it for ever, and refused the other's snapshot."""
+    learner, asked = CheckedLearner.at(), []
+    learner.step(Watermark(TERM, 9))
+    learner.step(Tick(1000))
+    assert learner.step(SnapshotNeeded(3)) == ask(0, 0, 3)
+    if lost:
+        for retry in range(1, 3 + PEER_SILENT_MS // RETRY):
+            asked += learner.without_summary(Tick(1000 + retry * RETRY)).sends
+        assert asked[-2:] == ask(0, 0, 3) + ask(0, 0)
+    else:
+        assert learner.without_summary(Tick(1000 + RETRY)).sends == ask(0, 0)
+    learner.step(chunk_of(4, 0, 10_000, 3))
+    assert learner.applied_upto == 4
+
+
+def test_a_node_that_has_reached_the_epoch_that_it_heard_of_asks_no_more() -> None:
+    learner = CheckedLearner.at()
+    learner.step(CatchUpFrom(3, INT_MAX, 1))
+    assert fetched_from(learner, 1000, 3) == [3, 1]
+    learner.step(Chosen(Vote(1, TERM, encode(Members(1, tuple(Voter(node, f"tcp://n{node}:1") for node in MEMBERS))))))
+    assert fetched_from(learner, 10_000, 5) == []
 
 
 @pytest.mark.parametrize("returns", [False, True], ids=["the old source stays away", "the old source returns"])

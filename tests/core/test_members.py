@@ -15,7 +15,7 @@ from lessor.core.members import Membership, is_done, membership, planned, recove
 from lessor.core.proposer import Proposer, Stage
 from lessor.core.state.lease_state import LeaseState
 from lessor.core.wire import versions
-from lessor.core.wire.encoding import encode
+from lessor.core.wire.encoding import INT_MAX, encode
 from lessor.core.wire.entries import Batch, Lead, Members, NoOp, Voter, changes_members
 from lessor.core.wire.messages import (
     Accept,
@@ -291,7 +291,7 @@ def test_a_removed_node_never_stands_for_election() -> None:
 def test_a_node_that_missed_a_change_catches_up_from_whoever_refuses_it() -> None:
     proposer = leader()
     effects = proposer.step(Refuse(proposer.ballot, 3, first_ballot(1)))
-    assert [message.node for message in sent(effects, CatchUpFrom)] == [3]
+    assert sent(effects, CatchUpFrom) == [CatchUpFrom(3, INT_MAX, 1)]
 
 
 @pytest.mark.parametrize("call", [PreVote(LATER, 4), Heartbeat(LATER, 9)])
