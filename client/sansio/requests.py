@@ -318,6 +318,7 @@ class Calls:
         self._broken_at_ms.setdefault(endpoint, self.now_ms)
         self.origin.tell_again(endpoint)
         if endpoint == self.target:
+            self._targets.silent(endpoint)  # it may have died long ago, so that it does not count as broken
             self._set_target(self._next_endpoint(), at_once=False)
         if refusal:
             self._refusals[endpoint] = refusal
@@ -335,7 +336,7 @@ class Calls:
                     call.on_done(KeyRefused(why, indefinite=call.indefinite))
 
     def not_sent(self, packet: Packet) -> None:
-        """Take note that a packet was not sent, for want of a connection: its requests certainly had no effect."""
+        """Take note that a packet was not sent, for lack of a connection: its requests certainly had no effect."""
         for number in packet.numbers:
             call = self._open.get(number)
             if call is not None:

@@ -6,7 +6,7 @@ import pytest
 
 from lessor.client.errors import Unavailable
 from lessor.client.sansio.leader_endpoint import Targets
-from lessor.client.sansio.requests import RETRY_MS_MAX, SILENCE_MS, UNREACHED_MS
+from lessor.client.sansio.requests import BROKEN_MS, RETRY_MS_MAX, SILENCE_MS, UNREACHED_MS
 from lessor.core.gateway import Gateway, NodeFacts
 
 from ..support.fake_service import LATENCY_MS, FakeClient, World
@@ -77,6 +77,20 @@ def test_a_silent_endpoint_does_not_hide_a_reachable_leader(connects: bool) -> N
         world.silent.add(2)
     world.finish(client.acquire(), within_ms=SILENCE_MS + 2 * RETRY_MS_MAX)
     assert client.protocol.target == world.service.endpoints[3]
+
+
+@pytest.mark.parametrize("dead_for_ms", [0, BROKEN_MS // 2, BROKEN_MS, 3 * BROKEN_MS, 30 * BROKEN_MS])
+def test_an_endpoint_that_died_does_not_hide_a_leader_that_only_the_nodes_name(dead_for_ms: int) -> None:
+    """The client was given nodes 1 and 2. It alternated between them for ever, since node 1 had died too long ago."""
+    world = World(leader=2)
+    client = world.client()
+    del client.protocol.endpoints[2:]
+    client.protocol._calls._targets = Targets(client.protocol.endpoints)
+    nodes_asked(world, client)
+    world.kill(1)
+    world.run(dead_for_ms)
+    world.elect(3)
+    world.finish(client.acquire(), within_ms=2 * UNREACHED_MS)
 
 
 @pytest.mark.parametrize("connects", [True, False], ids=["accepts connections", "accepts nothing"])
