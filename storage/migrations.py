@@ -21,19 +21,14 @@ def has_upgraded(schema: Schema, applied: AbstractSet[str], name: str, node: int
         Corrupt: there are migrations that no version of lessor has.
     """
     known, _ = expected_shape(schema)
-    if applied - known and min(applied - known) > max(known):
+    if known < applied:  # a newer version has applied all migrations of this one, and more
         raise ForeignDatabase(
-            f"{name} has schema version {_version(applied)}, this version of lessor knows {_version(known)}: "
+            f"{name} has schema version {len(applied)}, this version of lessor knows {len(known)}: "
             "it was written by a newer one; run that, since there is no way back"
         )
     if applied - known:
         raise damaged(name, node, "its list of migrations is wrong")
     return not schema.deferred or schema.deferred in applied
-
-
-def _version(migrations: AbstractSet[str]) -> int:
-    """Return the schema version after these migrations, whose names begin with `m000`, `m001` and so on."""
-    return 1 + int(max(migrations)[1:4])
 
 
 @cache

@@ -16,13 +16,19 @@ import pytest
 from lessor.core.errors import Corrupt, ForeignDatabase
 from lessor.core.wire.encoding import INT_MAX
 from lessor.core.wire.entries import Voter
+from lessor.storage.database import Schema
+from lessor.storage.directory import SCHEMA as NODE
 from lessor.storage.directory import DataDirectory, Identity
 from lessor.storage.failures import StorageFailed, StorageForbidden, unusable
+from lessor.storage.journal import SCHEMA as JOURNAL
+from lessor.storage.lease_tables import SCHEMA as LEASES
+from lessor.storage.migrations import expected_shape
 
 from .histories import ALICE, LeaseHistory, vote
 from .processes import DIE_WHILE_MAKING, HOLD, finish, run
 
-DATABASES = ("node.db", "journal.db", "leases.db")
+SCHEMAS = {schema.kind: schema for schema in (NODE, JOURNAL, LEASES)}
+DATABASES = tuple(f"{kind}.db" for kind in SCHEMAS)
 
 
 def remove(path: Path) -> None:
@@ -30,11 +36,13 @@ def remove(path: Path) -> None:
         path.with_name(path.name + part).unlink(missing_ok=True)
 
 
-def change(path: Path, statement: str) -> None:
+def change(path: Path, statement: str) -> list[tuple[object, ...]]:
+    """Run a statement, and return the rows that it finds."""
     shell = sqlite3.connect(path)
     with shell:
-        shell.execute(statement)
+        found = shell.execute(statement).fetchall()
     shell.close()
+    return found
 
 
 def made(path: Path, identity: Identity = ALICE) -> Path:
@@ -229,18 +237,33 @@ def test_a_database_in_the_place_of_another_one_stops_the_node(tmp_path: Path) -
 # --- versions --------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(("name", "known"), [("node.db", 2), ("journal.db", 3), ("leases.db", 6)])
-def test_a_file_of_a_newer_version_is_refused_and_stays_unchanged(tmp_path: Path, name: str, known: int) -> None:
+ADD_MIGRATION = (
+    "INSERT INTO _sqlite_migrations (migration_set, name, applied_at) VALUES ('lessor.{}', '{}', 'by a test')"
+)
+
+
+@pytest.mark.parametrize("schema", SCHEMAS.values(), ids=SCHEMAS)
+def test_a_file_of_a_newer_version_is_refused_and_stays_unchanged(tmp_path: Path, schema: Schema) -> None:
     path = made(tmp_path / "data")
-    kind = name.removesuffix(".db")
-    change(
-        path / name,
-        f"INSERT INTO _sqlite_migrations (migration_set, name, applied_at) VALUES ('lessor.{kind}', 'm009_more', '')",
-    )
-    with pytest.raises(ForeignDatabase, match=rf"{name} has schema version 10, this version of lessor knows {known}"):
+    file = path / f"{schema.kind}.db"
+    known, _ = expected_shape(schema)
+    applied = {name for (name,) in change(file, "SELECT name FROM _sqlite_migrations")}
+    for name in (*(known - applied), "m009_more"):
+        change(file, ADD_MIGRATION.format(schema.kind, name))
+    versions = f"has schema version {len(known) + 1}, this version of lessor knows {len(known)}"
+    with pytest.raises(ForeignDatabase, match=rf"{file.name} {versions}: it was written by a newer one"):
         DataDirectory(path, ALICE)
-    change(path / name, "DELETE FROM _sqlite_migrations WHERE name = 'm009_more'")
+    change(file, "DELETE FROM _sqlite_migrations WHERE applied_at = 'by a test'")
     made(path)
+
+
+@pytest.mark.parametrize("schema", SCHEMAS.values(), ids=SCHEMAS)
+@pytest.mark.parametrize("name", ["'m000_mett'", "'m900_meta'", "'m00:_meta'", "'z'", "x'6d'", "7"])
+def test_a_damaged_name_of_a_migration_is_no_newer_version(tmp_path: Path, schema: Schema, name: str) -> None:
+    path = made(tmp_path / "data")
+    change(path / f"{schema.kind}.db", f"UPDATE _sqlite_migrations SET name = {name} WHERE name = 'm000_meta'")
+    with pytest.raises(Corrupt, match=rf"{schema.kind}\.db is damaged: its list of migrations is wrong"):
+        DataDirectory(path, ALICE)
 
 
 @pytest.mark.parametrize("name", DATABASES)

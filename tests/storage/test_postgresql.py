@@ -351,8 +351,8 @@ def test_a_count_of_commits_that_cannot_be_written_stops_the_node(path: Path, ur
 
 def test_a_database_of_a_newer_version_is_refused(execute: Execute, path: Path, url: PostgresqlUrl) -> None:
     opened(path, url).close()
-    execute("INSERT INTO lessor_journal.migrations VALUES ('m998_future')")
-    with pytest.raises(ForeignDatabase, match=r"has schema version 999, .* was written by a newer one"):
+    execute("INSERT INTO lessor_journal.migrations VALUES ('m002_lives'), ('m003_future')")
+    with pytest.raises(ForeignDatabase, match=r"has schema version 4, .* was written by a newer one"):
         opened(path, url)
 
 
