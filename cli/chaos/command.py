@@ -16,11 +16,11 @@ from ..output import complain, print_json, short, table
 from ..parser import Commands, Parser
 from ..server import require_server
 from ..temporary import temporary_directory
-from .history import now
 from .nodes import LocalNodes, NamedNodes
-from .outages import latencies, outages, percentile
+from .outages import latencies, longest_times, outages, percentile
 from .report import write_report
 from .run import Outcome, Plan, run
+from .teller import Teller
 from .verdicts import Verdict
 
 SUMMARY = "Test a cluster under faults: clients use it and record all requests and answers, which are then checked."
@@ -161,7 +161,7 @@ def _directory(history: str | None) -> Any:
     return nullcontext(None)
 
 
-def _run(options: argparse.Namespace, seed: int, directory: Path, teller: "Teller") -> Outcome:
+def _run(options: argparse.Namespace, seed: int, directory: Path, teller: Teller) -> Outcome:
     def plan(endpoints: list[str]) -> Plan:
         return Plan(
             endpoints, options.namespace, options.seconds, options.clients, seed, directory, options.faults or ""
@@ -174,19 +174,6 @@ def _run(options: argparse.Namespace, seed: int, directory: Path, teller: "Telle
         cluster.wait_for_leader()
         teller(f"{len(cluster.nodes)} nodes run, at {cluster.endpoints}")
         return run(plan(list(cluster.endpoint_of.values())), LocalNodes(cluster), teller)
-
-
-class Teller:
-    """Prints progress, with the time since the start."""
-
-    def __init__(self, *, silent: bool) -> None:
-        """Start the clock."""
-        self._began, self._silent = now(), silent
-
-    def __call__(self, text: str) -> None:
-        """Print one line."""
-        if not self._silent:
-            print(f"{now() - self._began:6.1f} s  {text}", flush=True)
 
 
 def again(options: argparse.Namespace, seed: int) -> str:
@@ -221,6 +208,9 @@ def as_text(outcome: Outcome) -> str:
         times = [(each.fault, len(each.times), short(each.median), short(each.longest)) for each in found]
         header = ("time without a grant", "times", "median", "longest")
         lines += ["", table(header, times, right=header[1:])]
+    else:
+        longest = [(short(seconds), f"{at:.1f} s") for at, seconds in longest_times(outcome)]
+        lines += ["", table(("longest times without a grant", "at"), longest)]
     total = sum(len(verdict.violations) for verdict in outcome.verdicts)
     lines += ["", f"{outcome.grants} leases granted, {outcome.faults} faults, {total} violations"]
     return "\n".join(lines)
@@ -250,6 +240,7 @@ def as_json(outcome: Outcome, seed: int, command: str) -> dict[str, Any]:
             each.fault: {"count": len(each.times), "median": _ms(each.median), "longest": _ms(each.longest)}
             for each in outages(outcome.history)
         },
+        "longest_outages": [{"at": round(at, 3), "ms": _ms(seconds)} for at, seconds in longest_times(outcome)],
         "latencies_ms": {
             what: {name: _ms(percentile(times, share)) for name, share in (("p50", 0.5), ("p99", 0.99), ("max", 1.0))}
             for what, times in latencies(outcome.history).items()

@@ -124,7 +124,8 @@ class Faults:
         well = [node for node in self._endpoint_of if node not in affected]
         if kind.whom is Whom.CLIENT:
             busy = {number for on in self._on if on.kind.whom is Whom.CLIENT for number in on.affected}
-            chosen = [number for number in range(1, self._clients + 1) if number not in busy]
+            working = [number for number in range(1, self._clients + 1) if number not in busy]
+            chosen = working if len(working) > 1 else []  # somebody must go on asking for leases
         elif kind.whom is Whom.ALL:
             chosen = well
         else:

@@ -1,4 +1,4 @@
-"""The longest times without a grant, for each kind of fault, and the times that requests took."""
+"""The longest times without a grant, for each kind of fault and in the whole run, and the times that requests took."""
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
@@ -9,8 +9,11 @@ from typing import Final
 
 from .history import Acquire, Fault, Record, Release, of_kind
 from .names import CLIENT, PAUSE, is_probe
+from .run import Outcome
 
 MIXED: Final = "several at once"
+LONGEST: Final = 5
+"""How many times without a grant are shown of a run that caused no fault in a node."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,16 +44,32 @@ def percentile(values: tuple[float, ...], share: float) -> float:
 
 
 def outages(history: list[Record]) -> list[Outage]:
-    """Return the longest time without a grant in each fault, by the kind of fault."""
-    grants = sorted(acquire.returned for acquire in of_kind(history, Acquire) if acquire.token)
-    spans = _spans(sorted(of_kind(history, Fault), key=lambda fault: fault.began))
+    """Return the longest time without a grant in each fault, by the kind of fault.
+
+    There are none if the run caused no fault in a node: what its user has done to them is not known.
+    """
+    faults = sorted(of_kind(history, Fault), key=lambda fault: fault.began)
+    if all(fault.what == PAUSE for fault in faults):
+        return []
+    grants, spans = _grants(history), _spans(faults)
     found: dict[str, list[float]] = defaultdict(list)
     # the next fault starts only when all nodes follow a leader again
     next_starts = [began for _, began, _ in spans[1:]] + [grants[-1] if grants else 0.0]
     for (what, began, ended), next_began in zip(spans, next_starts, strict=False):
-        over = max(next_began, ended)
-        found[what].append(_longest(grants, began, over))
+        longest, _ = max(_times_between(grants, began, max(next_began, ended)))
+        found[what].append(longest)
     return [Outage(what, tuple(times)) for what, times in sorted(found.items())]
+
+
+def longest_times(outcome: Outcome) -> list[tuple[float, float]]:
+    """Return the longest times without a grant, in order: after how many seconds each began, and how long it was."""
+    times = _times_between(_grants(outcome.history), outcome.began, outcome.healed)
+    return sorted((since - outcome.began, seconds) for seconds, since in sorted(times)[-LONGEST:])
+
+
+def _grants(history: list[Record]) -> list[float]:
+    """Return when leases were granted, in order."""
+    return sorted(acquire.returned for acquire in of_kind(history, Acquire) if acquire.token)
 
 
 def _spans(faults: list[Fault]) -> list[tuple[str, float, float]]:
@@ -64,10 +83,10 @@ def _spans(faults: list[Fault]) -> list[tuple[str, float, float]]:
     return spans
 
 
-def _longest(grants: list[float], began: float, over: float) -> float:
-    """Return the longest time without a grant in this span."""
-    inside = grants[bisect_left(grants, began) : bisect_right(grants, over)]
-    return max(later - earlier for earlier, later in pairwise([began, *inside, max(over, began)]))
+def _times_between(grants: list[float], began: float, ended: float) -> list[tuple[float, float]]:
+    """Return each time between two grants in this span, in seconds, and when it began."""
+    inside = grants[bisect_left(grants, began) : bisect_right(grants, ended)]
+    return [(later - earlier, earlier) for earlier, later in pairwise([began, *inside, max(ended, began)])]
 
 
 def latencies(history: list[Record]) -> dict[str, tuple[float, ...]]:

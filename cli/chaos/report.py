@@ -10,7 +10,7 @@ from typing import Final
 
 from ..output import short
 from .history import naming
-from .outages import latencies, outages, percentile
+from .outages import latencies, longest_times, outages, percentile
 from .run import Outcome
 from .timeline import Timeline, clients_of, colour
 from .verdicts import Verdict
@@ -69,8 +69,8 @@ def page(outcome: Outcome, command: str) -> str:
 <h2>Timeline</h2>
 {_timeline(outcome)}
 <h2>Time without a grant</h2>
-<p>The longest time in which no client was granted any lease, during each fault.</p>
-{_table(("fault", "times", "median", "99th percentile", "longest"), _outages(outcome))}
+<p>The longest times in which no client was granted any lease.</p>
+{_outages(outcome)}
 <h2>Latency</h2>
 {_table(("request", "count", "median", "99th percentile", "longest"), _latencies(outcome))}
 </html>
@@ -114,8 +114,12 @@ def _timeline(outcome: Outcome) -> str:
     )
 
 
-def _outages(outcome: Outcome) -> list[Sequence[str]]:
-    return [(escape(each.fault), *_times(each.times)) for each in outages(outcome.history)]
+def _outages(outcome: Outcome) -> str:
+    """Return a table of the kinds of faults, or of single times if the run caused no fault in a node."""
+    if by_fault := outages(outcome.history):
+        rows = [(escape(each.fault), *_times(each.times)) for each in by_fault]
+        return _table(("fault", "times", "median", "99th percentile", "longest"), rows)
+    return _table(("time", "at"), [(short(seconds), f"{at:.1f} s") for at, seconds in longest_times(outcome)])
 
 
 def _latencies(outcome: Outcome) -> list[Sequence[str]]:

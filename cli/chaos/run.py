@@ -3,7 +3,7 @@
 import os
 import secrets
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -20,6 +20,7 @@ from .history import Acquire, Ended, Fault, Healed, Record, Recorder, now
 from .names import REGISTERS, TTL_S, Place
 from .nodes import Nodes
 from .store import Store
+from .teller import Teller
 from .verdicts import Verdict
 
 ANSWER_S: Final = 10.0
@@ -68,8 +69,8 @@ class Outcome:
         return sum(isinstance(each, Fault) for each in self.history)
 
 
-def run(plan: Plan, nodes: Nodes, tell: Callable[[str], None]) -> Outcome:
-    """Run the plan; `tell` is called with what happens.
+def run(plan: Plan, nodes: Nodes, tell: Teller) -> Outcome:
+    """Run the plan, and tell what happens.
 
     Raises:
         BadRequest: no fault has such a name.
@@ -83,7 +84,7 @@ def run(plan: Plan, nodes: Nodes, tell: Callable[[str], None]) -> Outcome:
     return Outcome(began, ended, healed, records, judge(records))
 
 
-def _run(plan: Plan, nodes: Nodes, tell: Callable[[str], None], recorder: Recorder) -> tuple[float, float, float]:
+def _run(plan: Plan, nodes: Nodes, tell: Teller, recorder: Recorder) -> tuple[float, float, float]:
     """Return when the faults began, when all had healed, and when the clients had ended."""
     prefix = f"chaos-{secrets.token_hex(4)}"
     with connect(plan.endpoints, plan.namespace, holder="chaos", request_timeout=ANSWER_S) as client:
@@ -104,8 +105,8 @@ def _run(plan: Plan, nodes: Nodes, tell: Callable[[str], None], recorder: Record
         try:
             clients.start(plan.clients)
             _wait_for_grants(plan)
+            began = tell.start_clock()
             tell(f"{plan.clients} clients work")
-            began = now()
             faults = Faults(kinds, nodes.endpoint_of, plan.clients, Random(plan.seed), recorder, tell)  # noqa: S311 - it has to repeat
             try:
                 faults.cause_until(began + plan.seconds)

@@ -10,9 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from lessor.cli.chaos.command import Teller, as_text
+from lessor.cli.chaos.command import as_text
 from lessor.cli.chaos.report import write_report
 from lessor.cli.chaos.run import Outcome, Plan, run
+from lessor.cli.chaos.teller import Teller
 from lessor.core.errors import BadRequest
 
 from .compose_nodes import ComposeNodes

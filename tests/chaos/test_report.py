@@ -4,10 +4,12 @@ import re
 
 import pytest
 
+from lessor.cli.chaos import teller
 from lessor.cli.chaos.checkers import judge
+from lessor.cli.chaos.command import as_json, as_text
 from lessor.cli.chaos.history import OK, Acquire, Believed, Claimed, Fault, Record, Release
 from lessor.cli.chaos.names import PAUSE
-from lessor.cli.chaos.outages import MIXED, latencies, outages
+from lessor.cli.chaos.outages import MIXED, latencies, longest_times, outages
 from lessor.cli.chaos.report import page
 from lessor.cli.chaos.run import Outcome
 
@@ -33,6 +35,32 @@ def test_the_longest_time_without_a_grant_is_attributed_to_the_active_fault(
 ) -> None:
     found = outages([*EVERY_TENTH, *faults])
     assert {each.fault: round(each.longest, 1) for each in found} == expected
+
+
+def test_without_faults_in_nodes_the_longest_times_without_a_grant_are_shown_with_their_begin() -> None:
+    history: list[Record] = [*EVERY_TENTH, Fault(PAUSE, "1", 1.0, 5.0)]
+    outcome = Outcome(1.0, 12.0, 9.9, history, [])
+    assert re.search(r"^1\.5s +1\.0 s$", as_text(outcome), re.MULTILINE)
+    assert '<td>1.5s</td><td class="number">1.0 s</td>' in page(outcome, "lessor chaos")
+    found = as_json(outcome, 1, "lessor chaos")
+    assert {"at": 1.0, "ms": 1500.0} in found["longest_outages"]
+    assert found["outages_ms"] == {}
+
+
+def test_a_service_that_grants_nothing_to_the_end_is_seen() -> None:
+    assert longest_times(Outcome(1.0, 70.0, 60.0, [granted(2.0, 1)], [])) == [(0.0, 1.0), (1.0, 58.0)]
+
+
+def test_progress_counts_from_the_same_moment_as_the_results(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    times = iter([100.0, 102.5])
+    monkeypatch.setattr(teller, "now", lambda: next(times))
+    tell = teller.Teller(silent=False)
+    tell("3 nodes run")
+    assert tell.start_clock() == 100.0
+    tell("pause the leader: node 1")
+    assert capsys.readouterr().out == "          3 nodes run\n   2.5 s  pause the leader: node 1\n"
 
 
 def test_requests_of_a_paused_client_do_not_count_as_slow() -> None:
