@@ -112,7 +112,7 @@ class Inbox:
             return self._next()
         except Exception as error:  # noqa: BLE001 - any error must make the actor fail
             return Batch([], error)
-        except BaseException as error:  # noqa: BLE001 - Pykka would end the thread without a word
+        except BaseException as error:  # noqa: BLE001 - Pykka would end the thread without telling anybody
             told = RuntimeError(f"{type(error).__name__}: {error}")
             told.__cause__ = error
             return Batch([], told)

@@ -33,7 +33,7 @@ COUNTERS: Final = {
     "packets_sent": ("packets_sent", "Packets sent to other nodes."),
     "packets_dropped": ("packets_dropped", "Packets that could not be sent to another node."),
     "journal_writes": ("journal_writes", "Records written to the journal."),
-    "connections_refused": ("connections_refused", "Connections ended for want of file descriptors."),
+    "connections_refused": ("connections_refused", "Connections ended for lack of file descriptors."),
     "handshakes_failed": ("handshakes_failed", "Connections that ended before their handshake."),
 }
 """Counters that only rise."""

@@ -78,12 +78,18 @@ def _why_not(cluster: ClusterStatus, successor: int | None) -> str:
         return what_is_wrong(cluster)
     present = {answer.node for answer in cluster.answers}
     if cluster.leader not in present:
-        return f"node {cluster.leader} leads, and does not answer at --endpoints"
+        return f"node {cluster.leader} leads, and does not answer at --endpoints{_place(cluster, cluster.leader)}"
     if successor and successor not in present:
-        return f"node {successor} does not answer at --endpoints"
+        return f"node {successor} does not answer at --endpoints{_place(cluster, successor)}"
     if not successor and all(len(answer.members) == 1 for answer in cluster.answers):
         return "the cluster has only one node"
     return ""
+
+
+def _place(cluster: ClusterStatus, node: int) -> str:
+    """Return where other nodes reach this one, "" if no member has this number."""
+    places = [member.endpoint for answer in cluster.answers for member in answer.members if member.node == node]
+    return f", to which you can add {places[0]}" if places else ""
 
 
 def _next_leader(options: argparse.Namespace, before: ClusterStatus) -> int:

@@ -122,7 +122,7 @@ def _change(options: argparse.Namespace) -> StatusAnswer:
     # A node that misses several changes might know no member any more. So each change waits for the last one.
     before, places = _wait_until_known(options.endpoints, deadline, changing=options.node)
     if before.state_version < versions.MEMBERS_CHANGE:
-        raise _Refused("a member runs an older release, or has never run together with all others: see to that first")
+        raise _Refused("the members have not all run this release at the same time yet: start them all with it first")
     endpoint, joined_as = "", 0
     if options.kind != "remove":
         known = {member.node: member.endpoint for member in before.members}

@@ -49,6 +49,8 @@ def _unanswered(cluster: Cluster, node: NodeStatus) -> Finding:
     elif heard := cluster.heard_by(number):
         text = f"{who}: {node.error}, though {names(heard)} {'hears' if len(heard) == 1 else 'hear'} it"
         remedy = f"open port {parse(endpoint)[1]} there to this machine"
+        if node.error == UNREACHED:
+            remedy += ", or start the node if it has ended just now"
     elif node.error == UNREACHED:
         text = f"{who}: it refuses connections, or its host cannot be reached"
         remedy = f"start the node, open port {parse(endpoint)[1]} to this machine, or correct the endpoint"

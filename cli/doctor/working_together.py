@@ -24,7 +24,8 @@ def leader(cluster: Cluster) -> list[Finding]:
     leader = ClusterStatus(tuple(cluster.answered)).leader
     if not leader and len(answers) < needed:
         text = f"no leader is known: {len(answers)} of {cluster.size} nodes answer, and {needed} are needed"
-        return [Finding(FAULT, "leader", text, "start the others; nothing is lost, and no lease expires meanwhile")]
+        remedy = "start the others; until then leases cannot be renewed, and holders stop when theirs have run out"
+        return [Finding(FAULT, "leader", text, remedy)]
     if not leader:
         text = f"no leader is known, though {len(answers)} of {cluster.size} nodes answer"
         remedy = "run this again, since an election takes about a second; then check the ports between the nodes"

@@ -53,7 +53,8 @@ def add_claim(parser: Parser, *, max_hold: str) -> None:
         metavar="TIME",
         read=duration,
         shown="no limit",
-        help="how long to wait for the lease, including the time while the service is down; 0: do not wait",
+        help="how long to wait for the lease, including the time while the service is down; 0: do not wait for a "
+        "holder, only for an answer of the service (--request-timeout)",
     )
     parser.option("--max-hold", metavar="TIME", read=some_time, shown="no limit", help=max_hold)
     parser.option(

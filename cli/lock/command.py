@@ -35,7 +35,8 @@ a deadlock.
 
 Signals: SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGALRM, SIGUSR1 and SIGUSR2 are forwarded to the command. The lease is held
 until the command has ended. If `lessor lock` is killed, the command is killed, too, but not the processes that it
-started, nor a command that changed its user.
+started, nor a command that changed its user. If only `lessor lock` is stopped (SIGSTOP), the command works on, even if
+the lease ends.
 
 Other users: a command that becomes another user, such as sudo, cannot be stopped. Write
 `sudo lessor lock NAME -- COMMAND`, not `lessor lock NAME -- sudo COMMAND`.

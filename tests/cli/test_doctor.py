@@ -99,6 +99,11 @@ def test_a_node_that_only_this_machine_cannot_reach_is_not_down() -> None:
     assert finding.remedy == "open port 7411 there to this machine"
 
 
+def test_a_node_that_has_just_ended_may_still_count_as_heard() -> None:
+    finding = only(seen(answer(1), answer(2), UNREACHED), FAULT, "endpoints", "nodes 1 and 2 hear it")
+    assert finding.remedy.endswith(" to this machine, or start the node if it has ended just now")
+
+
 def test_an_endpoint_that_is_no_member_is_a_fault_if_all_members_answer() -> None:
     whole = seen(answer(1), answer(2), answer(3))
     wrong = NodeStatus("tcp://h9:7411", None, UNREACHED)
