@@ -98,7 +98,7 @@ class LoopEngine:
     def _hand_over(self, within_ms: int) -> None:
         if self.ended:
             return
-        if self._turning:  # the client was collected in the midst of it, which has the sockets
+        if self._turning:  # the client was collected during a turn, which uses the sockets
             self._retire_ms = within_ms
             return
         self._leave_loop()

@@ -100,7 +100,7 @@ class Protocol:
         self._pings = Pings(
             self._calls, session_timeout_ms, self._acquires.waiting, self._leases, self._ponged, auto=auto_ping
         )
-        self.untold: list[Callable[[], None]] = []  # for want of a thread; to be called again, by the engine
+        self.untold: list[Callable[[], None]] = []  # no thread could start for these; the engine tries again
         self.on_session_end: list[Callable[[str], None]] = []  # told why, unless the client was closed
         self._failure = ""
         self.credentials: Credentials | None = None  # by which the nodes know this client; for the sockets
@@ -380,7 +380,7 @@ class Protocol:
         self._calls.disconnected(endpoint, refusal)
 
     def not_sent(self, packet: Packet) -> None:
-        """Take note that a packet was not sent, for want of a connection: its requests certainly had no effect."""
+        """Take note that a packet was not sent, for lack of a connection: its requests certainly had no effect."""
         self._calls.not_sent(packet)
 
     def suspended(self, now_ms: int) -> None:

@@ -22,7 +22,6 @@ LOOK_MS = 500
 """Longest wait while a lease is held, or user code is still to be called. Timers stop while the machine sleeps, so a
 deadline may be near after it."""
 
-
 TELL_AGAIN_MS = 1000
 """How often the client tries to call user code for which no thread could be started."""
 

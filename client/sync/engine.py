@@ -145,7 +145,7 @@ class Engine:
                     else:
                         self._tell_failure(error)
                     self.ended = True
-                except BaseException as raised:  # noqa: BLE001 - what is written in Rust may panic for want of memory
+                except BaseException as raised:  # noqa: BLE001 - what is written in Rust may panic for lack of memory
                     error = error or raised
             self._do_jobs()  # whoever has handed over something since then sees that this has ended
             if (context := self._pump.close()) is not None:

@@ -34,13 +34,17 @@ class Entered:
     def __init__(self, place: Place | None = None, *, by_hand: bool = False) -> None:
         """Begin in this thread, without the lease. `by_hand`: see `With`."""
         self.flow = flow_number()
-        self.scoped = place is not None
         self.place = place
         self.by_hand = by_hand
         self.left = False
         self._lease: Lease | None = None
         self._releases = [None]  # one may be taken; whoever takes it is the only one
         self._ends: list[int] = []  # what wanted to end the body; the first one does
+
+    @property
+    def scoped(self) -> bool:
+        """Whether a `with` has acquired it."""
+        return self.place is not None
 
     @property
     def lease(self) -> Lease:

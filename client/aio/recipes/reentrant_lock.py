@@ -89,8 +89,8 @@ class ReentrantLock:
             self._kept.add(entries[0])
             if this is not None:
                 this.begun = entries[0]
-            if this is not None and outermost:
-                self._client._caller.release_with(entries[0], lease._record)  # noqa: SLF001 - parts of the client
+                if outermost:
+                    self._client._caller.release_with(entries[0], lease._record)  # noqa: SLF001 - parts of the client
 
         try:
             lease = self._kept.top(flow_number())
