@@ -1,10 +1,12 @@
-"""Marks tests as deep, in addition to those that mark themselves; and a PostgreSQL server for those that need one."""
+"""Marks tests as deep, in addition to those that mark themselves; random numbers, and a PostgreSQL server."""
 
+import random
 from collections.abc import Iterator, Sequence
 
 import pytest
 
 from .support import postgres
+from .support.seeds import seed_of
 
 DEEP = (
     "tests/bench/",
@@ -49,6 +51,18 @@ DEEP = (
 
 WAYS = ("[restarted", "[new leader", "-restarted", "-new leader")
 """The same behaviours with restarts and elections. `make test` runs them without."""
+
+
+@pytest.fixture
+def seed(request: pytest.FixtureRequest) -> int:
+    """The seed of a test's random numbers."""
+    return seed_of(request.node.nodeid)
+
+
+@pytest.fixture
+def chance(seed: int) -> random.Random:
+    """Random numbers for a test, the same in every run."""
+    return random.Random(seed)
 
 
 @pytest.fixture(scope="session")

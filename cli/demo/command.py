@@ -44,7 +44,7 @@ lessor demo --json | jq .outage_ms
 
 CONTENDERS: Final = "ABCD"
 KEEPER: Final = "the-primary"
-KEEPER_TTL_MAX_S: Final = 5.0
+KEEPER_TTL_MAX_S: Final = 10.0
 """Longer than a busy machine stalls. In a short demo it is half of the demo's length. Two thirds of the demo remain
 after the kill, so the lease lasts until the end only if the new leader renews it."""
 SECONDS_MIN: Final = 4.0

@@ -55,7 +55,8 @@ def test_a_forked_child_keeps_neither_the_ports_nor_the_directory_of_its_parents
 
 def test_a_forked_child_that_leaves_the_with_block_does_not_stop_its_parents_node() -> None:
     program = """
-        import os, sys, time, lessor
+        import os, signal, sys, lessor
+        from lessor.actors import node as module
         with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
             lease = client.acquire("x")
             child = os.fork()
@@ -65,9 +66,10 @@ def test_a_forked_child_that_leaves_the_with_block_does_not_stop_its_parents_nod
                 assert os.path.isdir(node._temporary)
                 print(client.acquire("y").held, node.failure)
             else:
-                began = time.monotonic()
+                module.STOP_TIMEOUT_S = 3_600
+                signal.alarm(60)  # ends this child if it waits for a thread of the parent
                 node.stop()
-                assert time.monotonic() - began < 4, "it waits for no thread of the parent"
+                signal.alarm(0)
                 sys.exit(3)
         """
     assert run(program) == "True None"

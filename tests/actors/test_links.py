@@ -1,5 +1,6 @@
 """The links pass valid messages of other nodes to their role, and count and drop all others."""
 
+import random
 from collections.abc import Iterator
 from dataclasses import dataclass
 from types import SimpleNamespace
@@ -44,7 +45,7 @@ from lessor.transport.headers import Header, encode_header
 from lessor.transport.packets import VERSION, Sender, decode_peer_packet, encode_peer_packet
 from lessor.transport.sockets import Context, Socket, dealer, receive, router, send
 
-from ..support.sockets import free_endpoints, make_context, seeded
+from ..support.sockets import free_endpoints, make_context
 from ..support.waiting import until
 from ..support.wire_values import CLASSES, random_instance
 
@@ -157,8 +158,7 @@ def test_a_message_for_another_role_is_counted_and_dropped(node1: NodeLinks, rol
     assert node1.counts == {"messages_misplaced": len(misplaced)}
 
 
-def test_only_the_accepted_kinds_of_a_role_get_through(node1: NodeLinks) -> None:  # P11
-    chance = seeded("no_kind_but_those_of_the_role")
+def test_only_the_accepted_kinds_of_a_role_get_through(node1: NodeLinks, chance: random.Random) -> None:  # P11
     for role, kinds in ACCEPTED_KINDS.items():
         strange = [
             random_instance(chance, cls) for cls in CLASSES.values() if cls not in kinds and cls is not LostJournal
@@ -504,11 +504,11 @@ def admit(node1: NodeLinks, *voters: Voter, votes: bool = True) -> None:
     node1.links.change_members(Membership(1, nodes, votes, (own, *voters)))
 
 
-def hears(node1: NodeLinks, sender: Sender, identity: int = 0) -> bool:
+def hears(node1: NodeLinks, sender: Sender, identity: int = 0, *, asks: bool = False) -> bool:
     """Whether the learner gets a message of this sender, whose node knows this identity of its cluster."""
-    fetch = FetchSnapshot(sender.node, 0, 0)
-    frames = [encode_header(Header(identity)), encode_peer_packet(sender, [fetch])]
-    return node1.deliver(Role.LEARNER, frames) == [fetch]
+    message = FetchSnapshot(sender.node, 0, 0) if asks else Accepted(Ballot(1, PEER), sender.node, 1)
+    frames = [encode_header(Header(identity)), encode_peer_packet(sender, [message])]
+    return node1.deliver(Role.LEARNER, frames) == [message]
 
 
 def test_a_new_member_that_does_not_know_the_cluster_yet_is_heard_only_as_the_log_names_it(node1: NodeLinks) -> None:
@@ -587,5 +587,7 @@ def test_a_new_node_hears_everybody_of_its_cluster_until_it_votes(node1: NodeLin
     members = [Voter(node, node1.links.endpoints[node]) for node in (PEER, OTHER)]
     admit(node1, *members, votes=False)
     assert hears(node1, replaced, 5)
+    assert hears(node1, Sender(CLUSTER, OTHER, KNOWN[OTHER]), 5, asks=True)
+    assert not hears(node1, replaced, 5, asks=True), "it may wait to be admitted, for which it must know nothing"
     admit(node1, *members)
     assert not hears(node1, replaced, 5)

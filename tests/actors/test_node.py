@@ -28,6 +28,7 @@ from lessor.transport.endpoints import of_role, parse
 from lessor.transport.feed import FeedSubscriber
 from lessor.transport.ports import AddressInUse
 
+from ..support.shortages import refuse_thread
 from ..support.sockets import HOST, Asker, counter, free_endpoints, free_port, is_free, make_context, status_of
 from ..support.waiting import until
 from .conftest import Nodes
@@ -271,7 +272,7 @@ def test_a_failing_node_ends_as_soon_as_a_thread_can_start_for_that(
     def refuse_twice(thread: threading.Thread) -> None:
         if thread.name == "lessor-stop" and len(refused) < 2:
             refused.append(thread)
-            raise RuntimeError("can't start new thread")
+            refuse_thread()
         start(thread)
 
     monkeypatch.setattr(threading.Thread, "start", refuse_twice)
@@ -327,13 +328,18 @@ def test_three_nodes_can_lose_any_one_of_them_without_losing_a_lease(nodes: Make
 def test_a_leader_that_is_stopped_hands_over_first(nodes: Make) -> None:
     three = nodes(3)
     three.start()
-    leader = three.leader()
-    proposers: list[Any] = []
-    three.running[leader].ask_for_report(Role.PROPOSER, proposers.append)
-    until(lambda: proposers, "the proposer to answer")
-    assert proposers[0].core.stage is Stage.LEADER
+
+    def leading() -> tuple[int, Any] | None:
+        """Return the leader and its proposer, None if another node has been elected meanwhile."""
+        leader = three.leader()
+        proposers: list[Any] = []
+        three.running[leader].ask_for_report(Role.PROPOSER, proposers.append)
+        until(lambda: proposers, "the proposer to answer")
+        return (leader, proposers[0]) if proposers[0].core.stage is Stage.LEADER else None
+
+    leader, proposer = until(leading, "a leader that still leads when its proposer answers")
     three.stop(leader)
-    assert proposers[0].core.stage is Stage.FOLLOWER
+    assert proposer.core.stage is Stage.FOLLOWER
 
 
 def test_three_nodes_have_growing_tokens_after_a_restart_of_all(nodes: Make) -> None:  # P5

@@ -48,10 +48,8 @@ def test_no_lease_is_lost_or_granted_twice_while_each_node_is_replaced(program: 
 
 
 @pytest.mark.timeout(900)
-def test_nodes_killed_while_the_members_change_lose_nothing(program: Program) -> None:
+def test_nodes_killed_while_the_members_change_lose_nothing(program: Program, chance: random.Random) -> None:
     """Between a change and its installation anybody may die: the leader, a follower, or the new node."""
-    seed = random.randrange(2**32)
-    chance = random.Random(seed)
     with working_cluster(program) as (cluster, load):
         for epoch, node in enumerate(cluster.nodes, start=1):
             lose_disk(cluster, node)
@@ -62,6 +60,6 @@ def test_nodes_killed_while_the_members_change_lose_nothing(program: Program) ->
             cluster.kill(victim)
             cluster.restart(victim)
             done = finish(command)
-            assert (done.code, done.err) == (0, ""), f"seed {seed}"
+            assert (done.code, done.err) == (0, "")
             assert done.json["epoch"] == epoch
-    assert load.wrong == [], f"seed {seed}"
+    assert load.wrong == []

@@ -60,12 +60,19 @@ def test_a_restored_cluster_has_what_was_kept_and_newer_tokens(
     assert done.json["directories"] == {"1": str(tmp_path / "new" / "node1")}
     assert done.json["tokens_above"] > later + limits.NUMBERS_SKIPPED // 2
     with lessor.embedded(tmp_path / "new" / "node1") as node, lessor.connect(node.endpoints) as new:
-        assert new.try_acquire("never seen before") is None, "leases of the old cluster may still be held"
         assert new.acquire("never seen before", timeout=60).token > done.json["tokens_above"]
         assert new.try_acquire("nightly") is None, "its lease in the backup lasts 30 s"
         assert [semaphore.name for semaphore in new.semaphores()] == ["workers"]
-        (status,) = ask_status([node.endpoints]).answers
+        (status,) = ask_status([node.endpoints], timeout=60).answers
         assert status.identity == done.json["cluster_id"]
+
+
+def test_a_restored_cluster_grants_nothing_until_the_longest_lease_is_over(
+    backup: Path, restore: Callable[..., Any], tmp_path: Path
+) -> None:
+    assert restore(backup, "--longest-lease", "1h").code == exit_codes.OK
+    with lessor.embedded(tmp_path / "new" / "node1") as node, lessor.connect(node.endpoints) as new:
+        assert new.try_acquire("never seen before") is None, "leases of the old cluster may still be held"
 
 
 def test_three_nodes_start_from_a_backup_of_another_cluster(backup: Path, run: Run, tmp_path: Path) -> None:
@@ -192,7 +199,7 @@ def test_only_its_user_can_read_a_backup(backup: Path) -> None:
 
 
 def test_a_file_says_in_its_second_line_what_is_in_it(backup: Path, service: str) -> None:
-    (status,) = ask_status([service]).answers
+    (status,) = ask_status([service], timeout=60).answers
     described = json.loads(backup.read_bytes().split(b"\n")[1])
     assert (described["cluster"], described["cluster_id"]) == (status.cluster, status.identity)
 

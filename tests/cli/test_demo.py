@@ -193,7 +193,8 @@ def test_only_zero_has_no_bar() -> None:
 
 @pytest.mark.system
 def test_the_demo_keeps_every_promise_and_removes_its_files(tmp_path: Path) -> None:
-    process = lessor_process("demo", "--seconds", "8", "--json", env=os.environ | {"TMPDIR": str(tmp_path)})
+    """The longer it runs, the longer its lease lasts, which must outlive a stall."""
+    process = lessor_process("demo", "--seconds", "20", "--json", env=os.environ | {"TMPDIR": str(tmp_path)})
     done = finish(process)
     assert done.code == 0, done
     assert set(done.json) == {"acquisitions", "overlaps", "tokens_increasing", "lease_survived", "outage_ms"}

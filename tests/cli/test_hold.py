@@ -9,6 +9,7 @@ import pytest
 import lessor
 from lessor.cli import exit_codes
 
+from ..support.progress import without_progress
 from .commands import NOBODY, Run, finish, lessor_process, read_until, run_process
 
 pytestmark = pytest.mark.system
@@ -32,7 +33,7 @@ def test_hold_prints_its_token_and_releases_at_a_signal(
     assert line.endswith(", extended by each renewal\n")
     process.send_signal(number)
     done = finish(process)
-    assert (done.code, done.out, done.err) == (exit_codes.OK, "released 'x'\n", "")
+    assert (done.code, done.out, without_progress(done.err)) == (exit_codes.OK, "released 'x'\n", "")
     assert client.describe("x") == []
 
 
@@ -57,7 +58,8 @@ def test_hold_reports_a_lost_lease(service: str, client: lessor.Client) -> None:
     client.break_lease(token, "host h7 is gone")
     done = finish(process)
     assert done.code == exit_codes.LEASE_LOST
-    assert done.err == "lessor hold: the lease on 'x' is lost: an operator broke it: host h7 is gone\n"
+    told = "lessor hold: the lease on 'x' is lost: an operator broke it: host h7 is gone\n"
+    assert without_progress(done.err) == told
     assert (done.json["kind"], done.json["why"]) == ("lost", "an operator broke it: host h7 is gone")
 
 

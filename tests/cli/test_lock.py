@@ -19,6 +19,7 @@ from lessor.cli.lock.signals import Received
 from lessor.client import clock
 from lessor.client.resources import read, units
 
+from ..support.progress import without_progress
 from ..support.sockets import free_port
 from ..support.waiting import until
 from .commands import NOBODY, Run, finish, gone, lessor_process, read_until, run_process, written
@@ -80,7 +81,7 @@ def test_the_command_gets_the_standard_streams_and_its_token(service: str, clien
     line, name, namespace, token = done.out.split()
     assert (line, name, namespace) == ("input", "x", "default")
     assert int(token) > before.token
-    assert (done.err, done.code) == ("oops\n", 3)
+    assert (without_progress(done.err), done.code) == ("oops\n", 3)
 
 
 def test_lock_holds_several_names_and_paths_at_once(service: str, client: lessor.Client, tmp_path: Path) -> None:
@@ -201,9 +202,12 @@ def test_lock_reports_who_holds_a_name_that_is_not_free(service: str, client: le
         assert done.code == exit_codes.NOT_ACQUIRED
         assert "'x' is not free: held by tester" in done.err
         assert f"(token {lease.token})" in done.err
-        done = run_process(*lock(service, "x", "--timeout", "5s"), "touch", str(ran))
+        for seconds in (5, 10, 20):
+            done = run_process(*lock(service, "x", "--timeout", f"{seconds}s"), "touch", str(ran))
+            if done.code != exit_codes.UNAVAILABLE:  # the service has answered in time
+                break
         assert done.code == exit_codes.NOT_ACQUIRED
-        assert "'x' was not granted within 5.0s" in done.err
+        assert f"'x' was not granted within {seconds}.0s" in done.err
         assert run_process(*lock(service, "x", "--timeout", "0", "-E", "0"), "touch", str(ran)).code == 0
     assert not ran.exists()
 

@@ -1,7 +1,7 @@
 """`lessor member`: lists the members, and admits, replaces and removes nodes that run in this process."""
 
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -9,9 +9,12 @@ import pytest
 import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes, member
-from lessor.client.status import ask_status
+from lessor.client.status import ask_status, transfer_leadership
+from lessor.core.ballot import Ballot
+from lessor.core.wire import versions
 from lessor.transport.keys import make_key
 
+from ..support.elections import leading_ballot
 from ..support.keyed import Keyed
 from ..support.sockets import free_endpoints
 from ..support.waiting import until
@@ -42,16 +45,37 @@ class Members:
     def follower(self) -> int:
         return self.leader() % 3 + 1
 
+    def ballot(self) -> Ballot:
+        """Return the ballot of the present leader. Another one means that there was an election."""
+        return leading_ballot(self.endpoints[node] for node in self.nodes)
+
+    def stop(self) -> None:
+        while self.nodes:
+            self.nodes.popitem()[1].stop()
+
     def status(self) -> str:
         return self._run("status", "--endpoints", ",".join(self.endpoints.values()), "--request-timeout", "60").out
 
 
 @pytest.fixture
-def members(tmp_path: Path, run: Run) -> Iterator[Members]:
-    three = Members(tmp_path, run, 3)
-    yield three
-    for node in three.nodes.values():
-        node.stop()
+def make(tmp_path: Path, run: Run) -> Iterator[Callable[[], Members]]:
+    """A function that starts a cluster of three nodes, in place of the last one."""
+    made: list[Members] = []
+
+    def start() -> Members:
+        for each in made:
+            each.stop()
+        made.append(Members(tmp_path / f"cluster{len(made)}", run, 3))
+        return made[-1]
+
+    yield start
+    for each in made:
+        each.stop()
+
+
+@pytest.fixture
+def members(make: Callable[[], Members]) -> Members:
+    return make()
 
 
 def test_a_node_with_a_new_disk_replaces_the_one_with_its_number(
@@ -72,13 +96,24 @@ def test_a_node_with_a_new_disk_replaces_the_one_with_its_number(
         assert members.run("replace", str(node), "--json").json["epoch"] == 1
         assert lease.release()
     assert "lessor member" not in members.status()
-    again = members.run("replace", str(node))
+
+    def replaced_again() -> Done | None:
+        """Return None if the node has been elected meanwhile. Then it hands over first."""
+        done = members.run("replace", str(node))
+        if f"node {node} leads" not in done.err:
+            return done
+        transfer_leadership(members.endpoints[node], 0, 60)
+        return None
+
+    again = until(replaced_again, "another node leads")
     assert f"node {node} is a member with this data directory already" in again.err
     assert again.code == exit_codes.FAILED
 
 
 def test_the_old_disk_of_a_replaced_node_is_no_longer_a_member(members: Members) -> None:
     node = members.follower()
+    at = members.endpoints[node]
+    until(lambda: ask_status([at], 60).answers[0].state_version >= versions.MEMBERS_CHANGE, "all have run this release")
     members.nodes.pop(node).stop()
     members.nodes[node] = members.started(node, "new", joins=True)
     assert members.run("replace", str(node)).code == exit_codes.OK
@@ -117,20 +152,32 @@ def test_no_change_makes_a_wrong_address_final(members: Members) -> None:
     assert f"at {wrong} by that of node {node}: restart the one that is wrong" in refused.err
 
 
-def test_an_impossible_change_is_refused_with_the_reason(members: Members) -> None:
-    leader = members.leader()
-    for arguments, reason in {
-        ("remove", str(leader)): f"node {leader} leads: let another node lead first",
-        ("remove", "7"): "node 7 is not a member: the members are 1, 2, 3",
-        ("replace", "7"): "no node 7 answers: start it with --join",
-    }.items():
-        done = members.run(*arguments)
-        assert done.code == exit_codes.FAILED
-        assert reason in done.err
-    gone, kept = (node for node in members.nodes if node != leader)
-    members.nodes.pop(gone).stop()
-    refused = members.run("remove", str(kept))
-    assert f"only {leader} would: start node {gone} first, or remove it" in refused.err
+def test_an_impossible_change_is_refused_with_the_reason(make: Callable[[], Members]) -> None:
+    def all_refused() -> bool:
+        """Return False if another leader was elected meanwhile: then one node may have been removed."""
+        members = make()
+        ballot = members.ballot()
+        leader = ballot.node
+        gone, kept = (node for node in members.nodes if node != leader)
+
+        def refused(reason: str, *change: str) -> bool:
+            done = members.run(*change)
+            if members.ballot() != ballot:
+                return False
+            assert done.code == exit_codes.FAILED
+            assert reason in done.err
+            return True
+
+        if (
+            refused(f"node {leader} leads: let another node lead first", "remove", str(leader))
+            and refused("node 7 is not a member: the members are 1, 2, 3", "remove", "7")
+            and refused("no node 7 answers: start it with --join", "replace", "7")
+        ):
+            members.nodes.pop(gone).stop()
+            return refused(f"only {leader} would: start node {gone} first, or remove it", "remove", str(kept))
+        return False
+
+    until(all_refused, "a cluster that keeps its leader")
 
 
 @pytest.mark.parametrize("kind", ["list", "remove"])

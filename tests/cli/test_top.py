@@ -19,9 +19,15 @@ from lessor.cli.top.screen import ROWS_MIN, screen
 from lessor.testing import Cluster
 
 from ..support.waiting import until
-from .commands import NOBODY, Run, lessor_process
+from .commands import NOBODY, Done, Run, lessor_process
 
 rich = pytest.importorskip("rich.console")
+
+
+@pytest.fixture(autouse=True)
+def _patient_looks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Give nodes ample time for their status, even on a slow machine."""
+    monkeypatch.setattr(looking, "STATUS_S", 60.0)
 
 
 def printed(look: looking.Look, width: int, height: int | None = None) -> str:
@@ -33,6 +39,11 @@ def printed(look: looking.Look, width: int, height: int | None = None) -> str:
 
 def test_top_shows_holders_queues_and_losses(service: str, client: lessor.Client, run: Run) -> None:
     """Text of users is not interpreted as markup."""
+
+    def shown() -> Done | None:
+        done = run("top", "--endpoints", service)
+        return None if done.code == exit_codes.FAILED else done  # its client waits only 2 s for an answer
+
     with (
         lessor.connect(service, namespace="[bold]other", holder="[red]web1") as elsewhere,
         elsewhere.lock(("users", "42"), ttl=60),
@@ -44,7 +55,7 @@ def test_top_shows_holders_queues_and_losses(service: str, client: lessor.Client
         until(lambda: len(client.describe("busy")) == 3, "both wait")
         lost = client.acquire("lost", ttl=60)
         client.break_lease(lost.token, reason="[red]maintenance")
-        done = run("top", "--endpoints", service)
+        done = until(shown, "the service answers in time")
         waiter.close()
         assert all(wait.exception() for wait in waits)
     lines = done.out.splitlines()

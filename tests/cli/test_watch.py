@@ -19,6 +19,7 @@ from lessor.client.resources import write
 from lessor.client.sansio.watch import Missed, Told
 from lessor.core.wire.events import Event
 
+from ..support.progress import without_progress
 from ..support.sockets import free_port
 from .commands import NOBODY, Run, finish, lessor_process, read_until
 
@@ -193,7 +194,7 @@ def test_watch_prints_one_readable_line_for_each_event(service: str, client: les
     assert line.split()[2:] == ["granted", "x", "token", str(lease.token), "tester", "for", "30.0s"]
     assert "\x1b" not in line, "no colours without a terminal"
     assert done.code == exit_codes.INTERRUPTED
-    assert done.err == ""
+    assert without_progress(done.err) == ""
 
 
 def test_watch_reports_and_waits_for_a_service_that_is_down() -> None:

@@ -9,6 +9,7 @@ import threading
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractContextManager
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -192,3 +193,26 @@ def test_workers_of_an_asyncio_client_that_are_collected_leave_no_task(node: Emb
                     pass
 
     asyncio.run(body())
+
+
+def test_a_watch_of_an_asyncio_client_can_be_closed_after_its_feed_was_collected(node: Embedded) -> None:
+    async def body() -> None:
+        async with lessor.aio.connect(node.endpoints, "collected watch") as client, client.watch("x") as watch:
+            collected = watch._finalizer
+            assert collected is not None
+            collected()
+            await watch.close()
+            assert watch.closed
+
+    asyncio.run(body())
+
+
+def test_workers_whose_watch_fails_to_close_release_their_tasks(
+    client: lessor.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    workers = client.workers(["x", "y"], 2, ttl=600)
+    assert workers.take(timeout=60)
+    monkeypatch.setattr(type(workers._watch), "close", mock.Mock(side_effect=RuntimeError("interrupted")))
+    with pytest.raises(RuntimeError, match="interrupted"):
+        workers.close()
+    assert client.leases() == []

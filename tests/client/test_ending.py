@@ -13,6 +13,7 @@ import lessor
 from lessor.actors.embedded import Embedded
 
 from ..support.patience import UNHURRIED
+from ..support.progress import without_progress
 from ..support.sockets import free_port
 from ..support.waiting import until
 
@@ -38,7 +39,7 @@ def run_with_normal_exit(program: str, *arguments: str) -> str:
         check=False,
         env={**os.environ, "PYTHONFAULTHANDLER": "1"},
     )
-    assert (ended.returncode, ended.stderr) == (0, "")
+    assert (ended.returncode, without_progress(ended.stderr)) == (0, "")
     return ended.stdout.strip()
 
 

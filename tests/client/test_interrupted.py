@@ -17,6 +17,7 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 
+from ..support.progress import without_progress
 from ..support.waiting import until
 
 
@@ -199,5 +200,5 @@ def test_a_program_whose_jobs_hit_their_time_limit_can_keep_taking_the_lock(node
     ended = subprocess.run(
         [sys.executable, "-c", TIMED, node.endpoints], capture_output=True, text=True, timeout=200, check=False
     )
-    assert (ended.returncode, ended.stderr) == (0, "")
+    assert (ended.returncode, without_progress(ended.stderr)) == (0, "")
     assert int(ended.stdout) > 0

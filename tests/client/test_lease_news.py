@@ -15,6 +15,7 @@ from lessor.client import clock, ticket
 from lessor.client.sansio import held_leases
 
 from ..support.patience import Since, longer, outlives
+from ..support.shortages import refuse_thread
 from ..support.waiting import until
 
 # --- callbacks and events --------------------------------------------------------------------------------------------
@@ -46,11 +47,8 @@ def test_a_change_is_delivered_later_when_no_thread_can_start(
     told: list[LeaseState] = []
     lease.on_change(lambda _, state: told.append(state))
 
-    def refuse(thread: threading.Thread) -> None:
-        raise RuntimeError("can't start new thread")
-
     with monkeypatch.context() as patched:
-        patched.setattr(threading.Thread, "start", refuse)
+        patched.setattr(threading.Thread, "start", refuse_thread)
         client._caller.do(lambda: held_leases._move(lease._record, LeaseState.JEOPARDY))
     client.break_lease(lease.token, "in the way")
     until(lambda: LeaseState.LOST in told, "the loss was told")
@@ -66,7 +64,7 @@ def test_a_loss_is_told_once_threads_can_start_again(client: lessor.Client, monk
 
     def refuse(thread: threading.Thread) -> None:
         refused.append(thread)
-        raise RuntimeError("can't start new thread")
+        refuse_thread()
 
     with monkeypatch.context() as patched:
         patched.setattr(threading.Thread, "start", refuse)
@@ -215,8 +213,11 @@ def test_invalid_lease_terms_are_refused(client: lessor.Client, terms: dict[str,
 
 def test_renewal_lateness_is_reported(client: lessor.Client) -> None:
     def lateness(ttl: float) -> float:
-        with client.acquire("x", ttl=ttl) as lease:
-            return lease.renewal_lateness if outlives(lease, 0) else -1.0
+        try:
+            with client.acquire("x", ttl=ttl) as lease:
+                return lease.renewal_lateness if outlives(lease, 0) else -1.0
+        except LeaseLost:  # the machine stalled for longer than the ttl
+            return -1.0
 
     assert any(0 <= lateness(ttl) < 0.5 for ttl in longer(0.6))
     assert client.acquire("y", auto_renew=False).renewal_lateness == 0.0

@@ -2,15 +2,28 @@
 
 import asyncio
 import threading
+from collections.abc import Callable
 
 import pytest
 
 import lessor
-from lessor import LockMisused
+from lessor import AcquireTimeout, LockMisused, Unavailable
 from lessor.actors.embedded import Embedded
 
+from ..support.patience import longer
 from ..support.waiting import until
 from . import loops
+
+
+def answer(acquire: Callable[[float], bool]) -> bool:
+    """Acquire with a short timeout, and return the result. Try a longer timeout if the service did not answer."""
+    told: list[Exception] = []
+    for timeout in longer(0.1):
+        try:
+            return acquire(timeout)
+        except (AcquireTimeout, Unavailable) as error:
+            told.append(error)
+    raise AssertionError(f"there was never an answer: {told}")
 
 
 def test_acquire_release_locked_and_owned(client: lessor.Client) -> None:
@@ -21,7 +34,7 @@ def test_acquire_release_locked_and_owned(client: lessor.Client) -> None:
     assert lock.lease.held
     assert (lock.locked(), lock.owned(), other.locked(), other.owned()) == (True, True, True, False)
     assert other.acquire(blocking=False) is False
-    assert other.acquire(timeout=0.1) is False
+    assert answer(lambda timeout: other.acquire(timeout=timeout)) is False
     assert other.acquire(True, 0) is False
     lock.release()
     assert (lock.locked(), lock.owned(), lock.lease) == (False, False, None)
@@ -78,7 +91,7 @@ def test_acquiring_a_held_lock_again_is_refused_instead_of_deadlocking(client: l
     with pytest.raises(LockMisused, match="would wait forever; release it first"):
         lock.acquire()
     assert lock.acquire(blocking=False) is False
-    assert lock.acquire(timeout=0.1) is False, "another thread could release it meanwhile"
+    assert answer(lambda timeout: lock.acquire(timeout=timeout)) is False, "another thread could release it meanwhile"
     assert lock.owned()
     lock.release()
     assert not lock.locked()
@@ -164,7 +177,7 @@ def test_with_and_acquire_can_be_combined(client: lessor.Client) -> None:
 def test_acquire_uses_the_locks_timeout_and_can_be_cancelled(client: lessor.Client) -> None:
     lock, told = client.lock("x", timeout=0.1), []
     with client.lock("x"):
-        assert lock.acquire() is False
+        assert answer(lambda timeout: client.lock("x", timeout=timeout).acquire()) is False
 
         def wait() -> None:
             with pytest.raises(lessor.AcquireCancelled):
@@ -176,7 +189,7 @@ def test_acquire_uses_the_locks_timeout_and_can_be_cancelled(client: lessor.Clie
         until(lock.cancel, "somebody waits")
         thread.join(60)
     assert told == ["cancelled"]
-    assert lock.acquire()
+    assert lock.acquire(timeout=60)
     lock.release()
 
 

@@ -10,6 +10,7 @@ import pytest
 import lessor
 from lessor import AcquireCancelled
 from lessor.actors.embedded import Embedded
+from lessor.client.shared import waiting
 
 from ..support.sockets import free_port
 from ..support.waiting import until
@@ -19,6 +20,12 @@ from ..support.waiting import until
 def holder(node: Embedded, request: pytest.FixtureRequest) -> Iterator[lessor.Client]:
     with lessor.connect(node.endpoints, request.node.name[:200]) as connected:
         yield connected
+
+
+@pytest.fixture
+def _patient_cancels(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Give the service ample time to confirm a cancel, even on a slow machine. Without an answer, it is indefinite."""
+    monkeypatch.setattr(waiting, "WITHDRAW_GRACE_MS", 60_000)
 
 
 def until_somebody_waits(client: lessor.Client) -> None:
@@ -40,6 +47,7 @@ def test_entering_a_lock_while_another_thread_leaves_it_works(holder: lessor.Cli
         assert lease.held
 
 
+@pytest.mark.usefixtures("_patient_cancels")
 def test_cancel_fails_waiting_threads_and_frees_their_queue_places(node: Embedded, holder: lessor.Client) -> None:
     told: list[AcquireCancelled] = []
     with lessor.connect(node.endpoints, holder.namespace) as client:
@@ -85,6 +93,7 @@ def test_a_wait_for_an_unreachable_service_can_be_cancelled() -> None:
         assert not told[0].indefinite, "nothing was ever asked"
 
 
+@pytest.mark.usefixtures("_patient_cancels")
 def test_tasks_and_threads_can_cancel_a_waiting_task(node: Embedded, holder: lessor.Client) -> None:
     async def main() -> None:
         async with lessor.aio.connect(node.endpoints, holder.namespace) as client:

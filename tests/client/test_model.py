@@ -20,6 +20,7 @@ from lessor.client.refusals import refused
 from lessor.core.wire.results import ChainLink, DeadlockDetected
 
 from ..support.patience import free_in_time, timed_out_awaited
+from ..support.resumed import is_renewed
 
 KILLED = """
 import os, sys, lessor
@@ -345,17 +346,15 @@ def test_a_broken_lease_is_lost_with_the_operators_reason(play: Any) -> None:
 def test_resuming_with_a_ticket_moves_the_lease_with_its_details(play: Any) -> None:
     async def body(connect: Connect) -> None:
         owner, heir = connect(), connect()
-        lease = await owner.acquire([lessor.write("a", "b"), lessor.units("s", 2, limit=3)], ttl=5, data=b"d")
+        lease = await owner.acquire([lessor.write("a", "b"), lessor.units("s", 2, limit=3)], ttl=60, data=b"d")
         taken = await heir.resume(f" {lease.ticket()}\n")  # with white space, as read from a file
         assert (taken.token, taken.path, taken.data) == (lease.token, ("a", "b"), b"d")
         assert taken.resources == lease.resources
         assert await lost(lease) is Loss.TAKEN_OVER
         assert not await lease.release(), "and leaves it to whoever has it now"
         await owner.close()
-        before = taken.expire_time_unsafe()
-        async with asyncio.timeout(60):
-            while taken.expire_time_unsafe() < before + 100:  # until it is renewed
-                await heir.validate(taken.token)
+        await taken.renew()
+        assert await is_renewed(connect(), heir)
         await taken.shrink(1)
         assert await taken.release()
         with pytest.raises(lessor.LeaseLost):

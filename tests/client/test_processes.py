@@ -16,6 +16,7 @@ import lessor
 from lessor.actors.embedded import Embedded
 
 from ..support.patience import UNHURRIED
+from ..support.progress import without_progress
 
 
 @pytest.fixture
@@ -41,7 +42,7 @@ def run(program: str, observer: lessor.Client, tmp_path: Path) -> str:
             "IN": observer.namespace,
         },
     )
-    assert (ended.returncode, ended.stderr) == (0, "")
+    assert (ended.returncode, without_progress(ended.stderr)) == (0, "")
     return ended.stdout.strip()
 
 

@@ -9,17 +9,19 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 
 import pytest
 
 import lessor
 import lessor.aio
 from lessor.actors.embedded import Embedded
+from lessor.client.sansio.protocol import Protocol
 from lessor.client.sync import caller, engine
 from lessor.transport import sockets
 from lessor.transport.descriptors import NoDescriptors
 
-from ..support.shortages import Panic
+from ..support.shortages import Panic, refuse_thread
 
 START = "_start_joinable_thread" if hasattr(threading, "_start_joinable_thread") else "_start_new_thread"
 """What `threading.Thread` calls; its name changed in Python 3.13."""
@@ -65,13 +67,10 @@ def test_a_client_whose_thread_cannot_start_works_later_and_closes_quietly(
 ) -> None:
     """A container may limit the number of threads."""
 
-    def refuse(*_: object, **__: object) -> None:
-        raise RuntimeError("can't start new thread")
-
     with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
         with monkeypatch.context() as patched:
-            patched.setattr(threading, START, refuse)
-            patched.setattr(engine, "_thread", SimpleNamespace(start_new_thread=refuse))
+            patched.setattr(threading, START, refuse_thread)
+            patched.setattr(engine, "_thread", SimpleNamespace(start_new_thread=refuse_thread))
             with pytest.raises(RuntimeError, match="can't start new thread"):
                 client.acquire("job")
             if not again:
@@ -80,12 +79,8 @@ def test_a_client_whose_thread_cannot_start_works_later_and_closes_quietly(
             assert client.acquire("job", timeout=60).held
 
 
-@pytest.mark.parametrize("error", [MemoryError, Panic])
-def test_a_client_that_fails_for_want_of_memory_tells_everybody_once_there_is_some(
-    client: lessor.Client, monkeypatch: pytest.MonkeyPatch, error: type[BaseException]
-) -> None:
-    lease = client.acquire("x", ttl=600, timeout=60)
-    protocol = client._caller.protocol
+def let_fail(monkeypatch: pytest.MonkeyPatch, protocol: Protocol, error: type[BaseException]) -> None:
+    """Let the client fail when it receives something, and lack memory twice when it tells everybody."""
     fail_all, shortage = protocol.fail_all, iter([MemoryError, MemoryError])
 
     def fail(told: lessor.LessorError) -> None:
@@ -93,11 +88,16 @@ def test_a_client_that_fails_for_want_of_memory_tells_everybody_once_there_is_so
             raise lack
         fail_all(told)
 
-    def receive(*_: object) -> None:
-        raise error
-
     monkeypatch.setattr(protocol, "fail_all", fail)
-    monkeypatch.setattr(protocol, "receive", receive)
+    monkeypatch.setattr(protocol, "receive", mock.Mock(side_effect=error))
+
+
+@pytest.mark.parametrize("error", [MemoryError, Panic])
+def test_a_client_that_fails_for_lack_of_memory_tells_everybody_once_there_is_some(
+    client: lessor.Client, monkeypatch: pytest.MonkeyPatch, error: type[BaseException]
+) -> None:
+    lease = client.acquire("x", ttl=600, timeout=60)
+    let_fail(monkeypatch, client._caller.protocol, error)
     with pytest.raises(lessor.Unavailable, match="the client's thread failed"):
         client.describe("x")
     assert lease.lost.wait(60)
@@ -105,7 +105,7 @@ def test_a_client_that_fails_for_want_of_memory_tells_everybody_once_there_is_so
         client.describe("x")
 
 
-def test_nobody_waits_for_a_client_whose_thread_has_ended_without_a_word(
+def test_nobody_waits_for_a_client_whose_thread_has_ended_and_told_nobody(
     client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(caller, "LOOK_S", 0.05)
@@ -121,13 +121,10 @@ def test_nobody_waits_for_a_client_whose_thread_has_ended_without_a_word(
 def no_threads(monkeypatch: pytest.MonkeyPatch) -> Callable[[], AbstractContextManager[None]]:
     """Return a context in which no thread can be started."""
 
-    def refuse(*_: object, **__: object) -> None:
-        raise RuntimeError("can't start new thread")
-
     @contextmanager
     def shortage() -> Iterator[None]:
         with monkeypatch.context() as patched:
-            patched.setattr(threading, START, refuse)
+            patched.setattr(threading, START, refuse_thread)
             yield
 
     return shortage
@@ -154,19 +151,7 @@ def test_an_asyncio_client_that_fails_without_a_thread_tells_everybody(
     async def body() -> None:
         async with lessor.aio.connect(node.endpoints, "fails without a thread") as client:
             lease = await client.acquire("x", ttl=600, timeout=60)
-            shortage = iter([MemoryError])
-            fail_all = client._caller.protocol.fail_all
-
-            def fail(told: lessor.LessorError) -> None:
-                for lack in shortage:
-                    raise lack
-                fail_all(told)
-
-            def receive(*_: object) -> None:
-                raise Panic
-
-            monkeypatch.setattr(client._caller.protocol, "fail_all", fail)
-            monkeypatch.setattr(client._caller.protocol, "receive", receive)
+            let_fail(monkeypatch, client._caller.protocol, Panic)
             with no_threads(), pytest.raises(lessor.Unavailable, match="the client's engine failed"):
                 await asyncio.wait_for(client.describe("x"), 60)
             await asyncio.wait_for(lease.lost.wait(), 60)

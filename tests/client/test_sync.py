@@ -22,6 +22,7 @@ from lessor.core.wire.commands import Release
 from ..support.children import as_from_a_terminal
 from ..support.clients import clients
 from ..support.patience import Since, longer, outlives, timed_out
+from ..support.progress import without_progress
 from ..support.sockets import free_port
 from ..support.waiting import until
 
@@ -475,7 +476,7 @@ def run(program: str, *arguments: str) -> str:
             check=False,
             env={**os.environ, "PYTHONFAULTHANDLER": "1"},
         )
-    assert (ended.returncode, ended.stderr) == (0, "")
+    assert (ended.returncode, without_progress(ended.stderr)) == (0, "")
     return ended.stdout
 
 

@@ -11,6 +11,8 @@ import pytest
 import lessor
 from lessor import LockMisused
 from lessor.actors.embedded import Embedded
+from lessor.client.shared.with_statement import With
+from lessor.client.sync.lock import Entered
 
 from ..support.waiting import until
 from . import loops
@@ -44,6 +46,14 @@ async def aio_stacked(lock: Any) -> AsyncIterator[lessor.aio.Lease]:
     stack = AsyncExitStack()
     yield await stack.enter_async_context(lock)
     await stack.aclose()
+
+
+def leave(lock: lessor.Lock, refused: list[str]) -> None:
+    """Call `__exit__` without a `with`."""
+    try:
+        lock.__exit__(None, None, None)
+    except LockMisused as error:
+        refused.append(str(error))
 
 
 def in_threads(*steps: Callable[[], object]) -> None:
@@ -141,27 +151,50 @@ def test_release_in_another_thread_prefers_what_was_acquired_without_a_body(clie
 
 def test_an_exit_that_fits_several_entries_is_refused_and_releases_nothing(client: lessor.Client) -> None:
     """Whoever calls `__enter__` and `__exit__` alone gives no hint of which belong together, except by the thread."""
-    lock, refused = client.read_lock("x"), []
-
-    def leave() -> None:
-        try:
-            lock.__exit__(None, None, None)
-        except LockMisused as error:
-            refused.append(str(error))
-
+    lock = client.read_lock("x")
+    refused: list[str] = []
     leases = [lock.__enter__(), lock.__enter__()]
     with lock as own:
-        in_threads(leave)
+        in_threads(lambda: leave(lock, refused))
         assert len(refused) == 1
         assert refused[0].startswith("'x' was entered 2 times without a `with`, and not by whoever leaves it now")
         assert all(lease.held for lease in leases)
         lock.__exit__(None, None, None)
         assert [lease.held for lease in leases] == [True, False]
-        in_threads(leave)
+        in_threads(lambda: leave(lock, refused))
         assert [lease.held for lease in leases] == [False, False]
-        in_threads(leave)
+        in_threads(lambda: leave(lock, refused))
         assert len(refused) == 2
         assert own.held
+
+
+def test_of_two_exits_for_one_entry_one_is_refused(client: lessor.Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    lock, both, take_end = client.lock("x"), threading.Barrier(2), Entered.take_end
+    refused: list[str] = []
+
+    def meet(entered: Entered, this: With) -> bool:
+        both.wait(60)  # each thread has found the entry before either takes it
+        return take_end(entered, this)
+
+    monkeypatch.setattr(Entered, "take_end", meet)
+    lease = lock.__enter__()
+    in_threads(*[lambda: leave(lock, refused)] * 2)
+    assert not lease.held
+    assert len(refused) == 1
+
+
+def test_an_exit_that_another_function_has_loaded_does_not_belong_to_this_entry(client: lessor.Client) -> None:
+    lock = client.lock("x")
+
+    def load() -> Callable[..., None]:
+        return lock.__exit__
+
+    loaded = load()
+    lease = lock.__enter__()
+    lock.__exit__(None, None, None)
+    assert not lease.held
+    with pytest.raises(LockMisused, match="entered 0 times"):
+        loaded(None, None, None)
 
 
 def test_an_exit_that_was_kept_ends_one_entry_after_the_other(client: lessor.Client) -> None:

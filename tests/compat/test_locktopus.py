@@ -1,9 +1,6 @@
 """What users of Locktopus expect of sets of paths, with a restart or a new leader after each command."""
 
-import os
 import random
-import secrets
-import sys
 
 import pytest
 
@@ -384,17 +381,12 @@ def overlap(one: tuple[Resource, ...], other: tuple[Resource, ...]) -> tuple[boo
     return bool(pairs), any(a.mode != Mode.READ or b.mode != Mode.READ for a, b in pairs)
 
 
-def test_random_sets_never_conflict_overtake_or_wait_without_reason(
-    request: pytest.FixtureRequest, service: Service
-) -> None:
+def test_random_sets_never_conflict_overtake_or_wait_without_reason(chance: random.Random, service: Service) -> None:
     """Locktopus's endless search for collisions, extended by the root, the order and stuck waits.
 
     P3, P7: after each step, no two held claims conflict, and each waiting claim has an earlier one, held or waiting,
     that it must wait for.
     """
-    seed = int(os.environ.get("LESSOR_SEED") or secrets.randbits(32))
-    sys.stdout.write(f"to repeat: LESSOR_SEED={seed} pytest '{request.node.nodeid}'\n")
-    chance = random.Random(seed)
     users = [service.user(timeout=1800) for _ in range(4)]
     alive: list[tuple[Turn, tuple[Resource, ...]]] = []
     for _ in range(60):

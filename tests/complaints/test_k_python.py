@@ -14,6 +14,7 @@ from lessor.core.wire.commands import Renew
 
 from ..support.fake_service import World
 from ..support.patience import timed_out
+from ..support.progress import without_progress
 from ..support.tidy import ROOT
 from .conftest import Make, Run
 from .worlds import TTL_MS, held, queued, requests
@@ -44,7 +45,7 @@ def test_kazoo_and_grpc_hang_after_a_fork(run: Run) -> None:
     assert client.try_acquire("x") is None
 """
     done = run(FORKED.replace("{child}", child.strip()))
-    assert (done.returncode, done.stderr) == (0, "")
+    assert (done.returncode, without_progress(done.stderr)) == (0, "")
 
 
 # --- asyncio ---------------------------------------------------------------------------------------------------------

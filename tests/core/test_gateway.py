@@ -1,6 +1,7 @@
 """The gateway: every request is answered once, uncertain outcomes are reported, and requests in flight are limited."""
 
 import dataclasses
+import random
 
 import pytest
 
@@ -45,7 +46,6 @@ from lessor.core.wire.results import (
 )
 
 from ..support.gateways import ALICE, BOB, MINE, Recorder, claim, request, status
-from ..support.sockets import seeded
 
 
 @pytest.fixture
@@ -152,9 +152,8 @@ def test_two_clients_with_the_same_request_numbers_get_their_own_answers(leader:
     ]
 
 
-def test_whatever_happens_every_request_is_answered_exactly_once() -> None:
+def test_whatever_happens_every_request_is_answered_exactly_once(chance: random.Random) -> None:
     """A request is pending until its answer; at the end, a change of leader answers the remaining ones."""
-    chance = seeded("every_request_is_answered_exactly_once")
     recorder = Recorder()
     asked: list[tuple[Connection, int]] = []
     leading = NO_BALLOT

@@ -1,9 +1,5 @@
-"""Fixtures of the fencing tests: a node, a holder that is paused and overtaken, a database, repeatable randomness."""
+"""Fixtures of the fencing tests: a node, a holder that is paused and overtaken, and a database."""
 
-import os
-import random
-import secrets
-import sys
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -50,11 +46,3 @@ def open_postgres(postgres_host: str) -> Iterator[Callable[..., Any]]:
     yield connect
     for connection in made:
         connection.close()
-
-
-@pytest.fixture
-def chance(request: pytest.FixtureRequest) -> random.Random:
-    """Random numbers for one test. pytest shows the seed if the test fails."""
-    seed = int(os.environ.get("LESSOR_SEED") or secrets.randbits(32))
-    sys.stdout.write(f"to repeat: LESSOR_SEED={seed} pytest '{request.node.nodeid}'\n")
-    return random.Random(seed)

@@ -1,9 +1,5 @@
-"""Fixtures of the storage tests: a data directory, and a random generator whose seed is printed after a failure."""
+"""Fixtures of the storage tests: a data directory and its store."""
 
-import os
-import random
-import secrets
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,19 +10,6 @@ from lessor.storage.directory import DataDirectory, Identity
 from ..support import postgres
 from .histories import ALICE
 from .stores import url_of
-
-
-@pytest.fixture
-def seed(request: pytest.FixtureRequest) -> int:
-    """The random seed of a test, printed only if the test fails."""
-    seed = int(os.environ.get("LESSOR_SEED") or secrets.randbits(32))
-    sys.stdout.write(f"to repeat: LESSOR_SEED={seed} pytest '{request.node.nodeid}'\n")
-    return seed
-
-
-@pytest.fixture
-def chance(seed: int) -> random.Random:
-    return random.Random(seed)
 
 
 @pytest.fixture

@@ -7,6 +7,6 @@ class Panic(BaseException):
     """As from a library in Rust that runs out of memory."""
 
 
-def refuse_thread(*_: object) -> NoReturn:
-    """Replace `threading.Thread.start`."""
+def refuse_thread(*_: object, **__: object) -> NoReturn:
+    """Replace `threading.Thread.start`, or what it calls."""
     raise RuntimeError("can't start new thread")

@@ -1,11 +1,8 @@
 """Peers for a node's sockets: a client that sends exactly what it is told, and raw TCP with invalid ZMTP."""
 
-import os
-import random
 import secrets
 import socket
 import struct
-import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -47,13 +44,6 @@ def encrypted(socket: Any, endpoint: str) -> Any:
     socket.setsockopt(zmq.CURVE_SECRETKEY, zmq.curve_keypair()[1])
     socket.bind(endpoint)
     return socket
-
-
-def seeded(name: str) -> random.Random:
-    """Return random numbers for one test, seeded by LESSOR_SEED if set; a failing test prints how to repeat them."""
-    seed = int(os.environ.get("LESSOR_SEED") or secrets.randbits(32))
-    sys.stdout.write(f"to repeat: LESSOR_SEED={seed} pytest -m '' -k {name}\n")
-    return random.Random(seed)
 
 
 _reserved: list[ReservedPorts] = []

@@ -17,11 +17,11 @@ from lessor.transport.endpoints import of_role, parse
 from lessor.transport.feed import FeedSubscriber
 from lessor.transport.sockets import Context
 
+from .seeds import seeded
 from .sockets import (
     RawPeer,
     counter,
     make_context,
-    seeded,
     status_of,
     zmtp_frame,
 )

@@ -55,10 +55,8 @@ def all_held(endpoints: str) -> dict[str, int]:
         return {lease.name: lease.token for lease in client.leases()}
 
 
-def test_answered_grants_survive_the_kill_of_any_node(cluster: LocalCluster) -> None:
+def test_answered_grants_survive_the_kill_of_any_node(cluster: LocalCluster, chance: random.Random) -> None:
     """P2, P5: each node in turn gets SIGKILL at a random moment, while leases are granted."""
-    seed = random.randrange(2**32)
-    chance = random.Random(seed)
     with Grants(cluster.endpoints, "a") as one, Grants(cluster.endpoints, "b") as two:
         for node in chance.sample(cluster.nodes, 3):
             cluster.wait_until(one.has_at_least(len(one.answered) + chance.randrange(1, 20)), "grants")
@@ -69,7 +67,7 @@ def test_answered_grants_survive_the_kill_of_any_node(cluster: LocalCluster) -> 
     assert one.errors + two.errors == []
     answered = one.answered | two.answered
     held = all_held(cluster.endpoints)
-    assert {name: held.get(name) for name in answered} == answered, f"seed {seed}"
+    assert {name: held.get(name) for name in answered} == answered
     assert len(set(held.values())) == len(held), "no token was given twice"
 
 

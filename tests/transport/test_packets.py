@@ -24,7 +24,6 @@ from lessor.transport.packets import (
     split,
 )
 
-from ..support.sockets import seeded
 from ..support.wire_values import CLASSES, random_instance
 
 SENDER = Sender(cluster=7, node=2, incarnation=INT_MAX)
@@ -38,8 +37,7 @@ def some_values(chance: random.Random, count: int) -> list[Any]:
 # --- round trips -----------------------------------------------------------------------------------------------------
 
 
-def test_every_kind_of_message_is_unchanged_after_encoding_and_decoding() -> None:
-    chance = seeded("every_kind_of_message")
+def test_every_kind_of_message_is_unchanged_after_encoding_and_decoding(chance: random.Random) -> None:
     for cls in CLASSES.values():
         messages = [random_instance(chance, cls) for _ in range(5)]
         assert decode_packet(encode_packet(messages)) == messages
@@ -145,8 +143,9 @@ def test_a_packet_cut_off_anywhere_is_malformed(decode: Callable[[bytes], Any]) 
 
 
 @pytest.mark.parametrize("decode", [decode_packet, decode_peer_packet])
-def test_random_and_damaged_bytes_raise_nothing_but_malformed(decode: Callable[[bytes], Any]) -> None:
-    chance = seeded("random_and_damaged_bytes")
+def test_random_and_damaged_bytes_raise_nothing_but_malformed(
+    chance: random.Random, decode: Callable[[bytes], Any]
+) -> None:
     for _ in range(1500):
         data = bytearray(encode_peer_packet(SENDER, some_values(chance, chance.randrange(4))))
         if decode is decode_packet or chance.random() < 0.2:

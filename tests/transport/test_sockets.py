@@ -1,5 +1,6 @@
 """Sockets: queues are limited, nothing is queued for an absent peer, and connection events are reported."""
 
+import itertools
 import socket as socketlib
 import threading
 from collections.abc import Callable
@@ -33,6 +34,7 @@ from ..support.waiting import until
 
 FEW = 20
 KILOBYTES = bytes(64 * 1024)
+LOOK_S = 0.02
 
 
 def arrived(socket: Socket, what: str = "a message") -> list[list[bytes]]:
@@ -331,8 +333,13 @@ def test_a_subscriber_finds_a_publisher_that_starts_later_or_restarts(context: C
             assert arrived(feed) == [[b"topic", b"news"]]
 
 
-def test_a_client_connects_anew_behind_a_proxy_that_accepted_it_too_early(context: Context) -> None:
+def test_a_client_connects_anew_behind_a_proxy_that_accepted_it_too_early(
+    context: Context, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The first connection ends at something that never speaks, as a proxy whose node does not run yet."""
+    soon_s = sockets.HANDSHAKE_MS / 2_000
+    monkeypatch.setattr(sockets, "HANDSHAKE_MS", 600_000)  # ZeroMQ itself would connect anew after this time
+    looks = itertools.count(1)
     with socketlib.create_server((HOST, 0)) as proxy:
         client, monitor = watched_dealer(context, f"tcp://{HOST}:{proxy.getsockname()[1]}")
         silent, _ = proxy.accept()
@@ -340,12 +347,13 @@ def test_a_client_connects_anew_behind_a_proxy_that_accepted_it_too_early(contex
 
         def next_connection() -> socketlib.socket | None:
             assert not send(client, [b"hello"])
+            assert next(looks) * LOOK_S <= soon_s, "it takes too long, even without the time of a stall"
             try:
                 return proxy.accept()[0]
             except BlockingIOError:
                 return None
 
-        again = until(next_connection, "another connection", timeout=sockets.HANDSHAKE_MS / 2_000)
+        again = until(next_connection, "another connection", every=LOOK_S)
         again.setblocking(True)
         with RawPeer(again) as node:
             node.greet(b"ROUTER")

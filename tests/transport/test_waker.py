@@ -114,7 +114,7 @@ def test_a_ring_after_the_end_writes_to_no_other_file(waker: Waker, tmp_path: Pa
 
 
 def test_a_descriptor_is_closed_only_after_the_last_call_that_writes_to_it(waker: Waker) -> None:
-    """Another thread may be in the midst of such a call, and has told the system the number already."""
+    """Another thread may be making such a call, and has told the system the number already."""
     written_to = [each for each in vars(waker).values() if isinstance(each, int)].pop()
     waker.close()
     os.fstat(written_to)

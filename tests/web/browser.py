@@ -25,6 +25,9 @@ QUIET = (
     "--disable-component-update --disable-sync --disable-default-apps --remote-debugging-port=0"
 ).split()
 
+PAGE_HAS_CHANGED = -32_000
+"""The code of the error if the script's page ends before its answer is sent."""
+
 
 class Page:
     """One tab."""
@@ -34,22 +37,30 @@ class Page:
         self._number = 0
 
     def call(self, method: str, **parameters: Any) -> dict[str, Any]:
+        answer = self._ask(method, parameters)
+        assert "error" not in answer, answer
+        result: dict[str, Any] = answer["result"]
+        return result
+
+    def _ask(self, method: str, parameters: dict[str, Any]) -> dict[str, Any]:
         self._number += 1
         self._connection.send(json.dumps({"id": self._number, "method": method, "params": parameters}))
         while True:
-            told = json.loads(self._connection.recv(timeout=60))
+            told: dict[str, Any] = json.loads(self._connection.recv(timeout=60))
             if told.get("id") == self._number:
-                assert "error" not in told, told
-                result: dict[str, Any] = told["result"]
-                return result
+                return told
 
     def open(self, address: str, width: int = 1_400, height: int = 900) -> None:
         self.call("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False)
         self.call("Page.navigate", url=address)
 
     def run(self, script: str) -> Any:
-        """Run JavaScript, and return its value, or None if it failed, as it does before the page is loaded."""
-        found = self.call("Runtime.evaluate", expression=script, returnByValue=True, awaitPromise=True)
+        """Run JavaScript, and return its value, or None if it failed, as it does while another page is loaded."""
+        answer = self._ask("Runtime.evaluate", {"expression": script, "returnByValue": True, "awaitPromise": True})
+        if answer.get("error", {}).get("code") == PAGE_HAS_CHANGED:
+            return None
+        assert "error" not in answer, answer
+        found = answer["result"]
         return None if "exceptionDetails" in found else found["result"].get("value")
 
     def text(self, selector: str) -> str:

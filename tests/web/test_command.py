@@ -10,13 +10,14 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
-from websockets.sync.client import connect
+from websockets.sync.client import ClientConnection, connect
 
 import lessor
 from lessor.cli import exit_codes
 from lessor.cli.web import exposure
 
 from ..cli.commands import Done, finish, lessor_process, read_until, run_main
+from ..support.progress import without_progress
 from ..support.sockets import HOST, free_port
 
 pytestmark = pytest.mark.system
@@ -35,13 +36,22 @@ def running(service: str, *arguments: str) -> "Iterator[tuple[subprocess.Popen[s
         finish(process)
 
 
+def take(client: ClientConnection) -> int:
+    """Ask for the lock, and return its token. If the grant takes long, an answer without a token comes first."""
+    client.send(ASK)
+    told = json.loads(client.recv(timeout=60))
+    if told["state"] == "enqueued":
+        told = json.loads(client.recv(timeout=60))
+    return int(told["token"])
+
+
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_a_signal_ends_the_server_quietly_and_its_locks_stay(service: str, number: int) -> None:
     with running(service, "--port", "0") as (process, address), connect(f"ws://{address}/v1?namespace=ended") as client:
-        client.send(ASK)
-        token = json.loads(client.recv(timeout=60))["token"]
+        token = take(client)
         process.send_signal(number)
-        assert finish(process) == Done(exit_codes.OK, "", "")
+        done = finish(process)
+        assert (done.code, done.out, without_progress(done.err)) == (exit_codes.OK, "", "")
     with lessor.connect(service, "ended") as operator:
         assert [lease.token for lease in operator.describe("x")] == [token]
         operator.release(token)
@@ -52,8 +62,7 @@ def test_a_lock_outlives_a_killed_process_for_its_abandon_timeout(service: str) 
         running(service, "--port", "0", "--default-abandon-timeout", "20000") as (process, address),
         connect(f"ws://{address}/v1?namespace=killed") as client,
     ):
-        client.send(ASK)
-        token = json.loads(client.recv(timeout=60))["token"]
+        token = take(client)
         process.kill()
         process.wait()
     with lessor.connect(service, "killed") as operator:
@@ -74,8 +83,7 @@ def test_the_settings_of_locktopus_are_read_and_flags_override_them(
     with running(service, "-p", str(port), "--log-locks", "true") as (process, address):
         assert address == f"{HOST}:{port}"
         with connect(f"ws://{address}/v1?namespace=logged") as client:
-            client.send(ASK)
-            client.recv(timeout=60)
+            take(client)
             told = read_until(process, "namespace 'logged': 1 held, 0 waiting")
             client.send('{"action": "release"}')
             client.recv(timeout=60)
@@ -152,4 +160,5 @@ def test_open_event_streams_do_not_delay_the_end_of_the_server(service: str) -> 
         assert answer.readline() == b": watching\n"
         process.send_signal(signal.SIGTERM)
         assert answer.read() == b"\n"
-        assert finish(process) == Done(exit_codes.OK, "", "")
+        done = finish(process)
+        assert (done.code, done.out, without_progress(done.err)) == (exit_codes.OK, "", "")

@@ -54,6 +54,14 @@ def client(service: str) -> Iterator[lessor.Client]:
 
 
 @needs_browser
+def test_a_script_whose_page_ends_returns_nothing(web: Web, page: Page) -> None:
+    page.open(f"http://{web.address}/")
+    page.wait_for("#state", "node 1 leads")
+    assert page.run("location.reload(); new Promise(() => {})") is None
+    page.wait_for("#state", "node 1 leads")
+
+
+@needs_browser
 def test_a_lock_is_shown_with_its_holder_and_can_be_broken_with_a_reason(
     web: Web, page: Page, client: lessor.Client, service: str
 ) -> None:

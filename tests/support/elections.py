@@ -1,0 +1,19 @@
+"""Who leads, for tests of what a leader does: on a machine that stalls, another node may be elected at any time."""
+
+from collections.abc import Iterable
+
+from lessor.client.status import ask_status
+from lessor.core.ballot import Ballot
+
+from .waiting import until
+
+
+def leading_ballot(endpoints: Iterable[str]) -> Ballot:
+    """Wait until a node leads, and return its ballot: `node` is the leader, and `counter` grows with each election."""
+    asked = list(endpoints)
+
+    def known() -> Ballot | None:
+        status = ask_status(asked, 60)
+        return status.ballot if status.healthy else None
+
+    return until(known, "a majority that knows a leader")

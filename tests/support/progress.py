@@ -1,0 +1,20 @@
+"""The messages with which clients and commands report a wait. They come whenever the machine stalls for a second."""
+
+import re
+
+_WAITS = re.compile(
+    r"""^(?:
+    (?:[-\d]+T[:.\d]+Z\ warning\ +)?waiting\ for\ the\ lock\ service\ at\ .+\ for\ [1-9]\d*\ s:\ .+;\ still\ trying
+    | lessor\ (?:lock|hold):\ waiting\ for\ '.+':\ .+
+    | lessor\ (?:lock|hold):\ '.+'\ was\ granted\ after\ .+,\ with\ token\ \d+
+    )\n""",
+    re.MULTILINE | re.VERBOSE,
+)
+_OUTAGES = re.compile(
+    r"^(?:lessor watch: no (?:node answers at|leader is known)\b.*\n)+(?:lessor watch: watching\n)?", re.MULTILINE
+)
+
+
+def without_progress(stderr: str) -> str:
+    """Return what a process printed on stderr, without the lines that report a wait or an outage."""
+    return _OUTAGES.sub("", _WAITS.sub("", stderr))
