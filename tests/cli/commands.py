@@ -15,6 +15,7 @@ import pytest
 from lessor.cli.dispatch import main
 
 from ..support.children import as_from_a_terminal
+from ..support.processes import gone
 from ..support.waiting import until
 
 _silent = socket.socket()
@@ -96,15 +97,6 @@ def written(path: Path) -> str:
         return text if text.endswith("\n") else None
 
     return until(whole, f"{path} is written")
-
-
-def gone(pid: int) -> bool:
-    """Return whether a process has ended, or only waits to be reaped."""
-    try:
-        stat = Path(f"/proc/{pid}/stat").read_text()
-    except FileNotFoundError:
-        return True
-    return stat.rpartition(")")[2].split()[0] in "ZX"
 
 
 def of_this_machine(pattern: str) -> list[int]:

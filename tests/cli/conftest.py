@@ -21,9 +21,9 @@ def _plain_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "100")
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def service() -> Iterator[str]:
-    """The endpoint of a service in this process."""
+    """The endpoint of a service in this process. Each test has its own: what a failed one holds blocks no other."""
     with lessor.embedded() as node:
         until(lambda: ask_status([node.endpoints]).healthy, "the node leads")
         yield node.endpoints

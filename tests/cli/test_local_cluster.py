@@ -10,8 +10,9 @@ import pytest
 import lessor
 from lessor.cli.local_cluster import ClusterFailed, LocalCluster
 
+from ..support.processes import gone
 from ..support.waiting import until
-from .commands import gone, run_process
+from .commands import run_process
 
 
 @pytest.mark.system

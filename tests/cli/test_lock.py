@@ -19,10 +19,11 @@ from lessor.cli.lock.signals import Received
 from lessor.client import clock
 from lessor.client.resources import read, units
 
+from ..support.processes import gone
 from ..support.progress import without_progress
 from ..support.sockets import free_port
 from ..support.waiting import until
-from .commands import NOBODY, Run, finish, gone, lessor_process, read_until, run_process, written
+from .commands import NOBODY, Run, finish, lessor_process, read_until, run_process, written
 
 pytestmark = pytest.mark.system
 
@@ -302,28 +303,24 @@ def test_a_ttl_out_of_bounds_is_refused(service: str) -> None:
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP, signal.SIGINT, signal.SIGUSR1])
 def test_signals_are_forwarded_and_the_lock_is_held_until_the_command_ends(
-    number: signal.Signals, service: str, client: lessor.Client, tmp_path: Path
+    number: signal.Signals, service: str, client: lessor.Client
 ) -> None:
-    ready, gate = tmp_path / "ready", tmp_path / "gate"
-    os.mkfifo(gate)
+    # No handler: it could run just before a wait begins, or inside a finalizer, which ignores its SystemExit.
     script = f"""
 import signal, sys
-def handle(number, frame):
-    print("received", flush=True)
-    open({str(gate)!r}).read()
-    sys.exit(9)
-signal.signal({int(number)}, handle)
-open({str(ready)!r}, "w").write("ready\\n")
-while True:
-    signal.pause()
+signal.pthread_sigmask(signal.SIG_BLOCK, [{number}])
+print("ready", flush=True)
+signal.sigwait([{number}])
+print("received", flush=True)
+sys.stdin.read()
+sys.exit(9)
 """
-    process = lessor_process(*lock(service, "x"), sys.executable, "-c", script)
-    written(ready)
-    process.send_signal(number)
+    process = lessor_process(*lock(service, "x"), sys.executable, "-c", script, stdin=subprocess.PIPE)
     assert process.stdout is not None
+    assert process.stdout.readline() == "ready\n"
+    process.send_signal(number)
     assert process.stdout.readline() == "received\n"
     assert client.try_acquire("x") is None, "it is still held"
-    gate.write_text("")
     assert finish(process).code == 9
     lease = client.try_acquire("x")
     assert lease is not None

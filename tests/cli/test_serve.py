@@ -24,9 +24,10 @@ from lessor.core.wire import versions
 from lessor.storage.new_cluster import make_directories
 
 from ..support.http_client import get
+from ..support.processes import gone
 from ..support.sockets import free_port
 from ..support.waiting import until
-from .commands import Done, finish, gone, lessor_process, read_until, run_process
+from .commands import Done, finish, lessor_process, read_until, run_process
 
 pytestmark = pytest.mark.system
 

@@ -13,6 +13,7 @@ import lessor
 from lessor.actors.embedded import Embedded
 
 from ..support.patience import longer
+from ..support.processes import gone
 from ..support.waiting import until
 
 
@@ -57,15 +58,6 @@ def start(node: Embedded, body: str, more: str = "", shortest: float = 1.0) -> t
     raise AssertionError("no lease is kept until its keeper is there")
 
 
-def alive(pid: int) -> bool:
-    try:
-        os.kill(pid, 0)
-    except ProcessLookupError:
-        return False
-    with open(f"/proc/{pid}/stat", encoding="ascii") as file:  # noqa: PTH123
-        return file.read().split(") ")[1][0] != "Z"
-
-
 def test_a_keeper_renews_while_the_parent_holds_the_gil(node: Embedded, observer: lessor.Client) -> None:
     work = "print(lease.held, lease.state.value, flush=True); print(lease.release())"
 
@@ -73,7 +65,7 @@ def test_a_keeper_renews_while_the_parent_holds_the_gil(node: Embedded, observer
         process, pid = start(node, "hold_the_gil({ttl} + 3); " + work, shortest=ttl)
         told, _ = process.communicate(timeout=100)
         assert process.returncode == 0
-        until(lambda: not alive(pid), "the keeper has ended")
+        until(lambda: gone(pid), "the keeper has ended")
         until(lambda: observer.describe("x") == [], "it is released, or has run out")
         return told.split() == ["True", "held", "True"]
 
@@ -91,7 +83,7 @@ def test_a_keeper_stops_renewing_when_its_parent_dies(node: Embedded, observer: 
     process, pid = start(node, "hold_the_gil(90)")
     process.kill()
     process.communicate()
-    until(lambda: not alive(pid), "the keeper has ended")
+    until(lambda: gone(pid), "the keeper has ended")
     until(lambda: observer.describe("x") == [], "the lease runs out")
 
 
@@ -100,7 +92,7 @@ def test_a_keeper_kills_its_parent_at_the_deadline_with_on_lost_kill(node: Embed
     node.stop()
     process.communicate(timeout=80)
     assert process.returncode == -signal.SIGKILL
-    until(lambda: not alive(pid), "the keeper has ended")
+    until(lambda: gone(pid), "the keeper has ended")
 
 
 def test_a_keeper_stops_renewing_without_progress(node: Embedded, observer: lessor.Client) -> None:

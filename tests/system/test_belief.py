@@ -23,6 +23,7 @@ from lessor.testing.network import CLIENTS, Direction, Network
 
 from ..support import believer
 from ..support.believer import ASKS, Look, looks, now_ns, spans
+from ..support.processes import state_of
 from ..support.waiting import until
 
 pytestmark = pytest.mark.system
@@ -120,7 +121,7 @@ class Believer:
         """Stop the process and its helpers."""
         self._send(signal.SIGSTOP, self.pids)
         for pid in self.pids:
-            until(lambda pid=pid: state_of(pid) in "TZ", "it has stopped")  # type: ignore[misc]
+            until(lambda pid=pid: state_of(pid) in "TZX", "it has stopped")  # type: ignore[misc]
 
     def resume(self) -> int:
         """Continue the process, and return the time just before that."""
@@ -137,14 +138,6 @@ class Believer:
     def end(self) -> None:
         """End the process in order."""
         self._process.communicate(timeout=60)
-
-
-def state_of(pid: int) -> str:
-    """Return the state of a process as the kernel reports it; Z, a zombie, if it does not exist any more."""
-    try:
-        return Path(f"/proc/{pid}/stat").read_text("ascii").rsplit(") ", maxsplit=1)[1][0]
-    except (FileNotFoundError, ProcessLookupError):
-        return "Z"
 
 
 class Stage:

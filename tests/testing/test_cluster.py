@@ -24,6 +24,7 @@ from lessor.testing import Cluster, ClusterFailed
 from lessor.testing.nodes import ProcessNode, ThreadNode
 from lessor.transport.endpoints import parse
 
+from ..support.processes import state_of
 from ..support.waiting import until
 
 
@@ -377,7 +378,7 @@ def test_a_node_in_a_process_gets_real_signals() -> None:
         cluster.restart(1)
         process = process_of(cluster, 1)
         cluster.pause(1)
-        assert state_of(process) == "T"
+        assert state_of(process.pid) == "T"
         cluster.resume(1)
         lease.renew()
         cluster.restart(1)
@@ -394,10 +395,6 @@ def process_of(cluster: Cluster, node: int) -> "subprocess.Popen[bytes]":
     member = cluster._members[node]
     assert isinstance(member, ProcessNode)
     return member._process
-
-
-def state_of(process: "subprocess.Popen[bytes]") -> str:
-    return Path(f"/proc/{process.pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()[0]
 
 
 # --- clean-up --------------------------------------------------------------------------------------------------------
