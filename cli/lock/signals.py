@@ -1,7 +1,9 @@
 """The signals of `lessor lock`: its main thread receives them one by one, so that they interrupt nothing."""
 
+import ctypes
 import signal
 import threading
+import time
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
@@ -13,6 +15,11 @@ FORWARDED: Final = (*ENDING, signal.SIGUSR1, signal.SIGUSR2)
 """Signals that are forwarded to the command."""
 
 FROM_THE_KERNEL: Final = 0x80  # SI_KERNEL: the terminal sent the signal, to every process in the foreground
+
+_libc = ctypes.CDLL(None)
+_SignalSet = ctypes.c_uint64 * 16  # sigset_t
+_SignalInfo = ctypes.c_int * 32  # siginfo_t, which begins with si_signo, si_errno and si_code
+_Timeout = ctypes.c_long * 2  # struct timespec
 
 
 class Received(NamedTuple):
@@ -43,8 +50,11 @@ class Signals:
 
     def next(self, timeout: float) -> Received | None:
         """Return the next signal, None after `timeout` seconds."""
-        info = signal.sigtimedwait(self._all, max(0.0, timeout))
-        return Received(info.si_signo, info.si_code == FROM_THE_KERNEL) if info is not None else None
+        deadline = time.monotonic() + timeout
+        while True:
+            received = _receive(self._all, max(0.0, deadline - time.monotonic()))
+            if received is not None or time.monotonic() >= deadline:
+                return received
 
     def wake(self) -> None:
         """Make `next` return; called by other threads."""
@@ -53,3 +63,17 @@ class Signals:
     def restore(self) -> None:
         """Unblock the signals again, in this process or in a child before its exec."""
         signal.pthread_sigmask(signal.SIG_SETMASK, self._before)
+
+
+def _receive(numbers: Iterable[int], timeout: float) -> Received | None:
+    """Wait for one of these blocked signals. Return None after `timeout` seconds, or if the wait was interrupted.
+
+    Python's `signal.sigtimedwait` returns uninitialised memory as a signal if the process was stopped past the timeout.
+    """
+    wanted, info = _SignalSet(), _SignalInfo()
+    for number in numbers:
+        _libc.sigaddset(wanted, number)
+    if _libc.sigtimedwait(wanted, info, _Timeout(*divmod(int(timeout * 10**9), 10**9))) < 0:
+        return None
+    number, _, code = info[:3]
+    return Received(number, code == FROM_THE_KERNEL)

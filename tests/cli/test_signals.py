@@ -1,0 +1,57 @@
+"""`lessor lock` and `lessor hold` receive the signals that were sent to them, and no others."""
+
+import os
+import pty
+import signal
+import subprocess
+import sys
+import time
+
+from ..support.children import as_from_a_terminal
+from ..support.processes import state_of
+from ..support.waiting import until
+from .commands import finish
+
+TIMEOUT_S = 0.2
+
+RECEIVER = f"""
+from lessor.cli.lock.signals import FORWARDED, Signals
+signals = Signals(FORWARDED)
+print("ready", flush=True)
+while (received := signals.next({TIMEOUT_S})) is None:
+    pass
+print(received.number, received.from_terminal)
+"""
+
+
+def test_a_process_that_was_stopped_past_its_timeout_receives_no_false_signal() -> None:
+    """After Ctrl-Z and `fg`, a false signal could release a lease or end a command."""
+    with as_from_a_terminal():
+        process = subprocess.Popen([sys.executable, "-c", RECEIVER], stdout=subprocess.PIPE, text=True)
+    try:
+        assert process.stdout is not None
+        assert process.stdout.readline() == "ready\n"
+        until(lambda: state_of(process.pid) == "S", "it waits")
+        process.send_signal(signal.SIGSTOP)
+        os.waitpid(process.pid, os.WUNTRACED)
+        stopped = time.monotonic()
+        until(lambda: time.monotonic() > stopped + TIMEOUT_S, "its timeout has passed")
+        process.send_signal(signal.SIGCONT)
+        process.send_signal(signal.SIGUSR2)
+        assert finish(process).out == f"{signal.SIGUSR2} False\n"
+    finally:
+        process.kill()
+
+
+def test_ctrl_c_is_known_to_come_from_the_terminal() -> None:
+    """The command has received it, too, and must not get it twice."""
+    ours, theirs = pty.openpty()
+    program = f"import fcntl, termios; fcntl.ioctl(0, termios.TIOCSCTTY, 0){RECEIVER}"
+    with os.fdopen(ours, "wb", 0) as keyboard, os.fdopen(theirs) as terminal, as_from_a_terminal():
+        process = subprocess.Popen(
+            [sys.executable, "-c", program], stdin=terminal, stdout=subprocess.PIPE, text=True, start_new_session=True
+        )
+        assert process.stdout is not None
+        assert process.stdout.readline() == "ready\n"
+        keyboard.write(b"\x03")
+        assert finish(process).out == f"{signal.SIGINT} True\n"
