@@ -13,6 +13,8 @@ WIDTH_MAX: Final = 6000
 PER_S_MAX: Final = 40.0
 LANE: Final = 16
 BARS: Final = 60
+LETTER: Final = 7
+"""Pixels for each letter of a label: a little more than common fonts need on average."""
 COLOURS: Final = ("#4477aa", "#ee6677", "#228833", "#ccbb44", "#66ccee", "#aa3377", "#bbbbbb", "#994f00")
 """Colours that colour-blind people can distinguish. After the last one they are repeated."""
 
@@ -77,14 +79,16 @@ class Timeline:
             self._parts.append(f'<text x="{int(second * self._per_s)}" y="{y + 4}">{second}</text>')
 
     def _draw_faults(self, faults: list[Fault]) -> None:
-        lanes: list[tuple[int, float]] = []
+        used_up_to: dict[int, int] = {}  # for each lane, where its last bar or label ends
         for fault in sorted(faults, key=lambda each: each.began):
-            free = next((place for place, (_, until) in enumerate(lanes) if until <= fault.began), len(lanes))
-            y = lanes[free][0] if free < len(lanes) else self._lane("faults" if not lanes else "")
-            lanes[free : free + 1] = [(y, fault.ended)]
             x = self._x(fault.began)
             width = max(2, self._x(fault.ended) - x)
-            text = escape(f"{fault.what}: {fault.node}")
+            label = f"{fault.what}: {fault.node}"
+            free = [y for y, end in used_up_to.items() if end <= x]
+            y = free[0] if free else self._lane("" if used_up_to else "faults")
+            used_up_to[y] = x + max(width, LETTER * len(label))
+            self.width = max(self.width, used_up_to[y])
+            text = escape(label)
             title = f"<title>{text}, {fault.began - self._began:.1f} to {fault.ended - self._began:.1f} s</title>"
             self._parts.append(f'<rect class="fault" x="{x}" y="{y - 8}" width="{width}" height="16">{title}</rect>')
             self._parts.append(f'<text class="fault" x="{x + 3}" y="{y + 4}">{text}</text>')

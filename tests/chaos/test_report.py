@@ -12,6 +12,7 @@ from lessor.cli.chaos.names import PAUSE
 from lessor.cli.chaos.outages import MIXED, latencies, longest_times, outages
 from lessor.cli.chaos.report import page
 from lessor.cli.chaos.run import Outcome
+from lessor.cli.chaos.timeline import Timeline
 
 
 def granted(at: float, token: int, client: str = "a") -> Acquire:
@@ -82,3 +83,11 @@ def test_names_in_the_report_are_escaped_and_nothing_is_loaded() -> None:
     assert "&lt;script" in shown
     assert "<script" not in shown
     assert not re.findall(r"<[^>]*(?:src|href)=", shown)
+
+
+def test_the_names_of_faults_neither_overlap_nor_are_cut_off() -> None:
+    name = "the peers do not hear the leader"
+    timeline = Timeline(Outcome(0.0, 21.0, 21.0, [Fault(name, "1", at, at + 1) for at in (1.0, 3.0, 20.0)], []))
+    (_, first), (_, second), (x, last) = re.findall(r'<text class="fault" x="(\d+)" y="(\d+)"', str(timeline))
+    assert first == last != second
+    assert timeline.width > int(x) + 6 * len(name)
