@@ -159,7 +159,9 @@ def registers(worker: Worker) -> None:
 def probes(worker: Worker) -> None:
     """Acquire a free lease again and again, to measure times without a grant."""
     random, path = worker.random("probes"), worker.place.probe(worker.place.name)
-    while not worker.stopping.is_set():
+    last = False
+    while not last:
+        last = worker.stopping.is_set()  # one request begins after all has healed, even if this process has stalled
         holding = worker.acquire((Claimed(path),), lambda: worker.client.acquire(path, TTL_S, timeout=TIMEOUT_S))
         if holding is not None:
             holding.release()
