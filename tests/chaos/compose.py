@@ -16,7 +16,10 @@ from ..support.waiting import until
 ROOT = Path(__file__).resolve().parents[2]
 IMAGE = "lessor:chaos"  # not compose.yaml's default name: a test must not replace a user's image
 
-PORTS = next(str(first) for first in range(101, 320) if all(is_free(100 * first + last) for last in range(11, 56)))
+# All of pytest's workers choose at the same time, long before they use the ports. So each has its own to choose from.
+_WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+_CHOICES = range(101 + _WORKER, 320, int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1")))
+PORTS = next(str(first) for first in _CHOICES if all(is_free(100 * first + last) for last in range(11, 56)))
 """The first digits of the published ports, since the usual ones may be in use."""
 
 
