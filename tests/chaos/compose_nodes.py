@@ -5,6 +5,7 @@ import os
 import shutil
 import signal
 import struct
+import subprocess
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -22,7 +23,11 @@ from .compose import PORTS, ROOT, compose_command, run
 from .loop_disks import LoopDisks
 
 HOUR_NS = 3_600 * 10**9
-WALL_CLOCK = ROOT / "tests/chaos/wall_clock"
+IN_NODE = ROOT / "tests/chaos/in_node"
+ASKED = struct.Struct("qq")
+"""The faults that a node causes itself: see in_node/sitecustomize.py."""
+GRANT_S = 3.0
+"""How long a node may take to reach a grant before it is killed anyway: another fault may keep it from leading."""
 
 MEMBERS_5 = ",4=tcp://node4:7411,5=tcp://node5:7411"
 STARVED = ("--cpu-period", "100000", "--cpu-quota", "3000")  # 3 % of a core
@@ -55,9 +60,9 @@ class ComposeNodes:
         command = [*compose_command(), "--project-name", project]
         skip_without_tools()
         self._disks = LoopDisks(directory, list(self.endpoint_of))
-        self._clocks = {} if bug else {node: directory / f"clock{node}" for node in self.endpoint_of}
-        for clock in self._clocks.values():
-            clock.write_bytes(bytes(8))
+        self._fault_files = {} if bug else {node: directory / f"faults{node}" for node in self.endpoint_of}
+        for file in self._fault_files.values():
+            file.write_bytes(bytes(ASKED.size))
         override = directory / "compose.json"
         self._bug = bug
         override.write_text(json.dumps({"services": self._services(), "volumes": self._volumes()}))
@@ -69,11 +74,11 @@ class ComposeNodes:
         self._containers: dict[int, str] = {}
 
     def _services(self) -> dict[str, Any]:
-        """Return the additions to the shipped compose file: adjustable wall clocks, and a bug if one is named."""
+        """Return the additions to the shipped compose file: faults inside the nodes, or a bug if one is named."""
         services: dict[str, Any] = {f"node{node}": {"environment": {}, "volumes": []} for node in self.endpoint_of}
-        for node, clock in self._clocks.items():
-            services[f"node{node}"]["environment"]["PYTHONPATH"] = "/wall_clock"
-            services[f"node{node}"]["volumes"] += [f"{WALL_CLOCK}:/wall_clock:ro", f"{clock}:/clock:ro"]
+        for node, file in self._fault_files.items():
+            services[f"node{node}"]["environment"]["PYTHONPATH"] = "/in_node"
+            services[f"node{node}"]["volumes"] += [f"{IN_NODE}:/in_node:ro", f"{file}:/faults:ro"]
         for service in services.values() if self._bug else ():
             path = "/checkout/tests/chaos/known_bug:/checkout"
             service["environment"] |= {"PYTHONPATH": path, "CHAOS_KNOWN_BUG": self._bug}
@@ -104,15 +109,13 @@ class ComposeNodes:
         if self._bug:
             return []
         leader, follower = Whom.LEADER, Whom.FOLLOWER
-        clocks = (
-            [Kind("set the leader's wall clock", leader, self._set_clock, self._reset_clock)] if self._clocks else []
-        )
         return [
-            *clocks,
+            Kind("set the leader's wall clock", leader, self._set_clock, self._ask_for),
             Kind("the leader's disk hangs", leader, self._freeze, self._thaw, (2.0, 4.0)),
             Kind("the leader's disk is full", leader, self._fill, self._empty, (2.0, 4.0)),
             Kind("the leader's volume is lost", leader, self._lose_volume, self._find_volume, (6.0, 9.0)),
             Kind("kill the leader", leader, self._docker("kill"), self._docker("start")),
+            Kind("kill the leader during a grant", leader, self._kill_during_grant, self._start_after_grant),
             Kind("kill a follower", follower, self._docker("kill"), self._docker("start")),
             Kind("stop the leader", leader, self._docker("stop"), self._docker("start")),
             Kind("pause the leader", leader, self._signal(signal.SIGSTOP), self._signal(signal.SIGCONT)),
@@ -197,14 +200,25 @@ class ComposeNodes:
         self._compose("run", "--rm", "--no-deps", "--entrypoint", "sh", f"node{node}", "-c", script)
 
     def _set_clock(self, node: int) -> None:
-        self._shift_clock(node, 5 if node % 2 else -72)
+        self._ask_for(node, shift_hours=5 if node % 2 else -72)
 
-    def _reset_clock(self, node: int) -> None:
-        self._shift_clock(node, 0)
+    def _kill_during_grant(self, node: int) -> None:
+        self._docker("update", "--restart", "no")(node)
+        self._ask_for(node, death=True)
+        try:
+            run(["docker", "wait", self._containers[node]], timeout=GRANT_S)
+        except subprocess.TimeoutExpired:
+            run(["docker", "kill", self._containers[node]], check=False)  # it may have died just now
 
-    def _shift_clock(self, node: int, hours: int) -> None:
-        with self._clocks[node].open("r+b") as clock:  # the node maps this file, so it must not be replaced
-            clock.write(struct.pack("q", hours * HOUR_NS))
+    def _start_after_grant(self, node: int) -> None:
+        self._ask_for(node)
+        self._docker("start")(node)
+        self._docker("update", "--restart", "unless-stopped")(node)
+
+    def _ask_for(self, node: int, *, shift_hours: int = 0, death: bool = False) -> None:
+        """Tell a node which faults to cause itself; by default none."""
+        with self._fault_files[node].open("r+b") as file:  # the node maps this file, so it must not be replaced
+            file.write(ASKED.pack(shift_hours * HOUR_NS, death))
 
     def _disconnect(self, node: int) -> None:
         run(["docker", "network", "disconnect", f"{self.project}_default", self._containers[node]])

@@ -1,20 +1,33 @@
-"""The smoke test of the compose cluster: clients work during faults."""
+"""Chaos runs on the compose cluster hit the moment of a grant, and report a known bug."""
 
+import re
 from pathlib import Path
 
 import pytest
 
 from lessor.cli.chaos.command import as_text
+from lessor.cli.chaos.history import Acquire, of_kind
 
+from ..support.waiting import until
 from .compose_run import chaos
 
 pytestmark = [pytest.mark.chaos, pytest.mark.timeout(600)]  # an image may have to be built
 
 
 @pytest.mark.deep
-def test_clients_find_no_violation_during_faults(tmp_path: Path) -> None:
-    outcome = chaos(seconds=40, seed=1, size=3, clients=3, directory=tmp_path)
-    assert outcome.kept, as_text(outcome)
+def test_the_next_leader_answers_with_the_grant_that_the_dead_one_made(
+    tmp_path_factory: pytest.TempPathFactory,
+) -> None:
+    """P6. On a machine that stalls, the grant may expire first. Then the run is repeated."""
+
+    def answered_later() -> set[int]:
+        directory = tmp_path_factory.mktemp("chaos")
+        outcome = chaos(seconds=10, seed=1, size=3, clients=2, directory=directory, faults="during a grant")
+        assert outcome.kept, as_text(outcome)
+        unanswered = re.findall(r"killed before answering with token (\d+)", (directory / "nodes.log").read_text())
+        return set(map(int, unanswered)) & {each.token for each in of_kind(outcome.history, Acquire)}
+
+    until(answered_later, "a client gets a token that a dead leader has granted")
 
 
 @pytest.mark.mutants
