@@ -1,14 +1,21 @@
 """A compose cluster for the chaos tests: its nodes and clients can be killed and restarted."""
 
+import atexit
 import json
 import os
 import shutil
 import subprocess
 import sys
+from contextlib import ExitStack
+from functools import cache
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
 import pytest
+
+from lessor.core.limits import PORTS_PER_NODE
+from lessor.transport.ports import _reserve
 
 from ..support.sockets import is_free
 from ..support.waiting import until
@@ -16,11 +23,19 @@ from ..support.waiting import until
 ROOT = Path(__file__).resolve().parents[2]
 IMAGE = "lessor:chaos"  # not compose.yaml's default name: a test must not replace a user's image
 
-# All of pytest's workers choose at the same time, long before they use the ports. So each has its own to choose from.
-_WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
-_CHOICES = range(101 + _WORKER, 320, int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1")))
-PORTS = next(str(first) for first in _CHOICES if all(is_free(100 * first + last) for last in range(11, 56)))
-"""The first digits of the published ports, since the usual ones may be in use."""
+
+@cache
+def port_prefix() -> str:
+    """Return the first digits of the published ports. No other test gets these ports, even while a node is down."""
+    for prefix in range(101, 320):
+        ports = range(100 * prefix + 10, 100 * prefix + 60)
+        with ExitStack() as stack:
+            bases = ports[::PORTS_PER_NODE]
+            reserved = [stack.enter_context(each) for each in takewhile(bool, map(_reserve, bases))]
+            if len(reserved) == len(bases) and all(map(is_free, ports)):
+                atexit.register(stack.pop_all().close)
+                return str(prefix)
+    raise AssertionError("there are no free ports for a compose cluster")
 
 
 def compose_command() -> list[str]:
@@ -38,7 +53,7 @@ def compose_command() -> list[str]:
 def run(
     command: list[str], *, check: bool = True, timeout: float = 60, variables: dict[str, str] | None = None
 ) -> subprocess.CompletedProcess[str]:
-    environment = os.environ | {"LESSOR_IMAGE": IMAGE, "LESSOR_PORTS": PORTS} | (variables or {})
+    environment = os.environ | {"LESSOR_IMAGE": IMAGE, "LESSOR_PORTS": port_prefix()} | (variables or {})
     done = subprocess.run(
         command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=timeout, check=False
     )
@@ -89,7 +104,7 @@ class Cluster:
 
     def from_outside(self, command: str, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Run a `lessor` command on this machine, which reaches the nodes only through their published ports."""
-        endpoints = ",".join(f"tcp://127.0.0.1:{PORTS}{node}1" for node in self.nodes)
+        endpoints = ",".join(f"tcp://127.0.0.1:{port_prefix()}{node}1" for node in self.nodes)
         return run([sys.executable, "-m", "lessor", command, "--endpoints", endpoints, *arguments], check=False)
 
     def ask(self, *arguments: str) -> Any:

@@ -19,7 +19,7 @@ from lessor.cli.chaos.nodes import stopped_states
 from lessor.client.status import ask_status
 
 from ..support.waiting import until
-from .compose import PORTS, ROOT, compose_command, run
+from .compose import ROOT, compose_command, port_prefix, run
 from .loop_disks import LoopDisks
 
 HOUR_NS = 3_600 * 10**9
@@ -56,7 +56,9 @@ class ComposeNodes:
                 bug: a mutant of the simulator to put into the nodes.
         """
         self.project, self._directory = project, directory
-        self.endpoint_of: Mapping[int, str] = {node: f"tcp://127.0.0.1:{PORTS}{node}1" for node in range(1, size + 1)}
+        self.endpoint_of: Mapping[int, str] = {
+            node: f"tcp://127.0.0.1:{port_prefix()}{node}1" for node in range(1, size + 1)
+        }
         command = [*compose_command(), "--project-name", project]
         skip_without_tools()
         self._disks = LoopDisks(directory, list(self.endpoint_of))
