@@ -37,6 +37,7 @@ class Done:
 
     @property
     def json(self) -> Any:
+        assert self.out, f"the command printed nothing, and ended with {self.code}: {self.err}"
         return json.loads(self.out)
 
 

@@ -39,6 +39,23 @@ class Members:
     def run(self, *words: str) -> Done:
         return self._run("member", *words, "--endpoints", ",".join(self.endpoints.values()), "--request-timeout", "60")
 
+    def change_as_follower(self, kind: str, node: int, endpoint: str, *options: str) -> Done:
+        """Remove or replace a running member. Any member can win an election: if this one has, it hands over first."""
+
+        def asked() -> Done | None:
+            done = self.run(kind, str(node), *options)
+            if f"node {node} leads: let another node lead" not in done.err:
+                return done
+            transfer_leadership(endpoint, 0, 60)
+            return None
+
+        return until(asked, "another node leads")
+
+    def elect(self, node: int, endpoint: str) -> None:
+        where = ("--endpoints", ",".join([*self.endpoints.values(), endpoint]))
+        transfer = ("leader", "transfer", "--to", str(node), *where)
+        until(lambda: self._run(*transfer).code == exit_codes.OK, f"node {node} leads")
+
     def leader(self) -> int:
         return until(lambda: ask_status(list(self.endpoints.values()), 60).leader, "a leader")
 
@@ -96,16 +113,7 @@ def test_a_node_with_a_new_disk_replaces_the_one_with_its_number(
         assert members.run("replace", str(node), "--json").json["epoch"] == 1
         assert lease.release()
     assert "lessor member" not in members.status()
-
-    def replaced_again() -> Done | None:
-        """Return None if the node has been elected meanwhile. Then it hands over first."""
-        done = members.run("replace", str(node))
-        if f"node {node} leads" not in done.err:
-            return done
-        transfer_leadership(members.endpoints[node], 0, 60)
-        return None
-
-    again = until(replaced_again, "another node leads")
+    again = members.change_as_follower("replace", node, members.endpoints[node])
     assert f"node {node} is a member with this data directory already" in again.err
     assert again.code == exit_codes.FAILED
 
@@ -123,7 +131,8 @@ def test_the_old_disk_of_a_replaced_node_is_no_longer_a_member(members: Members)
     assert members.run("list").code == exit_codes.OK
 
 
-def test_a_node_joins_and_leaves(members: Members, caplog: pytest.LogCaptureFixture) -> None:
+@pytest.mark.parametrize("elected", [False, True])
+def test_a_node_joins_and_leaves(members: Members, caplog: pytest.LogCaptureFixture, *, elected: bool) -> None:
     (endpoint,) = free_endpoints(1).values()
     assert f"no node 4 answers at {endpoint}" in members.run("add", "4", endpoint).err
     members.nodes[4] = members.started(4, endpoint=endpoint, joins=True)
@@ -131,7 +140,9 @@ def test_a_node_joins_and_leaves(members: Members, caplog: pytest.LogCaptureFixt
     assert (added.code, added.err) == (exit_codes.OK, "")
     assert members.run("list").out == added.out
     assert added.out.split()[-2:] == ["4", endpoint]
-    assert members.run("remove", "4", "--json").json == {
+    if elected:
+        members.elect(4, endpoint)
+    assert members.change_as_follower("remove", 4, endpoint, "--json").json == {
         "epoch": 2,
         "members": {str(node): at for node, at in members.endpoints.items()},
     }
