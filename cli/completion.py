@@ -55,5 +55,5 @@ def register(commands: "Commands[Parser]") -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Print the script."""
-    print(SCRIPTS[options.shell](tree_of(options.whole)), end="")
+    print(SCRIPTS[options.shell](tree_of(options.build_parser())), end="")
     return exit_codes.OK

@@ -58,8 +58,9 @@ def register(commands: "Commands[Parser]") -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Print the options of one command, or everything that is set."""
-    config = load(options.config or "", options.whole)
-    commands = {command.words: command for command in tree_of(options.whole).walk() if not command.below}
+    whole = options.build_parser()
+    config = load(options.config or "", whole)
+    commands = {command.words: command for command in tree_of(whole).walk() if not command.below}
     wanted = " ".join(options.name)
     if wanted and wanted not in commands:
         raise BadRequest(f"unknown command {wanted!r}{did_you_mean(wanted, commands, 'lessor config show ')}")

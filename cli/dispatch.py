@@ -2,52 +2,22 @@
 
 import os
 import sys
-from collections.abc import Sequence
-from typing import Any, Final
+from collections.abc import Callable, Sequence
+from importlib import import_module
+from typing import Final
 
 from ..client.errors import AcquireTimeout, ServiceBusy, Unavailable
 from ..client.shared.credentials import KEY
 from ..core.errors import BadRequest, LessorError
 from ..transport.descriptors import shortage
-from . import (
-    backup,
-    bench,
-    breaking,
-    completion,
-    configuration,
-    exit_codes,
-    hold,
-    keys,
-    leader,
-    listing,
-    manual,
-    member,
-    namespaces,
-    ping,
-    pins,
-    registers,
-    restore,
-    semaphores,
-    serve,
-    sessions,
-    show,
-    sim,
-    status,
-    watch,
-    web,
-)
-from .chaos import command as chaos
+from . import exit_codes
 from .command_tree import tree_of
 from .configuration import load
-from .demo import command as demo
-from .doctor import command as doctor
 from .explain import explain
-from .lock import command as lock
 from .options import command_of
 from .output import complain
 from .parser import Parser, split_command
 from .server import ServerMissing
-from .top import command as top
 
 SUMMARY = "A distributed lock and lease service: three or five small servers agree on who holds which lease."
 NOTES = """
@@ -62,37 +32,42 @@ lessor show nightly-report                         who holds it, who waits, and 
 lessor status                                      who leads, and how far each node is
 """
 
-COMMANDS: Final[tuple[Any, ...]] = (
-    serve,
-    demo,
-    lock,
-    hold,
-    listing,
-    show,
-    breaking,
-    watch,
-    status,
-    leader,
-    member,
-    top,
-    doctor,
-    ping,
-    web,
-    sessions,
-    keys,
-    namespaces,
-    semaphores,
-    pins,
-    registers,
-    backup,
-    restore,
-    configuration,
-    completion,
-    manual,
-    bench,
-    sim,
-    chaos,
-)
+MODULE_OF: Final = {
+    "serve": "serve",
+    "demo": "demo.command",
+    "lock": "lock.command",
+    "hold": "hold",
+    "ls": "listing",
+    "show": "show",
+    "break": "breaking",
+    "watch": "watch",
+    "status": "status",
+    "leader": "leader",
+    "member": "member",
+    "top": "top.command",
+    "doctor": "doctor.command",
+    "ping": "ping",
+    "web": "web",
+    "sessions": "sessions",
+    "keys": "keys",
+    "namespaces": "namespaces",
+    "namespace": "namespaces",
+    "semaphores": "semaphores",
+    "semaphore": "semaphores",
+    "pin": "pins",
+    "unpin": "pins",
+    "pins": "pins",
+    "register": "registers",
+    "backup": "backup",
+    "restore": "restore",
+    "config": "configuration",
+    "completion": "completion",
+    "manual": "manual",
+    "bench": "bench",
+    "sim": "sim",
+    "chaos": "chaos.command",
+}
+"""The module that registers each command, in the order of the help."""
 
 READ_ONLY: Final = frozenset(
     {"ls", "show", "watch", "backup", "status", "top", "doctor", "ping", "sessions", "namespaces", "semaphores", "pins"}
@@ -101,27 +76,30 @@ READ_ONLY: Final = frozenset(
 """Commands that change nothing, so that a request without an answer has had no effect."""
 
 
-def build_parser() -> Parser:
-    """Return the parser of the whole command line."""
+def build_parser(only: str = "") -> Parser:
+    """Return the parser of the command `only`, or of all commands if there is none of that name.
+
+    Loading all of them takes CPU time, which a health check would take from its node every few seconds.
+    """
     from .. import __version__
 
     parser = Parser(prog="lessor", summary=SUMMARY, examples=EXAMPLES, notes=NOTES, codes=" ".join(exit_codes.MEANINGS))
     parser.add_argument("--version", action="version", version=f"lessor {__version__}")
     commands = parser.add_subparsers(title="commands", dest="command", metavar="COMMAND", required=True)
-    for module in COMMANDS:
-        module.register(commands)
+    for module in [MODULE_OF[only]] if only in MODULE_OF else dict.fromkeys(MODULE_OF.values()):
+        import_module(f".{module}", __package__).register(commands)
     for command in tree_of(parser).walk():
         if not command.below:
             command.parser.option("--config", metavar="FILE", help="read options from this TOML file")
-    parser.set_defaults(whole=parser)
+    parser.set_defaults(build_parser=build_parser)
     return parser
 
 
-def main(argv: Sequence[str] | None = None) -> int:
-    """Run one command and return its exit code."""
+def main(argv: Sequence[str] | None = None, on_loaded: Callable[[], object] = lambda: None) -> int:
+    """Run one command and return its exit code. `on_loaded` is called just before the command begins."""
     try:
         try:
-            return _run(argv)
+            return _run(argv, on_loaded)
         finally:  # the help ends with SystemExit
             sys.stdout.flush()
     except BrokenPipeError:
@@ -140,9 +118,9 @@ def _discard_output() -> None:
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
-def _run(argv: Sequence[str] | None) -> int:
+def _run(argv: Sequence[str] | None, on_loaded: Callable[[], object]) -> int:
     arguments, rest = split_command(sys.argv[1:] if argv is None else argv)
-    parser = build_parser()
+    parser = build_parser(arguments[0] if arguments else "")
     if not arguments:
         parser.print_help(sys.stderr)
         return exit_codes.USAGE
@@ -152,13 +130,15 @@ def _run(argv: Sequence[str] | None) -> int:
     chosen.take_extras(options, unknown)
     options.command_line = chosen.take_after_dashes(options, rest)
     try:
-        config = load(chosen.config_path(options), parser)
+        path = chosen.config_path(options)
+        config = load(path, build_parser()) if path else None  # the file may have options of any command
     except BadRequest as error:
         chosen.error(str(error))
     chosen.complete(options, config)
     if getattr(options, "key", None):
         os.environ[KEY] = options.key  # for everything that connects, also in other processes
     try:
+        on_loaded()
         code: int = options.run(options)
     except KeyboardInterrupt as interrupt:
         return exit_codes.of_interrupt(interrupt)

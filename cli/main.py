@@ -23,13 +23,12 @@ def main() -> int:
         surroundings.settle()
         from . import dispatch
 
-        if interruptible:
-            signal.signal(signal.SIGINT, signal.default_int_handler)
-        try:
+        if not interruptible:
             return dispatch.main()
+        try:
+            return dispatch.main(on_loaded=lambda: signal.signal(signal.SIGINT, signal.default_int_handler))
         finally:
-            if interruptible:
-                signal.signal(signal.SIGINT, _exit)
+            signal.signal(signal.SIGINT, _exit)
     except KeyboardInterrupt:
         return INTERRUPTED
 

@@ -46,7 +46,7 @@ def register(commands: "Commands[Parser]") -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Print one page, or write all of them."""
-    top = tree_of(options.whole)
+    top = tree_of(options.build_parser())
     pages = {command.words: command for command in top.walk()}
     words = " ".join(options.name)
     if options.write is None:

@@ -10,7 +10,8 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.cli.dispatch import code_of
+from lessor.cli.command_tree import tree_of
+from lessor.cli.dispatch import MODULE_OF, build_parser, code_of
 from lessor.cli.explain import explain
 from lessor.client.errors import AcquireTimeout, ServiceBusy, Unavailable
 from lessor.core.errors import BadRequest, Corrupt, ForeignDatabase
@@ -143,6 +144,27 @@ print(*sorted(set(sys.modules) - before - set(sys.builtin_module_names)))
 def test_the_entry_point_handles_ctrl_c_before_it_loads_modules() -> None:
     done = subprocess.run([sys.executable, "-c", LOADED_BY_THE_ENTRY], capture_output=True, text=True, check=True)
     assert done.stdout.split() == ["lessor", "lessor.cli", "lessor.cli.main"]
+
+
+LOADED_BY_A_COMMAND = """
+import sys
+from lessor.cli.main import main
+assert main() == 0
+print(*sys.modules)
+"""
+
+
+def test_a_health_check_loads_no_other_command(service: str) -> None:
+    command = [sys.executable, "-c", LOADED_BY_A_COMMAND, "ping", "--endpoints", service]
+    loaded = subprocess.run(command, capture_output=True, text=True, check=True).stdout.split()
+    assert {name for name, module in MODULE_OF.items() if f"lessor.cli.{module}" in loaded} == {"ping", "config"}
+
+
+def test_each_command_is_the_same_when_it_is_loaded_alone() -> None:
+    def helps(only: str = "") -> dict[str, str]:
+        return {command.words: command.parser.format_help() for command in tree_of(build_parser(only)).below}
+
+    assert {name: helps(name)[name] for name in MODULE_OF} == helps()
 
 
 @pytest.mark.system
