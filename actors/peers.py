@@ -19,6 +19,10 @@ not fill the log."""
 STALL_MS = 3_000
 """A node that checks its peers less often than this was stalled itself, and cannot know whether they were silent."""
 
+ONE_WAY_CHECKS = 2
+"""A wrong address is suspected only if a peer is heard but not reached, or the reverse, at so many checks in a row. A
+peer that dies or returns may look so at one check."""
+
 
 @dataclass(slots=True)
 class _Peer:
@@ -26,6 +30,7 @@ class _Peer:
     heard_at_ms: int = 0
     present: bool = False  # whether it was really heard, not only assumed to be there after a start or a stall
     reached_at_ms: int = 0
+    one_way_checks: int = 0
     reported: set[str] = field(default_factory=set)
     report_at_ms: int = 0
     repeat_ms: int = REPEAT_MS
@@ -73,7 +78,10 @@ class Peers:
             peer.present = number in self._heard or (peer.present and now_ms - peer.heard_at_ms < SILENCE_MS)
             if number in connected or stalled:
                 peer.reached_at_ms = now_ms
+            peer.one_way_checks = peer.one_way_checks + 1 if (number in self._heard) != (number in connected) else 0
             what, line = self._problem(number, peer, now_ms)
+            if what in ("elsewhere", "silent") and peer.one_way_checks < ONE_WAY_CHECKS:
+                continue
             if not what:
                 if peer.reported and number in self._heard:
                     lines.append(f"node {number} is heard again")

@@ -78,6 +78,20 @@ def test_the_return_of_a_peer_is_logged_once() -> None:
     assert list(lines_of(peers, 50, heard={3}, reached={3}, begin=300)) == [304, 334]
 
 
+@pytest.mark.parametrize(("heard", "reached"), [({2, 3}, {3}), ({3}, {2, 3})])
+def test_a_peer_that_dies_and_returns_is_not_said_to_have_a_wrong_address(heard: set[int], reached: set[int]) -> None:
+    """Its packets and the connection to it need not end, or begin, before the same check."""
+    peers = Peers(1, ENDPOINTS)
+    found = lines_of(peers, 3, heard={2, 3}, reached={2, 3})
+    found |= lines_of(peers, 1, heard=heard, reached=reached, begin=3)
+    found |= lines_of(peers, 10, heard={3}, reached={3}, begin=4)
+    found |= lines_of(peers, 1, heard=heard, reached=reached, begin=14)
+    found |= lines_of(peers, 3, heard={2, 3}, reached={2, 3}, begin=15)
+    assert list(found) == [8, 15], found
+    assert "is it running" in found[8]
+    assert found[15] == "node 2 is heard again"
+
+
 def test_a_node_that_stalled_does_not_log_its_peers_as_silent() -> None:
     peers = Peers(1, ENDPOINTS)
     assert peers.check(0, {2, 3}) == []
