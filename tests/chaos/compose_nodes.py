@@ -19,7 +19,7 @@ from lessor.cli.chaos.nodes import stopped_states
 from lessor.client.status import ask_status
 
 from ..support.waiting import until
-from .compose import ROOT, compose_command, port_prefix, run
+from .compose import IMAGE, ROOT, compose_command, port_prefix, run
 from .loop_disks import LoopDisks
 
 HOUR_NS = 3_600 * 10**9
@@ -43,6 +43,16 @@ def skip_without_tools() -> None:
         pytest.skip(f"not on this machine: {', '.join(missing)}")
 
 
+def own_cpu_share() -> dict[str, Any]:
+    """Return the settings that give a node a share of the CPU of its own.
+
+    Without systemd, Docker gives all containers together one share. The nodes then wait for Docker, which cleans up
+    after the dead leader just while they elect the next one. A much larger share would let the clients wait instead.
+    """
+    driver = run(["docker", "info", "--format", "{{.CgroupDriver}}"]).stdout.strip()
+    return {"cgroup_parent": "/", "cpu_shares": 2048} if driver == "cgroupfs" else {}
+
+
 class ComposeNodes:
     """Three or five nodes in their own compose project. Faults affect only their containers and networks."""
 
@@ -52,8 +62,8 @@ class ComposeNodes:
         Args:
             project: its name.
             size: 3 or 5 nodes.
-                directory: where the databases are copied to at the end.
-                bug: a mutant of the simulator to put into the nodes.
+            directory: where the databases are copied to at the end.
+            bug: a mutant of the simulator to put into the nodes.
         """
         self.project, self._directory = project, directory
         self.endpoint_of: Mapping[int, str] = {
@@ -76,8 +86,9 @@ class ComposeNodes:
         self._containers: dict[int, str] = {}
 
     def _services(self) -> dict[str, Any]:
-        """Return the additions to the shipped compose file: faults inside the nodes, or a bug if one is named."""
-        services: dict[str, Any] = {f"node{node}": {"environment": {}, "volumes": []} for node in self.endpoint_of}
+        """Return the additions to the shipped compose file: CPU shares, and faults or a bug inside the nodes."""
+        share = own_cpu_share()
+        services = {f"node{node}": {"environment": {}, "volumes": [], **share} for node in self.endpoint_of}
         for node, file in self._fault_files.items():
             services[f"node{node}"]["environment"]["PYTHONPATH"] = "/in_node"
             services[f"node{node}"]["volumes"] += [f"{IN_NODE}:/in_node:ro", f"{file}:/faults:ro"]
@@ -199,7 +210,8 @@ class ComposeNodes:
 
     def _change_volume(self, node: int, script: str) -> None:
         """Run a script in a volume, which is mounted only while a container uses it."""
-        self._compose("run", "--rm", "--no-deps", "--entrypoint", "sh", f"node{node}", "-c", script)
+        options = ["--rm", "--network", "none", "--volumes-from", self._containers[node], "--entrypoint", "sh"]
+        run(["docker", "run", *options, IMAGE, "-c", script])
 
     def _set_clock(self, node: int) -> None:
         self._ask_for(node, shift_hours=5 if node % 2 else -72)

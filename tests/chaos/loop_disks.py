@@ -57,8 +57,3 @@ class LoopDisks:
                     pass
             except OSError:
                 pass  # that was the last block
-
-    @staticmethod
-    def empty(mounted: str) -> None:
-        """Free the space."""
-        Path(mounted, "ballast").unlink()
