@@ -168,9 +168,9 @@ def test_each_command_is_the_same_when_it_is_loaded_alone() -> None:
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("loaded", ["lessor.cli.main", "zmq", "lessor.core.wire.commands", "lessor.cli.watch"])
+@pytest.mark.parametrize("loaded", ["lessor.cli.main", "zmq", "lessor.core.wire.commands", "lessor.cli.names"])
 def test_ctrl_c_ends_a_command_quietly_however_early_it_comes(loaded: str) -> None:
-    """`-X importtime` prints each loaded module on stderr. Without Ctrl-C, `watch` would not end."""
+    """`-X importtime` prints what `import` has loaded on stderr. Without Ctrl-C, `watch` would not end."""
     arguments = ("watch", "--endpoints", NOBODY)
     process = lessor_process(*arguments, options=("-X", "importtime"))
     read_until(process, f" {loaded}\n")
