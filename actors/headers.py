@@ -11,8 +11,10 @@ from ..transport.headers import Header, encode_header
 class Headers(PeerJournals):
     """One for each node. Each role reads headers of peers, and all need what the others have read."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, joined: bool = False) -> None:
         """Start without knowledge: the learner knows the cluster's identity, the acceptor the journal."""
+        self.joined = joined
+        """Whether this node was started to join a running cluster, whose identity it may not know yet."""
         self.cluster: Callable[[], int] = lambda: 0
         """Returns the cluster's random identity, 0 until this node knows it."""
         self.journal: Callable[[], JournalMark] = lambda: UNKNOWN_MARK
@@ -28,7 +30,7 @@ class Headers(PeerJournals):
 
     def own(self) -> bytes:
         """Return the header for a packet that is sent now."""
-        header = Header(self.cluster(), self.journal())
+        header = Header(self.cluster(), self.journal(), self.joined)
         known, frame = self._encoded
         if header != known:
             frame = encode_header(header)

@@ -192,12 +192,10 @@ class Links:
         headers: Headers | None = None,
         *,
         named: dict[int, str] | None = None,
-        joins: bool = False,
     ) -> None:
         """Start without connections: they are made when they are first needed.
 
-        `named` are the members as clients and the log know them, if this node reaches them elsewhere. `joins`: the node
-        was started to join a running cluster, whose identity it may not know yet.
+        `named` are the members as clients and the log know them, if this node reaches them elsewhere.
         """
         self.headers = headers or Headers()
         self.sender = sender
@@ -211,8 +209,7 @@ class Links:
         self._remotes: dict[Address, RemoteRef] = {}
         self._told_lost_journal: dict[int, float] = {}
         self._named = named or endpoints
-        self._joins = joins
-        self._waits = joins  # it has no vote yet, and catches up through the log, with members of long ago
+        self._waits = self.headers.joined  # it has no vote yet, and catches up through the log, with former members
         self.removed = False
         """Whether this node was a member, and is none any more."""
         self._joined: frozenset[tuple[int, int]] = frozenset()  # members that joined, with the incarnation in the log
@@ -232,10 +229,10 @@ class Links:
         """Talk to these members from now on. The connections to former ones are closed after the next messages."""
         if not membership.epoch:
             return
-        self.removed = not membership.votes and not self._joins
-        self._waits = not membership.votes and self._joins
+        self.removed = not membership.votes and not self.headers.joined
+        self._waits = not membership.votes and self.headers.joined
         self._joined = frozenset([(voter.node, voter.incarnation) for voter in membership.voters if voter.incarnation])
-        if self._joins and not membership.votes:
+        if self.headers.joined and not membership.votes:
             return  # until it is a member, a new node keeps to its --cluster
         named = {voter.node: voter.endpoint for voter in membership.voters}
         if named == self._named:
@@ -324,9 +321,10 @@ class Links:
     def _encode(self, messages: Sequence[Any]) -> bytes:
         """Encode a packet. A node that joins hides its incarnation until a member has called it.
 
-        A peer stores the first one that it meets, and may not have met yet the node that still has this number.
+        A peer of the first release reads no header. It stores the first incarnation that it meets, and may not have met
+        yet the node that still has this number.
         """
-        hidden = self._joins and not self.headers.called
+        hidden = self.headers.joined and not self.headers.called
         return encode_peer_packet(replace(self.sender, incarnation=0) if hidden else self.sender, messages)
 
     def _learn_all(self, ref: RemoteRef) -> None:
@@ -364,7 +362,7 @@ class Links:
                 elif self._known(sender, header, role):
                     current = self.headers.hear(sender.node, header.journal)
                     self.peers.heard(sender.node, current=current)
-                    stranger = self._waits and not self.roster.check_peer(sender.node, sender.incarnation)
+                    stranger = self._waits and not self._is_member(sender, header)
                     refused = (Fetch, FetchSnapshot) if stranger else ()
                     for message in messages:
                         if (current or isinstance(message, Compare)) and not isinstance(message, refused):
@@ -398,7 +396,7 @@ class Links:
         if sender.node == self.sender.node:
             self.counters.warn("packets_foreign", f"another node claims to be node {sender.node}")
             return False
-        if self.roster.check_peer(sender.node, sender.incarnation) or self._waits:
+        if self._is_member(sender, header) or self._waits:
             return True
         self.counters.warn(
             "packets_of_strangers", f"node {sender.node} came back without its journal; its messages are ignored"
@@ -412,6 +410,16 @@ class Links:
             self.flush()
         return False
 
+    def _is_member(self, sender: Sender, header: Header) -> bool:
+        """Return whether a sender has the data directory of the member with its number.
+
+        That of a founder is the first one that this node meets. One that joined must have been named by the log: this
+        node may never have met the one that it is to replace.
+        """
+        if header.joined:
+            return self.roster.known_incarnation(sender.node) == sender.incarnation
+        return self.roster.check_peer(sender.node, sender.incarnation)
+
     def _is_ours(self, sender: Sender, header: Header, *, alike: bool) -> bool:
         """Return whether a packet comes from this cluster."""
         own, theirs = self.headers.cluster(), header.cluster
@@ -419,7 +427,7 @@ class Links:
             return own == theirs
         if own:  # a new node does not know the identity yet, and its --cluster may name others than ours does
             return alike or (sender.node, sender.incarnation) in self._joined
-        return self.headers.join(theirs) if self._joins and theirs else alike
+        return self.headers.join(theirs) if self.headers.joined and theirs else alike
 
     def close(self) -> None:
         """Close every connection."""

@@ -126,7 +126,7 @@ class Node:
         cluster = int.from_bytes(hashlib.sha256(cluster_text.encode()).digest()[:7], "big")
         self._authentication: Authentication | None = None
         self._sender = Sender(cluster, config.node, self.directory.incarnation)
-        self._headers = Headers()
+        self._headers = Headers(joined=bool(self.directory.joined_as))
         self.context: Context = make_context(keys.credentials if keys else None)
         self._ports: dict[Role, Socket] = {}
         _nodes.add(self)
@@ -280,7 +280,6 @@ class Node:
             self._on_lost_journal,
             self._headers,
             named=self.config.endpoints,
-            joins=bool(self.directory.joined_as),
         )
 
     def _launch(self, role: Role, shell: type[Shell], *arguments: Any) -> Any:

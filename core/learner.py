@@ -443,12 +443,8 @@ class Learner:
 
         The likeliest source may be a leader that has just died. This node should have caught up before it leads, since
         it would have to propose every missing slot again.
-
-        A new node must stay empty until it is admitted, so at first it asks only the leader or a candidate. A follower
-        that never met the lost node with its number would take it for that one, and answer.
         """
-        is_new = self._incarnation and not self.applied_upto
-        sources = dict.fromkeys((likeliest, self.watermark[0].node, *(() if is_new else self.members)))
+        sources = dict.fromkeys((likeliest, self.watermark[0].node, *self.members))
         others = [node for node in sources if node not in (self.node, NO_BALLOT.node, besides)]
         return others[self._unanswered % len(others)] if others else 0
 

@@ -13,19 +13,26 @@ from ..core.journal_marks import UNKNOWN_MARK
 from ..core.wire.encoding import INT_MAX
 from ..core.wire.messages import JournalMark
 
-_FORM: Final = Struct(">QQQ")
+_NUMBERS: Final = Struct(">QQQ")
+_JOINED: Final = b"\1"
+"""The byte after the numbers if the sender has joined. A header may end before it."""
 
 
 class Header(NamedTuple):
-    """The cluster's random identity (0: not known yet), and the position of the sender's journal."""
+    """The cluster's random identity (0: not known yet), and the position of the sender's journal.
+
+    `joined`: the sender was started to join a running cluster, so it is a member only if the log names it.
+    """
 
     cluster: int = 0
     journal: JournalMark = UNKNOWN_MARK
+    joined: bool = False
 
 
 def encode_header(header: Header) -> bytes:
     """Return the header as a frame."""
-    return _FORM.pack(header.cluster, header.journal.life, header.journal.position)
+    numbers = _NUMBERS.pack(header.cluster, header.journal.life, header.journal.position)
+    return numbers + (_JOINED if header.joined else b"\0")
 
 
 def decode_header(frames: Sequence[bytes]) -> Header:
@@ -36,9 +43,9 @@ def decode_header(frames: Sequence[bytes]) -> Header:
     """
     if len(frames) < 3 or not frames[-2]:  # the first is the connection's identity, the last the packet
         return Header()
-    if len(frames[-2]) < _FORM.size:
-        raise Malformed(f"the header of a packet must have {_FORM.size} bytes, got {len(frames[-2])}")
-    cluster, life, position = _FORM.unpack_from(frames[-2])
+    if len(frames[-2]) < _NUMBERS.size:
+        raise Malformed(f"the header of a packet must have at least {_NUMBERS.size} bytes, got {len(frames[-2])}")
+    cluster, life, position = _NUMBERS.unpack_from(frames[-2])
     if max(cluster, life, position) > INT_MAX:
         raise Malformed(f"the numbers in the header of a packet must be at most {INT_MAX}")
-    return Header(cluster, JournalMark(life, position))
+    return Header(cluster, JournalMark(life, position), frames[-2].startswith(_JOINED, _NUMBERS.size))

@@ -5,16 +5,22 @@ from pathlib import Path
 
 import pytest
 
+from lessor.actors.links import ACCEPTED_KINDS, Links, NodeCounters
 from lessor.actors.node import Node, NodeConfig
 from lessor.core.errors import ForeignDatabase
+from lessor.core.wire.messages import LostJournal
+from lessor.transport.endpoints import of_role
+from lessor.transport.packets import Sender
+from lessor.transport.sockets import router
 
-from ..support.sockets import free_endpoints, status_of
+from ..support.sockets import free_endpoints, make_context, status_of
 from ..support.target import (
     Target,
     check_node_unchanged,
     working_target,
 )
 from ..support.waiting import until
+from .node_links import CLUSTER, ME, NodeLinks, Roster
 
 
 class Nodes:
@@ -91,3 +97,13 @@ def target() -> Iterator[Target]:
     with working_target() as target:
         yield target
         check_node_unchanged(target)
+
+
+@pytest.fixture
+def node1() -> Iterator[NodeLinks]:
+    strangers: list[LostJournal] = []
+    with make_context() as context:
+        endpoints = free_endpoints(3)  # nothing listens at the other endpoints, unless a test binds their ports
+        links = Links(Sender(CLUSTER, ME, 11), endpoints, Roster(), NodeCounters(), context, {}, strangers.append)
+        ports = {role: router(context, of_role(endpoints[ME], role)) for role in ACCEPTED_KINDS}
+        yield NodeLinks(context, links, ports, strangers)

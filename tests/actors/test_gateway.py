@@ -20,7 +20,7 @@ from lessor.transport.sockets import Context, router
 
 from ..support.sockets import Asker, RawPeer, counter, free_endpoints, make_context, status_of, zmtp_frame
 from ..support.waiting import until
-from .test_links import Roster
+from .node_links import Roster
 
 
 @pytest.fixture(scope="module")

@@ -1,22 +1,18 @@
 """The links pass valid messages of other nodes to their role, and count and drop all others."""
 
 import random
-from collections.abc import Iterator
-from dataclasses import dataclass
 from types import SimpleNamespace
 from typing import Any
 
 import pykka
 import pytest
 
-from lessor.actors.links import ACCEPTED_KINDS, WARNING_EVERY_S, Links, LocalRef, NodeCounters
+from lessor.actors.links import ACCEPTED_KINDS, WARNING_EVERY_S, LocalRef, NodeCounters
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Address, Role, Send
 from lessor.core.journal_marks import RANDOM_RANGE
-from lessor.core.members import Membership
 from lessor.core.wire.encoding import INT_MAX, dumps, encode, to_list
-from lessor.core.wire.entries import Voter
 from lessor.core.wire.messages import (
     Accept,
     Accepted,
@@ -27,118 +23,26 @@ from lessor.core.wire.messages import (
     Heartbeat,
     HeartbeatAnswer,
     JournalMark,
-    KnownVersion,
     LostJournal,
     Prepare,
     PreVote,
     PreVoteAnswer,
     Promise,
     Refuse,
-    Remembered,
     SnapshotChunk,
     Tick,
-    Vote,
 )
 from lessor.core.wire.requests import Busy
 from lessor.transport.endpoints import of_role
 from lessor.transport.headers import Header, encode_header
 from lessor.transport.packets import VERSION, Sender, decode_peer_packet, encode_peer_packet
-from lessor.transport.sockets import Context, Socket, dealer, receive, router, send
+from lessor.transport.sockets import Socket, dealer, receive, router, send
 
-from ..support.sockets import free_endpoints, make_context
 from ..support.waiting import until
 from ..support.wire_values import CLASSES, random_instance
-
-CLUSTER = 4711
-ME, PEER, OTHER = 1, 2, 3
-KNOWN = {PEER: 22, OTHER: 33}
-BALLOT = Ballot(5, PEER)
-VOTE = Vote(7, BALLOT, b"entry")
+from .node_links import BALLOT, CLUSTER, KNOWN, ME, OF_PEER, OTHER, PEER, VOTE, NodeLinks, Roster, listen
 
 GREETING = FetchSnapshot(PEER, 0, 0)
-
-OF_PEER: dict[Role, tuple[Any, ...]] = {
-    Role.PROPOSER: (
-        Promise(Ballot(9, ME), PEER, 1, (VOTE,), 0, 0),
-        Refuse(Ballot(9, ME), PEER, BALLOT),
-        PreVote(BALLOT, PEER),
-        PreVoteAnswer(Ballot(9, ME), PEER, True, BALLOT),
-        Heartbeat(BALLOT, 6),
-        HeartbeatAnswer(Ballot(9, ME), PEER, 6),
-        KnownVersion(PEER, 2),
-    ),
-    Role.ACCEPTOR: (
-        Prepare(BALLOT, 1),
-        Accept(BALLOT, 7, b"entry", 6),
-        Fetch(PEER, 3),
-        Fetched(PEER, (VOTE,), 0),
-        Compare(PEER, 5),
-        Remembered(PEER, 5, (JournalMark(4, 9),)),
-    ),
-    Role.LEARNER: (Accepted(BALLOT, PEER, 7), FetchSnapshot(PEER, 0, 0), SnapshotChunk(PEER, 7, 0, 3, b"abc")),
-}
-"""Messages that node 2 may send to each role."""
-
-
-class Roster:
-    """The incarnations of known peers, as after a cluster has run for a while."""
-
-    def __init__(self) -> None:
-        self.known = dict(KNOWN)
-
-    def check_peer(self, node: int, incarnation: int) -> bool:
-        return self.known.setdefault(node, incarnation) == incarnation
-
-    def known_incarnation(self, node: int) -> int | None:
-        return self.known.get(node)
-
-
-@dataclass
-class NodeLinks:
-    """The links of node 1, the ports of its roles, and a function to send to them as a peer."""
-
-    context: Context
-    links: Links
-    ports: dict[Role, Socket]
-    strangers: list[LostJournal]
-
-    @property
-    def counts(self) -> dict[str, int]:
-        return {
-            name: count for name, count in self.links.counters.counts.items() if not name.startswith("packets_sent")
-        }
-
-    def deliver(self, role: Role, *frames: list[bytes]) -> list[Any]:
-        """Send these multipart messages to the port of a role; return what the role receives."""
-        far = dealer(self.context, of_role(self.links.endpoints[ME], role))
-        for each in frames:
-            until(lambda each=each: send(far, each), "the connection", every=0.002)  # type: ignore[misc]
-        batch: list[Any] = []
-        read = self.links.reader(self.ports[role], role)
-        done = encode_peer_packet(Sender(CLUSTER, PEER, KNOWN[PEER]), [OF_PEER[role][0]])
-        assert send(far, [done])  # when this last message arrives, all others have been read
-
-        def is_over() -> bool:
-            read(batch)
-            return OF_PEER[role][0] in batch[-1:]
-
-        until(is_over, "the last word", every=0.002)
-        far.close()
-        return batch[:-1]
-
-    def deliver_packet(self, role: Role, *messages: Any, sender: Sender | None = None) -> list[Any]:
-        return self.deliver(role, [encode_peer_packet(sender or Sender(CLUSTER, PEER, KNOWN[PEER]), messages)])
-
-
-@pytest.fixture
-def node1() -> Iterator[NodeLinks]:
-    strangers: list[LostJournal] = []
-    with make_context() as context:
-        endpoints = free_endpoints(3)  # nothing listens at the other endpoints, unless a test binds their ports
-        links = Links(Sender(CLUSTER, ME, 11), endpoints, Roster(), NodeCounters(), context, {}, strangers.append)
-        ports = {role: router(context, of_role(endpoints[ME], role)) for role in ACCEPTED_KINDS}
-        yield NodeLinks(context, links, ports, strangers)
-
 
 # --- received messages -----------------------------------------------------------------------------------------------
 
@@ -331,15 +235,6 @@ class Recorder:
         self.told.append(message)
 
 
-def listen(node1: NodeLinks, node: int, role: Role) -> Socket:
-    """Bind the port of a role of another node, and wait until this node is connected to it."""
-    port = router(node1.context, of_role(node1.links.endpoints[node], role))
-    ref = node1.links.remote(Address(node, role))
-    until(lambda: send(ref.socket, [b"hello"]), "the link", every=0.002)
-    until(lambda: receive(port), "the link", every=0.002)
-    return port
-
-
 def test_messages_of_one_batch_are_sent_in_one_packet_for_each_role(node1: NodeLinks) -> None:
     here = node1.links.locals[Role.LEARNER] = Recorder()
     ports = {node: listen(node1, node, Role.ACCEPTOR) for node in (PEER, OTHER)}
@@ -489,105 +384,4 @@ def test_a_packet_with_an_invalid_header_is_counted_and_dropped(node1: NodeLinks
     assert node1.counts == {"packets_malformed": 2}
     longer = encode_header(Header(5)) + b"of a later release"
     assert node1.deliver(Role.LEARNER, [longer, packet]) == [GREETING]
-
-
-# --- members that change ---------------------------------------------------------------------------------------------
-
-JOINED = 77
-ELSEWHERE = "tcp://127.0.0.1:9"
-
-
-def admit(node1: NodeLinks, *voters: Voter, votes: bool = True) -> None:
-    """Let the log change the members."""
-    own = Voter(ME, node1.links.endpoints[ME])
-    nodes = (ME, *(voter.node for voter in voters))
-    node1.links.change_members(Membership(1, nodes, votes, (own, *voters)))
-
-
-def hears(node1: NodeLinks, sender: Sender, identity: int = 0, *, asks: bool = False) -> bool:
-    """Whether the learner gets a message of this sender, whose node knows this identity of its cluster."""
-    message = FetchSnapshot(sender.node, 0, 0) if asks else Accepted(Ballot(1, PEER), sender.node, 1)
-    frames = [encode_header(Header(identity)), encode_peer_packet(sender, [message])]
-    return node1.deliver(Role.LEARNER, frames) == [message]
-
-
-def test_a_new_member_that_does_not_know_the_cluster_yet_is_heard_only_as_the_log_names_it(node1: NodeLinks) -> None:
-    """Its --cluster may name other members. An incarnation that was met by chance proves nothing (P11)."""
-    node1.links.headers.cluster = lambda: 5
-    roster = node1.links.roster
-    assert isinstance(roster, Roster)
-    newcomer = Sender(CLUSTER + 1, 4, JOINED)
-    roster.known[4] = JOINED
-    assert not hears(node1, newcomer)
-    here = {node: Voter(node, node1.links.endpoints[node]) for node in (PEER, OTHER)}
-    admit(node1, *here.values(), Voter(4, ELSEWHERE, JOINED, 1))
-    assert hears(node1, newcomer)
-    assert hears(node1, newcomer, 5)
-    assert not hears(node1, newcomer, 6), "it belongs to another cluster by now"
-    assert not hears(node1, Sender(CLUSTER + 1, 4, JOINED + 1))
-    assert not hears(node1, Sender(CLUSTER + 1, PEER, KNOWN[PEER])), "a founder has the same --cluster"
-
-
-def test_a_node_that_joins_listens_to_one_cluster_only(node1: NodeLinks) -> None:
-    node1.links._joins = True
-    member, foreign = Sender(CLUSTER + 1, OTHER, KNOWN[OTHER]), Sender(CLUSTER + 2, PEER, KNOWN[PEER])
-    assert not hears(node1, member), "this one does not know its cluster either"
-    assert hears(node1, member, 5)
-    assert not hears(node1, foreign, 6)
-    assert hears(node1, foreign, 5)
-    node1.links.headers.cluster = lambda: 5
-    assert not hears(node1, foreign), "from now on it is a node like any other"
-
-
-def test_former_members_are_told_and_then_their_connections_are_closed(node1: NodeLinks) -> None:
-    ports = {node: listen(node1, node, Role.PROPOSER) for node in (PEER, OTHER)}
-    kept = node1.links.remote(Address(PEER, Role.PROPOSER))
-    former = node1.links.remote(Address(OTHER, Role.PROPOSER))
-    admit(node1, Voter(PEER, node1.links.endpoints[PEER]), Voter(4, ELSEWHERE, JOINED, 1))
-    heartbeat = Heartbeat(Ballot(9, ME), 1)
-    node1.links.send_all([Send(Address(node, Role.PROPOSER), heartbeat) for node in (PEER, OTHER)])
-    assert former.socket.closed
-    for port in ports.values():
-        [frames] = until(lambda port=port: receive(port), "the last message", every=0.002)  # type: ignore[misc]
-        assert decode_peer_packet(frames[-1])[1] == [heartbeat]
-    assert node1.links.remote(Address(PEER, Role.PROPOSER)) is kept
-    assert set(node1.links.endpoints) == {ME, PEER, 4}
-    assert not hears(node1, Sender(CLUSTER, OTHER, KNOWN[OTHER])), "it is not a member any more"
-
-
-def test_a_new_node_keeps_to_its_own_endpoints_until_it_is_a_member(node1: NodeLinks) -> None:
-    node1.links._joins = True
-    before = node1.links.endpoints
-    admit(node1, Voter(PEER, ELSEWHERE), votes=False)
-    assert node1.links.endpoints is before
-    admit(node1, Voter(PEER, ELSEWHERE))
-    assert node1.links.endpoints == {ME: before[ME], PEER: ELSEWHERE}
-
-
-def test_a_node_that_joins_hides_its_incarnation_until_a_member_has_called_it(node1: NodeLinks) -> None:
-    """A peer that has never met the present node 1 would store it, and refuse that one from then on."""
-    node1.links._joins = True
-    port = listen(node1, PEER, Role.LEARNER)
-
-    def shown() -> int:
-        until(lambda: PEER in node1.links.send_hello(Role.LEARNER), "the connection", every=0.002)
-        frames = until(lambda: receive(port), "a hello", every=0.002)[-1]
-        return decode_peer_packet(frames[-1])[0].incarnation
-
-    assert shown() == 0
-    assert hears(node1, Sender(CLUSTER, OTHER, KNOWN[OTHER]), 5)
-    assert shown() == node1.links.sender.incarnation
-
-
-def test_a_new_node_hears_everybody_of_its_cluster_until_it_votes(node1: NodeLinks) -> None:
-    """It catches up through the log, which names members that were replaced since."""
-    node1.links._joins = node1.links._waits = True
-    replaced = Sender(CLUSTER, OTHER, KNOWN[OTHER] + 1)
-    assert hears(node1, replaced, 5)
-    members = [Voter(node, node1.links.endpoints[node]) for node in (PEER, OTHER)]
-    admit(node1, *members, votes=False)
-    assert hears(node1, replaced, 5)
-    assert hears(node1, Sender(CLUSTER, OTHER, KNOWN[OTHER]), 5, asks=True)
-    assert not hears(node1, replaced, 5, asks=True), "it may wait to be admitted, for which it must know nothing"
-    admit(node1, *members)
-    assert not hears(node1, replaced, 5)
+    assert node1.deliver(Role.LEARNER, [longer[:24], packet]) == [GREETING], "only the three numbers are needed"

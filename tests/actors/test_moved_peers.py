@@ -15,7 +15,7 @@ from lessor.transport.sockets import Context, Socket, receive, router
 
 from ..support.sockets import encrypted, free_endpoints, make_context
 from ..support.waiting import until
-from .test_links import Roster
+from .node_links import Roster
 
 PEER = "node2.invalid"
 

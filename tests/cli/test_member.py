@@ -75,14 +75,14 @@ class Members:
 
 
 @pytest.fixture
-def make(tmp_path: Path, run: Run) -> Iterator[Callable[[], Members]]:
-    """A function that starts a cluster of three nodes, in place of the last one."""
+def make(tmp_path: Path, run: Run) -> Iterator[Callable[..., Members]]:
+    """A function that starts a cluster, in place of the last one."""
     made: list[Members] = []
 
-    def start() -> Members:
+    def start(count: int = 3) -> Members:
         for each in made:
             each.stop()
-        made.append(Members(tmp_path / f"cluster{len(made)}", run, 3))
+        made.append(Members(tmp_path / f"cluster{len(made)}", run, count))
         return made[-1]
 
     yield start
@@ -116,6 +116,27 @@ def test_a_node_with_a_new_disk_replaces_the_one_with_its_number(
     again = members.change_as_follower("replace", node, members.endpoints[node])
     assert f"node {node} is a member with this data directory already" in again.err
     assert again.code == exit_codes.FAILED
+
+
+def test_a_leader_that_never_met_a_lost_node_replaces_it(make: Callable[..., Members]) -> None:
+    """It must not take the new node for the lost one: only a node that has got nothing of the log is admitted."""
+    members = make(5)
+    until(lambda: ask_status([members.endpoints[1]], 60).answers[0].state_version >= versions.MEMBERS_CHANGE, "all ran")
+    for lost in (4, 5):
+        members.nodes.pop(lost).stop()
+    members.nodes[4] = members.started(4, "new", joins=True)
+    assert members.run("replace", "4").code == exit_codes.OK
+    members.elect(4, members.endpoints[4])
+    members.nodes[5] = members.started(5, "new", joins=True)
+    counts = members.nodes[4].counters.counts
+
+    def has_asked() -> bool:
+        has_log = ask_status([members.endpoints[5]], 60).answers[0].applied_upto > 0
+        return has_log or counts.get("packets_of_strangers", 0) > 20
+
+    until(has_asked, "node 5 has asked node 4 for the log")
+    assert "node 5 waits for `lessor member replace 5`" in members.status()
+    assert members.run("replace", "5", "--json").json["epoch"] == 2
 
 
 def test_the_old_disk_of_a_replaced_node_is_no_longer_a_member(members: Members) -> None:

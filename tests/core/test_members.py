@@ -21,7 +21,6 @@ from lessor.core.wire.messages import (
     Accept,
     Accepted,
     CatchUpFrom,
-    Fetch,
     Fetched,
     Heartbeat,
     Leadership,
@@ -35,7 +34,6 @@ from lessor.core.wire.messages import (
     SaveState,
     Tick,
     Vote,
-    Watermark,
     WritePromise,
 )
 from lessor.core.wire.requests import Change, ChangeMember
@@ -305,15 +303,3 @@ def test_a_node_that_knows_only_members_of_long_ago_catches_up_from_whoever_call
     effects = proposer.step(call)
     assert [message.node for message in sent(effects, CatchUpFrom)] == [4]
     assert not sent(effects, PreVoteAnswer)
-
-
-@pytest.mark.parametrize(("applied", "asked"), [(0, {1}), (1, {1, 3})])
-def test_a_new_node_asks_followers_for_the_log_only_once_it_has_some(applied: int, asked: set[int]) -> None:
-    """Node 3 may never have met the lost node 2. It would answer, and `lessor member` admits only an empty node."""
-    state = LeaseState()
-    if applied:
-        state.apply(1, NoOp())
-    learner = Learner(2, FOUNDERS, state, incarnation=77)
-    learner.step(Watermark(OLD, 9))
-    sends = [send for now_ms in range(0, 10_000, 100) for send in learner.step(Tick(now_ms)).sends]
-    assert {send.to.node for send in sends if isinstance(send.message, Fetch)} == asked

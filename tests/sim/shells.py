@@ -199,8 +199,8 @@ class ShellNode(Node):
         assert self.production is not None
         self.production._recipients[Role.PROPOSER].tell(message)
 
-    def give_up(self) -> None:
-        """End a node that will never be admitted."""
+    def crash_if_up(self) -> None:
+        """End the process, if there is one."""
         if self.up:
             self.crash()
 
@@ -427,11 +427,15 @@ class ShellNode(Node):
             _, messages = decode_peer_packet(frames[-1])
             # no core asks for these, and none gets them: links tell each other
             messages = [message for message in messages if not isinstance(message, LostJournal)]
-            other = world.hosts[host]
-            arrive = partial(other.arrive_packet, to.role, self, frames, messages)
+            others = world.member_changes.listening(host, role)
+
+            def arrive() -> None:
+                for other in others:
+                    other.arrive_packet(to.role, self, frames, messages)
+
             leave = partial(world.network.send, self.number, to.node, arrive)
             self._said([Send(to, message) for message in messages], leave if to.role not in self.barred else _nothing)
-            if not other.up:
+            if not any(other.up for other in others):
                 raise zmq.Again  # no peer is connected
 
     def _said(self, sends: list[Send], output: Callable[[], None]) -> None:

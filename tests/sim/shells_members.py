@@ -2,7 +2,8 @@
 
 A new node gets an empty directory, as with `lessor serve --join`. Usually it has its own machine, and runs before it is
 admitted, or is started when the others already wait for it. The node that it replaces runs on, at its old endpoint.
-Some new nodes take over the endpoint of the node that they replace, which is ended for good.
+Some new nodes take over the endpoint of the node that they replace, which is ended for good. While they wait, they get
+a copy of each packet to its proposer: so they hear the leader, and ask for the log.
 """
 
 from collections import deque
@@ -11,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from lessor.core.effects import Role
 from lessor.core.wire.entries import Members, Voter
-from lessor.core.wire.messages import Compare
+from lessor.core.wire.messages import Compare, Fetch, FetchSnapshot
 from lessor.transport.headers import Header
 from lessor.transport.packets import Sender
 
@@ -50,13 +51,15 @@ class ShellMemberChanges(MemberChanges):
         node.since = epoch
         node.make_directory()
         self.waiting.append(node)
-        if host == name and world.random() < 0.7:
+        if world.random() < 0.7:
             node.start()
         return Voter(number, endpoint(host), node.incarnation, epoch)
 
     def has_host(self, node: "ShellNode") -> bool:
         """Return whether a node can start. It ends the one that it replaces once a member has stored the change."""
         world = self.world
+        if node in self.waiting:
+            return True
         there = world.hosts[node.host]
         if there.name >= node.name:
             return there is node  # otherwise it was replaced itself
@@ -77,14 +80,23 @@ class ShellMemberChanges(MemberChanges):
         """Return the node that joins."""
         node = next(node for node in self.waiting if node.incarnation == voter.incarnation)
         self.waiting.remove(node)
+        if node.host != node.name:
+            self.world.at(self.world.now_us, node.crash_if_up)  # it takes over the endpoint with its next start
         return node
 
     def changed(self, members: Members) -> None:
         """Let the nodes go that nobody will admit any more."""
         super().changed(members)
         for node in self.waiting:
-            self.world.at(self.world.now_us, node.give_up)
+            node.ended = True
+            self.world.at(self.world.now_us, node.crash_if_up)
         self.waiting = []
+
+    def listening(self, host: int, role: Role) -> list["ShellNode"]:
+        """Return the nodes that get the packets to a role at a host."""
+        there = self.world.hosts[host]
+        waiting = self.waiting if role is Role.PROPOSER else []
+        return [there, *(node for node in waiting if node.host == host and node is not there)]
 
     def at(self, number: int) -> list[Node]:
         """Return all nodes with this number: the member, former ones, and those that wait to be admitted."""
@@ -98,14 +110,17 @@ class Packet:
     sender: "ShellNode"
     refused: bool = False
     over: bool = False  # from an ended life of its sender
+    gets_no_log: bool = False  # from a stranger, to whom a node without a vote only listens
 
     def skips(self, message: Any) -> bool:
         """Return whether this message of the packet was not given to the core."""
+        if self.gets_no_log and type(message) in (Fetch, FetchSnapshot):
+            return True
         return self.refused or (self.over and type(message) is not Compare)
 
 
 class Reading:
-    """Watches which packets a node reads. It must not refuse those of members, as far as it knows them."""
+    """Watches which packets a node reads. It must accept members, as far as it knows them, and no node that waits."""
 
     def __init__(self, node: "ShellNode") -> None:
         """Start with the node."""
@@ -127,10 +142,14 @@ class Reading:
             packet = self.arrived[role].popleft()
             packet.refused = not found
             packet.over = headers.used and headers.is_over(sender.node, header.journal.life)
+            packet.gets_no_log = links._waits and links.roster.known_incarnation(sender.node) != sender.incarnation
             law = self.node.world.law
             # a node that joins hides its incarnation until it is called
             if law is not None and not found and sender.incarnation and self._are_members(packet.sender):
                 raise law.fail(f"the {role.name.lower()} of node {self.node.number} refuses node {sender.node}")
+            waits = packet.sender in self.node.world.member_changes.waiting
+            if law is not None and found and waits and not packet.gets_no_log:
+                raise law.fail(f"node {self.node.number} takes node {sender.node} for a member before it is admitted")
             return found
 
         links._known = known

@@ -14,6 +14,8 @@ from lessor.actors.shell import Shell
 from lessor.core.ballot import NO_BALLOT
 from lessor.core.effects import Effects, Send
 from lessor.core.wire.messages import Tick
+from lessor.transport.headers import Header
+from lessor.transport.packets import Sender
 
 from .checkers.base import Checker
 from .checkers.p1_agreement import Agreement
@@ -23,6 +25,8 @@ from .mutants import Mutant
 from .shells_law import ShellLaw
 
 MUTANTS: dict[str, Mutant] = {}
+
+CHANGING_MEMBERS = {"members": 60, "one_faulty": 0, "older_copy": 0, "replaced": 0}
 
 
 def _mutant(
@@ -190,4 +194,13 @@ def _snapshot_not_handed_on() -> Iterator[None]:
 @_mutant("links keep to the members with which the node was started", ShellLaw, 60)
 def _members_not_followed() -> Iterator[None]:
     with mock.patch.object(Links, "change_members", return_value=None):
+        yield
+
+
+@_mutant("a node that waits to be admitted is taken for a member that was never met", ShellLaw, 100, CHANGING_MEMBERS)
+def _new_node_taken_for_member() -> Iterator[None]:
+    def first_met(self: Links, sender: Sender, _: Header) -> bool:
+        return self.roster.check_peer(sender.node, sender.incarnation)
+
+    with mock.patch.object(Links, "_is_member", first_met):
         yield

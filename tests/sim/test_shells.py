@@ -13,7 +13,7 @@ from lessor.core.effects import Role
 from . import shells_swarm
 from .one_faulty import HANGS, MachineFault
 from .shells import ShellWorld
-from .shells_mutants import MUTANTS
+from .shells_mutants import CHANGING_MEMBERS, MUTANTS
 from .swarm import Figures, judge
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -80,7 +80,7 @@ def test_crashes_around_commits_lose_nothing() -> None:  # P1, P2
 
 def test_nodes_join_and_go_while_everything_else_fails() -> None:  # P1
     figures = Figures()
-    changes = {"members": 60, "one_faulty": 0, "older_copy": 0, "replaced": 0, "duration_ms": 700}
+    changes = CHANGING_MEMBERS | {"duration_ms": 700}
     for seed in range(1, 40):
         verdict = shells_swarm.run_seed(seed, changes=changes)
         assert not verdict.failure, f"{verdict.failure}\nreproduce: {shells_swarm.command(seed, changes)}"

@@ -1,0 +1,121 @@
+"""The links of one node without its roles, and what a peer can send to them."""
+
+from dataclasses import dataclass
+from typing import Any
+
+from lessor.actors.links import Links
+from lessor.core.ballot import Ballot
+from lessor.core.effects import Address, Role
+from lessor.core.wire.messages import (
+    Accept,
+    Accepted,
+    Compare,
+    Fetch,
+    Fetched,
+    FetchSnapshot,
+    Heartbeat,
+    HeartbeatAnswer,
+    JournalMark,
+    KnownVersion,
+    LostJournal,
+    Prepare,
+    PreVote,
+    PreVoteAnswer,
+    Promise,
+    Refuse,
+    Remembered,
+    SnapshotChunk,
+    Vote,
+)
+from lessor.transport.endpoints import of_role
+from lessor.transport.packets import Sender, encode_peer_packet
+from lessor.transport.sockets import Context, Socket, dealer, receive, router, send
+
+from ..support.waiting import until
+
+CLUSTER = 4711
+ME, PEER, OTHER = 1, 2, 3
+KNOWN = {PEER: 22, OTHER: 33}
+BALLOT = Ballot(5, PEER)
+VOTE = Vote(7, BALLOT, b"entry")
+
+OF_PEER: dict[Role, tuple[Any, ...]] = {
+    Role.PROPOSER: (
+        Promise(Ballot(9, ME), PEER, 1, (VOTE,), 0, 0),
+        Refuse(Ballot(9, ME), PEER, BALLOT),
+        PreVote(BALLOT, PEER),
+        PreVoteAnswer(Ballot(9, ME), PEER, True, BALLOT),
+        Heartbeat(BALLOT, 6),
+        HeartbeatAnswer(Ballot(9, ME), PEER, 6),
+        KnownVersion(PEER, 2),
+    ),
+    Role.ACCEPTOR: (
+        Prepare(BALLOT, 1),
+        Accept(BALLOT, 7, b"entry", 6),
+        Fetch(PEER, 3),
+        Fetched(PEER, (VOTE,), 0),
+        Compare(PEER, 5),
+        Remembered(PEER, 5, (JournalMark(4, 9),)),
+    ),
+    Role.LEARNER: (Accepted(BALLOT, PEER, 7), FetchSnapshot(PEER, 0, 0), SnapshotChunk(PEER, 7, 0, 3, b"abc")),
+}
+"""Messages that node 2 may send to each role."""
+
+
+class Roster:
+    """The incarnations of known peers, as after a cluster has run for a while."""
+
+    def __init__(self) -> None:
+        self.known = dict(KNOWN)
+
+    def check_peer(self, node: int, incarnation: int) -> bool:
+        return self.known.setdefault(node, incarnation) == incarnation
+
+    def known_incarnation(self, node: int) -> int | None:
+        return self.known.get(node)
+
+
+@dataclass
+class NodeLinks:
+    """The links of node 1, the ports of its roles, and a function to send to them as a peer."""
+
+    context: Context
+    links: Links
+    ports: dict[Role, Socket]
+    strangers: list[LostJournal]
+
+    @property
+    def counts(self) -> dict[str, int]:
+        return {
+            name: count for name, count in self.links.counters.counts.items() if not name.startswith("packets_sent")
+        }
+
+    def deliver(self, role: Role, *frames: list[bytes]) -> list[Any]:
+        """Send these multipart messages to the port of a role; return what the role receives."""
+        far = dealer(self.context, of_role(self.links.endpoints[ME], role))
+        for each in frames:
+            until(lambda each=each: send(far, each), "the connection", every=0.002)  # type: ignore[misc]
+        batch: list[Any] = []
+        read = self.links.reader(self.ports[role], role)
+        done = encode_peer_packet(Sender(CLUSTER, PEER, KNOWN[PEER]), [OF_PEER[role][0]])
+        assert send(far, [done])  # when this last message arrives, all others have been read
+
+        def is_over() -> bool:
+            read(batch)
+            return OF_PEER[role][0] in batch[-1:]
+
+        until(is_over, "the last word", every=0.002)
+        far.close()
+        return batch[:-1]
+
+    def deliver_packet(self, role: Role, *messages: Any, sender: Sender | None = None) -> list[Any]:
+        return self.deliver(role, [encode_peer_packet(sender or Sender(CLUSTER, PEER, KNOWN[PEER]), messages)])
+
+
+def listen(node1: NodeLinks, node: int, role: Role) -> Socket:
+    """Bind the port of a role of another node, and wait until this node is connected to it."""
+    port = router(node1.context, of_role(node1.links.endpoints[node], role))
+    ref = node1.links.remote(Address(node, role))
+    until(lambda: send(ref.socket, [b"hello"]), "the link", every=0.002)
+    until(lambda: receive(port), "the link", every=0.002)
+    return port
