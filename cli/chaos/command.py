@@ -131,20 +131,26 @@ def _run_and_report(options: argparse.Namespace) -> int:
     return exit_codes.OK if outcome.kept else exit_codes.FAILED
 
 
-def _check(options: argparse.Namespace) -> None:
+def check_run(options: argparse.Namespace) -> None:
+    """Refuse a wrong `--seconds`, `--clients` or `--report` before the run starts."""
     error = options.parser.error
     if options.seconds > SECONDS_MAX:
         error(f"--seconds must be at most {SECONDS_MAX:g}, got {options.seconds:g}")
     if options.clients > CLIENTS_MAX:
         error(f"--clients must be between 1 and {CLIENTS_MAX}, got {options.clients}")
-    if options.nodes and not options.local:
-        error("--nodes needs --local")
-    if options.nodes and options.nodes > NODES_MAX:
-        error(f"--nodes must be between 1 and {NODES_MAX}, got {options.nodes}")
     if options.report and not Path(options.report).absolute().parent.is_dir():
         error(f"--report: there is no directory {Path(options.report).absolute().parent}")
     if options.report and Path(options.report).is_dir():
         error(f"--report: {options.report} is a directory")
+
+
+def _check(options: argparse.Namespace) -> None:
+    check_run(options)
+    error = options.parser.error
+    if options.nodes and not options.local:
+        error("--nodes needs --local")
+    if options.nodes and options.nodes > NODES_MAX:
+        error(f"--nodes must be between 1 and {NODES_MAX}, got {options.nodes}")
     if options.history:
         directory = Path(options.history)
         if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):

@@ -10,10 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from lessor.cli.chaos.command import as_text
+from lessor.cli.chaos.command import as_text, check_run
 from lessor.cli.chaos.report import write_report
 from lessor.cli.chaos.run import Outcome, Plan, run
 from lessor.cli.chaos.teller import Teller
+from lessor.cli.options import positive, some_time
 from lessor.core.errors import BadRequest
 
 from .compose_nodes import ComposeNodes
@@ -37,18 +38,23 @@ def chaos(
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description="Test a cluster in containers under faults.")
-    parser.add_argument("--seconds", type=float, default=50.0, help="how long to cause faults; `make chaos` says 600")
+    parser = argparse.ArgumentParser(prog="make chaos", description="Test a cluster in containers under faults.")
+    parser.add_argument(
+        "--seconds", type=some_time, default=50.0, help="how long to cause faults; `make chaos` says 600"
+    )
     parser.add_argument("--seed", type=int, default=secrets.randbelow(1_000_000), help="seed that selects the faults")
     parser.add_argument("--nodes", type=int, choices=(3, 5), default=3, help="how many nodes (default: 3)")
-    parser.add_argument("--clients", type=int, default=4, help="how many client processes (default: 4)")
+    parser.add_argument("--clients", type=positive, default=4, help="how many client processes (default: 4)")
     parser.add_argument("--faults", default="", help="cause only faults whose name contains this text")
     parser.add_argument("--report", type=Path, default=ROOT / "build" / "chaos.html", help="where the report goes")
+    parser.set_defaults(parser=parser)
     options = parser.parse_args()
+    (ROOT / "build").mkdir(exist_ok=True)
+    check_run(options)
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that its containers are removed then, too
     directory = ROOT / "build" / "chaos"
     shutil.rmtree(directory, ignore_errors=True)
-    directory.mkdir(parents=True)
+    directory.mkdir()
     try:
         outcome = chaos(options.seconds, options.seed, options.nodes, options.clients, directory, faults=options.faults)
     except (pytest.skip.Exception, BadRequest) as reason:
@@ -61,8 +67,9 @@ def main() -> int:
     if options.faults:
         given += f' --faults "{options.faults}"'
     again = f"make chaos ARGS='{given}'"
+    print(f"{as_text(outcome)}\nrepeat: {again}\nhistories and logs: {directory}")
     write_report(options.report, outcome, again)
-    print(f"{as_text(outcome)}\nrepeat: {again}\nreport: {options.report}\nhistories and logs: {directory}")
+    print(f"report: {options.report}")
     return 0 if outcome.kept else 1
 
 

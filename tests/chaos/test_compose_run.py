@@ -1,4 +1,4 @@
-"""Chaos runs on the compose cluster hit the moment of a grant, and report a known bug."""
+"""Chaos runs on the compose cluster hit the moment of a grant, report a known bug, and refuse wrong arguments."""
 
 import re
 from pathlib import Path
@@ -9,7 +9,7 @@ from lessor.cli.chaos.command import as_text
 from lessor.cli.chaos.history import Acquire, of_kind
 
 from ..support.waiting import until
-from .compose_run import chaos
+from .compose_run import chaos, main
 
 pytestmark = [pytest.mark.chaos, pytest.mark.timeout(600)]  # an image may have to be built
 
@@ -34,3 +34,20 @@ def test_the_next_leader_answers_with_the_grant_that_the_dead_one_made(
 def test_a_known_bug_in_the_nodes_is_reported(tmp_path: Path) -> None:
     outcome = chaos(seconds=5, seed=1, size=3, clients=3, directory=tmp_path, bug="two_holders")
     assert "one holder, by the tokens that were granted" in {each.rule for each in outcome.verdicts if not each.kept}
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        (["--report", "missing/report.html"], "--report: there is no directory"),
+        (["--clients", "0"], "--clients"),
+        (["--seconds", "2h"], "--seconds must be at most 3600, got 7200"),
+    ],
+)
+def test_invalid_arguments_are_refused_before_the_cluster_starts(
+    arguments: list[str], expected: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr("sys.argv", ["compose_run", *arguments])
+    with pytest.raises(SystemExit, match="2"):
+        main()
+    assert expected in capsys.readouterr().err.splitlines()[-1]
