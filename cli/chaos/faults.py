@@ -3,12 +3,14 @@
 import enum
 import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from random import Random
 from typing import Final
 
 from ...client.status import ask_status
 from ...core.ballot import quorum
+from ...core.errors import BadRequest
 from .history import Fault, Recorder, now
 
 LOOK_S: Final = 0.02
@@ -37,6 +39,24 @@ class Kind:
     begin: Callable[[int], object]
     end: Callable[[int], object]
     lasts: tuple[float, float] = (1.0, 3.0)
+
+
+def choose(kinds: list[Kind], text: str, nodes: int, clients: int) -> list[Kind]:
+    """Return the faults whose name contains a text, and that are possible with so many nodes and clients.
+
+    Raises:
+        BadRequest: a text is given, and there are none.
+    """
+    named = [kind for kind in kinds if text in kind.what]
+    if text and not named:
+        names = ", ".join(repr(kind.what) for kind in kinds)
+        raise BadRequest(f"no fault has {text!r} in its name; there are {names}")
+    needs = {Whom.FOLLOWER: ("--nodes", nodes), Whom.CLIENT: ("--clients", clients)}
+    possible = [kind for kind in named if kind.whom not in needs or needs[kind.whom][1] > 1]
+    if text and not possible:
+        option, count = needs[named[0].whom]
+        raise BadRequest(f"{option} must be at least 2 for the fault {named[0].what!r}, got {count}")
+    return possible
 
 
 @dataclass(slots=True)
@@ -76,6 +96,15 @@ class Faults:
 
     def cause_until(self, end: float) -> None:
         """Cause faults until this time. Every kind comes once before any is repeated, and each ends before the next."""
+        try:
+            self._cause_until(end)
+        finally:
+            for on in reversed(self._on):  # only after an error or Ctrl-C
+                for number in on.affected:
+                    with suppress(Exception):  # a fault that has only half begun may fail to end
+                        on.kind.end(number)
+
+    def _cause_until(self, end: float) -> None:
         waiting: list[Kind] = []
         while now() < end:
             if not self._kinds:
@@ -90,17 +119,17 @@ class Faults:
             over = now() + lasts
             if second is not None:
                 if successor and kind.whom is Whom.LEADER:
-                    self.wait_for_leader(over)  # the second fault begins at this moment
+                    self._wait_for_leader(over)  # the second fault begins at this moment
                 else:
                     time.sleep(lasts / 2)
                 self._start(second)
             time.sleep(max(0.0, over - now()))
-            self.heal()
+            self._heal()
             # Until all nodes follow, another fault could take away the majority.
-            self.wait_for_leader(now() + HEAL_S, followers=len(self._endpoint_of))
+            self._wait_for_leader(now() + HEAL_S, followers=len(self._endpoint_of))
             time.sleep(self._random.uniform(*CALM_S))
 
-    def heal(self) -> None:
+    def _heal(self) -> None:
         """End all faults."""
         while self._on:
             on = self._on[-1]
@@ -110,7 +139,7 @@ class Faults:
             who = ", ".join(str(number) for number in on.affected)
             self._recorder.add(Fault(on.kind.what, who, on.began, now()))
 
-    def wait_for_leader(self, until: float, followers: int = 0) -> int:
+    def _wait_for_leader(self, until: float, followers: int = 0) -> int:
         """Wait for a leader with so many followers, including itself, and return it; 0 if there is none in time."""
         while self._endpoint_of:
             leader = self._leader(followers)
@@ -130,7 +159,7 @@ class Faults:
             chosen = well
         else:
             # without another fault, a leader that is not known has only answered too late
-            leader = self._leader() if self._on else self.wait_for_leader(now() + HEAL_S)
+            leader = self._leader() if self._on else self._wait_for_leader(now() + HEAL_S)
             chosen = [leader] if kind.whom is Whom.LEADER and leader in well else [n for n in well if n != leader]
         if not chosen:
             return

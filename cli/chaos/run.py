@@ -11,11 +11,11 @@ from random import Random
 from typing import Final
 
 from ...client.sync.client import Client, connect
-from ...core.errors import BadRequest, LessorError
+from ...core.errors import LessorError
 from . import history
 from .checkers import judge
 from .clients import Clients
-from .faults import Faults, Kind
+from .faults import Faults, choose
 from .history import Acquire, Ended, Fault, Healed, Record, Recorder, now
 from .names import REGISTERS, TTL_S, Place
 from .nodes import Nodes
@@ -73,7 +73,7 @@ def run(plan: Plan, nodes: Nodes, tell: Teller) -> Outcome:
     """Run the plan, and tell what happens.
 
     Raises:
-        BadRequest: no fault has such a name.
+        BadRequest: no fault that is possible in this run has such a name.
         LessorError: the service grants nothing at the start.
         OSError: a history cannot be written.
     """
@@ -101,17 +101,14 @@ def _run(plan: Plan, nodes: Nodes, tell: Teller, recorder: Recorder) -> tuple[fl
         client.acquire(place.probe("first"), TTL_S, timeout=ANSWER_S).release()
         Store(plan.directory / "store.db").close()
         clients = Clients(place, recorder)
-        kinds = _chosen(nodes.kinds() + clients.kinds(), plan.faults)
+        kinds = choose(nodes.kinds() + clients.kinds(), plan.faults, len(nodes.endpoint_of), plan.clients)
         try:
             clients.start(plan.clients)
             _wait_for_grants(plan)
             began = tell.start_clock()
             tell(f"{plan.clients} clients work")
             faults = Faults(kinds, nodes.endpoint_of, plan.clients, Random(plan.seed), recorder, tell)  # noqa: S311 - it has to repeat
-            try:
-                faults.cause_until(began + plan.seconds)
-            finally:
-                faults.heal()
+            faults.cause_until(began + plan.seconds)
             with _recording_failure(recorder, "the service"):
                 client.acquire(place.probe("healed"), TTL_S, timeout=PATIENCE_S).release()
             healed = now()
@@ -136,15 +133,6 @@ def _run(plan: Plan, nodes: Nodes, tell: Teller, recorder: Recorder) -> tuple[fl
         recorder.add(row)
     store.close()
     return began, healed, ended
-
-
-def _chosen(kinds: list[Kind], text: str) -> list[Kind]:
-    """Return the faults whose name contains a text."""
-    chosen = [kind for kind in kinds if text in kind.what]
-    if text and not chosen:
-        names = ", ".join(repr(kind.what) for kind in kinds)
-        raise BadRequest(f"no fault has {text!r} in its name; there are {names}")
-    return chosen
 
 
 @contextmanager

@@ -1,14 +1,16 @@
 """Which nodes and clients a chaos run strikes."""
 
+from contextlib import closing
 from pathlib import Path
 from random import Random
 
 import pytest
 
 from lessor.cli.chaos import faults
-from lessor.cli.chaos.faults import Faults, Kind, Whom
+from lessor.cli.chaos.faults import Faults, Kind, Whom, choose
 from lessor.cli.chaos.history import Fault, Recorder, read
 from lessor.cli.chaos.names import PAUSE
+from lessor.core.errors import BadRequest
 
 from ..support.machine import Machine
 
@@ -31,3 +33,37 @@ def test_one_client_always_goes_on(
     struck = read([tmp_path / "run.jsonl"])
     assert (len(struck), paused) == (expected, set())
     assert all(isinstance(fault, Fault) for fault in struck)
+
+
+def test_an_interruption_ends_all_faults_even_if_one_has_only_half_begun(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    machine = Machine()
+    monkeypatch.setattr(faults, "now", lambda: machine.truth)
+    monkeypatch.setattr(faults, "time", machine)
+    paused: set[int] = set()
+
+    def pause(client: int) -> None:
+        if paused:
+            raise KeyboardInterrupt
+        paused.add(client)
+
+    kind = Kind(PAUSE, Whom.CLIENT, pause, paused.remove, lasts=(0.0, 0.0))
+    with closing(Recorder(tmp_path / "run.jsonl")) as recorder, pytest.raises(KeyboardInterrupt):
+        Faults([kind], {}, 3, Random(TWO_FAULTS), recorder, lambda _: None).cause_until(machine.truth + 0.1)
+    assert not paused
+
+
+KINDS = [Kind(f"pause a {whom.value}", whom, print, print) for whom in (Whom.LEADER, Whom.FOLLOWER, Whom.CLIENT)]
+
+
+@pytest.mark.parametrize("text", ["", "pause"])
+def test_only_possible_faults_are_chosen(text: str) -> None:
+    assert choose(KINDS, text, nodes=2, clients=2) == KINDS
+    assert choose(KINDS, text, nodes=1, clients=1) == KINDS[:1]
+
+
+@pytest.mark.parametrize(("text", "option"), [("follower", "--nodes"), ("client", "--clients")])
+def test_a_fault_that_could_never_occur_is_refused(text: str, option: str) -> None:
+    with pytest.raises(BadRequest, match=f"^{option} must be at least 2 for the fault 'pause a {text}', got 1$"):
+        choose(KINDS, text, nodes=1, clients=1)
