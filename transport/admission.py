@@ -21,6 +21,10 @@ from .descriptors import limit, lowest_free
 TEMPORARY_S: Final = 0.5
 """How long a temporary connection may last."""
 
+CROWDED_S: Final = 0.05
+"""The same while no descriptor is free. The kernel may still have queued connections, and ZeroMQ keeps a core busy
+until it has accepted the last of them."""
+
 AGAIN_S: Final = 10.0
 """The shortage counts as over only after this long without a temporary connection."""
 
@@ -81,8 +85,8 @@ class Admission:
 
     @property
     def urgent(self) -> bool:
-        """Whether new connections may soon have to be dropped."""
-        return bool(self._temporary) and not self.closed
+        """Whether new connections may soon have to be dropped or closed."""
+        return bool(self._temporary)
 
     def ended(self, number: int) -> None:
         """Note that a connection has ended."""
@@ -109,7 +113,8 @@ class Admission:
         if free_from < highest - kept and not self._temporary and now - self._last_temporary >= AGAIN_S:
             self.short = False
             log.warning("port %d: there are enough file descriptors again", self._port)
-        return [number for number, since in self._temporary.items() if now - since >= TEMPORARY_S]
+        lasts = TEMPORARY_S if free_from < highest else CROWDED_S
+        return [number for number, since in self._temporary.items() if now - since >= lasts]
 
     def _drop_connections(self, *, close: bool) -> None:
         """Let the kernel ignore new connections, or stop doing so. Only Linux can."""

@@ -1,5 +1,6 @@
 """A node with few file descriptors and more clients: connected clients are served, and the others get their turn."""
 
+import itertools
 import os
 import subprocess
 import sys
@@ -19,6 +20,8 @@ from ..support.sockets import free_port, make_context
 from ..support.waiting import until
 
 DESCRIPTORS, CLIENTS = 256, 400
+LOOKS = 500
+"""The shortage is watched at least so often, so that the arrival of all clients at once is a small part of it."""
 
 pytestmark = [pytest.mark.system, pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")]
 
@@ -53,17 +56,18 @@ def test_connected_clients_are_served_when_descriptors_run_short(node: "subproce
         clients: list[Dealer] = [dealer(context, endpoint) for _ in range(CLIENTS)]
         read_until(node, "file descriptors run short")
 
-        served: set[int] = set()
+        waiting, looks = list(clients), itertools.count(1)
 
         def all_were_connected() -> bool:
-            assert client.try_acquire("other", ttl=60).release()
-            served.update(number for number, each in enumerate(clients) if each.poll(0, zmq.POLLOUT))
-            return len(served) == CLIENTS
+            if (look := next(looks)) % 10 == 0:
+                assert client.try_acquire("other", ttl=60).release()
+            waiting[:] = [each for each in waiting if not each.poll(0, zmq.POLLOUT)]
+            return not waiting and look >= LOOKS
 
         began, used = time.monotonic(), processor_s(node)
-        until(all_were_connected, "every client to be connected once", timeout=300, every=0.2)
+        until(all_were_connected, "every client to be connected once", timeout=300, every=0.02)
         busy = (processor_s(node) - used) / (time.monotonic() - began)
-        assert busy < 0.6, "it does not loop without waiting"
+        assert busy < 0.4, "it does not loop without waiting"
 
         for each in clients[DESCRIPTORS // 4 :]:
             each.close()

@@ -8,6 +8,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -111,6 +112,22 @@ def test_a_temporary_connection_is_closed_even_without_free_descriptors(port: Gu
             for one in taken:
                 os.close(one)
         assert late.is_closed()
+
+
+@pytest.mark.parametrize(("free_from", "closed"), [(SHORT - 1, []), (SHORT, [7])])
+def test_temporary_connections_are_closed_sooner_while_no_descriptor_is_free(
+    free_from: int, closed: list[int], limits: list[int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """ZeroMQ keeps a core busy for as long as it cannot accept a connection that the kernel has queued."""
+    times = [0.0]
+    monkeypatch.setattr(admission, "time", SimpleNamespace(monotonic=lambda: times[-1]))
+    monkeypatch.setattr(admission, "lowest_free", lambda: free_from)
+    limits.append(SHORT)
+    port = Admission(7411, (), peers_only=False)
+    port.accepted(7)
+    assert port.look() == []
+    times.append(0.1)
+    assert port.look() == closed
 
 
 # --- the limit of the process ----------------------------------------------------------------------------------------
