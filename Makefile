@@ -8,12 +8,13 @@ BIN := $(VENV)/bin
 # What is being done is said on stderr, so that stdout holds only what the program itself prints.
 say := printf >&2 '%s\n'
 comma := ,
+site := import sysconfig; print(sysconfig.get_path("purelib"))
 # Tests start hundreds of processes. Without bytecode, each would compile everything again.
 export PYTHONDONTWRITEBYTECODE :=
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help run test deep mutants lowest check format bench up down chaos chaos-smoke clean python links
+.PHONY: help run test deep mutants model lowest check format bench up down chaos chaos-smoke clean python links
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 13
@@ -36,9 +37,16 @@ mutants: $(VENV)/.dev ## put known bugs in, one by one, and see each caught
 	@$(say) 'running the mutants'
 	@$(BIN)/python -m pytest -n 4 --dist worksteal -m mutants $(ARGS)
 
+model: | python ## check the model of the consensus protocol with Spin; ARGS=--help says more
+	@$(say) 'checking the model of the consensus protocol'
+	@$(PYTHON) spec/check.py $(ARGS)
+
+# The other tests reach the packages only through the code that these test.
+near_packages := core/test_encoding.py storage transport actors client/test_sync.py client/test_aio.py client/test_ending.py
+
 lowest: $(VENV)-lowest/.lowest ## run tests with the lowest versions of packages that pyproject.toml allows
 	@$(say) 'running tests with the lowest versions of packages'
-	@$(VENV)-lowest/bin/python -m pytest -n 4 --dist worksteal $(addprefix tests/,core storage transport actors client) $(ARGS)
+	@$(VENV)-lowest/bin/python -m pytest -n 4 --dist worksteal $(addprefix tests/,$(near_packages)) $(ARGS)
 
 check: $(VENV)/.dev ## check format, style and types
 	@$(say) 'checking format, style and types'
@@ -54,7 +62,7 @@ format: $(VENV)/.dev ## format the sources, and write the blocking client anew
 	@$(BIN)/ruff check --quiet --fix .
 	@$(BIN)/python tools/make_blocking.py
 
-bench: $(VENV)/.bench ## compare the speed with that of etcd and Redis; ARGS=--help says more
+bench: $(VENV)/.bench ## compare the speed with that of etcd, Redis and PostgreSQL; ARGS=--help says more
 	@$(BIN)/python -m bench.compare $(ARGS)
 
 # `up` ends when a leader is known: until then nobody is served.
@@ -75,9 +83,9 @@ up: ## start a cluster in containers; NODES=5 for five nodes, SECURE=1 for encry
 	@$(COMPOSE) version >/dev/null 2>&1 || { $(say) 'this needs Docker with compose: `$(COMPOSE) version` fails'; exit 1; }
 	@$(say) 'starting $(NODES) nodes in containers'
 	@LESSOR_MORE_MEMBERS=$(members_$(NODES)) $(compose_$(NODES)) up --detach --build --remove-orphans
-	@for second in $$(seq 60); do \
-	  $(compose_3) exec -T node1 lessor status >/dev/null 2>&1 && break; \
-	  [ $$second -lt 60 ] || { $(say) 'no node leads after a minute; see `$(COMPOSE) logs`, or end a cluster of another size with `make down`'; exit 1; }; sleep 1; done
+	@deadline=$$(($$(date +%s) + 120)); until $(compose_3) exec -T node1 lessor status >/dev/null 2>&1; do \
+	  [ $$(date +%s) -lt $$deadline ] || { $(compose_3) logs --tail 5 init >&2; \
+	    $(say) 'no node leads after two minutes; see `$(COMPOSE) logs`, or end a cluster of another size with `make down`'; exit 1; }; sleep 1; done
 	@[ $(SECURE) = 0 ] || (umask 077 && $(compose_3) exec -T node1 cat /keys/client.key >compose.key)
 	@$(say) 'ready. Programs on this machine reach it with:'
 	@echo 'export LESSOR_ENDPOINTS=$(published)'
@@ -118,9 +126,12 @@ $(VENV)/.dev: pyproject.toml $(VENV)/pyvenv.cfg | python links
 	@$(BIN)/python -m pip install -qq -e '.[dev]'
 	@touch $@ $(VENV)/.server
 
-$(VENV)-lowest/.lowest: pyproject.toml tests/packaging/lowest.py
-	@$(MAKE) --no-print-directory VENV=$(VENV)-lowest $(VENV)-lowest/.dev
-	@$(VENV)-lowest/bin/python -m pip install -qq $$($(VENV)-lowest/bin/python tests/packaging/lowest.py)
+# It takes the tools for testing from the development environment, which saves minutes. Its own packages come first.
+$(VENV)-lowest/.lowest: $(VENV)/.dev tests/packaging/lowest.py
+	@rm -rf $(VENV)-lowest
+	@$(MAKE) --no-print-directory VENV=$(VENV)-lowest $(VENV)-lowest/pyvenv.cfg
+	@$(VENV)-lowest/bin/python -m pip install -qq -e '.[server]' $$($(BIN)/python tests/packaging/lowest.py)
+	@$(BIN)/python -c '$(site)' >"$$($(VENV)-lowest/bin/python -c '$(site)')/development.pth"
 	@touch $@
 
 # Debian keeps ensurepip in a package of its own; without it the interpreter's own pip brings pip into the environment.

@@ -30,6 +30,7 @@ services:
   node3: *secure
   node4: *secure
   node5: *secure
+  init: *secure
   client: *secure
 
 volumes:

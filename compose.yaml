@@ -5,6 +5,8 @@
 # 8131. The service `client` is the command inside the nodes' network, where they are node1, node2 and so on.
 #
 # `make up NODES=5` turns on the profile `five` and tells the nodes of the two members more.
+#
+# A node that lost its volume waits without a vote: `docker compose run --rm client member replace 2` admits it again.
 
 x-node: &node
   image: ${LESSOR_IMAGE:-lessor:latest}
@@ -15,7 +17,12 @@ x-node: &node
   init: true # hands signals on, and reaps what is left behind
   stop_grace_period: 5s
 
+x-endpoints: &endpoints
+  LESSOR_ENDPOINTS: tcp://node1:7411,tcp://node2:7411,tcp://node3:7411
+
 x-environment: &environment
+  <<: *endpoints # for `docker compose exec node1 lessor ...`
+  LESSOR_JOIN: "yes" # on an empty volume, wait for `init`, or to be replaced
   LESSOR_CLUSTER: 1=tcp://node1:7411,2=tcp://node2:7411,3=tcp://node3:7411${LESSOR_MORE_MEMBERS:-}
   LESSOR_DATA: /data
   LESSOR_BIND: 0.0.0.0
@@ -63,17 +70,28 @@ services:
     ports: ["127.0.0.1:${LESSOR_PORTS:-74}51:7411", "127.0.0.1:${LESSOR_PORTS:-74}55:7415"]
     volumes: ["node5:/data"]
 
+  init: # founds the cluster and ends. If the cluster exists, it changes nothing
+    <<: *node
+    restart: "no"
+    depends_on:
+      node1: {condition: service_started}
+      node2: {condition: service_started}
+      node3: {condition: service_started}
+    environment: *endpoints
+    healthcheck:
+      disable: true
+    command: ["init", "--request-timeout", "2m"]
+
   client:
     <<: *node
     profiles: [client] # started by `run`, not by `up`
     restart: "no"
-    environment:
-      LESSOR_ENDPOINTS: tcp://node1:7411,tcp://node2:7411,tcp://node3:7411
+    environment: *endpoints
     healthcheck:
       disable: true
     command: ["status"]
 
-# A node that lost its data must not come back under its old number: `down --volumes` ends the cluster, all of it.
+# `down --volumes` ends the cluster: the next `up` founds a new one, whose fencing tokens start again.
 volumes:
   node1:
   node2:

@@ -5,17 +5,19 @@ import random
 import sys
 from collections import deque
 from collections.abc import Sequence
+from contextlib import suppress
 from statistics import median_low
 from typing import Any
 
-from ..core.disk_rollback import ComparingAcceptor
-from ..core.effects import Role, Send
+from ..core.disk_rollback import ComparingAcceptor, restore_heard
+from ..core.effects import Role
 from ..core.histogram import MILLISECONDS, Histogram
 from ..core.journal_marks import UNKNOWN_MARK, next_life
-from ..core.members import Membership
-from ..core.wire.messages import JournalMark
+from ..core.wire.encoding import INT_MAX
+from ..core.wire.messages import JournalMark, Membership
 from ..storage.directory import DataDirectory
 from ..storage.journal import Journal
+from ..storage.write_ahead_log import log_of
 from ..transport.clock import awake_ns
 from ..transport.sockets import Socket
 from .inbox import Batch
@@ -25,6 +27,9 @@ from .shell import Shell, Supervisor
 LOOK_EVERY_MS = 5_000
 """How often it is looked up how much space the disk has left, and which ports of peers can be reached."""
 
+SLOW_COMMIT_US = 10_000
+"""After a commit that took this long, the next one runs beside the loop: two peers with faster disks are a majority."""
+
 LATELY = 16
 """Of so many writes to the journal the median time is reported: a single slow one says little."""
 
@@ -33,6 +38,7 @@ class AcceptorShell(Shell):
     """Owns the journal."""
 
     role_name = "acceptor"
+    turn_order = 4
 
     def __init__(
         self,
@@ -43,7 +49,7 @@ class AcceptorShell(Shell):
         directory: DataDirectory,
         saved_state: tuple[int, int, int, Membership],
     ) -> None:
-        """Take over the bound port. The actor's thread opens the journal.
+        """Take over the bound port. The journal is opened when the actor starts.
 
         `saved_state` is the last slot in the lease tables, the slot of the snapshot that they last started from, the
         version of the state, and its members.
@@ -62,7 +68,9 @@ class AcceptorShell(Shell):
         """Open the journal and build the core from it."""
         self.journal = self.directory.open_journal()
         kept = self.journal.reconcile(self.journal.load(), self.applied, self.snapshot)
-        self.links.headers.restore(kept.heard)
+        restore_heard(
+            self.links.headers, kept.heard, self.membership, kept.promised, self.links.admission.incarnation_of
+        )
         self.core = ComparingAcceptor(
             self.links.sender.node,
             self.members,
@@ -77,15 +85,12 @@ class AcceptorShell(Shell):
             peers=self.links.headers,
             version=self.version,
         )
-        self.links.change_members(self.membership)
         self.links.connect(Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER)
         self.inbox.call_regularly(self.links.follow)
         self.inbox.read_from(self.port, self.links.reader(self.port, Role.ACCEPTOR, self.guard(self.port)))
         self.links.headers.journal = self._mark
         self.inbox.call_regularly(self._look_around)
         joined, recovered = self.core.step(self.membership), self.core.recover()
-        if self.membership.epoch:
-            self.directory.admit(self.membership.voters)
         if joined.writes or recovered.writes:
             self.commit([*joined.writes, *recovered.writes])
         self.send_all(recovered.sends)
@@ -96,14 +101,6 @@ class AcceptorShell(Shell):
         if self.core.comparing:
             self.core.connected = self.links.send_hello(Role.ACCEPTOR)
         super().on_receive(batch)
-
-    def step_all(self, messages: list[Any]) -> tuple[list[Any], list[Send]]:
-        """Let the core handle these messages, and then accept packets of new members."""
-        effects = super().step_all(messages)
-        for message in messages:
-            if isinstance(message, Membership):
-                self.directory.admit(message.voters)  # the core has forgotten the journals of those they replace
-        return effects
 
     def _mark(self) -> JournalMark:
         """Return the position of the journal, for peers to remember. Until the node votes, it is unknown."""
@@ -118,23 +115,30 @@ class AcceptorShell(Shell):
         took_us = (awake_ns() - began) // 1_000
         self.commit_ms.observe(took_us / 1_000)
         self._commits_us.append(took_us)
+        self.inbox.slow = took_us >= SLOW_COMMIT_US
         self.links.counters.count("journal_commits")
         self.links.counters.count("journal_writes", len(writes))
 
     def _look_around(self) -> int:
         """Note how the disk is, and which peers can be reached, for `lessor status`.
 
-        This thread may wait for a disk that hangs, and has connections to all ports of the peers.
+        This role may wait for a disk that hangs, and has connections to all ports of the peers.
         """
+        assert self.journal is not None
+        self.journal.probe()
         self.links.headers.unreached = self.links.unreached()
         if self._commits_us:
             self.links.counters.put("journal_commit_us", median_low(self._commits_us))
+        with suppress(OSError):  # there is none with another store
+            self.links.counters.put("leases_wal_bytes", log_of(self.directory.path / "leases.db").stat().st_size)
         if sys.platform != "win32":
             try:
                 disk = os.statvfs(self.directory.path)
             except OSError:
                 return LOOK_EVERY_MS  # the journal reports what is wrong with the disk
             self.links.counters.put("disk_free_bytes", disk.f_bavail * disk.f_frsize)
+            if disk.f_files:  # some file systems have no limit, and report 0
+                self.links.counters.put("disk_free_inodes", min(disk.f_favail, INT_MAX))
         return LOOK_EVERY_MS
 
     def tear_down(self) -> None:

@@ -8,6 +8,7 @@ class ExpiryTimerShell(Shell):
     """Wakes when a deadline is due."""
 
     role_name = "expiry timer"
+    turn_order = 5
 
     def set_up(self) -> None:
         """Build the core."""

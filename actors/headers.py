@@ -1,9 +1,11 @@
-"""The headers of packets between nodes, shared by all roles of a node: its own, and what those of its peers said."""
+"""What all roles of a node share about its peers: who they are, what they have said, and what this node tells them."""
 
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 
-from ..core.journal_marks import UNKNOWN_MARK, PeerJournals
+from ..core.admission import Admission
+from ..core.founding import Founding
+from ..core.journal_marks import UNKNOWN_MARK, Heard, Peer, PeerJournals
 from ..core.wire.messages import JournalMark
 from ..transport.headers import Header, encode_header
 
@@ -11,64 +13,41 @@ from ..transport.headers import Header, encode_header
 class Headers(PeerJournals):
     """One for each node. Each role reads headers of peers, and all need what the others have read."""
 
-    def __init__(self, *, joined: bool = False) -> None:
-        """Start without knowledge: the learner knows the cluster's identity, the acceptor the journal."""
-        self.joined = joined
-        """Whether this node was started to join a running cluster, whose identity it may not know yet."""
-        self.cluster: Callable[[], int] = lambda: 0
-        """Returns the cluster's random identity, 0 until this node knows it."""
+    def __init__(self, admission: Admission) -> None:
+        """Start without knowledge: the learner keeps `admission` up to date, and the acceptor knows the journal."""
+        self.admission = admission
+        self.founding = Founding(admission)
         self.journal: Callable[[], JournalMark] = lambda: UNKNOWN_MARK
         """Returns the position of this node's journal on disk, unknown until the node votes."""
         self.heard_lately: tuple[int, ...] = ()
         """The peers that the proposer heard in the last seconds."""
         self.unreached: tuple[tuple[int, tuple[int, ...]], ...] = ()
         """The roles of peers to which the acceptor has no connection, by their nodes."""
-        self._joining = 0  # the identity of the cluster that this node joins, before its learner knows it
-        self._encoded = (Header(), encode_header(Header()))
+        self.disowned = (0, 0)
+        """The last peer that had another directory on record for this node, and when it said so."""
         self._lock = threading.RLock()
         super().__init__()
 
     def own(self) -> bytes:
         """Return the header for a packet that is sent now."""
-        header = Header(self.cluster(), self.journal(), self.joined)
-        known, frame = self._encoded
-        if header != known:
-            frame = encode_header(header)
-            self._encoded = (header, frame)
-        return frame
+        return encode_header(Header(self.admission.cluster, self.journal(), self.admission.facts.joined))
 
-    def join(self, cluster: int) -> bool:
-        """Return whether a node that joins listens to this cluster: only to the first one that it hears."""
+    def hear(self, peer: Peer, mark: JournalMark) -> bool:
         with self._lock:
-            self._joining = self._joining or cluster
-            return self._joining == cluster
+            return super().hear(peer, mark)
 
-    @property
-    def called(self) -> bool:
-        """Whether a node of its cluster has called a node that joins."""
-        return bool(self._joining or self.cluster())
-
-    def restore(self, heard: Iterable[tuple[int, JournalMark]]) -> None:
-        """Remember what was stored in a former life."""
+    def forget(self, peer: Peer) -> None:
         with self._lock:
-            super().restore(heard)
+            super().forget(peer)
 
-    def hear(self, node: int, mark: JournalMark) -> bool:
-        """Remember the position of the journal of `node`. Return False if this is from a life that has ended."""
+    def answer(self, peer: Peer, life: int) -> tuple[JournalMark, ...]:
         with self._lock:
-            return super().hear(node, mark)
+            return super().answer(peer, life)
 
-    def answer(self, node: int, life: int) -> tuple[JournalMark, ...]:
-        """Return what is remembered for `node`, which has begun a new life."""
+    def of(self, peer: Peer) -> tuple[JournalMark, ...]:
         with self._lock:
-            return super().answer(node, life)
+            return super().of(peer)
 
-    def of(self, node: int) -> tuple[JournalMark, ...]:
-        """Return the positions of the journal of `node` in its last lives."""
-        with self._lock:
-            return super().of(node)
-
-    def all(self) -> tuple[tuple[int, JournalMark], ...]:
-        """Return everything that was heard, to be stored in the journal."""
+    def all(self) -> Heard:
         with self._lock:
             return super().all()

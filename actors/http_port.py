@@ -38,16 +38,13 @@ class Page(NamedTuple):
 
 
 class HttpPort:
-    """Serves pages until `close`, and calls `every_second` in between, in the same thread."""
+    """Serves pages until `close`."""
 
-    def __init__(
-        self, listener: socket.socket, pages: Mapping[str, Callable[[], Page]], every_second: Callable[[], None]
-    ) -> None:
+    def __init__(self, listener: socket.socket, pages: Mapping[str, Callable[[], Page]]) -> None:
         """Take over a socket that listens. `pages` maps each path to what makes its page."""
         self.url = url_of(listener)
         self._listener = listener
         self._pages = pages
-        self._every_second = every_second
         self._exchanges: dict[asyncio.Task[None], asyncio.StreamWriter] = {}  # the oldest first
         self._loop = asyncio.new_event_loop()
         self._closing = asyncio.Event()
@@ -76,10 +73,7 @@ class HttpPort:
 
     async def _serve(self) -> None:
         server = await asyncio.start_server(self._begin, sock=self._listener, limit=REQUEST_BYTES_MAX)
-        while not self._closing.is_set():
-            self._every_second()
-            with suppress(TimeoutError):
-                await asyncio.wait_for(self._closing.wait(), 1)
+        await self._closing.wait()
         self._loop.remove_reader(self._listener)
         if beginning := asyncio.all_tasks() - {asyncio.current_task(), *self._exchanges}:
             await asyncio.wait(beginning)  # Python 3.13 would leave them open if the server closed before they began

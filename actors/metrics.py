@@ -3,7 +3,7 @@
 No label takes a value that users choose, such as the name of a lock: each value costs memory in Prometheus for ever.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from importlib import metadata
 from itertools import accumulate
 from typing import Any, Final
@@ -12,10 +12,12 @@ from prometheus_client import CollectorRegistry, ProcessCollector, generate_late
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
+from ..core.conditions import Kind, prevents_readiness
 from ..core.effects import Role
 from ..core.histogram import Histogram
 from ..core.learner import Summary
 from ..core.state.tally import Tally
+from ..core.wire.requests import Condition
 from .links import NodeCounters
 
 KIND: Final = "text/plain; version=0.0.4; charset=utf-8"
@@ -58,11 +60,13 @@ REFUSED: Final = (
 class Metrics(Collector):
     """Makes the metrics of one node."""
 
-    def __init__(self, counters: NodeCounters, roles: Mapping[Role, Any], is_ready: Callable[[], bool]) -> None:
+    def __init__(
+        self, counters: NodeCounters, roles: Mapping[Role, Any], conditions: Callable[[], Sequence[Condition]]
+    ) -> None:
         """Read them from the node's counters, and from the shells of its roles, which may start later."""
         self._counters = counters
         self._roles = roles
-        self._is_ready = is_ready
+        self._conditions = conditions
         self._registry = CollectorRegistry()
         self._registry.register(self)
         ProcessCollector(registry=self._registry)
@@ -74,7 +78,10 @@ class Metrics(Collector):
     def collect(self) -> Iterator[Metric]:
         """Yield the metrics. The registry calls this."""
         yield _gauge("info", "The version of the node.", 1, version=metadata.version("lessor"))
-        yield _gauge("ready", "Whether the node is ready, as /readyz says: 1 or 0.", self._is_ready())
+        conditions = self._conditions()
+        ready = not any(map(prevents_readiness, conditions))
+        yield _gauge("ready", "Whether the node is ready, as /readyz says: 1 or 0.", ready)
+        yield _of_conditions(conditions)
         gateway, acceptor, learner = (self._roles[role] for role in (Role.GATEWAY, Role.ACCEPTOR, Role.LEARNER))
         summary = gateway.core.summary
         yield _gauge("leading", "Whether the node leads: 1 or 0.", gateway.core.leads)
@@ -97,6 +104,13 @@ class Metrics(Collector):
         refused = {name: counts.get(name, 0) for name in REFUSED}
         yield _counters("refused", "What the node refused to read, by kind.", "kind", refused)
         yield from _of_cluster(summary, learner.core.state.context.tally)
+
+
+def _of_conditions(conditions: Sequence[Condition]) -> Metric:
+    family = GaugeMetricFamily("lessor_condition", "Whether the node reports this condition: 1 or 0.", labels=["name"])
+    for kind in Kind:
+        family.add_metric([kind.value], any(condition.name == kind for condition in conditions))
+    return family
 
 
 def _of_cluster(summary: Summary, tally: Tally) -> Iterator[Metric]:

@@ -19,16 +19,18 @@ import pykka
 import zmq
 from pykka.messages import ProxyCall
 
+from ..core import limits
+from ..core.admission import Admission, NodeFacts
 from ..core.disk_rollback import JournalRolledBack
 from ..core.effects import Role
+from ..core.endpoints import parse
 from ..core.errors import BadRequest, ForeignDatabase, InvariantBroken
-from ..core.gateway import NodeFacts
-from ..core.wire.messages import HandOver, LostJournal
+from ..core.wire.messages import HandOver
 from ..storage.directory import DataDirectory, Identity
 from ..storage.failures import exclusion_advice
 from ..storage.postgresql_url import PostgresqlUrl
 from ..transport.authentication import Authentication
-from ..transport.endpoints import parse
+from ..transport.clock import now_ms
 from ..transport.feed import FeedPublisher
 from ..transport.keys import KeyDirectory
 from ..transport.own_sockets import close_ports
@@ -52,9 +54,6 @@ THREAD_AGAIN_S = 0.1
 STOP_TIMEOUT_S = 5.0
 """How long a role may take to finish its work when the node stops."""
 
-CLUSTER_NAME_BYTES_MAX = 64
-"""The longest name that fits into a status answer."""
-
 
 @dataclass(frozen=True, slots=True)
 class NodeConfig:
@@ -64,8 +63,9 @@ class NodeConfig:
     is the host to listen on, if it is not that of the node's own endpoint (`0.0.0.0` in a container), and `bind_port`
     the base port, if clients use another one. `peers` maps the members to where this node reaches them, if clients use
     other endpoints. `strict`: a namespace must be created before it is used. `keys`: a directory of keys. With it all
-    connections are encrypted, and only known keys are accepted. `joins`: a node with an empty directory waits until a
-    running cluster admits it. `store`: a database for journal and lease state, if they are not in `data`.
+    connections are encrypted, and only known keys are accepted. `joins`: a node with an empty directory waits for
+    `lessor init`, or until a running cluster admits it. `store`: a database for journal and lease state, if they are
+    not in `data`.
     """
 
     node: int
@@ -97,9 +97,9 @@ class Node:
             raise InvariantBroken("a node does not run under `python -O`: its assertions are part of it")
         if config.node not in config.endpoints:
             raise BadRequest(f"node {config.node} is not in the cluster {sorted(config.endpoints)}")
-        size = len(config.cluster.encode())
-        if not 1 <= size <= CLUSTER_NAME_BYTES_MAX:
-            raise BadRequest(f"a cluster's name must have 1 to {CLUSTER_NAME_BYTES_MAX} bytes in UTF-8, got {size}")
+        size, most = len(config.cluster.encode()), limits.CLUSTER_NAME_BYTES_MAX
+        if not 1 <= size <= most:
+            raise BadRequest(f"a cluster's name must have 1 to {most} bytes in UTF-8, got {size}")
         self.config = config
         self.members = tuple(sorted(config.endpoints))
         self.counters = NodeCounters()
@@ -110,7 +110,7 @@ class Node:
         self._refs: list[pykka.ActorRef[Shell]] = []
         self._stopped = threading.Event()
         self._stopping = threading.Lock()
-        keys = KeyDirectory(config.keys, config.node, self.members) if config.keys is not None else None
+        self._keys = keys = KeyDirectory(config.keys, config.node) if config.keys is not None else None
         self.directory = DataDirectory(
             config.data,
             Identity(config.cluster, config.node, self.members),
@@ -126,7 +126,16 @@ class Node:
         cluster = int.from_bytes(hashlib.sha256(cluster_text.encode()).digest()[:7], "big")
         self._authentication: Authentication | None = None
         self._sender = Sender(cluster, config.node, self.directory.incarnation)
-        self._headers = Headers(joined=bool(self.directory.joined_as))
+        facts = NodeFacts(
+            config.node,
+            config.cluster,
+            metadata.version("lessor"),
+            config.endpoints,
+            config.strict,
+            self.directory.incarnation,
+            self.directory.joined,
+        )
+        self._headers = Headers(Admission(facts, self.directory.roster))
         self.context: Context = make_context(keys.credentials if keys else None)
         self._ports: dict[Role, Socket] = {}
         _nodes.add(self)
@@ -157,14 +166,6 @@ class Node:
             ForeignDatabase, Corrupt: a file cannot be trusted; nothing is left running.
         """
         supervisor, ports, members, directory = self._supervisor, self._ports, self.members, self.directory
-        facts = NodeFacts(
-            self.config.node,
-            self.config.cluster,
-            metadata.version("lessor"),
-            self.config.endpoints,
-            self.config.strict,
-            self.directory.joined_as,
-        )
         try:
             saved_state = self._launch(
                 Role.LEARNER,
@@ -176,7 +177,9 @@ class Node:
                 members,
                 directory,
             )
-            self._launch(Role.GATEWAY, GatewayShell, supervisor, self._links(), ports[Role.GATEWAY], facts)
+            if self._keys is not None:
+                self._keys.require(saved_state[-1].nodes, has_state=saved_state[0] > 0)
+            self._launch(Role.GATEWAY, GatewayShell, supervisor, self._links(), ports[Role.GATEWAY])
             self._recipients[Role.GATEWAY].tell(saved_state[-1])
             self._launch(Role.EXPIRY_TIMER, ExpiryTimerShell, supervisor, self._links())
             promised = self._launch(
@@ -210,7 +213,7 @@ class Node:
         return self
 
     def ask_for_report(self, role: Role, reader: Callable[[Shell], None]) -> None:
-        """Let the thread of a role call `reader` between two batches. An error there ends the node."""
+        """Let a role call `reader` between two batches. An error there ends the node."""
         self._recipients[role].tell(ProxyCall(("report_to",), (reader,), {}))
 
     def stop(self) -> None:
@@ -270,16 +273,16 @@ class Node:
             ) from None
 
     def _links(self) -> Links:
+        named, peers = self.config.endpoints, self.config.peers or {}
         return Links(
             self._sender,
-            self.config.peers or self.config.endpoints,
+            self._headers,
             self.directory,
             self.counters,
             self.context,
             self._recipients,
-            self._on_lost_journal,
-            self._headers,
-            named=self.config.endpoints,
+            self._on_disowned,
+            detours={named[node]: endpoint for node, endpoint in peers.items()},
         )
 
     def _launch(self, role: Role, shell: type[Shell], *arguments: Any) -> Any:
@@ -292,28 +295,29 @@ class Node:
             self._recipients[role].bind(ref)
             return found
 
-    def _on_lost_journal(self, stranger: LostJournal) -> None:
-        if stranger.node != self.config.node or stranger.incarnation in (0, self.directory.incarnation):
-            return
-        if self.directory.joined_as:
-            return  # it waits until it is admitted
-        if not self.directory.fresh:
+    def _on_disowned(self, peer: int, age_ms: int) -> None:
+        """Handle a peer that has another directory on record for this node's number."""
+        node, admission = self.config.node, self._headers.admission
+        if admission.gives_way(age_ms):
+            error = ForeignDatabase(
+                f"the cluster of node {peer} knows node {node} with another journal than the new one in "
+                f"{self.config.data}: its promises are lost, so it must not come back under this number. "
+                f"Start it on its old data directory, or {exclusion_advice(node)}."
+            )
+            self._refuse(error)
+            self._fail("identity", error)
+        elif not admission.waits:
+            self._headers.disowned = peer, now_ms()
             self.counters.warn(
                 "called_a_stranger",
-                f"a peer knows node {self.config.node} with another data directory: if it was replaced, stop this one",
+                f"node {peer} knows node {node} with another data directory. If this one was replaced, stop it; "
+                "otherwise two clusters use this address: correct the --cluster of the other one",
             )
-            return
-        error = ForeignDatabase(
-            f"the cluster knows node {self.config.node} with another journal than the new one in {self.config.data}: "
-            "its promises are lost, so it must not come back under this number. "
-            f"Start it on its old data directory, or {exclusion_advice(self.config.node)}."
-        )
-        self._refuse(error)
-        self._fail("identity", error)
 
     def _refuse(self, error: ForeignDatabase) -> None:
         """Store the error for the next start: a supervisor will restart the node, and peers need not tell it again."""
         with suppress(OSError):  # then a peer tells it again; it stops in any case
+            self._refused.touch(0o600)
             self._refused.write_text(str(error), encoding="utf-8")
 
     def _fail(self, role: str, error: BaseException) -> None:

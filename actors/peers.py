@@ -41,11 +41,13 @@ class Peers:
 
     def __init__(self, node: int, endpoints: dict[int, str]) -> None:
         """Start as if all peers had just been heard."""
+        self.endpoints = endpoints
         self._own = endpoints.get(node, "")
         self._members = ", ".join(map(str, sorted(endpoints)))
         self._peers = {peer: _Peer(endpoint) for peer, endpoint in endpoints.items() if peer != node}
         self._heard: set[int] = set()
         self._outlived: set[int] = set()
+        self._strangers: set[int] = set()
         self._foreign: dict[int, bool] = {}
         self._checked_at_ms: int | None = None
 
@@ -61,6 +63,10 @@ class Peers:
         if peer in self._peers:
             self._foreign[peer] = alike
         return peer in self._peers
+
+    def stranger(self, peer: int) -> None:
+        """Note a packet in the name of a peer from another data directory, which is logged elsewhere."""
+        self._strangers.add(peer)
 
     def heard_lately(self) -> tuple[int, ...]:
         """Return the peers that were heard in the last seconds before the last check."""
@@ -80,6 +86,8 @@ class Peers:
                 peer.reached_at_ms = now_ms
             peer.one_way_checks = peer.one_way_checks + 1 if (number in self._heard) != (number in connected) else 0
             what, line = self._problem(number, peer, now_ms)
+            if what == "silent" and number in self._strangers:
+                continue
             if what in ("elsewhere", "silent") and peer.one_way_checks < ONE_WAY_CHECKS:
                 continue
             if not what:
@@ -93,6 +101,7 @@ class Peers:
                 lines.append(line)
         self._heard.clear()
         self._outlived.clear()
+        self._strangers.clear()
         self._foreign.clear()
         return lines
 

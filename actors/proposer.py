@@ -1,6 +1,7 @@
 """The proposer's actor. It also watches the connections to other proposers: a broken one hints at a dead leader."""
 
 import logging
+from collections.abc import Callable
 from typing import Any
 
 import zmq
@@ -8,9 +9,8 @@ from pykka.messages import ProxyCall
 
 from ..core.ballot import Ballot
 from ..core.effects import Address, Role, Send
-from ..core.members import Membership
 from ..core.proposer import Proposer
-from ..core.wire.messages import Alive, Leadership, LivenessCheck, PeerLost
+from ..core.wire.messages import Alive, Leadership, LivenessCheck, Membership, PeerLost
 from ..transport.clock import now_ms
 from ..transport.sockets import HANDSHAKE_FAILURE_KINDS, Socket, end_monitor, read_events
 from .inbox import Batch
@@ -20,15 +20,18 @@ from .shell import Shell, Supervisor
 log = logging.getLogger(__name__)
 
 GREETING_EVERY_MS = 1_000
-"""How often a node sends a hello to its peers. Followers have no other messages for each other, but all nodes must know
-each other's incarnation. Otherwise a node that lost its journal could come back and get votes from peers that never
-knew it."""
+"""How often a node greets its peers. Followers have no other messages for each other, but each must know which peers
+are there, and tell one that has lost its directory."""
+
+GREETING_WAITING_MS = 250
+"""The same while it waits for `lessor init`, which needs two rounds of greetings."""
 
 
 class ProposerShell(Shell):
     """Owns the proposer's port. It has no files; its node's acceptor writes its promises."""
 
     role_name = "proposer"
+    turn_order = 3
 
     def __init__(
         self,
@@ -45,16 +48,15 @@ class ProposerShell(Shell):
         self.members = members
         self.promised = promised
         self.applied, _, self.version, self.membership = saved_state
-        self._watched: dict[int, tuple[RemoteRef, Socket]] = {}  # the connection to each peer, and its monitor
-        self._watched_at: dict[int, str] = {}  # the endpoints of these peers
+        self._watched: dict[str, tuple[RemoteRef, Socket]] = {}  # the connection to each endpoint, and its monitor
+        self._watched_routes: dict[int, tuple[str, ...]] | None = None
         self._greet_at_ms = 0
         self._leaderless = False
 
     def set_up(self) -> None:
         """Build the core and watch the peers."""
-        node = self.links.sender.node
-        self.core = Proposer(node, self.members, self.promised, self.applied, self.version)
-        self.links.change_members(self.membership)
+        own = self.links.sender
+        self.core = Proposer(own.node, self.members, self.promised, self.applied, self.version, own.incarnation)
         self.core.step(self.membership)
         self.links.connect(Role.PROPOSER, Role.ACCEPTOR)
         self.inbox.call_regularly(self.links.follow)
@@ -63,62 +65,73 @@ class ProposerShell(Shell):
 
     def _watch_peers(self) -> None:
         """Watch the connections to the present peers."""
-        if self._watched_at is self.links.endpoints:
+        if self._watched_routes is self.links.routes:
             return
-        self._watched_at = self.links.endpoints
-        others = [peer for peer in self._watched_at if peer != self.links.sender.node]
-        refs = {peer: self.links.remote(Address(peer, Role.PROPOSER)) for peer in others}
-        for peer, (watched, monitor) in list(self._watched.items()):
-            if refs.get(peer) is not watched:
-                del self._watched[peer]
+        self._watched_routes = routes = self.links.routes
+        refs = {at: self.links.remote(at, Role.PROPOSER) for endpoints in routes.values() for at in endpoints}
+        for endpoint, (watched, monitor) in list(self._watched.items()):
+            if refs.get(endpoint) is not watched:
+                del self._watched[endpoint]
                 self.inbox.stop_reading(monitor)
                 end_monitor(watched.socket, monitor)
-        for peer, ref in refs.items():
-            if peer not in self._watched:
+        for endpoint, ref in refs.items():
+            if endpoint not in self._watched:
                 monitor = ref.take_monitor()
-                self._watched[peer] = ref, monitor
-                self.inbox.read_from(monitor, self._watch(peer, ref, monitor), rare=True)
+                self._watched[endpoint] = ref, monitor
+                self.inbox.read_from(monitor, self._watch(endpoint, ref, monitor))
 
-    def _watch(self, peer: int, ref: RemoteRef, monitor: Socket) -> Any:
+    def _watch(self, endpoint: str, ref: RemoteRef, monitor: Socket) -> Callable[[list[Any]], None]:
         def read(batch: list[Any]) -> None:
-            lost = failed = False
-            for event, detail in read_events(monitor):
+            lost = failed = connected = False
+            events = read_events(monitor)
+            if ref.socket.closed:
+                return
+            for event, detail in events:
                 self.links.learn(ref, event, detail)
                 lost |= event == zmq.EVENT_DISCONNECTED and not failed  # a failed handshake made no connection
                 failed = event in HANDSHAKE_FAILURE_KINDS
+                connected |= event == zmq.EVENT_HANDSHAKE_SUCCEEDED
             if lost:
-                batch.append(PeerLost(peer))
+                batch.extend(PeerLost(peer) for peer, endpoints in self.links.routes.items() if endpoint in endpoints)
+            if connected:  # if the peer has lost its directory and founded a cluster, every moment counts
+                self.links.send_hello(Role.PROPOSER)
 
         return read
 
     def on_receive(self, batch: Batch) -> None:
-        """Handle a batch. Every second, send a hello and log what is wrong with the peers."""
+        """Handle a batch. Every second, greet the peers and log what is wrong with them."""
         super().on_receive(batch)
-        self._watch_peers()
-        now = now_ms()
+        now, waits = now_ms(), self.links.headers.founding.waits
         if now >= self._greet_at_ms:
-            self._greet_at_ms = now + GREETING_EVERY_MS
+            self._greet_at_ms = now + (GREETING_WAITING_MS if waits else GREETING_EVERY_MS)
             reached = self.links.send_hello(Role.PROPOSER)
+            admission = self.links.admission
             for line in self.links.peers.check(now, reached):
-                if not self.links.removed:  # the others ignore it
+                if admission.membership.votes or admission.waits:  # the others ignore a node that was removed
                     log.warning("%s", line)
             self.links.headers.heard_lately = self.links.peers.heard_lately()
+        if waits:
+            self.inbox.wake_at_ms = min(self.core.wake_at_ms, self._greet_at_ms)
+        self._watch_peers()
 
     def send_all(self, sends: list[Send]) -> None:
         """Log a change of leadership, then send."""
         if self.core.warning:
             log.warning("node %d steps down: %s", self.links.sender.node, self.core.warning)
             self.core.warning = ""
-        for item in sends:
-            if isinstance(item.message, Leadership) and item.to == Address(self.links.sender.node, Role.GATEWAY):
+        for place, item in enumerate(sends):
+            kind = type(item.message)
+            if kind is LivenessCheck:
+                sends[place] = self._as_call(item)
+            elif kind is Leadership and item.to == Address(self.links.sender.node, Role.GATEWAY):
                 self._log(item.message)
+        self.links.send_all(sends)
         # `lessor bench` shows their ratio: the mean size of a batch
         self.links.counters.put("batches", self.core.batches)
         self.links.counters.put("batched_commands", self.core.batched_commands)
-        super().send_all([self._as_call(item) if type(item.message) is LivenessCheck else item for item in sends])
 
     def _as_call(self, question: Send) -> Send:
-        """Let the other role's thread answer between two of its batches, which it cannot if it hangs."""
+        """Let the other role answer between two of its batches, which it cannot if it hangs."""
         assert isinstance(question.to, Address)
         answer = Send(Address(question.to.node, Role.PROPOSER), Alive(question.to.role))
         return Send(question.to, ProxyCall(("send_all",), ([answer],), {}))

@@ -23,10 +23,12 @@ from lessor.core.wire.commands import Claim, Command, OpenSession, Ping, Release
 from lessor.core.wire.encoding import encode
 from lessor.core.wire.entries import Batch, Lead
 from lessor.core.wire.resources import Mode, Resource
-from lessor.core.wire.results import ClaimStatus
+from lessor.core.wire.results import ClaimStatus, Pong
 
 WEEK_MS = 7 * 24 * 3600 * 1000
 TERM = Ballot(1, 1)
+SLICE_S = 0.5
+"""Pings are sent in groups this far apart, since each group waits for its responses."""
 
 
 def claim(name: str, ttl_ms: int = WEEK_MS) -> Claim:
@@ -89,31 +91,35 @@ def ping_round(cluster: LocalCluster, client: RawClient, sessions: list[int]) ->
 def measure_pings(cluster: LocalCluster, sessions: int, timeout_s: float, seconds: float) -> None:
     """Measure sessions that ping as often as their timeout needs."""
     cluster.wait_for_leader()
-    client = RawClient(list(cluster.endpoint_of.values()), window=20_000)
+    client = RawClient(list(cluster.endpoint_of.values()), window=8_000, burst=8_000)
     numbers = client.open_sessions(sessions, int(timeout_s * 1000))
     every = timeout_s / 3
     rounds = max(1, int(seconds / every))
-    slices = 60
+    slices = max(1, round(every / SLICE_S))
 
     def measure(leader: int) -> str:
         process = cluster.pid_of(leader)
-        idle = cpu_s(process)
-        time.sleep(2)
-        idle = (cpu_s(process) - idle) / 2
+        expired: set[int] = set()
         cpu = {node: cpu_s(cluster.pid_of(node)) for node in cluster.nodes}
         size, started = written_bytes(process), time.monotonic()
         for turn in range(rounds):
             for part in range(slices):
                 due = started + turn * every + part * every / slices
                 time.sleep(max(0.0, due - time.monotonic()))
-                client.ask((session, Ping(())) for session in numbers[part::slices])
+                some = numbers[part * sessions // slices : (part + 1) * sessions // slices]  # the oldest first
+                answers = client.ask((session, Ping(())) for session in some)
+                expired.update(
+                    one for one, answer in zip(some, answers, strict=True) if type(answer.result) is not Pong
+                )
         took = time.monotonic() - started
         size = written_bytes(process) - size
         shares = {node: (cpu_s(cluster.pid_of(node)) - cpu[node]) / took for node in cluster.nodes}
         return (
             f"{sessions} sessions with a timeout of {timeout_s:g} s, a ping every {every:.2f} s, for {took:.1f} s:\n"
-            f"  {sessions / every:.0f} pings a second; the leader wrote {size / took / 1000:.1f} kB to disk a second\n"
-            f"  CPU: leader {shares[leader]:.0%} of a core (idle {idle:.0%}), nodes {shares}"
+            f"  {sessions * rounds / took:.0f} pings a second of {sessions / every:.0f} planned; "
+            f"the leader wrote {size / took / 1000:.1f} kB to disk a second\n"
+            f"  CPU: leader {shares[leader]:.0%} of a core, all nodes {sum(shares.values()):.0%}; {len(expired)} "
+            "expired"
         )
 
     print(with_one_leader(cluster, client, measure))
@@ -246,6 +252,7 @@ def main() -> None:
     parser.add_argument("--sessions", type=int, default=0)
     parser.add_argument("--names", type=int, default=1_000_000)
     parser.add_argument("--seconds", type=float, default=10.0)
+    parser.add_argument("--timeout", type=float, default=10.0, help="of the sessions that ping, in seconds")
     options = parser.parse_args()
     if options.what == "cost":
         measure_cost()
@@ -262,7 +269,7 @@ def main() -> None:
         if options.what == "claims":
             measure_claims(cluster, options.claims, options.sessions or 1_000)
         elif options.what == "pings":
-            measure_pings(cluster, options.sessions or 10_000, 10.0, options.seconds)
+            measure_pings(cluster, options.sessions or 10_000, options.timeout, options.seconds)
         else:
             measure_churn(cluster, options.names)
 

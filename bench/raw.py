@@ -31,8 +31,9 @@ class RawClient:
     earlier answers of its session, so that the service does not have to store them.
     """
 
-    def __init__(self, endpoints: list[str], window: int = 2_000) -> None:
-        """Connect to the leader of the cluster at these endpoints."""
+    def __init__(self, endpoints: list[str], window: int = 2_000, burst: int = PACKET_REQUESTS) -> None:
+        """Connect to the leader. At most `window` requests are open, and `burst` are sent between two responses."""
+        self.burst = burst
         self.window = window
         self.leader_changes = 0
         self._endpoints = endpoints
@@ -64,7 +65,7 @@ class RawClient:
             # Counted from the oldest open request: the service stores the answers to all later ones of its session.
             spanned = self._last_number + 1 - next(iter(under_way), self._last_number + 1)
             requests: list[Request] = []
-            for session, operation in itertools.islice(source, max(0, min(PACKET_REQUESTS, self.window - spanned))):
+            for session, operation in itertools.islice(source, max(0, min(self.burst, self.window - spanned))):
                 self._last_number = number = self._last_number + 1
                 open_in[session][number] = None
                 acked_below = next(iter(open_in[session]))

@@ -27,8 +27,8 @@ from processes import cpu_s
 import lessor
 from lessor.cli.local_cluster import LocalCluster
 from lessor.core.effects import Role
+from lessor.core.endpoints import of_role
 from lessor.transport import sockets
-from lessor.transport.endpoints import of_role
 from lessor.transport.subscriptions import Subscriptions
 
 MEASURED_S = 0.5

@@ -16,7 +16,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import lessor
@@ -30,21 +30,13 @@ SETTLED_S = 2.0
 
 
 def cpu_by_thread() -> dict[str, float]:
-    """Return the CPU time of the threads of this process in seconds. Those of ZeroMQ count as one."""
-    names = {thread.native_id: type_of(thread.name) for thread in threading.enumerate()}
-    used: Counter[str] = Counter()
+    """Return the CPU time in seconds of ZeroMQ's threads, and of all others: mostly the loop of the roles."""
+    zeromq_s = 0.0
     for task in Path("/proc/self/task").iterdir():
-        try:
-            took_ns = int((task / "schedstat").read_text().split()[0])
-        except (FileNotFoundError, ProcessLookupError):
-            continue  # it has ended
-        used[names.get(int(task.name), "ZeroMQ")] += took_ns / 1e9
-    return dict(used)
-
-
-def type_of(thread: str) -> str:
-    """Return the role of an actor's thread: `LearnerShell-3` is the learner."""
-    return thread.partition("Shell")[0].lower() if "Shell" in thread else "other threads"
+        with suppress(FileNotFoundError, ProcessLookupError):  # it has ended
+            if (task / "comm").read_text().startswith("ZMQ"):
+                zeromq_s += int((task / "schedstat").read_text().split()[0]) / 1e9
+    return {"Python": time.process_time() - zeromq_s, "ZeroMQ": zeromq_s}
 
 
 def serve(node: int, endpoints: dict[int, str], data: Path) -> None:

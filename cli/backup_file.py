@@ -5,14 +5,16 @@ the state, in the form of a snapshot, and the SHA-256 of everything before.
 """
 
 import hashlib
+import io
 import json
 import os
 import re
+import stat
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final
 
 from ..core.errors import BadRequest, LessorError
 from ..core.wire.requests import BackupChunk
@@ -20,6 +22,9 @@ from .temporary import temporary_directory
 
 FORMAT: Final = 1
 """The version of the format."""
+
+STANDARD_STREAM: Final = "-"
+"""In place of the name of a file: stdout or stdin."""
 
 FIRST_LINE: Final = re.compile(rb"lessor backup (\d{1,9})\n")
 LINE_BYTES_MAX: Final = 4096
@@ -48,37 +53,63 @@ class Contents:
 def write_backup(path: Path, described: Contents, chunks: Iterable[BackupChunk], *, overwrite: bool) -> Contents:
     """Write the state into a new file, and return what it contains. The file appears only when it is complete.
 
+    If `path` is a link, it stays one, and the file behind it is written.
+
     Raises:
         BadRequest: the file exists, and `overwrite` is False.
         OSError: it cannot be written.
     """
+    from ..storage.fsync import sync_directory, sync_file
+
     if not overwrite:
-        _refuse_existing(path)
-    with temporary_directory(".lessor-backup-", path.parent) as made:
-        part = made.path / path.name
+        refuse_existing(path)
+    target = Path(os.path.realpath(path))
+    with temporary_directory(".lessor-backup-", target.parent) as made:
+        part = made.path / target.name
         with os.fdopen(os.open(part, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600), "w+b") as file:
-            for chunk in chunks:
-                if not chunk.offset:
-                    described = replace(described, slot=chunk.slot, bytes=chunk.total)
-                    file.seek(0)
-                    file.truncate()
-                    file.write(f"lessor backup {FORMAT}\n{json.dumps(asdict(described))}\n".encode())
-                file.write(chunk.data)
-            file.seek(0)
-            digest = hashlib.file_digest(file, "sha256").digest()
-            file.seek(0, os.SEEK_END)
-            file.write(digest)
+            described = _assemble(file, described, chunks)
             file.flush()
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
         if not overwrite:
-            _refuse_existing(path)
-        part.replace(path)
+            refuse_existing(path)
+        part.replace(target)
     with suppress(OSError):  # not every file system can sync a directory
-        directory = os.open(path.parent, os.O_RDONLY)
-        try:
-            os.fsync(directory)
-        finally:
-            os.close(directory)
+        sync_directory(target.parent)
+    return described
+
+
+def stream_backup(descriptor: int, described: Contents, chunks: Iterable[BackupChunk]) -> Contents:
+    """Write the state to a pipe or device, and return what it contains.
+
+    Nothing is written until all of it is here: the pieces may begin again, and a stream cannot take anything back.
+
+    Raises:
+        OSError: it cannot be written.
+    """
+    whole = io.BytesIO()
+    described = _assemble(whole, described, chunks)
+    with open(descriptor, "wb", closefd=False) as stream:
+        stream.write(whole.getbuffer())
+    mode = os.fstat(descriptor).st_mode
+    if stat.S_ISREG(mode) or stat.S_ISBLK(mode):
+        from ..storage.fsync import sync_file
+
+        sync_file(descriptor)
+    return described
+
+
+def _assemble(file: io.BufferedRandom | io.BytesIO, described: Contents, chunks: Iterable[BackupChunk]) -> Contents:
+    for chunk in chunks:
+        if not chunk.offset:
+            described = replace(described, slot=chunk.slot, bytes=chunk.total)
+            file.seek(0)
+            file.truncate()
+            file.write(f"lessor backup {FORMAT}\n{json.dumps(asdict(described))}\n".encode())
+        file.write(chunk.data)
+    file.seek(0)
+    digest = hashlib.file_digest(file, "sha256").digest()
+    file.seek(0, os.SEEK_END)
+    file.write(digest)
     return described
 
 
@@ -90,31 +121,37 @@ def read_backup(path: Path) -> tuple[Contents, bytes]:
         OSError: it cannot be read.
     """
     with path.open("rb") as file:
-        first = file.readline(LINE_BYTES_MAX)
-        found = FIRST_LINE.fullmatch(first)
-        if found is None:
-            raise BadBackup(f"{path} is not a backup of lessor: its first line is wrong")
-        if int(found[1]) != FORMAT:
-            raise BadBackup(
-                f"{path} has format {int(found[1])}, this release reads format {FORMAT}: use the release that wrote it"
-            )
-        second = file.readline(LINE_BYTES_MAX)
-        rest = file.read()
+        return read_stream(file, str(path))
+
+
+def read_stream(file: BinaryIO, name: str) -> tuple[Contents, bytes]:
+    """Read a backup as `read_backup` does, from an open file or pipe. Errors call it `name`."""
+    first = file.readline(LINE_BYTES_MAX)
+    found = FIRST_LINE.fullmatch(first)
+    if found is None:
+        raise BadBackup(f"{name} is not a backup of lessor: {'its first line is wrong' if first else 'it is empty'}")
+    if int(found[1]) != FORMAT:
+        raise BadBackup(
+            f"{name} has format {int(found[1])}, this release reads format {FORMAT}: use the release that wrote it"
+        )
+    second = file.readline(LINE_BYTES_MAX)
+    rest = file.read()
     try:
         described = Contents(**json.loads(second))
         wanted = described.bytes + SUM_BYTES
     except (ValueError, TypeError):
-        raise BadBackup(f"{path} is damaged: its second line is wrong; use another backup") from None
+        raise BadBackup(f"{name} is damaged: its second line is wrong; use another backup") from None
     if len(rest) < wanted:
         missing = wanted - len(rest)
         raise BadBackup(
-            f"{path} is cut off: the last {missing} bytes are missing; copy it again, or use another backup"
+            f"{name} is cut off: the last {missing} bytes are missing; copy it again, or use another backup"
         )
     if hashlib.sha256(first + second + rest[:-SUM_BYTES]).digest() != rest[-SUM_BYTES:] or len(rest) > wanted:
-        raise BadBackup(f"{path} is damaged: its checksum is wrong; copy it again, or use another backup")
+        raise BadBackup(f"{name} is damaged: its checksum is wrong; copy it again, or use another backup")
     return described, rest[:-SUM_BYTES]
 
 
-def _refuse_existing(path: Path) -> None:
+def refuse_existing(path: Path) -> None:
+    """Raise BadRequest if something has this name."""
     if path.exists() or path.is_symlink():
         raise BadRequest(f"{path} exists; choose another name, or add --overwrite")

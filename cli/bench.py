@@ -260,11 +260,17 @@ def _mean_batch(before: dict[str, int], after: dict[str, int]) -> float | None:
 
 def _cpu(pids: dict[str, int], clients: "dict[str, subprocess.Popen[str]]") -> dict[str, float]:
     """Return the CPU time of each process, in seconds."""
-    found = {}
-    for name, pid in (pids | {name: client.pid for name, client in clients.items()}).items():
+    every = pids | {name: client.pid for name, client in clients.items()}
+    return {name: _cpu_seconds(pid) for name, pid in every.items()}
+
+
+def _cpu_seconds(pid: int) -> float:
+    try:
         words = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()
-        found[name] = (int(words[11]) + int(words[12])) / TICKS  # in user mode and in the kernel
-    return found
+    except FileNotFoundError:  # macOS, whose `ps` prints MINUTES:SECONDS.HUNDREDTHS
+        text = subprocess.check_output(["/bin/ps", "-o", "time=", "-p", str(pid)], text=True)  # noqa: S603
+        return sum(float(part) * 60.0**power for power, part in enumerate(reversed(text.split(":"))))
+    return (int(words[11]) + int(words[12])) / TICKS  # in user mode and in the kernel
 
 
 def _quantile_ms(ordered: list[int], share: float) -> float:
@@ -275,7 +281,11 @@ def _filesystem(directory: Path) -> str:
     """Return the type of the file system of a directory."""
     path = str(directory.resolve())
     best, kind = "", "an unknown file system"
-    for line in Path("/proc/mounts").read_text(encoding="utf-8").splitlines():
+    try:
+        mounts = Path("/proc/mounts").read_text(encoding="utf-8")
+    except FileNotFoundError:  # macOS
+        return kind
+    for line in mounts.splitlines():
         _, mount, found = line.split()[:3]
         inside = path == mount or path.startswith(mount.rstrip("/") + "/")
         if inside and len(mount) >= len(best):

@@ -2,16 +2,16 @@
 
 import argparse
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import Final
 
+from ..core.value import frozen
 from .parser import Commands, Parser
 
 FILES: Final = frozenset({"DIR", "FILE"})
 """The metavars of options whose values are paths."""
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Option:
     """An option of a command."""
 
@@ -29,7 +29,7 @@ class Option:
         return self.value in FILES
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Command:
     """A command, or a group of commands such as `namespace`, or `lessor` itself."""
 

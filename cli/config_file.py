@@ -2,13 +2,12 @@
 
 import codecs
 import re
-import tomllib
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
 from ..core.errors import BadRequest
+from ..core.value import frozen
 
 BOMS: Final = {codecs.BOM_UTF8: "utf-8", codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
 """The marks with which some editors and shells of Windows begin a file, and the encoding that each announces."""
@@ -18,7 +17,7 @@ TABLE: Final = re.compile(r"\s*\[([^\[\]]+)\]\s*(?:#.*)?")
 KEY: Final = re.compile(r"\s*([\w\"'-]+)\s*=")
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Setting:
     """The value of an option, as it would stand on the command line, and where it stands."""
 
@@ -27,7 +26,7 @@ class Setting:
     """The file and the line."""
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class ConfigFile:
     """The settings of a file, by the names of their options: for all commands, and for one command."""
 
@@ -47,6 +46,8 @@ def read_config(path: str, commands: frozenset[str]) -> ConfigFile:
     Raises:
         BadRequest: it cannot be read, or is not such a file.
     """
+    import tomllib  # few runs need it
+
     try:
         data = Path(path).expanduser().read_bytes()
     except OSError as error:

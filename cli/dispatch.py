@@ -34,6 +34,7 @@ lessor status                                      who leads, and how far each n
 
 MODULE_OF: Final = {
     "serve": "serve",
+    "init": "init",
     "demo": "demo.command",
     "lock": "lock.command",
     "hold": "hold",

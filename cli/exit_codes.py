@@ -17,13 +17,13 @@ USAGE: Final = 2
 """Wrong arguments or configuration, such as a file in place of a directory. Nothing was done."""
 
 NODE_FAILED: Final = 70
-"""A part of the node failed, so the node ended itself. A restart can help."""
+"""A part of the node failed or hung, or its directory is in use. The cause may pass, so a restart can help."""
 
 NOT_WRITTEN: Final = 74
 """The output could not be written, as on a full disk. That is no answer, but a requested change is done."""
 
 NODE_UNUSABLE: Final = 78
-"""The data directory is damaged, lost, in use, not writable or of another node. A restart does not help."""
+"""The data directory is damaged, lost, not writable or of another node. A restart does not help."""
 
 NOT_ACQUIRED: Final = 120
 """The lease was not granted in time. It is certainly not held, and the command was not run."""
@@ -59,9 +59,9 @@ MEANINGS: Final = {
     "0": "success, or the answer is yes",
     "1": "the answer is no, or the request was refused, for instance: not held, not found, in use",
     "2": "wrong arguments or configuration; nothing was done",
-    "70": "serve: a part of the node failed; restart the node",
+    "70": "serve: a part of the node failed, or its data directory is in use; restart the node",
     "74": "the output could not be written, so there is no answer; a requested change is done",
-    "78": "serve: the data directory is damaged, lost, in use, not writable or of another node; restarts do not help",
+    "78": "serve: the data directory is damaged, lost, not writable or of another node; restarts do not help",
     "120": "lock, hold: not granted in time, and certainly not held; nothing was run",
     "121": "the service did not answer in time, or was too busy",
     "122": "lock, hold: the lease was lost; a command that ran under it was stopped",

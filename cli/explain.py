@@ -13,9 +13,12 @@ from ..client.refusals import (
     SemaphoreExists,
 )
 from ..client.status import ask_status
+from ..core.conditions import Kind, why_unavailable
+from ..core.diagnosis import WAY_OUT
 from ..transport.descriptors import NoDescriptors
 from ..transport.names import why_unresolved
 from .options import DEFAULT_ENDPOINTS
+from .output import printable
 
 STATUS_TIMEOUT_S: Final = 1.0
 
@@ -62,9 +65,13 @@ def what_is_missing(endpoints: Sequence[str]) -> str:
     if cluster.answers and cluster.leader:
         return ""
     if cluster.answers:
+        outage = why_unavailable(cluster.conditions, leader=0)
+        if outage is not None and outage.name not in (Kind.NO_MAJORITY, Kind.NO_LEADER):
+            return printable(str(outage))
+        way_out = f". {WAY_OUT}" if outage is not None and outage.name == Kind.NO_MAJORITY else ""
         silent = [node.endpoint for node in cluster.nodes if node.answer is None]
         who = f", and {', '.join(silent)} {'does' if len(silent) == 1 else 'do'} not answer" if silent else ""
-        return f"no leader is known{who} (is a majority of the nodes running?)"
+        return f"no leader is known{who} (is a majority of the nodes running?){way_out}"
     refusals = [node.error for node in cluster.nodes if node.refused]
     if refusals:
         return refusals[0]

@@ -1,5 +1,6 @@
 """Start of the `lessor` command: loads everything else, and exits quietly if Ctrl-C comes while it loads."""
 
+import gc
 import os
 import sys
 
@@ -7,28 +8,40 @@ TYPE_CHECKING = False  # type checkers know this name; importing `typing` would 
 if TYPE_CHECKING:
     from typing import NoReturn
 
+USAGE = 2
 INTERRUPTED = 130
 
 
 def main() -> int:
     """Run the command line of this process, and return its exit code."""
+    if sys.platform == "win32":
+        print(
+            "lessor: the command needs POSIX: run it in WSL or a container, or use the Python client", file=sys.stderr
+        )
+        return USAGE
     try:
         import signal
 
         interruptible = signal.getsignal(signal.SIGINT) is signal.default_int_handler
         if interruptible:  # nohup and shells ignore SIGINT on purpose; then it stays ignored
             signal.signal(signal.SIGINT, _exit)
+        gc.disable()  # loading makes many objects and no garbage
         from . import surroundings
 
         surroundings.settle()
         from . import dispatch
 
-        if not interruptible:
-            return dispatch.main()
+        def on_loaded() -> None:
+            gc.freeze()  # also spares the collections at exit
+            gc.enable()
+            if interruptible:
+                signal.signal(signal.SIGINT, signal.default_int_handler)
+
         try:
-            return dispatch.main(on_loaded=lambda: signal.signal(signal.SIGINT, signal.default_int_handler))
+            return dispatch.main(on_loaded=on_loaded)
         finally:
-            signal.signal(signal.SIGINT, _exit)
+            if interruptible:
+                signal.signal(signal.SIGINT, _exit)
     except KeyboardInterrupt:
         return INTERRUPTED
 

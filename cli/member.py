@@ -5,24 +5,27 @@ import time
 from typing import Any, Final
 
 from ..client.status import ClusterStatus, ask_status, change_member
-from ..core.errors import LessorError
-from ..core.wire import versions
+from ..core.endpoints import parse
+from ..core.errors import BadRequest, LessorError
 from ..core.wire.requests import Change, ChangeMember, StatusAnswer
 from . import exit_codes
-from .options import add_endpoints, add_group, add_json, add_request_timeout, positive, word
+from .cluster_polling import ASK_S, POLL_S, Progress, ask_members
+from .options import add_endpoints, add_group, add_json, add_request_timeout, positive
 from .output import complain, print_json, table
 from .parser import Commands, Parser
-from .status import what_is_wrong
+from .status import two_clusters, what_is_wrong, without_vote
 
 SUMMARY: Final = "List the members of the cluster, or change them one at a time, for instance after a disk was lost."
 NOTES: Final = """
-Grants pause for a moment, as after an election, and no lease is lost. The command returns when every member that
-answers knows the change. If it fails, it can be repeated.
+Nothing is changed until the node has caught up, and it and the other members reach each other at the addresses that
+will be stored. Then grants pause for a moment, as after an election, and no lease is lost. The command returns when
+every member that answers knows the change. It can always be repeated, and exits with 0 if the change was made before.
 """
 EXAMPLES: Final = """
 lessor member list
 lessor member replace 2                    node 2 was started with --join on an empty directory
 lessor member add 4 tcp://10.0.0.4:7411
+lessor member update 3 tcp://10.0.1.3:7411   node 3 has moved, with its directory
 lessor member remove 4
 """
 KINDS: Final = {
@@ -49,22 +52,20 @@ lessor member replace 2                          at the same endpoint
 lessor member replace 2 tcp://10.0.0.9:7411      at another one
 """,
     ),
+    "update": (
+        "store a new address of a member",
+        "Store the address to which a member has moved with its directory. Start it there first.",
+        "lessor member update 3 tcp://10.0.1.3:7411",
+    ),
 }
 """What the help says of each subcommand."""
 
-POLL_S: Final = 0.05
-ASK_S: Final = 2.0
-"""How long to wait for answers each time that the nodes are asked: one of them may be gone."""
-
-
-SETTLE_S: Final = 8.0
-"""How long to wait until the leader knows which members are there, and which release they run. It notices a node that
-has died after some seconds. Until then it could let another one go, and lose the majority."""
-
-
-CATCH_UP_S: Final = 5.0
-"""How long a node that is to be removed may take to catch up. Afterwards nobody would send it what it misses, so it
-would never know that it was removed."""
+ALREADY: Final = {
+    "add": "is a member already",
+    "remove": "is not a member",
+    "replace": "is a member with this data directory already",
+    "update": "has this address already",
+}
 
 
 class _Refused(LessorError):
@@ -73,7 +74,9 @@ class _Refused(LessorError):
 
 def register(commands: "Commands[Parser]") -> None:
     """Add the command to the command line."""
-    group = add_group(commands, "member", help="list, add, remove or replace nodes", summary=SUMMARY, examples=EXAMPLES)
+    group = add_group(
+        commands, "member", help="list, add, remove, replace or move nodes", summary=SUMMARY, examples=EXAMPLES
+    )
     for kind, (told, summary, examples) in KINDS.items():
         parser = group.add_parser(
             kind,
@@ -85,13 +88,22 @@ def register(commands: "Commands[Parser]") -> None:
         )
         if kind != "list":
             parser.add_argument("node", metavar="N", type=positive, help="the number of the node")
-        if kind in ("add", "replace"):
-            optional: dict[str, Any] = {} if kind == "add" else {"nargs": "?"}
-            parser.add_argument("endpoint", metavar="ENDPOINT", type=word, help="where clients reach it", **optional)
+        if kind in ("add", "replace", "update"):
+            optional: dict[str, Any] = {"nargs": "?"} if kind == "replace" else {}
+            where = "where the other nodes and clients reach it"
+            parser.add_argument("endpoint", metavar="ENDPOINT", type=_endpoint, help=where, **optional)
         add_endpoints(parser)
         add_request_timeout(parser, 30.0)
         add_json(parser)
         parser.set_defaults(run=run, parser=parser, kind=kind)
+
+
+def _endpoint(text: str) -> str:
+    try:
+        parse(text)
+    except BadRequest as error:
+        raise argparse.ArgumentTypeError(str(error)) from None
+    return text.strip()
 
 
 def run(options: argparse.Namespace) -> int:
@@ -117,123 +129,107 @@ def _newest(options: argparse.Namespace) -> StatusAnswer:
 
 
 def _change(options: argparse.Namespace) -> StatusAnswer:
-    """Change the members, and return what the leader says afterwards."""
-    deadline = time.monotonic() + options.request_timeout
-    # A node that misses several changes might know no member any more. So each change waits for the last one.
-    before, places = _wait_until_known(options.endpoints, deadline, changing=options.node)
-    if before.state_version < versions.MEMBERS_CHANGE:
-        raise _Refused("the members have not all run this release at the same time yet: start them all with it first")
-    endpoint, joined_as = "", 0
-    if options.kind != "remove":
-        known = {member.node: member.endpoint for member in before.members}
-        endpoint = options.endpoint or known.get(options.node, "")
-        joined_as = _joined_as(options.node, endpoint, before)
-    elif options.node in places and options.node != before.node:
-        _let_it_catch_up(places[options.node], before.applied_upto, min(deadline, time.monotonic() + CATCH_UP_S))
-    change = ChangeMember(1, Change[options.kind.upper()], options.node, endpoint, joined_as, before.epoch)
-    leader = before
-    while leader.epoch == before.epoch:  # the same request again changes nothing twice
-        asked = change_member(places[leader.node], change, ASK_S)
+    """Change the members, and return what the leader says afterwards. The leader checks whether that is safe."""
+    deadline, progress = time.monotonic() + options.request_timeout, Progress(f"member {options.kind}")
+    leader, at = _leader(options.endpoints, deadline, changing=options.node)
+    request, first_epoch = _request(options, leader), leader.epoch
+    endpoints = [*dict.fromkeys([*options.endpoints, at, *filter(None, [request.endpoint])])]
+    while True:  # the same request again changes nothing twice
+        asked = change_member(at, request, ASK_S)
         answer = asked.answer
-        refusal = asked.rejected or (answer.refusal if answer is not None and answer.leader == answer.node else "")
-        if refusal:
-            raise _Refused(refusal)
-        if answer is not None and answer.leader == answer.node:
-            leader = answer
+        if asked.rejected:
+            raise _Refused(asked.rejected)
+        if answer is None or answer.leader != answer.node:
+            leader, at = _leader(endpoints, deadline, changing=options.node)
+        elif answer.refusal:
+            raise _Refused(answer.refusal)
+        elif _is_done(request, answer):
+            break
         else:
-            leader, places = _wait_until_known([*places.values()], deadline, changing=options.node)
+            leader = answer
+        waits_for = leader.progress or "the members have not changed"
         if time.monotonic() >= deadline:
-            raise _Refused(f"the members have not changed after {options.request_timeout:g} s; try again")
+            raise _Refused(
+                f"after {options.request_timeout:g} s, {waits_for}. The change may still follow: run this again"
+            )
+        progress.show(waits_for)
         time.sleep(POLL_S)
-    return _wait_until_known([*places.values(), *filter(None, [endpoint])], deadline, epoch=before.epoch + 1)[0]
+    if answer.epoch == first_epoch:
+        complain(f"member {options.kind}", f"nothing to do: node {options.node} {ALREADY[options.kind]}")
+        for line in without_vote(ask_members(endpoints)):  # another change may have been meant
+            complain(f"member {options.kind}", line)
+    return _leader(endpoints, deadline, epoch=answer.epoch)[0]
 
 
-def _let_it_catch_up(endpoint: str, applied_upto: int, deadline: float) -> None:
-    while time.monotonic() < deadline:
-        answer = ask_status([endpoint], ASK_S).nodes[0].answer
-        if answer is None or answer.applied_upto >= applied_upto:
-            return
-        time.sleep(POLL_S)
+def _request(options: argparse.Namespace, leader: StatusAnswer) -> ChangeMember:
+    kind, node = Change[options.kind.upper()], options.node
+    endpoint, incarnation = "", 0
+    if kind is not Change.REMOVE:
+        endpoint = options.endpoint or next((each.endpoint for each in leader.members if each.node == node), "")
+    if kind is Change.ADD:  # a node that was added before need not be running
+        incarnation = next(
+            (each.joined_as for each in leader.members if (each.node, each.endpoint) == (node, endpoint)), 0
+        )
+    is_member = any(each.node == node for each in leader.members)  # otherwise the leader says that it is none
+    if not incarnation and (kind is Change.ADD or (kind is Change.REPLACE and is_member)):
+        incarnation = _new_node(node, endpoint, leader).joined_as
+    return ChangeMember(1, kind, node, endpoint, incarnation, leader.epoch)
 
 
-def _joined_as(node: int, endpoint: str, leader: StatusAnswer) -> int:
-    """Return the incarnation of the directory of a node that waits to be admitted."""
+def _new_node(node: int, endpoint: str, leader: StatusAnswer) -> StatusAnswer:
+    """Return the status of a node that waits to be admitted."""
     answer = ask_status([endpoint], ASK_S).nodes[0].answer if endpoint else None
     if answer is None or answer.node != node:
-        raise _Refused(f"no node {node} answers{endpoint and f' at {endpoint}'}: start it with --join")
-    if not answer.joined_as or (answer.applied_upto and not leader.is_member(node, answer.joined_as)):
+        remedy = (
+            ": start it with --join" if answer is None else f", but node {answer.node} does: correct one of the two"
+        )
+        raise _Refused(f"no node {node} answers at {endpoint}{remedy}")
+    if not answer.joined_as or answer.identity not in (0, leader.identity):
         raise _Refused(f"node {node} at {endpoint} was not started with --join on an empty directory")
-    return answer.joined_as
+    return answer
 
 
-def _wait_until_known(
-    endpoints: list[str], deadline: float, *, epoch: int = 0, changing: int = 0
-) -> tuple[StatusAnswer, dict[int, str]]:
+def _is_done(request: ChangeMember, leader: StatusAnswer) -> bool:
+    member = next((each for each in leader.members if each.node == request.node), None)
+    if request.kind == Change.REMOVE or member is None:
+        return request.kind == Change.REMOVE and member is None
+    return bool(leader.epoch) and member.endpoint == request.endpoint and request.incarnation in (0, member.joined_as)
+
+
+def _leader(endpoints: list[str], deadline: float, *, epoch: int = 0, changing: int = 0) -> tuple[StatusAnswer, str]:
     """Wait until all members that answer know the last change, except the one that is `changing`.
 
-    Return what the leader says, and where each node answers. `epoch` is the least number of changes.
+    Return what the leader says, and where it answers. `epoch` is the least number of changes.
     """
-    settled_at = time.monotonic() + SETTLE_S
     while True:
-        cluster = _with_others(ask_status(endpoints, ASK_S))
-        places = {node.answer.node: node.endpoint for node in reversed(cluster.nodes) if node.answer is not None}
-        leader, why = _leader_that_all_know(cluster, epoch, changing)
-        if leader is not None and (not why or epoch or time.monotonic() >= settled_at):
-            return leader, places
+        cluster = ask_members(endpoints)
+        if not epoch and (conflict := two_clusters(cluster)):
+            raise _Refused(conflict)
+        found = next(
+            (
+                node
+                for node in cluster.nodes
+                if node.answer and node.answer.node == node.answer.leader == cluster.leader
+            ),
+            None,
+        )
+        if found is None or found.answer is None:
+            reason = f"node {cluster.leader} leads, and does not answer" if cluster.leader else what_is_wrong(cluster)
+        elif not (reason := _behind(cluster, found.answer, epoch, changing)):
+            return found.answer, found.endpoint
         if time.monotonic() >= deadline:
-            raise _Refused(why)
+            raise _Refused(reason)
         time.sleep(POLL_S)
 
 
-def _with_others(cluster: ClusterStatus) -> ClusterStatus:
-    """Ask also the members that do not answer at the given endpoints."""
-    if not cluster.answers:
-        return cluster
-    known = {node.endpoint for node in cluster.nodes}
-    answering = {answer.node for answer in cluster.answers}
-    newest = max(cluster.answers, key=lambda answer: answer.epoch)
-    others = [each.endpoint for each in newest.members if each.node not in answering and each.endpoint not in known]
-    return ClusterStatus((*cluster.nodes, *ask_status(others, ASK_S).nodes)) if others else cluster
-
-
-def _leader_that_all_know(cluster: ClusterStatus, epoch: int, changing: int) -> tuple[StatusAnswer | None, str]:
-    """Return the leader if the members can change, and what should be waited for."""
-    leader = next((answer for answer in cluster.answers if answer.node == answer.leader == cluster.leader), None)
-    if leader is None:
-        missing = f"node {cluster.leader} leads, and does not answer"
-        return None, missing if cluster.leader else what_is_wrong(cluster)
+def _behind(cluster: ClusterStatus, leader: StatusAnswer, epoch: int, changing: int) -> str:
+    """Return which member does not know the last change yet, "" if all do."""
     if leader.epoch < epoch:
-        return None, f"node {leader.node} leads, and does not know the change yet"
-    members = [
-        each for each in cluster.answers if each.node != changing and leader.is_member(each.node, each.joined_as)
-    ]
-    for each in members:
-        if each.epoch != leader.epoch:
-            return None, (
+        return f"node {leader.node} leads, and does not know the change yet"
+    for each in cluster.answers:
+        if each.node != changing and leader.includes(each) and each.epoch != leader.epoch:
+            return (
                 f"node {each.node} does not know the last change of the members yet: wait until it has caught up, "
                 "or stop it"
             )
-        _compare_addresses(leader, each)
-    if leader.state_version < versions.MEMBERS_CHANGE:
-        if _run_one_release(cluster, leader):
-            return None, f"node {leader.node} leads, and has not heard yet which releases the members run"
-        return leader, "a member runs an older release"
-    heard = {member.node for member in leader.members if member.heard and member.node != changing}
-    unclear = heard ^ {each.node for each in members}
-    return leader, f"only one of node {leader.node}, which leads, and this command hears {unclear}" if unclear else ""
-
-
-def _compare_addresses(leader: StatusAnswer, other: StatusAnswer) -> None:
-    """Refuse a change while the nodes disagree about addresses: it would make those of the leader final for all."""
-    theirs = {member.node: member.endpoint for member in other.members}
-    for member in leader.members:
-        if theirs.get(member.node, member.endpoint) != member.endpoint:
-            raise _Refused(
-                f"node {member.node} is at {member.endpoint} by the --cluster of node {leader.node}, and at "
-                f"{theirs[member.node]} by that of node {other.node}: restart the one that is wrong"
-            )
-
-
-def _run_one_release(cluster: ClusterStatus, leader: StatusAnswer) -> bool:
-    releases = [each.version for each in cluster.answers if leader.is_member(each.node, each.joined_as)]
-    return len(releases) == len(leader.members) and set(releases) == {leader.version}
+    return ""

@@ -50,7 +50,7 @@ DESCRIBE_EXAMPLES = """
 lessor namespace describe reports
 lessor namespace describe reports --json | jq .claims
 """
-DROP_SUMMARY = "Drop a namespace. If it is in use, --force is needed, and all leases and sessions in it end."
+DROP_SUMMARY = "Drop a namespace, created or not. If it is in use, --force is needed: all in it ends or is erased."
 DROP_EXAMPLES = """
 lessor namespace drop reports
 lessor namespace drop reports --force --yes            even if it is in use
@@ -189,7 +189,8 @@ def run_drop(options: argparse.Namespace) -> int:
         if options.force:
             found = service.describe_namespace(options.name)
             used = f"{counted(found.claims, 'claim')} and {counted(found.sessions, 'session')}"
-            question = f"Namespace {options.name!r} has {used}. All of them end. Drop it?"
+            lost = "All of them end. Its registers, semaphores and pins are erased"
+            question = f"Namespace {options.name!r} has {used}. {lost}. Drop it?"
             if not confirmed(command, question, yes=options.yes):
                 return exit_codes.FAILED
         try:

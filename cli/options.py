@@ -8,9 +8,9 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from ..client.sync.client import Client, connect
+from ..core.endpoints import parse, parse_list
 from ..core.errors import BadRequest
 from ..core.wire.commands import DEFAULT_NAMESPACE
-from ..transport.endpoints import parse, parse_list
 from .parser import Commands, Parser
 from .surroundings import as_meant
 

@@ -224,8 +224,10 @@ class Parser(argparse.ArgumentParser):
     def complete(self, found: argparse.Namespace, config: ConfigFile | None = None) -> None:
         """Set the options that are not on the command line: from the environment, the file, or to the default."""
         missing = []
+        found.on_command_line = set()
         for option in self._options:
             if getattr(found, option.action.dest) is not _UNSET:
+                found.on_command_line.add(option.name)
                 continue
             source = self._source(option, config)
             if source is not None:

@@ -9,7 +9,7 @@ from . import exit_codes
 from .lists import print_list
 from .names import PATHS, add_name, called, path_fields, path_of, shown
 from .options import add_all, add_group, client, command_of, finish, positive, where, whole
-from .output import complain, data_fields, print_json
+from .output import complain, confirmed, counted, data_fields, print_json
 from .parser import Commands, Parser
 
 SUMMARY = "Read and write registers: small values that are stored with a name, and fenced by tokens."
@@ -41,9 +41,18 @@ PUT_EXAMPLES = """
 lessor register put nightly-report "day 5 done" --token 41
 lessor register put nightly-report - --token 41 --version 3 < state.json
 """
-ERASE_SUMMARY = "Remove a register under the token of a lease on its name."
+ERASE_SUMMARY = "Remove a register under the token of a lease on its name, or with --force without a lease."
+ERASE_NOTES = (
+    """
+--force takes the right to manage, and works even while the state is full. With --below the registers are erased some
+hundreds at a time: if the command is interrupted, run it again.
+"""
+    + PATHS
+)
 ERASE_EXAMPLES = """
 lessor register erase nightly-report --token 41
+lessor register erase nightly-report --force
+lessor register erase --path jobs --below --force --yes
 """
 CODES = "0 1 2 74 121 128+N"
 HEADER = "NAMESPACE NAME VERSION TOKEN".split()
@@ -57,7 +66,7 @@ def register(commands: "Commands[Parser]") -> None:
     finish(parser, run_ls)
     _add(group, "get", "read a register", GET_SUMMARY, PATHS, GET_EXAMPLES, run_get)
     _add(group, "put", "write a register", PUT_SUMMARY, PUT_NOTES, PUT_EXAMPLES, run_put)
-    _add(group, "erase", "remove a register", ERASE_SUMMARY, PATHS, ERASE_EXAMPLES, run_erase)
+    _add(group, "erase", "remove a register", ERASE_SUMMARY, ERASE_NOTES, ERASE_EXAMPLES, run_erase)
 
 
 def _add(
@@ -69,14 +78,15 @@ def _add(
     examples: str,
     run: Callable[[argparse.Namespace], int],
 ) -> None:
-    arguments = {"get": "NAME", "put": "NAME VALUE --token N", "erase": "NAME --token N"}[name]
+    arguments = {"get": "NAME", "put": "NAME VALUE --token N", "erase": "NAME (--token N | --force)"}[name]
     usage = f"lessor register {name} {arguments} [options]"
     parser = group.add_parser(
         name, help=help, usage=usage, summary=summary, notes=notes, examples=examples, codes=CODES
     )
     add_name(parser, "the name of the register", *([("VALUE", "the new value")] if name == "put" else []))
     if name != "get":
-        parser.option("--token", metavar="N", read=positive, required=True, help="the token of a lease on the name")
+        required = name == "put"
+        parser.option("--token", metavar="N", read=positive, required=required, help="the token of a lease on the name")
         parser.option(
             "--version",
             metavar="N",
@@ -85,6 +95,10 @@ def _add(
             help="the version that the register must have now; 0: it must not exist",
             variable="",
         )
+    if name == "erase":
+        parser.switch("--force", help="erase without a lease, even if somebody holds the name")
+        parser.switch("--below", help="with --force: also erase all registers under the name")
+        parser.switch("--yes", help="with --below: do not ask for a confirmation")
     finish(parser, run)
 
 
@@ -137,6 +151,12 @@ def run_put(options: argparse.Namespace) -> int:
 
 def run_erase(options: argparse.Namespace) -> int:
     """Remove a register."""
+    if options.force and options.token is None:
+        return _purge(options)
+    if options.below:
+        options.parser.error("--below needs --force, and no --token")
+    if options.token is None:
+        options.parser.error("missing --token N, or --force to erase without a lease")
     path = path_of(options)
     try:
         with client(options) as service:
@@ -148,6 +168,23 @@ def run_erase(options: argparse.Namespace) -> int:
     else:
         what = "erased" if changed else "there was none"
         print(f"{what}: the register of {called(path)} in namespace {options.namespace!r}")
+    return exit_codes.OK
+
+
+def _purge(options: argparse.Namespace) -> int:
+    path = path_of(options)
+    place = f"{called(path)}{' and under it' if options.below else ''} in namespace {options.namespace!r}"
+    if options.below and not confirmed(command_of(options), f"Erase all registers of {place}?", yes=options.yes):
+        return exit_codes.FAILED
+    try:
+        with client(options) as service:
+            count = service.purge_registers(path, below=options.below, version=options.version)
+    except VersionConflict as error:
+        return _refused(options, error)
+    if options.json:
+        print_json({**path_fields(options), "changed": count > 0, "erased": count})
+    else:
+        print(f"erased: {counted(count, 'register')} of {place}")
     return exit_codes.OK
 
 

@@ -9,14 +9,15 @@ import sys
 import threading
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
-from typing import Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
+from ..core.endpoints import parse_cluster
 from ..core.errors import BadRequest, Corrupt, ForeignDatabase, LessorError
 from ..transport.descriptors import raise_limit
-from ..transport.endpoints import parse_cluster
 from ..transport.names import why_unresolved
 from ..transport.ports import AddressInUse, listen
 from . import exit_codes
+from .allocator import share_one_arena
 from .log import Log, add_log_format
 from .options import Choice, host, port, positive
 from .outlet import end_outlets, outlets
@@ -24,16 +25,26 @@ from .parent import end_with_parent
 from .parser import Commands, Parser
 from .server import ServerMissing, needs_server
 
+if TYPE_CHECKING:
+    from ..actors.monitor import Monitor
+
 SUMMARY = "Run one node of a cluster in the foreground, until SIGTERM or Ctrl-C."
 NOTES = """
 Ports: clients connect to the port in --cluster. The four ports above it are for the other nodes and the event feed.
 
-Data: a data directory belongs to one node number for ever. Never start a node that lost its directory on an empty one.
+Founding: start every node with --join, and run `lessor init` once. Without --join, nodes on empty directories found a
+cluster by themselves, also if they have merely lost their data.
+
+Data: a data directory belongs to one node number for ever. If it is lost, start the node with --join on an empty one,
+and run `lessor member replace`.
 
 Database: with --store the node needs its data directory, too. Put the password into LESSOR_STORE or the configuration
 file, since others can read the command line.
 
 Log: the node writes one line for each event to stderr. It serves clients once a line says which node leads.
+
+Supervision: a node ends with exit code 70 if a part of it, such as its disk or database, hangs for two minutes. It
+notifies systemd if NOTIFY_SOCKET is set.
 
 Stop: SIGTERM, Ctrl-C or SIGHUP stops the node in order, with exit code 0. A second signal stops it at once.
 """
@@ -52,8 +63,8 @@ GC_THRESHOLDS: Final = (10_000, 4, 2_500)
 first two keep the others short while a snapshot is installed, because every thread stops during a collection."""
 
 SWITCH_INTERVAL_S: Final = 0.001
-"""How long a thread can keep the interpreter while another one waits for it. A request passes through four threads of
-the node, and each can have to wait this long. Python's default of 5 ms would exceed the rest of the request's time."""
+"""How long a thread can keep the interpreter while another one waits for it. When a long turn runs beside the loop,
+each system call of the loop can wait this long. Python's default of 5 ms would exceed the rest of a request's time."""
 
 WAIT_S: Final = 0.5
 
@@ -89,9 +100,9 @@ def register(commands: "Commands[Parser]") -> None:
     parser.option(
         "--store",
         metavar="URL",
-        read=_store,
+        read=store_url,
         shown="files in --data",
-        masked=lambda text: str(_store(text)),
+        masked=lambda text: str(store_url(text)),
         help="a PostgreSQL database of this node alone, for its journal and lease state: postgresql://user@host/database",
     )
     parser.option(
@@ -103,7 +114,7 @@ def register(commands: "Commands[Parser]") -> None:
         default="lessor",
         help="a name that tells clusters apart; the same on every node",
     )
-    parser.switch("--join", help="wait on an empty data directory until `lessor member` admits the node")
+    parser.switch("--join", help="on an empty data directory, wait for `lessor init` or `lessor member`")
     parser.switch("--strict-namespaces", help="allow only namespaces that were created; the same on every node")
     parser.option(
         "--keys",
@@ -157,7 +168,8 @@ def _directory(text: str) -> Path:
     return path
 
 
-def _store(text: str) -> Any:
+def store_url(text: str) -> Any:
+    """Parse the value of `--store`."""
     from ..storage.postgresql_url import PostgresqlUrl
 
     try:
@@ -168,6 +180,7 @@ def _store(text: str) -> Any:
 
 def run(options: argparse.Namespace) -> int:
     """Run the node and return its exit code."""
+    share_one_arena()
     own_log = Log("serve", options.log_format, options.node_id)
     with outlets(own_log.dropped_line):
         return _run(options, own_log)
@@ -180,7 +193,10 @@ def _run(options: argparse.Namespace, own_log: Log) -> int:
         own_log.say("a node needs its assertions: run Python without -O and PYTHONOPTIMIZE")
         return exit_codes.USAGE
     with needs_server("lessor serve"):
+        from ..actors.monitor import Monitor
         from ..actors.node import Node, NodeConfig
+        from ..actors.systemd import Notifier
+        from ..actors.watchdog import Watchdog
         from ..storage.failures import StorageFailed
     if options.store:
         try:
@@ -204,39 +220,40 @@ def _run(options: argparse.Namespace, own_log: Log) -> int:
         keys=options.keys,
         store=options.store,
     )
+    notifier = Notifier(os.environ.get("NOTIFY_SOCKET", ""))
     try:
-        with Node(config, on_fatal=_end) as node, _monitoring(options, node):
-            node.start()
-            # Our messages have no cycles, and a full collection would visit the whole lease state while all roles wait.
-            gc.freeze()
-            gc.set_threshold(*GC_THRESHOLDS)
-            name = stop_signal.wait()
+        with Watchdog(options.node_id, notifier, _end) as watchdog, Node(config, on_fatal=_end) as node:
+            monitor = Monitor(node)
+            watchdog.watch(monitor)
+            with _serving_http(options, monitor):
+                node.start()
+                watchdog.started()
+                # Our messages have no cycles, and a full collection would visit the whole state while all roles wait.
+                gc.freeze()
+                gc.set_threshold(*GC_THRESHOLDS)
+                name = stop_signal.wait()
+                watchdog.stopping()
     except BadRequest as error:
         own_log.say(str(error))
         return exit_codes.USAGE
-    except (Corrupt, ForeignDatabase) as error:
-        own_log.say(str(error))
-        return exit_codes.NODE_UNUSABLE
     except AddressInUse as error:
         own = f"tcp://{options.bind}:1" if options.bind else options.cluster[options.node_id]
         why = why_unresolved([own])
         own_log.say(f"{why}; set --bind to the address to listen on" if why else str(error))
         return exit_codes.FAILED
-    except StorageFailed as error:
+    except (Corrupt, ForeignDatabase, StorageFailed) as error:
         own_log.say(str(error))
         return _code_of(error)
     log.info("node %d has stopped after %s", options.node_id, name)
     return exit_codes.OK
 
 
-def _monitoring(options: argparse.Namespace, node: Any) -> AbstractContextManager[Any]:
+def _serving_http(options: argparse.Namespace, monitor: "Monitor") -> AbstractContextManager[Any]:
     """Serve what monitoring asks for during the block, if a port is given."""
     if options.http_port is None:
         return nullcontext()
-    from ..actors.monitor import Monitor
-
     listener = listen(options.http_host or LOOPBACK, options.http_port, "choose another --http-port or --http-host")
-    server = Monitor(node).serve(listener)
+    server = monitor.serve(listener)
     log.info("metrics are at %s/metrics", server.url)
     return server
 
@@ -276,7 +293,7 @@ def _end(_role: str, error: BaseException) -> NoReturn:
 
 
 def _code_of(error: BaseException) -> int:
-    from ..storage.failures import StorageForbidden  # a node has run, so the server is installed
+    from ..storage.failures import DirectoryInUse, StorageForbidden  # a node has run, so the server is installed
 
-    unusable = isinstance(error, Corrupt | ForeignDatabase | StorageForbidden)
+    unusable = isinstance(error, Corrupt | ForeignDatabase | StorageForbidden) and not isinstance(error, DirectoryInUse)
     return exit_codes.NODE_UNUSABLE if unusable else exit_codes.NODE_FAILED

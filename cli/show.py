@@ -3,6 +3,7 @@
 import argparse
 from typing import Any
 
+from ..client.refusals import NotAllowed
 from ..client.sync.client import Client
 from ..client.views import Description, Lapse, LeaseView
 from ..core.wire.resources import Mode
@@ -83,8 +84,16 @@ def run(options: argparse.Namespace) -> int:
 
 def closed_above(service: Client, path: Path) -> dict[Path, Lapse]:
     """Return the paths above this one that are closed by a lock delay, and so close this one, too."""
-    found = {path[:size]: service.about(path[:size]).lapse for size in range(len(path))}
-    return {above: lapse for above, lapse in found.items() if lapse is not None and lapse.closed_for}
+    found = {path[:size]: _if_visible(service, path[:size]) for size in range(len(path))}
+    return {above: about.lapse for above, about in found.items() if about and about.lapse and about.lapse.closed_for}
+
+
+def _if_visible(service: Client, path: Path) -> Description | None:
+    """Describe a path that the user did not ask for, and that the key may not be allowed to see."""
+    try:
+        return service.about(path)
+    except NotAllowed:
+        return None
 
 
 def kept_back_by(service: Client, claims: PathClaims) -> list[tuple[Path, LeaseView]]:
@@ -93,8 +102,8 @@ def kept_back_by(service: Client, claims: PathClaims) -> list[tuple[Path, LeaseV
     for first in claims.waiting[:1]:
         others = [resource for resource in first.resources if not overlap(resource.path, claims.path)]
         for resource in others[:OTHER_NAMES_MAX]:
-            about = service.about(resource.path)
-            if resource.mode == Mode.COUNT and about.units + resource.count <= about.limit:
+            about = _if_visible(service, resource.path)
+            if about is None or (resource.mode == Mode.COUNT and about.units + resource.count <= about.limit):
                 continue
             ahead = [view for view in about.leases if not view.waiting or view.claim < first.claim]
             found += [(resource.path, view) for view in ahead if blocks(view, resource)][:1]
@@ -182,7 +191,8 @@ def print_all(
     if about.lapse is not None:
         _print("last lapse", _lapsed(about.lapse))
         if about.closed_for:
-            _print("closed", f"for {short(about.closed_for)} more after that lease (lock delay)")
+            delay = " after that lease (lock delay)" if about.lapse.token else ""
+            _print("closed", f"for {short(about.closed_for)} more{delay}")
     if about.version:
         _print("register", f"version {about.version}")
 

@@ -5,13 +5,14 @@ from dataclasses import asdict, replace
 from typing import Any
 
 from ..client.status import ClusterStatus, NodeStatus, ask_status
+from ..core.conditions import Kind, first_of, why_unavailable
+from ..core.diagnosis import WAY_OUT
 from ..core.wire import versions
-from ..core.wire.requests import StatusAnswer
 from ..transport.guard import SHORT
 from ..transport.names import host_of, unresolved
 from . import exit_codes
 from .options import add_endpoints, add_json, add_request_timeout
-from .output import complain, counted, print_json, short, table
+from .output import complain, counted, print_json, printable, short, table
 from .parser import Commands, Parser
 
 SUMMARY = "Show the status of each node, and whether the service is ready."
@@ -22,6 +23,8 @@ Each node reports its own view:
   CHOSEN, APPLIED   the last log entry that it knows as chosen, and the last one in its lease state
   CLOCK             the lease clock, by which leases expire
   HELD, WAITING     the number of claims that are held, and that wait
+
+Below the table is a line for each condition of the cluster or a node, with its cause and remedy (docs/conditions.md).
 """
 EXAMPLES = """
 lessor status --endpoints tcp://h1:7411,tcp://h2:7411,tcp://h3:7411
@@ -43,7 +46,7 @@ def register(commands: "Commands[Parser]") -> None:
         summary=SUMMARY,
         notes=NOTES,
         examples=EXAMPLES,
-        failure="fewer than a majority of the endpoints answer, or no leader is known",
+        failure="fewer than a majority of the endpoints answer, no leader is known, or they belong to two clusters",
     )
     add_endpoints(parser)
     add_request_timeout(parser, 2.0)
@@ -56,16 +59,17 @@ def run(options: argparse.Namespace) -> int:
     """Print the status of each node, and report what is wrong."""
     cluster = _with_causes(ask_status(options.endpoints, options.request_timeout))
     if options.json:
-        print_json({"nodes": [as_json(node) for node in cluster.nodes]})
+        nodes = [as_json(node) for node in cluster.nodes]
+        print_json({"nodes": nodes, "conditions": [condition.as_json() for condition in cluster.conditions]})
     else:
         print(_table(cluster))
         if cluster.answers:
             print(_other_contents(cluster))
-            for line in (*_without_vote(cluster), *_shortages(cluster)):
-                print(line)
+            for condition in cluster.conditions:
+                print(printable(f"{condition.level}: {condition}"))
         if options.counters:
             _print_counters(cluster)
-    if cluster.healthy:
+    if cluster.healthy and not two_clusters(cluster):
         return exit_codes.OK
     complain("status", what_is_wrong(cluster))
     return exit_codes.FAILED
@@ -106,9 +110,10 @@ def as_json(node: NodeStatus) -> dict[str, Any]:
         "version": answer and answer.version,
         "state_version": answer and answer.state_version,
         "cluster_id": answer and answer.identity,
-        "short_of_descriptors": answer and _is_short(answer),
+        "short_of_descriptors": answer and bool(answer.counter(SHORT)),
         "members": answer and [asdict(member) for member in answer.members],
         "counters": answer and {counter.name: counter.value for counter in answer.counters},
+        "conditions": answer and [condition.as_json() for condition in answer.conditions],
     }
 
 
@@ -132,33 +137,14 @@ def _other_contents(cluster: ClusterStatus) -> str:
     return f"also stored: {counts}; {counted(furthest.lapsed, 'lease')} lapsed recently\n{version}"
 
 
-def _is_short(answer: StatusAnswer) -> bool:
-    return any(counter.name == SHORT and counter.value for counter in answer.counters)
-
-
-def _shortages(cluster: ClusterStatus) -> list[str]:
-    """Return a line for each node that has no file descriptors left for more clients."""
-    return [
-        f"node {answer.node} has no file descriptors for more clients: raise its limit (`ulimit -n`, LimitNOFILE)"
-        for answer in cluster.answers
-        if _is_short(answer)
-    ]
-
-
-def _without_vote(cluster: ClusterStatus) -> list[str]:
+def without_vote(cluster: ClusterStatus) -> list[str]:
     """Return a line for each node that is not a member, with what to do about it."""
-    newest = max(cluster.answers, key=lambda answer: answer.epoch)
-    lines = []
-    for answer in cluster.answers:
-        if not newest.members or newest.is_member(answer.node, answer.joined_as):
-            continue
-        if not answer.joined_as or answer.applied_upto:
-            lines.append(f"node {answer.node} is no longer a member, and can be stopped")
-        elif any(member.node == answer.node for member in newest.members):
-            lines.append(f"node {answer.node} waits for `lessor member replace {answer.node}`")
-        else:
-            lines.append(f"node {answer.node} waits for `lessor member add {answer.node} ENDPOINT`")
-    return lines
+    return [str(each) for each in cluster.conditions if each.name in (Kind.WAITING_FOR_ADMISSION, Kind.REMOVED)]
+
+
+def two_clusters(cluster: ClusterStatus) -> str:
+    """Return an error if the endpoints belong to more than one cluster, otherwise ""."""
+    return str(first_of(cluster.conditions, Kind.TWO_CLUSTERS) or "")
 
 
 def _row(node: NodeStatus) -> list[Any]:
@@ -191,8 +177,6 @@ def _print_counters(cluster: ClusterStatus) -> None:
 
 def what_is_wrong(cluster: ClusterStatus) -> str:
     """Return why a cluster that is not healthy does not serve."""
-    if not cluster.answers:
-        return "no node answers"
-    if not cluster.majority:
-        return f"only {len(cluster.answers)} of {len(cluster.nodes)} endpoints answer; a majority is needed"
-    return "no leader is known: check that a majority of the nodes runs, and that they can reach each other"
+    if outage := why_unavailable(cluster.conditions, leader=cluster.leader):
+        return printable(str(outage))
+    return f"only {len(cluster.answers)} of {len(cluster.nodes)} endpoints answer; a majority is needed. {WAY_OUT}"

@@ -1,6 +1,5 @@
 """Suggestions after a mistyped command or option."""
 
-import difflib
 from collections.abc import Iterable
 from typing import Final
 
@@ -78,5 +77,7 @@ def did_you_mean(word: str, known: Iterable[str], before: str = "") -> str:
     >>> did_you_mean("lok", ["lock", "ls"], "lessor "), did_you_mean("x", ["lock"])
     ('; did you mean `lessor lock`?', '')
     """
+    import difflib  # few runs need it
+
     found = difflib.get_close_matches(word, known, 1)
     return f"; did you mean `{before}{found[0]}`?" if found else ""

@@ -64,6 +64,13 @@ def register(commands: "Commands[Parser]") -> None:
         shown="none",
         help="a file with the token to ask everybody for",
     )
+    parser.option(
+        "--path-prefix",
+        metavar="PATH",
+        read=word,
+        shown="none",
+        help="serve everything under this path, for a proxy that does not remove it",
+    )
     add_log_format(parser)
     for flags, metavar, read, default, text in SETTINGS:
         variable = variable_of(flags[-1], VARIABLES)
@@ -93,6 +100,7 @@ def run(options: argparse.Namespace) -> int:
         abandon_timeout=options.default_abandon_timeout / 1000,
         stats_interval=options.stats_interval,
         access_token=token,
+        path_prefix=options.path_prefix or "",
     )
     log = Log("web", options.log_format)
     log.start("info")

@@ -18,7 +18,7 @@ def milliseconds(duration: Duration, what: str = "duration", low_ms: int = 0, hi
         BadRequest: it is none, or out of these bounds; the text says so in seconds, and shows what was given.
     """
     seconds: Any = duration.total_seconds() if isinstance(duration, dt.timedelta) else duration
-    if not isinstance(seconds, int | float) or isinstance(seconds, bool):
+    if not isinstance(seconds, (int, float)) or isinstance(seconds, bool):
         raise BadRequest(f"a {what} is a number of seconds or a timedelta, not a {type(duration).__name__}")
     if not low_ms / 1000 <= seconds <= high_ms / 1000:
         raise BadRequest(f"{what} must be between {in_seconds(low_ms)} and {in_seconds(high_ms)}, got {duration!r:.80}")

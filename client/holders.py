@@ -6,9 +6,9 @@ uses that token, and so it can never touch the lease of another holder.
 """
 
 from collections.abc import Generator
-from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 
+from ..core.value import frozen
 from ..core.wire.commands import Claim, Describe, Operation, Release, Renew
 from ..core.wire.resources import Mode, Resource
 from ..core.wire.results import ClaimInfo, ClaimPage, ClaimStatus, Denied, NotHeld, Renewed
@@ -33,7 +33,7 @@ class ClaimDenied(Refused):
         self.holder = holder
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Held:
     """A lease that its holder has. It lasts at least until `expires_at_ms` on the lease clock."""
 
@@ -133,7 +133,7 @@ def check(namespace: str, path: tuple[str, ...], holder: str) -> Steps[ClaimInfo
     return mine
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Token:
     """States that a holder has a lease. `check` asks the service whether that is true (Juju)."""
 

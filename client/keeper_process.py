@@ -32,7 +32,9 @@ def main() -> int:
         if lease is not None:
             record = lease._record  # noqa: SLF001 - one of our own
             record.detached = True  # so that the end of this process does not release it
-            while not shared[OVER] and not parent.gone(min(LOOK_MS_MAX, record.ttl_ms // LOOKS_IN_TTL)):
+            wait_ms = 0  # the parent waits for the first deadline
+            while not shared[OVER] and not parent.gone(wait_ms):
+                wait_ms = min(LOOK_MS_MAX, record.ttl_ms // LOOKS_IN_TTL)
                 record.auto_renew = not shared[RENEW_WHILE] or now_ms() < shared[RENEW_WHILE]
                 until_ms = 0 if record.over else client._caller.protocol.safe_until_ms(record)  # noqa: SLF001
                 shared[KEPT] = until_ms
@@ -53,16 +55,16 @@ class _Parent:
 
     def __init__(self, pid: int) -> None:
         self._pid = pid
-        self._poll = select.poll()
-        self._poll.register(sys.stdin.buffer.fileno(), select.POLLIN)
+        self._watched = [sys.stdin.buffer.fileno()]
         # a pipe may have been inherited by others, and then does not end with the parent
         self._pidfd = _pidfd_of(pid)
         if self._pidfd >= 0:
-            self._poll.register(self._pidfd, select.POLLIN)
+            self._watched.append(self._pidfd)
 
     def gone(self, wait_ms: int) -> bool:
         """Wait a while; return whether the parent has ended, or has closed the pipe."""
-        return bool(self._poll.poll(max(1, wait_ms))) or os.getppid() != self._pid
+        readable, _, _ = select.select(self._watched, [], [], max(1, wait_ms) / 1000)  # macOS may lack `poll`
+        return bool(readable) or os.getppid() != self._pid
 
     def send(self, number: int) -> None:
         """Send a signal, to the parent and to nobody else who may have its number by now."""

@@ -4,11 +4,11 @@ There is no I/O here, so both clients share it: each sends the request in its ow
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import Any, Final, Generic, TypeVar
 
 from ..core import limits
 from ..core.errors import BadRequest
+from ..core.value import frozen
 from ..core.wire.commands import (
     ANY_VERSION,
     KEEP,
@@ -45,6 +45,7 @@ from ..core.wire.events import Event
 from ..core.wire.results import Done, EventPage, NamespaceInfo, PinInfo, RegisterInfo, SemaphoreInfo, SessionInfo
 from ..core.wire.validation import check, check_flag, check_part
 from .durations import Duration, milliseconds, ttl_milliseconds
+from .plain import plain
 from .refusals import refused
 from .resources import Name, path_of
 
@@ -54,15 +55,18 @@ LAST: Final = KEEP - 1
 """A revision that is never reached: the answer holds no events, and says which revision is the latest."""
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Ask(Generic[T]):
     """A request, and the function that reads its result, or raises if it was refused."""
 
     operation: Operation
     read: Callable[[Any], T]
 
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "operation", plain(self.operation))
 
-@dataclass(frozen=True, slots=True)
+
+@frozen
 class Semaphore:
     """A semaphore that was created, with the number of its units and of those that are held."""
 
@@ -75,7 +79,7 @@ class Semaphore:
     data: bytes
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Namespace:
     """A namespace: its settings (durations in seconds, 0 for no such rule), and how much is in it.
 
@@ -93,7 +97,7 @@ class Namespace:
     sessions: int
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Session:
     """A client's session, as operators see it; times in seconds."""
 
@@ -106,7 +110,7 @@ class Session:
     waiting: int
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Register:
     """What a fenced register holds; `token` is that of the lease under which it was written. `version` 0: nothing."""
 
@@ -119,7 +123,7 @@ class Register:
         return self.version > 0
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Pinned:
     """A name that is pinned, and by whom."""
 
@@ -129,7 +133,7 @@ class Pinned:
     entities: tuple[str, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class RegisterView:
     """A register without its data, as it is listed; `token` is that of the lease under which it was written."""
 
@@ -140,7 +144,7 @@ class RegisterView:
     token: int
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Events:
     """Events in order. They are complete up to `revision`, except that events up to `missed` may be missing."""
 
@@ -180,7 +184,7 @@ def semaphore(info: SemaphoreInfo) -> Semaphore:
 
 def shrink(claim: int, count: int) -> Ask[Any]:
     """Hold fewer units."""
-    operation = Amend(claim, count, to_read=False, wait_ms=KEEP, new_data=False, data=b"")
+    operation = Amend(claim, plain(count), to_read=False, wait_ms=KEEP, new_data=False, data=b"")
     check(operation)  # before the lease counts less as held
     return Ask(operation, refused)
 
@@ -287,7 +291,7 @@ def write_register(namespace: str, name: Name, token: int, data: bytes, version:
     """Write a register under a token."""
     expected = ANY_VERSION if version is None else version
     operation = PutRegister(namespace, path_of(name), token, expected, data)
-    return Ask(operation, lambda result: Register(refused(result).version, token, data))
+    return Ask(operation, lambda result: Register(refused(result).version, plain(token), plain(data)))
 
 
 def erase_register(namespace: str, name: Name, token: int, version: int | None) -> Ask[bool]:
@@ -377,11 +381,13 @@ class Transaction:
         return Ask(Transact(tuple(self._checks), tuple(self._steps)), _nothing)
 
     def _check(self, check: Check) -> "Transaction":
+        check = plain(check)
         check_part(check, Check)
         self._checks.append(check)
         return self
 
     def _step(self, step: Any) -> "Transaction":
+        step = plain(step)
         check_part(step, Step)
         self._steps.append(step)
         return self

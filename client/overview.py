@@ -1,9 +1,9 @@
 """The most important of what is held and waited for: numbers, the oldest holders and the longest queues."""
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import Final
 
+from ..core.value import frozen
 from ..core.wire.resources import Mode
 from .views import LeaseView
 
@@ -11,7 +11,7 @@ SHOWN: Final = 20
 """Entries of each list: as many as a person reads."""
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Queue:
     """How many wait for a path, and for how many seconds the first of them does."""
 
@@ -21,7 +21,7 @@ class Queue:
     longest: float
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Overview:
     """What is held and waited for in all namespaces."""
 

@@ -142,8 +142,14 @@ def refusal(failed: Failed, *, doubtful: bool = False) -> LessorError:
     return Unavailable(text, indefinite=True) if doubtful else _ERRORS.get(failed.code, ServiceBusy)(text)
 
 
+_WITHOUT_TEXTS: Final = (results.ClaimStatus, results.Released, results.Renewed)
+"""The most frequent results, which need not go through the cases below."""
+
+
 def readable(result: Any) -> Any:
     """Return a result with the English texts that people read in it, also if the service told only codes."""
+    if type(result) in _WITHOUT_TEXTS:
+        return result
     match result:
         case results.Denied() | results.Declined() | results.ClaimPage():
             return as_first_release(result)

@@ -4,8 +4,9 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from ..core.errors import BadRequest
-from ..core.wire.resources import Mode, Resource
+from ..core.wire.resources import WRITE, Mode, Resource
 from ..core.wire.validation import check_resource
+from .plain import plain
 
 Name = str | Sequence[str]
 """A plain name, or a path of segments."""
@@ -43,6 +44,7 @@ def units(name: Name, count: int = 1, limit: int | None = None) -> Resource:
     >>> units("workers", 2, limit=4).count
     2
     """
+    count, limit = plain((count, limit))
     if limit is not None and limit == 0:  # on the wire, 0 stands for none, so that the semaphore would have to exist
         raise BadRequest("limit must be at least 1, got 0; use None for a semaphore that was created")
     wanted = Resource(path_of(name), Mode.COUNT, count, 0 if limit is None else limit)
@@ -57,13 +59,13 @@ def path_of(name: Any) -> tuple[str, ...]:
         BadRequest: it is neither text nor several texts.
     """
     if isinstance(name, str):
-        return (name,)
+        return (plain(name),)
     if not isinstance(name, Sequence) or isinstance(name, bytes):
         raise BadRequest(f"a name must be text, got {type(name).__name__}; a path is a tuple of texts")
     for part in name:
         if not isinstance(part, str):
             raise BadRequest(f"a name must be text, got {type(part).__name__}, also within a path")
-    return tuple(name)
+    return plain(tuple(name))
 
 
 def resources_of(want: Any) -> tuple[Resource, ...]:
@@ -72,15 +74,17 @@ def resources_of(want: Any) -> tuple[Resource, ...]:
     Raises:
         BadRequest: it is none of these.
     """
+    if type(want) is str:
+        return (Resource((want,), WRITE),)
     if isinstance(want, Resource):
-        return (want,)
+        return (plain(want),)
     if isinstance(want, Iterable) and not isinstance(want, str | bytes):
         wants = list(want)
         if not wants:
             # a computed list may be empty by mistake, so it never stands for the whole namespace
             raise BadRequest("got no name; use `write()` or `read()` for the whole namespace")
         if all(isinstance(each, Resource) for each in wants):
-            return tuple(wants)
+            return plain(tuple(wants))
         if any(isinstance(each, Resource) for each in wants):
             raise BadRequest("use read(), write() or units() for each name, or for none")
         path = path_of(wants)

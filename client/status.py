@@ -2,22 +2,33 @@
 
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any
 
 import zmq
 
 from ..core.ballot import NO_BALLOT, Ballot, quorum
+from ..core.diagnosis import diagnose_cluster
 from ..core.errors import Malformed
+from ..core.value import frozen
 from ..core.wire import versions
-from ..core.wire.requests import Announce, ChangeMember, Rejected, StatusAnswer, StatusRequest, TransferLeadership
+from ..core.wire.requests import (
+    Announce,
+    ChangeMember,
+    Condition,
+    InitCluster,
+    Rejected,
+    StatusAnswer,
+    StatusRequest,
+    TransferLeadership,
+)
 from ..transport import sockets
 from ..transport.clock import awake_ns
 from ..transport.packets import decode_packet, encode_packet
 from .sansio.cluster_identity import UNKNOWN_KIND
 from .shared.credentials import credentials_of
 
-Question = StatusRequest | TransferLeadership | ChangeMember
+Question = StatusRequest | TransferLeadership | ChangeMember | InitCluster
 """What a node answers with its status."""
 
 POLL_MS = 10
@@ -27,7 +38,7 @@ UNREACHED = "cannot be reached"
 """The error of an endpoint that refuses connections, or whose host refuses or does not exist."""
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class NodeStatus:
     """What one endpoint answered, or why there is no answer.
 
@@ -45,7 +56,7 @@ class NodeStatus:
     """Why it does not do what it was asked for."""
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class ClusterStatus:
     """What the nodes say, in the order in which they were asked."""
 
@@ -77,6 +88,11 @@ class ClusterStatus:
         """Whether the service works, as far as can be seen from here: a majority answers, and a leader is known."""
         return self.majority and self.leader != 0
 
+    @property
+    def conditions(self) -> tuple[Condition, ...]:
+        """What is wrong with the cluster and its nodes, the gravest first."""
+        return diagnose_cluster({node.endpoint: node.answer for node in self.nodes})
+
 
 def ask_status(endpoints: Sequence[str], timeout: float = 2.0, key: Any = None) -> ClusterStatus:
     """Ask every endpoint, in parallel, and return what came within `timeout` seconds. `key` is that of `connect`."""
@@ -86,6 +102,12 @@ def ask_status(endpoints: Sequence[str], timeout: float = 2.0, key: Any = None) 
 def change_member(leader: str, change: ChangeMember, timeout: float = 2.0) -> NodeStatus:
     """Ask the leader at this endpoint to change the members. `answer.refusal` says why it does not."""
     (node,) = _ask([leader], change, timeout).nodes
+    return node
+
+
+def init_cluster(founder: str, tokens_above: int, timeout: float = 2.0) -> NodeStatus:
+    """Ask the node at this endpoint to found its cluster. `answer.refusal` says why it does not."""
+    (node,) = _ask([founder], InitCluster(1, tokens_above), timeout).nodes
     return node
 
 

@@ -3,11 +3,11 @@
 import base64
 import binascii
 import zlib
-from dataclasses import dataclass
 from typing import Any
 
 import cbor2
 
+from ..core.value import frozen
 from .errors import BadRequest
 
 VERSION = 1
@@ -15,7 +15,7 @@ TICKET_CHARS_MAX = 4096
 """A ticket of the longest names has about half of this."""
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Ticket:
     """The content of a ticket: enough to renew and release the lease, and to name it."""
 

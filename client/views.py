@@ -1,15 +1,16 @@
 """What others see of a name: who holds it, who waits, and why else it may not be free."""
 
 import datetime as dt
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
+from ..core.value import frozen
 from ..core.wire.resources import Mode, Resource
 from ..core.wire.results import About, ClaimInfo, ClaimPhase, Lapsed
 from . import clock
 from .durations import checked_gap
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class LeaseView:
     """Somebody's lease or waiting claim, as the service described it; its holder uses `Lease` instead.
 
@@ -46,7 +47,7 @@ class LeaseView:
         return clock.as_datetime(self.expire_time_unsafe()) + checked_gap(gap)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Lapse:
     """A lease that ended recently without a release by its holder, and for how many seconds its name stays closed."""
 
@@ -58,7 +59,7 @@ class Lapse:
     why: str
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Description:
     """Everything that the service knows about a name.
 

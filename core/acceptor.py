@@ -12,7 +12,6 @@ from collections.abc import Iterable
 from . import limits
 from .ballot import NO_BALLOT, Ballot, first_ballot
 from .effects import Address, Effects, Role
-from .members import Membership
 from .wire.entries import Voter
 from .wire.messages import (
     Accept,
@@ -22,7 +21,9 @@ from .wire.messages import (
     Fetched,
     Installed,
     Learn,
+    Membership,
     Prepare,
+    Probe,
     Progress,
     Promise,
     Refuse,
@@ -36,7 +37,7 @@ from .wire.messages import (
     WriteWatermark,
 )
 
-Message = Prepare | Accept | Fetch | Fetched | Progress | Installed | Membership | Tick
+Message = Prepare | Accept | Fetch | Fetched | Progress | Installed | Membership | Probe | Tick
 
 
 class Acceptor:
@@ -75,10 +76,14 @@ class Acceptor:
         match message:
             case Accept():
                 self._accept(message, effects)
+            case Tick():
+                pass
             case Prepare():
                 self._prepare(message, effects)
             case Progress():
                 self._progress(message, effects)
+                if message.membership is not None:
+                    self._change_members(message.membership, effects)
             case Fetch():
                 self._fetch(message, effects)
             case Fetched():
@@ -86,10 +91,12 @@ class Acceptor:
             case Installed():
                 self._truncate(message.slot, effects)
                 self.applied_upto = max(self.applied_upto, message.slot)
+                if message.membership is not None:
+                    self._change_members(message.membership, effects)
             case Membership():
                 self._change_members(message, effects)
-            case Tick():
-                pass
+            case Probe():
+                effects.send(Address(self.node, Role.GATEWAY), message)
         return effects
 
     def recover(self) -> Effects:
@@ -137,7 +144,8 @@ class Acceptor:
                 effects.write(WriteVote(vote))
             effects.send(self._learner, Learn(vote))
         if ballot.node != self.node:
-            effects.send(Address(ballot.node, Role.LEARNER), Accepted(ballot, self.node, accept.slot))
+            if accept.slot > accept.chosen_upto:  # otherwise the leader has had enough votes
+                effects.send(Address(ballot.node, Role.LEARNER), Accepted(ballot, self.node, accept.slot))
             effects.send(self._learner, Watermark(ballot, accept.chosen_upto))
         if (ballot, accept.chosen_upto) > self.watermark:
             self.watermark = (ballot, accept.chosen_upto)
@@ -166,7 +174,8 @@ class Acceptor:
     # --- catch-up ----------------------------------------------------------------------------------------------------
 
     def _fetch(self, fetch: Fetch, effects: Effects) -> None:
-        if fetch.node not in self.members or fetch.node == self.node or fetch.from_slot > self.applied_upto:
+        # `admission.py` lets only members ask, and a node that is about to be one
+        if fetch.node == self.node or fetch.from_slot > self.applied_upto:
             return
         run: list[int] = []
         for slot in range(max(fetch.from_slot, 1), self.applied_upto + 1):

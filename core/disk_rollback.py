@@ -17,18 +17,29 @@ journal that counts its commits.
 """
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from . import limits
 from .acceptor import Acceptor
-from .ballot import quorum
+from .ballot import Ballot, quorum
 from .effects import Address, Effects, Role
 from .errors import LessorError
-from .journal_marks import PeerJournals, was_rolled_back
-from .members import Membership
+from .journal_marks import Heard, PeerJournals, was_rolled_back
 from .wire import versions
-from .wire.messages import Accept, Compare, JournalMark, Prepare, Progress, Remembered, Tick, WriteHeard, WriteLives
+from .wire.messages import (
+    Accept,
+    Compare,
+    Comparison,
+    JournalMark,
+    Membership,
+    Prepare,
+    Progress,
+    Remembered,
+    Tick,
+    WriteHeard,
+    WriteLives,
+)
 
 
 class JournalRolledBack(LessorError):
@@ -39,6 +50,19 @@ class JournalRolledBack(LessorError):
         super().__init__(f"node {peer} remembers more of the journal of node {node} than is in it")
         self.node = node
         self.peer = peer
+
+
+def restore_heard(
+    peers: PeerJournals, stored: Heard, now: Membership, promised: Ballot, incarnation_of: Callable[[int], int]
+) -> None:
+    """Let `peers` remember what the journal has stored.
+
+    A mark without an incarnation is of the node that was a member in the epoch of the journal's promise.
+    """
+    replaced = [voter.node for voter in now.voters if voter.since > promised.epoch]
+    for (node, incarnation), mark in stored:
+        if incarnation or node not in replaced:
+            peers.hear((node, incarnation or incarnation_of(node)), mark)
 
 
 class ComparingAcceptor(Acceptor):
@@ -75,7 +99,7 @@ class ComparingAcceptor(Acceptor):
         self._now_ms = 0
         self._ask_at_ms = 0
         self._majority_at_ms: int | None = None  # when a majority had answered
-        self._written: tuple[tuple[int, JournalMark], ...] = ()
+        self._written: Heard = ()
         self._write_heard_at_ms = 0
         self._wrote = False
 
@@ -91,29 +115,31 @@ class ComparingAcceptor(Acceptor):
     def step(self, message: Any) -> Effects:
         """Handle one message."""
         match message:
-            case Prepare() | Accept() if self.comparing:
-                self._held_back.append(message)
-                return Effects()
+            case Accept() | Prepare():
+                if self.comparing:
+                    self._held_back.append(message)
+                    return Effects()
+                effects = super().step(message)
+            case Tick():
+                effects = Effects()
+                self._now_ms = message.now_ms
+                self._tick(effects)
             case Remembered() if not self.votes_here:
                 return Effects()  # it has no votes to forget, and cannot tell members from former ones yet
-            case Compare(node, life):
+            case Comparison(node, incarnation, life):
                 effects = Effects()
-                marks = self.peer_journals.answer(node, life) if self.votes_here else ()
+                marks = self.peer_journals.answer((node, incarnation), life) if self.votes_here else ()
                 remembered = Remembered(self.node, life, marks)
                 effects.send(Address(node, Role.ACCEPTOR), remembered)
             case Remembered():
                 effects = Effects()
                 self._compare(message, effects)
-            case Membership():
-                effects = self._follow_members(message)
-            case Tick(now_ms):
-                effects = super().step(message)
-                self._now_ms = now_ms
-                self._tick(effects)
             case _:
                 effects = super().step(message)
-                if isinstance(message, Progress) and message.version > versions.FIRST and not self._counts_commits:
-                    self._begin_life(effects)
+                if isinstance(message, Progress):
+                    self.version = max(self.version, message.version)
+                    if self.version > versions.FIRST and not self._counts_commits:
+                        self._begin_life(effects)
         self._wrote = self._wrote or bool(effects.writes)
         return effects
 
@@ -132,31 +158,40 @@ class ComparingAcceptor(Acceptor):
         """
         return self.votes_here and not self.comparing
 
-    def _follow_members(self, changed: Membership) -> Effects:
+    def _change_members(self, changed: Membership, effects: Effects) -> None:
         """Compare the journal with what new members remember, too.
 
         They may have joined before this node's disk was restored, even if the older copy does not know them.
         """
-        # the journals of former nodes with the same numbers say nothing about those of the new ones
         joined = [voter.node for voter in changed.voters if voter.since > self.promised.epoch]
         if self.node in joined:  # until now it listened to everybody
             joined = [voter.node for voter in changed.voters]
-        self.peer_journals.forget(joined)
         peers = [peer for peer in changed.nodes if peer != self.node] if changed.votes else []
         new = [peer for peer in peers if peer in joined or peer not in self.members]
         self._unanswered = tuple([peer for peer in peers if peer in new or peer in self._unanswered])
         if new and self._recovered:
             self.comparing = True
             self._majority_at_ms = None
-        effects = super().step(changed)
-        self.peer_journals.used = self.votes_here
+        for former in self.voters:
+            if former.incarnation and all(voter.incarnation != former.incarnation for voter in changed.voters):
+                self.peer_journals.forget((former.node, former.incarnation))
+        super()._change_members(changed, effects)
         if joined:
-            effects.write(WriteHeard(self.peer_journals.all()))
+            effects.write(WriteHeard(self._heard_of_members()))
         if self.comparing and not self._counts_commits:
             self._begin_life(effects)
         elif self.comparing and not self._unanswered:
             self._start_voting(effects)
-        return effects
+
+    def _heard_of_members(self) -> Heard:
+        """Return what to store of the members' journals. Older releases can read it only without incarnations."""
+        recorded = {voter.node: voter.incarnation for voter in self.voters}
+        named = self.version >= versions.INCARNATIONS
+        return tuple(
+            ((node, incarnation if named else 0), mark)
+            for (node, incarnation), mark in self.peer_journals.all()
+            if node in self.members and recorded.get(node, 0) in (0, incarnation)
+        )
 
     def _begin_life(self, effects: Effects) -> None:
         self._counts_commits = True
@@ -177,7 +212,7 @@ class ComparingAcceptor(Acceptor):
             self._ask_peers(effects)
         if self._counts_commits and self._wrote and self._now_ms >= self._write_heard_at_ms:
             self._write_heard_at_ms = self._now_ms + limits.JOURNAL_HEARD_EVERY_MS
-            heard = self.peer_journals.all()
+            heard = self._heard_of_members()
             if heard != self._written:
                 self._written = heard
                 effects.write(WriteHeard(heard))

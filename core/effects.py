@@ -43,10 +43,18 @@ class Address:
 
 
 @value
+class Direct:
+    """One role of whichever node listens at `endpoint`. Unlike an `Address`, it is tried nowhere else."""
+
+    endpoint: str
+    role: Role
+
+
+@value
 class Send:
     """Send `message` to the role at `to`. It may be lost, delayed, repeated or overtaken."""
 
-    to: Address | Connection
+    to: Address | Direct | Connection
     message: Any
 
 
@@ -61,6 +69,6 @@ class Effects:
         """Request a durable write."""
         self.writes.append(row)
 
-    def send(self, to: Address | Connection, message: Any) -> None:
+    def send(self, to: Address | Direct | Connection, message: Any) -> None:
         """Request that a message is sent after the writes are durable."""
         self.sends.append(Send(to, message))

@@ -1,9 +1,10 @@
-"""Whether a node is alive and ready to serve, in words for people and supervisors. An empty text means that it is."""
+"""Tracks what only shows over time: whether the roles of a node respond, and whether it keeps up with the log."""
 
 from collections import deque
 from typing import Final
 
 from .ballot import NO_BALLOT, Ballot
+from .diagnosis import Vitals
 from .effects import Role
 from .value import value
 
@@ -15,6 +16,9 @@ be writing much to a slow disk, or installing a large snapshot."""
 
 BUSY_AFTER: Final = 5
 """Seconds without a sign of life of a role until the node does not count as ready."""
+
+START_WITHIN: Final = 900
+"""Seconds in which a node must have opened its data. It reads and checks all of it, so this is far longer."""
 
 
 @value
@@ -62,31 +66,23 @@ class Health:
             self._asked[role] = True
         return free
 
-    def why_not_alive(self) -> str:
-        """Say which roles hang."""
-        return self._hanging(DEAD_AFTER)
+    def unresponsive(self, limit: int) -> tuple[tuple[Role, int], ...]:
+        """Return the roles that have been silent for at least `limit` seconds, each with its seconds."""
+        silent = self._silent.items()
+        return tuple([(role, seconds) for role, seconds in silent if seconds is not None and seconds >= limit])
 
-    def why_not_ready(self, standing: Standing | None) -> str:
-        """Say why nobody should count on this node now."""
+    def vitals(self, standing: Standing | None) -> Vitals:
+        """Return how the node is now."""
+        unresponsive = self.unresponsive(BUSY_AFTER)
         if standing is None or not self.started:
-            return "it is starting"
-        if hanging := self._hanging(BUSY_AFTER):
-            return hanging
+            return Vitals(starting=True, unresponsive=unresponsive)
         if standing.leader == NO_BALLOT:
-            return "no leader is known: do a majority of the nodes run, and can they reach each other?"
-        if standing.term < standing.leader or not self._hears_the_leader(standing):
-            return f"node {standing.leader.node} has only just begun to lead"
-        chosen = standing.watermark[1]
-        if standing.applied_upto < (self._chosen[0] if self._chosen else chosen):
-            return f"it is catching up, and has applied {standing.applied_upto} of {chosen} slots of the log"
-        return ""
+            return Vitals(unresponsive=unresponsive)
+        hears = self._hears_the_leader(standing)
+        earlier = next(iter(self._chosen.copy()), standing.watermark[1])  # another thread may be in `second`
+        behind = hears and standing.applied_upto < earlier
+        new_leader = not behind and (standing.term < standing.leader or not hears)
+        return Vitals(unresponsive=unresponsive, new_leader=new_leader, behind=behind)
 
     def _hears_the_leader(self, standing: Standing) -> bool:
         return standing.leader.node == self.node or standing.watermark[0] >= standing.leader
-
-    def _hanging(self, limit: int) -> str:
-        return "; ".join(
-            f"its {role.name.lower().replace('_', ' ')} has not answered for {seconds} s"
-            for role, seconds in self._silent.items()
-            if seconds is not None and seconds >= limit
-        )

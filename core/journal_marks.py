@@ -12,6 +12,11 @@ from typing import Final
 from . import limits
 from .wire.messages import JournalMark
 
+Peer = tuple[int, int]
+"""The number of a node, and the incarnation of its data directory."""
+
+Heard = tuple[tuple[Peer, JournalMark], ...]
+
 RANDOM_RANGE: Final = 2**32
 """A life is numbered by its count times this, plus a random number below this."""
 
@@ -44,60 +49,55 @@ def _number(life: int) -> int:
 
 
 class PeerJournals:
-    """What a node has heard of its peers' journals."""
+    """What a node has heard of its peers' journals.
 
-    def __init__(self, heard: Iterable[tuple[int, JournalMark]] = ()) -> None:
-        """Start with what the node's own journal has stored."""
-        self.used = True
-        """Not by a node that does not vote yet: it also hears nodes that were replaced, to catch up from anybody."""
-        self._heard: dict[int, dict[int, int]] = {}
-        self._latest: dict[int, int] = {}  # by peer: the count of its latest known life
-        self.restore(heard)
+    A journal belongs to a node and an incarnation. So nothing that was heard of a replaced node, however late, is held
+    against its successor.
+    """
 
-    def restore(self, heard: Iterable[tuple[int, JournalMark]]) -> None:
-        """Remember what was stored in a former life."""
-        for node, mark in heard:
-            self.hear(node, mark)
+    def __init__(self) -> None:
+        """Start without knowledge."""
+        self._heard: dict[Peer, dict[int, int]] = {}
+        self._latest: dict[Peer, int] = {}  # the count of its latest known life
 
-    def hear(self, node: int, mark: JournalMark) -> bool:
-        """Remember how far the journal of `node` was. Return False if this is from a life that has ended."""
+    def hear(self, peer: Peer, mark: JournalMark) -> bool:
+        """Remember how far the journal of `peer` was. Return False if this is from a life that has ended."""
         life, position = mark.life, mark.position  # this runs for every packet
-        if not life or not self.used:
+        if not life:
             return True
-        if self.is_over(node, life):
+        if self.is_over(peer, life):
             return False
-        lives = self._heard.setdefault(node, {})
+        lives = self._heard.setdefault(peer, {})
         known = lives.get(life, 0)
         if position > known:
             lives[life] = position
         if not known:
-            self._latest[node] = _number(life)
+            self._latest[peer] = _number(life)
             if len(lives) > limits.JOURNAL_MARKS_KEPT:
                 del lives[min(lives)]
         return True
 
-    def forget(self, nodes: Iterable[int]) -> None:
-        """Forget the journals of nodes that were replaced."""
-        for node in nodes:
-            self._heard.pop(node, None)
-            self._latest.pop(node, None)
+    def forget(self, peer: Peer) -> None:
+        """Forget the journal of a former member."""
+        self._heard.pop(peer, None)
+        self._latest.pop(peer, None)
 
-    def is_over(self, node: int, life: int) -> bool:
-        """Return whether `node` is known to have begun a later life."""
-        return 0 < life // RANDOM_RANGE < self._latest.get(node, 0)
+    def is_over(self, peer: Peer, life: int) -> bool:
+        """Return whether `peer` is known to have begun a later life."""
+        return 0 < life // RANDOM_RANGE < self._latest.get(peer, 0)
 
-    def answer(self, node: int, life: int) -> tuple[JournalMark, ...]:
-        """Return what is remembered for `node`, which has begun a new life, and ignore its former lives from now on.
+    def answer(self, peer: Peer, life: int) -> tuple[JournalMark, ...]:
+        """Return what is remembered for `peer`, which has begun a new life, and ignore its former lives from now on.
 
         Otherwise a vote from a former life could arrive late and be counted, although the node has lost it.
         """
-        self._latest[node] = max(_number(life), self._latest.get(node, 0))
-        return self.of(node)
+        self._latest[peer] = max(_number(life), self._latest.get(peer, 0))
+        return self.of(peer)
 
-    def of(self, node: int) -> tuple[JournalMark, ...]:
-        """Return how far the journal of `node` was in its last lives."""
-        return tuple([JournalMark(*mark) for mark in sorted(self._heard.get(node, {}).items())])
+    def of(self, peer: Peer) -> tuple[JournalMark, ...]:
+        """Return how far the journal of `peer` was in its last lives."""
+        return tuple([JournalMark(*mark) for mark in sorted(self._heard.get(peer, {}).items())])
 
-    def all(self) -> tuple[tuple[int, JournalMark], ...]:
-        """Return everything that was heard, to be stored in the journal."""
-        return tuple([(node, mark) for node in sorted(self._heard) for mark in self.of(node)])
+    def all(self) -> Heard:
+        """Return everything that was heard."""
+        return tuple([(peer, mark) for peer in sorted(self._heard) for mark in self.of(peer)])

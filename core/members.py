@@ -5,39 +5,38 @@ The change is the last entry that the old members decide, and the new ones decid
 """
 
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 
-from . import limits
-from .ballot import NO_BALLOT, quorum
+from . import endpoints, limits
+from .ballot import NO_BALLOT
 from .errors import BadRequest
-from .value import value
 from .wire.encoding import encode
 from .wire.entries import Members, NoOp, Voter, changes_members
-from .wire.messages import Vote
+from .wire.messages import Membership, Vote
 from .wire.requests import Change, ChangeMember
 
 
-@value
-class Membership:
-    """From the learner to the other roles, once it is durable in the lease state: these are the members now."""
+def membership(members: Members, founders: tuple[int, ...], node: int, incarnation: int, *, joined: bool) -> Membership:
+    """Return what the members in the lease state mean for `node`, which runs on the directory `incarnation`.
 
-    epoch: int
-    nodes: tuple[int, ...]
-    votes: bool
-    """Whether this node, with this data directory, is one of them."""
-    voters: tuple[Voter, ...] = ()
-    """The same as the log has them; none before the first change."""
-
-
-def membership(members: Members, founders: tuple[int, ...], node: int, incarnation: int) -> Membership:
-    """Return what a change means for `node`.
-
-    `founders` are the members with which it was started. `incarnation` is that of its data directory if it joined
-    later, otherwise 0.
+    `founders` are the members in its `--cluster`. `joined`: its directory was not made by founding a cluster
+    implicitly, so it votes only if the log names it.
     """
-    if not members.epoch:
-        return Membership(0, founders, votes=not incarnation)
-    votes = any((voter.node, voter.incarnation) == (node, incarnation) for voter in members.voters)
+    if not members.voters:
+        return Membership(0, founders, votes=not joined)
+    votes = any(names(voter, node, incarnation, joined=joined) for voter in members.voters)
     return Membership(members.epoch, tuple([voter.node for voter in members.voters]), votes, members.voters)
+
+
+def names(voter: Voter, node: int, incarnation: int, *, joined: bool) -> bool:
+    """Return whether `voter` is this node with this directory. A founder's directory may not be on record yet."""
+    return voter.node == node and (voter.incarnation == incarnation if voter.incarnation else not joined)
+
+
+def voters_of(now: Membership, configured: Mapping[int, str]) -> tuple[Voter, ...]:
+    """Return the members, with the endpoints in `--cluster` where the log has none."""
+    voters = now.voters or tuple([Voter(node, "") for node in now.nodes])
+    return tuple([replace(voter, endpoint=voter.endpoint or configured.get(voter.node, "")) for voter in voters])
 
 
 def recovered(votes: Mapping[int, Vote], from_slot: int) -> tuple[list[bytes], bool]:
@@ -65,59 +64,68 @@ def recovered(votes: Mapping[int, Vote], from_slot: int) -> tuple[list[bytes], b
     return [votes[slot].entry if slot in votes and slot not in void else no_op for slot in slots], changes
 
 
-def planned(
-    now: Membership, endpoints: Mapping[int, str], asked: ChangeMember, leader: int, heard: Iterable[int]
-) -> Members:
-    """Return the members after one change.
+def planned(epoch: int, present: tuple[Voter, ...], request: ChangeMember, leader: int) -> Members | None:
+    """Return the members after one change, None if they are as requested already.
 
-    `endpoints` are those of the present members. `heard` are the peers that the leader has heard lately.
+    These are the checks that need no other node; `reconfiguration.py` has the others.
 
     Raises:
-        BadRequest: the change is not possible, would leave the cluster without a majority, or was asked for by somebody
-            who does not know the present members.
+        BadRequest: the change makes no sense, or was requested by somebody who does not know the present members.
     """
-    node = asked.node
-    if asked.epoch != now.epoch:
-        raise BadRequest("the members have changed meanwhile: see `lessor member list`, and try again")
-    if asked.kind not in list(Change):
-        raise BadRequest(f"there is no change of kind {asked.kind}")
-    voters = {voter.node: voter for voter in now.voters or [Voter(each, endpoints[each]) for each in now.nodes]}
-    if asked.kind != Change.ADD and node not in voters:
-        raise BadRequest(f"node {node} is not a member: the members are {_listed(voters)}")
-    if asked.kind == Change.ADD and node in voters:
-        raise BadRequest(f"node {node} is a member already; replace it if its disk was lost")
-    if asked.kind != Change.ADD and node == leader:
-        raise BadRequest(f"node {node} leads: let another node lead first (`lessor leader transfer`)")
+    if request.kind not in list(Change):
+        raise BadRequest(f"there is no change of kind {request.kind}")
+    node, kind = request.node, Change(request.kind)
+    if not node:
+        raise BadRequest("the number of a node must be at least 1")
+    voters = {voter.node: voter for voter in present}
     former = voters.pop(node, None)
-    if former is not None and former.incarnation == asked.incarnation != 0 and asked.kind == Change.REPLACE:
-        raise BadRequest(f"node {node} is a member with this data directory already")
-    present = [each for each in voters if each == leader or each in heard]
-    if asked.kind != Change.REMOVE:
-        endpoint = asked.endpoint or (former.endpoint if former is not None else "")
-        if not endpoint or not asked.incarnation:
+    if _is_done(epoch, present, former, request):
+        return None
+    if request.epoch != epoch:
+        raise BadRequest("the members have changed meanwhile: see `lessor member list`, and try again")
+    if epoch >= limits.EPOCHS_MAX:
+        raise BadRequest(f"the members have changed {epoch} times, which is the limit: restore a backup of the cluster")
+    if kind is not Change.ADD and former is None:
+        raise BadRequest(f"node {node} is not a member: the members are {listed(voters)}")
+    if kind in (Change.ADD, Change.REPLACE) and former is not None and former.incarnation == request.incarnation != 0:
+        raise BadRequest(
+            f"node {node} is a member with this data directory already, at {former.endpoint}: "
+            f"`lessor member update {node} ENDPOINT` changes its address"
+        )
+    if kind is Change.ADD and former is not None:
+        raise BadRequest(f"node {node} is a member already; replace it if its disk was lost")
+    if kind in (Change.REMOVE, Change.REPLACE) and node == leader:
+        raise BadRequest(f"node {node} leads: let another node lead first (`lessor leader transfer`)")
+    if kind is Change.UPDATE:
+        assert former is not None
+        voters[node] = replace(former, endpoint=request.endpoint.strip())
+    elif kind is not Change.REMOVE:
+        endpoint = request.endpoint.strip() or (former.endpoint if former is not None else "")
+        if not endpoint or not request.incarnation:
             raise BadRequest(f"node {node} cannot join without an endpoint and a data directory made with --join")
-        voters[node] = Voter(node, endpoint, asked.incarnation, now.epoch + 1)
+        voters[node] = Voter(node, endpoint, request.incarnation, epoch + 1)
     if len(voters) > limits.NODES_MAX:
         raise BadRequest(f"a cluster has at most {limits.NODES_MAX} members")
-    # The new node does not count: it votes only once it has the state, and might never have it.
-    if len(present) < quorum(len(voters)) and len(present) < len(now.nodes):
-        away = [each for each in voters if each not in present and each != node]
-        remedy = f"start node {_listed(away)} first, or remove it" if away else "add another node first"
-        raise BadRequest(
-            f"{quorum(len(voters))} of {len(voters)} members would have to answer, and only {_listed(present)} would: "
-            + remedy
-        )
-    return Members(now.epoch + 1, tuple(voters[each] for each in sorted(voters)))
+    if node in voters:
+        # Only against the changed node: the others may have stale addresses, which are corrected one at a time.
+        endpoints.parse(voters[node].endpoint)
+        for other in present if kind is not Change.UPDATE else ():
+            if other.node != node and endpoints.is_valid(other.endpoint):
+                endpoints.check_overlap({node: voters[node].endpoint, other.node: other.endpoint})
+    return Members(epoch + 1, tuple([voters[each] for each in sorted(voters)]))
 
 
-def is_done(now: Membership, asked: ChangeMember) -> bool:
-    """Return whether the last change was the one that is asked for: the request is repeated."""
-    if now.epoch != asked.epoch + 1:
+def _is_done(epoch: int, present: tuple[Voter, ...], found: Voter | None, request: ChangeMember) -> bool:
+    if request.kind == Change.REMOVE:
+        # The log keeps no list of former members. But if each change so far admitted a present one, this is a typo.
+        return found is None and epoch > len({voter.since for voter in present if voter.since})
+    if found is None:
         return False
-    if asked.kind == Change.REMOVE:
-        return asked.node not in now.nodes
-    return any((each.node, each.incarnation) == (asked.node, asked.incarnation) for each in now.voters)
+    if request.kind == Change.UPDATE:
+        return found.endpoint == request.endpoint.strip() and epoch > 0
+    return found.incarnation == request.incarnation != 0 and request.endpoint.strip() in ("", found.endpoint)
 
 
-def _listed(nodes: Iterable[int]) -> str:
+def listed(nodes: Iterable[int]) -> str:
+    """Return node numbers for a message."""
     return ", ".join(map(str, sorted(nodes)))

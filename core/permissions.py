@@ -1,14 +1,24 @@
-"""Decides what a client may do, from the rights of its key. A pure function of the rules and the request."""
+"""Declares the rights that each message of a client needs, and on what. A message without a declaration is refused.
 
-from collections.abc import Callable, Iterator, Sequence
+Operations are judged while the log is applied, since only the state knows what a token or a number refers to. So a new
+need must say from which state version on it applies. All other messages are judged by the node that receives them.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any, Final, Protocol
 
 from .value import value
+from .wire import versions
 from .wire.access import EVERYWHERE, Allow, Grant, ListKeys, Revoke, Right
 from .wire.commands import (
     Adopt,
     AlterNamespace,
+    Amend,
+    AttachSession,
     Break,
+    Cancel,
     Claim,
+    CloseSession,
     CreateNamespace,
     CreateSemaphore,
     DeleteSemaphore,
@@ -19,9 +29,15 @@ from .wire.commands import (
     EraseRegister,
     GetRegister,
     HeldBy,
+    KeepAlive,
+    ListClaims,
+    ListRecords,
     OpenSession,
     Pin,
+    Ping,
+    PurgeRegisters,
     PutRegister,
+    ReadEvents,
     RegisterIs,
     Release,
     Renew,
@@ -31,21 +47,82 @@ from .wire.commands import (
     Unheld,
     Unpin,
     UpdateSemaphore,
+    Validate,
 )
-from .wire.resources import Mode
-
-Place = tuple[str, tuple[str, ...]]
-"""A namespace and a path in it."""
+from .wire.requests import (
+    Announce,
+    ChangeMember,
+    FetchBackup,
+    InitCluster,
+    Request,
+    StatusRequest,
+    TransferLeadership,
+)
+from .wire.resources import Mode, Resource, covers
 
 
 @value
 class Need:
-    """A right that a request needs. `anywhere`: on any path of the namespace."""
+    """A right that a message needs, from state version `since` on. `anywhere`: on any path of the namespace."""
 
     right: Right
     namespace: str
     path: tuple[str, ...] = ()
     anywhere: bool = False
+    since: int = versions.KEYS_HAVE_RIGHTS
+
+
+UNDECLARED: Final = Need(Right.OPERATE, EVERYWHERE, since=versions.FIRST)
+"""What a message without a declaration needs. No grant is enough for it."""
+
+
+class Claimed(Protocol):
+    """A claim, as a request or as a record."""
+
+    @property
+    def namespace(self) -> str:
+        """The namespace of its resources."""
+
+    @property
+    def resources(self) -> tuple[Resource, ...]:
+        """What it holds or waits for."""
+
+
+class Lookup:
+    """Resolves the tokens and numbers in an operation. This base class finds nothing, as in an empty state."""
+
+    session = 0
+    """The session in which the operation was sent."""
+
+    def lease(self, _token: int, /) -> Iterable[Claimed]:
+        """Return the claim that holds a token, if there is one."""
+        return ()
+
+    def claim(self, _number: int, /) -> Iterable[Claimed]:
+        """Return the claim with this number, if there is one."""
+        return ()
+
+    def claims_on(self, _namespace: str, _path: tuple[str, ...], /) -> Iterable[Claimed]:
+        """Return the claims on exactly this path."""
+        return ()
+
+    def claims_of(self, _session: int, /) -> Iterable[Claimed]:
+        """Return the claims of a session."""
+        return ()
+
+    def foreign_claims(self, _session: int, _among: Sequence[int] | None = None, /) -> Iterable[Claimed]:
+        """Return the claims that another key made in a session that another key opened, or those `among` them."""
+        return ()
+
+    def namespace_of(self, _session: int, /) -> Iterable[str]:
+        """Return the namespace of a session, if it is open."""
+        return ()
+
+
+NO_STATE: Final = Lookup()
+
+Declaration = Callable[[Any, Lookup], Iterable[Need]]
+"""Returns what a message needs."""
 
 
 def allows(grants: Sequence[Grant], need: Need) -> bool:
@@ -58,70 +135,164 @@ def allows(grants: Sequence[Grant], need: Need) -> bool:
     )
 
 
+def needs(message: object, lookup: Lookup = NO_STATE) -> Iterable[Need]:
+    """Return what a message needs."""
+    declaration = DECLARATIONS.get(type(message))
+    return (UNDECLARED,) if declaration is None else declaration(message, lookup)
+
+
 def missing(
-    grants: Sequence[Grant],
-    operation: object,
-    places_of: Callable[[int], Sequence[Place]],
-    namespace_of: Callable[[int], str | None],
+    grants: Sequence[Grant], message: object, lookup: Lookup = NO_STATE, version: int = versions.LATEST
 ) -> Need | None:
-    """Return what a request needs and these grants lack, None if it is allowed.
-
-    Args:
-        grants: of the client's key.
-        operation: what it asks for.
-        places_of: returns what the grant of a token holds, nothing if it is not held.
-        namespace_of: returns the namespace of a session, None if it has ended.
-    """
-    return next((need for need in _needs(operation, places_of, namespace_of) if not allows(grants, need)), None)
+    """Return what a message needs under a state version and these grants lack, None if it is allowed."""
+    for need in needs(message, lookup):
+        if need is UNDECLARED or (need.since <= version and not allows(grants, need)):
+            return need
+    return None
 
 
-def _needs(
-    operation: object, places_of: Callable[[int], Sequence[Place]], namespace_of: Callable[[int], str | None]
-) -> Iterator[Need]:
-    match operation:
-        case Claim():
-            for resource in operation.resources:
-                right = Right.SEE if resource.mode == Mode.OBSERVE else Right.HOLD
-                yield Need(right, operation.namespace, resource.path)
-        case Release(token) | Renew(token) | Adopt(token):
-            yield from (Need(Right.HOLD, *place) for place in places_of(token))
-        case Break(token):
-            yield from (Need(Right.MANAGE, *place) for place in places_of(token))
-        case TokenHeld(token):
-            yield from (Need(Right.SEE, *place) for place in places_of(token))
-        case PutRegister(namespace, path) | EraseRegister(namespace, path):
-            yield Need(Right.HOLD, namespace, path)
-        case (
-            CreateSemaphore(namespace, path)
-            | UpdateSemaphore(namespace, path)
-            | ResizeSemaphore(namespace, path)
-            | DeleteSemaphore(namespace, path)
-            | Pin(namespace, path)
-            | Unpin(namespace, path)
-        ):
-            yield Need(Right.MANAGE, namespace, path)
-        case DescribeNamespace(namespace):
-            yield Need(Right.SEE, namespace)
-        case CreateNamespace(namespace) | AlterNamespace(namespace) | DropNamespace(namespace):
-            yield Need(Right.MANAGE, namespace)
-        case EndSession(number):
-            found = namespace_of(number)
-            if found is not None:
-                yield Need(Right.MANAGE, found)
-        case OpenSession(namespace=namespace):
-            yield Need(Right.SEE, namespace, anywhere=True)
-        case (
-            Describe(namespace, path)
-            | GetRegister(namespace, path)
-            | HeldBy(namespace, path)
-            | Unheld(namespace, path)
-            | RegisterIs(namespace, path)
-        ):
-            yield Need(Right.SEE, namespace, path)
-        case Transact(checks, steps):
-            for part in (*checks, *steps):
-                yield from _needs(part, places_of, namespace_of)
-        case Allow() | Revoke() | ListKeys():
-            yield Need(Right.OPERATE, EVERYWHERE)
-        case _:
-            pass  # what concerns only the client's own session, and listings, which show only what it may see
+def _on_claims(right: Right, claims: Iterable[Claimed], since: int = versions.KEYS_HAVE_RIGHTS) -> Iterator[Need]:
+    """Yield a need for every path of these claims. A claim that observes holds nothing, so to see is enough."""
+    for claim in claims:
+        for resource in claim.resources:
+            observes = right == Right.HOLD and resource.mode == Mode.OBSERVE
+            yield Need(Right.SEE if observes else right, claim.namespace, resource.path, since=since)
+
+
+def _on_path(right: Right) -> Declaration:
+    return lambda operation, _: (Need(right, operation.namespace, operation.path),)
+
+
+def _on_namespace(right: Right) -> Declaration:
+    return lambda operation, _: (Need(right, operation.name),)
+
+
+def _on_lease(right: Right) -> Declaration:
+    return lambda operation, lookup: _on_claims(right, lookup.lease(operation.token))
+
+
+def _in_session(right: Right, lookup: Lookup, session: int, among: Sequence[int] | None = None) -> Iterator[Need]:
+    """A key may always keep and give up what is its own. The ticket of another key's session adds no rights."""
+    return _on_claims(right, lookup.foreign_claims(session, among), versions.INDIRECT_RIGHTS)
+
+
+def _open_session(operation: OpenSession, _: Lookup) -> Iterator[Need]:
+    yield Need(Right.SEE, operation.namespace, anywhere=True)
+
+
+def _attach_session(operation: AttachSession, lookup: Lookup) -> Iterator[Need]:
+    for namespace in lookup.namespace_of(operation.session):
+        yield Need(Right.SEE, namespace, anywhere=True, since=versions.INDIRECT_RIGHTS)
+    yield from _in_session(Right.HOLD, lookup, operation.session)
+
+
+def _end_session(operation: EndSession, lookup: Lookup) -> Iterator[Need]:
+    """It breaks the leases of the session, which may be in other namespaces than the session itself."""
+    for namespace in lookup.namespace_of(operation.session):
+        yield Need(Right.MANAGE, namespace)
+    yield from _on_claims(Right.MANAGE, lookup.claims_of(operation.session), versions.INDIRECT_RIGHTS)
+
+
+def _write_register(operation: PutRegister | EraseRegister, lookup: Lookup) -> Iterator[Need]:
+    """Tokens can be guessed. The holder of a lease above the key's paths relies on nobody else writing under it."""
+    namespace, path = operation.namespace, operation.path
+    yield Need(Right.HOLD, namespace, path)
+    for claim in lookup.lease(operation.token):
+        for resource in claim.resources:
+            if claim.namespace == namespace and covers(resource, Resource(path)):
+                yield Need(Right.HOLD, namespace, resource.path, since=versions.INDIRECT_RIGHTS)
+
+
+def _delete_semaphore(operation: DeleteSemaphore, lookup: Lookup) -> Iterator[Need]:
+    """With force it breaks the leases on the semaphore, which may hold other paths, too."""
+    yield Need(Right.MANAGE, operation.namespace, operation.path)
+    if operation.force:
+        claims = lookup.claims_on(operation.namespace, operation.path)
+        yield from _on_claims(Right.MANAGE, claims, versions.INDIRECT_RIGHTS)
+
+
+def _with_data(data: bytes, claims: Iterable[Claimed], since: int) -> Iterator[Need]:
+    """Whoever may only observe has no reason to store data."""
+    for claim in claims:
+        yield from _on_claims(Right.HOLD, (claim,), since)
+        if data:
+            yield Need(Right.HOLD, claim.namespace, claim.resources[0].path, since=versions.INDIRECT_RIGHTS)
+
+
+def _pin(operation: Pin, lookup: Lookup) -> Iterator[Need]:
+    """It keeps the leases on the path from expiring, and they may hold other paths, too."""
+    yield Need(Right.MANAGE, operation.namespace, operation.path)
+    claims = lookup.claims_on(operation.namespace, operation.path)
+    yield from _on_claims(Right.MANAGE, claims, versions.INDIRECT_RIGHTS)
+
+
+def _transact(operation: Transact, lookup: Lookup) -> Iterator[Need]:
+    for part in (*operation.checks, *operation.steps):
+        yield from needs(part, lookup)
+
+
+def _operate(_message: object, _lookup: Lookup) -> Iterable[Need]:
+    return (Need(Right.OPERATE, EVERYWHERE),)
+
+
+def _any_key(_message: object, _lookup: Lookup) -> Iterable[Need]:
+    return ()
+
+
+DECLARATIONS: Final[dict[type, Declaration]] = {
+    # messages to a node
+    Request: _any_key,  # its operation is judged in the log
+    Announce: _any_key,
+    StatusRequest: _any_key,
+    TransferLeadership: _operate,
+    ChangeMember: _operate,
+    InitCluster: _operate,
+    FetchBackup: _operate,
+    # sessions
+    OpenSession: _open_session,
+    AttachSession: _attach_session,
+    CloseSession: lambda _, lookup: _in_session(Right.HOLD, lookup, lookup.session),
+    EndSession: _end_session,
+    Ping: lambda ping, lookup: _in_session(Right.SEE, lookup, lookup.session, ping.claims),
+    KeepAlive: _any_key,  # a gateway makes it of pings that name no claim
+    # claims
+    Claim: lambda claim, _: _with_data(claim.data, (claim,), versions.KEYS_HAVE_RIGHTS),
+    Cancel: lambda cancel, lookup: _in_session(Right.HOLD, lookup, lookup.session, (cancel.claim,)),
+    Amend: lambda amend, lookup: _with_data(amend.data, lookup.claim(amend.claim), versions.INDIRECT_RIGHTS),
+    Renew: _on_lease(Right.HOLD),
+    Release: _on_lease(Right.HOLD),
+    Adopt: _on_lease(Right.HOLD),
+    Break: _on_lease(Right.MANAGE),
+    # semaphores, pins and namespaces
+    CreateSemaphore: _on_path(Right.MANAGE),
+    UpdateSemaphore: _on_path(Right.MANAGE),
+    ResizeSemaphore: _on_path(Right.MANAGE),
+    DeleteSemaphore: _delete_semaphore,
+    Pin: _pin,
+    Unpin: _on_path(Right.MANAGE),
+    CreateNamespace: _on_namespace(Right.MANAGE),
+    AlterNamespace: _on_namespace(Right.MANAGE),
+    DropNamespace: _on_namespace(Right.MANAGE),
+    # registers and transactions
+    PutRegister: _write_register,
+    EraseRegister: _write_register,
+    PurgeRegisters: _on_path(Right.MANAGE),
+    Transact: _transact,
+    HeldBy: _on_path(Right.SEE),
+    TokenHeld: _on_lease(Right.SEE),
+    Unheld: _on_path(Right.SEE),
+    RegisterIs: _on_path(Right.SEE),
+    # queries
+    Describe: _on_path(Right.SEE),
+    GetRegister: _on_path(Right.SEE),
+    DescribeNamespace: _on_namespace(Right.SEE),
+    # queries that leave out what the key may not see
+    Validate: _any_key,
+    ListClaims: _any_key,
+    ListRecords: _any_key,
+    ReadEvents: _any_key,
+    # keys
+    Allow: _operate,
+    Revoke: _operate,
+    ListKeys: _operate,
+}

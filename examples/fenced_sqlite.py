@@ -31,8 +31,9 @@ def main() -> int:
         with lessor.connect(options.endpoints) as client:
             try:
                 lease = client.acquire("nightly-job", ttl=options.ttl, timeout=options.wait)
-            except lessor.AcquireTimeout:
-                print(f"not granted within {options.wait:g} s: another run holds the lease")
+            except lessor.AcquireTimeout as error:
+                reason = "the service does not answer" if error.indefinite else "another run holds the lease"
+                print(f"not granted within {options.wait:g} s: {reason}")
                 return NOT_HELD
             print(f"holding with token {lease.token}", flush=True)
             threading.Event().wait(options.work)  # replace this by your work; keep it outside the transaction

@@ -34,7 +34,7 @@ def main() -> int:
             if job() is SKIPPED:
                 print("skipped: another host runs the job, or has just run it")
                 return WAS_SKIPPED
-    except (lessor.Unavailable, lessor.ServiceBusy, lessor.LeaseLost) as error:
+    except (lessor.Unavailable, lessor.AcquireTimeout, lessor.ServiceBusy, lessor.LeaseLost) as error:
         print(f"failed: {error}")
         return NO_SERVICE
     except KeyboardInterrupt:

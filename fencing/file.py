@@ -1,9 +1,9 @@
 """A guard for files: it stores the newest token next to the file, and lets no older token replace the content."""
 
-import fcntl
 import hashlib
 import os
 import secrets
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -11,8 +11,12 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from ..core import limits
-from ..core.errors import BadRequest, Corrupt
+from ..core.errors import BadRequest, Corrupt, LessorError
+from ..storage.fsync import sync_directory, sync_file
 from .gate import GuardBusy, check, is_newer
+
+if sys.platform != "win32":
+    import fcntl
 
 _POLL_S: Final = 0.005  # much longer than checking a token takes, much shorter than a person notices
 _LINE_BYTES_MAX: Final = 20  # 19 digits and a newline
@@ -34,14 +38,21 @@ def _after_fork() -> None:
     _open.clear()
 
 
-os.register_at_fork(after_in_child=_after_fork)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)
 
 
 class FileGate:
     """Stores the newest tokens in a directory, for the processes of one machine. Thread-safe."""
 
     def __init__(self, directory: str | Path, *, timeout: float = limits.FENCE_WAIT_MS / 1000) -> None:
-        """Use `directory`, which is created when needed; wait for other processes at most `timeout` seconds."""
+        """Use `directory`, which is created when needed; wait for other processes at most `timeout` seconds.
+
+        Raises:
+            LessorError: this is Windows, which has no `flock`.
+        """
+        if sys.platform == "win32":
+            raise LessorError("the file guard needs POSIX file locks; on Windows, use SqlGuard with SQLite")
         self._directory = Path(directory)
         self._timeout = timeout
 
@@ -93,9 +104,9 @@ class FileGate:
             with draft.open("wb") as file:
                 file.write(b"%d\n" % token)
                 file.flush()
-                os.fsync(file.fileno())
+                sync_file(file.fileno())
             draft.replace(path)
-            _sync(self._directory)
+            sync_directory(self._directory)
 
     def _wait_for(self, lock: int) -> None:
         # flock has no timeout, and would wait for ever if the other process is stopped.
@@ -162,14 +173,14 @@ class FileGuard:
                 if os.getpid() != process:
                     raise BadRequest(f"{self._path} was opened by process {process}; only that process can write to it")
                 file.flush()
-                os.fsync(file.fileno())
+                sync_file(file.fileno())
                 with self._gate.locked():
                     # Check again, because the lock was free during the body: otherwise a holder that is stopped in its
                     # body would block all others. The token is on disk before the content, so after a crash between
                     # the two, older tokens are still refused.
                     self._gate.admit_locked(name, token)
                     draft.replace(self._path)
-                    _sync(self._path.parent)
+                    sync_directory(self._path.parent)
             finally:
                 if os.getpid() == process:  # in a forked child, the draft still belongs to the parent
                     _open.discard(file.fileno())
@@ -212,13 +223,4 @@ def guarded_write(path: str | Path, data: bytes, token: int) -> None:
 def _make(directory: Path) -> None:
     if not directory.is_dir():
         directory.mkdir(exist_ok=True)
-        _sync(directory.parent)
-
-
-def _sync(directory: Path) -> None:
-    """Write the entries of a directory to disk."""
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+        sync_directory(directory.parent)

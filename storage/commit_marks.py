@@ -12,6 +12,7 @@ from struct import Struct
 from typing import Final
 
 from .failures import damaged, lost
+from .fsync import sync_file
 
 _RECORD: Final = Struct(">QI")
 _PLACES: Final = {"journal": 0, "leases": 512}
@@ -54,7 +55,7 @@ class CommitMarks:
         try:
             os.pwrite(file, _RECORD.pack(count, _checksum(count)), _PLACES[kind])
             if sync:
-                os.fsync(file)
+                sync_file(file)
         finally:
             os.close(file)
 

@@ -10,7 +10,7 @@ Statements are in the SQL that all stores share, with `?` for each parameter.
 
 import zlib
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from types import TracebackType
@@ -33,7 +33,7 @@ class Schema:
 
     `irreplaceable`: losing a transaction from it breaks a promise, so its log is checked, too. `exclusive`: no other
     process reads it while it is open. `deferred` is the first migration that waits for `Database.upgrade`; until then
-    an older release can open it.
+    an older release can open it. `deferred_next` is the first one that waits for a second upgrade.
     """
 
     kind: str
@@ -41,6 +41,11 @@ class Schema:
     irreplaceable: bool
     exclusive: bool = False
     deferred: str = ""
+    deferred_next: str = ""
+
+    def first_waiting(self, applied: Collection[str]) -> str | None:
+        """Return the first migration that waits for an upgrade after these, None if none does."""
+        return next((name for name in (self.deferred, self.deferred_next) if name and name not in applied), None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +57,9 @@ class Owner:
     incarnation: int
 
 
-def new_schema(kind: str, *, irreplaceable: bool, exclusive: bool = False, deferred: str = "") -> Schema:
+def new_schema(
+    kind: str, *, irreplaceable: bool, exclusive: bool = False, deferred: str = "", deferred_next: str = ""
+) -> Schema:
     """Return a schema whose first migration creates the table for the owner."""
     migrations = Migrations(f"lessor.{kind}")
 
@@ -61,7 +68,7 @@ def new_schema(kind: str, *, irreplaceable: bool, exclusive: bool = False, defer
         columns = {"id": int, "kind": str, "cluster": str, "node": int, "incarnation": int, "checksum": int}
         db.table("meta").create(columns, pk="id", not_null=columns.keys() - {"id"})
 
-    return Schema(kind, migrations, irreplaceable, exclusive, deferred)
+    return Schema(kind, migrations, irreplaceable, exclusive, deferred, deferred_next)
 
 
 def checksum(*columns: object) -> int:
@@ -163,7 +170,7 @@ class Transaction:
 
 
 class Database(ABC):
-    """One kind of tables of a node. Only one thread may use it, unless it was opened for several."""
+    """One kind of tables of a node. Only one thread at a time may use it."""
 
     errors: ClassVar[tuple[type[Exception], ...]]
     """What the driver raises."""
@@ -172,7 +179,10 @@ class Database(ABC):
     """Where statements are executed."""
 
     upgraded: bool
-    """Whether the deferred migrations have run."""
+    """Whether the first deferred migrations have run."""
+
+    waiting: str | None
+    """The first migration that waits for `upgrade`, None if all have run."""
 
     def __init__(self, name: str, schema: Schema, node: int) -> None:
         """`name` says in errors which database it is."""
@@ -203,7 +213,7 @@ class Database(ABC):
 
     @abstractmethod
     def upgrade(self) -> None:
-        """Run the deferred migrations. From then on no older release can open the database.
+        """Run the next deferred migrations. From then on no older release can open the database.
 
         Raises:
             StorageFailed: they may or may not have run; the node must stop.
@@ -216,6 +226,13 @@ class Database(ABC):
         Raises:
             Corrupt: it is damaged.
             StorageFailed: it cannot be read.
+        """
+
+    def probe(self) -> None:  # noqa: B027 - a file can show that its disk works only by being written
+        """Wait for the store to respond, so that one that hangs is noticed while the cluster is idle.
+
+        Raises:
+            StorageFailed: it has failed.
         """
 
     @abstractmethod

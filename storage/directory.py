@@ -12,7 +12,7 @@ import os
 import secrets
 import threading
 import weakref
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from types import TracebackType
@@ -22,9 +22,9 @@ import sqlite_utils
 
 from ..core.errors import ForeignDatabase
 from ..core.wire.encoding import INT_MAX
-from ..core.wire.entries import Voter
 from .database import Owner, Store, checksum, new_schema, put
-from .failures import StorageFailed, damaged, lost, unusable
+from .failures import DirectoryInUse, StorageFailed, damaged, lost, unusable
+from .fsync import sync_directory
 from .journal import Journal
 from .lease_tables import LeaseTables
 from .postgresql_url import PostgresqlUrl
@@ -66,7 +66,7 @@ class DataDirectory:
     ) -> None:
         """Open the directory, or create it.
 
-        `joins`: a new directory belongs to a node that joins a running cluster. It does not vote until it is admitted.
+        `joins`: a new directory belongs to a node that does not vote until the log names it.
         `store`: the database for journal and lease state, if they are not in the directory.
 
         Raises:
@@ -78,13 +78,11 @@ class DataDirectory:
         self.path: Final = Path(path)
         self.identity: Final = identity
         self._joins = joins
-        self.members = identity.members
-        """The members from which packets are accepted."""
-        self.fresh = False
-        """Whether it was created just now, so that this node has promised nothing yet."""
         self._node_db = self.path / "node.db"
         self._peer_lock = threading.Lock()
         try:
+            if not self._node_db.exists():
+                self.refuse_misplaced_files()
             _make_directory(self.path)
             self._lock = _take_lock(self.path / "lock", identity.node)
         except OSError as error:
@@ -107,6 +105,21 @@ class DataDirectory:
             _open.discard(self)
             os.close(self._lock)
             raise
+
+    def refuse_misplaced_files(self) -> None:
+        """Raise if the files of a node lie below this directory, as after `cp -r` into one that existed.
+
+        Call this while the node has no state: it would start a new cluster beside the one that was meant.
+
+        Raises:
+            ForeignDatabase: they do.
+        """
+        for pattern in ("*/node.db", "*/node*/node.db"):
+            for found in sorted(self.path.glob(pattern)):
+                raise ForeignDatabase(
+                    f"{self.path} has no state, but {found.parent} has the files of a node: give --data that "
+                    f"directory, or move its files up into {self.path}. If they are not needed, move them elsewhere"
+                )
 
     def _choose_store(self, url: PostgresqlUrl | None) -> Store:
         """Return the store, which is the same for the whole life of a directory."""
@@ -135,7 +148,7 @@ class DataDirectory:
         others = self._store.used()
         if others and not self._node_db.exists():
             raise lost(self._node_db, self.identity.node, "is missing")
-        return SqliteDatabase(self._node_db, SCHEMA, self.identity.node, create=not others, any_thread=True)
+        return SqliteDatabase(self._node_db, SCHEMA, self.identity.node, create=not others)
 
     def _find_owner(self) -> Owner:
         self._database.check()
@@ -170,9 +183,8 @@ class DataDirectory:
         """
         Journal.create(self._store, self._owner)
         LeaseTables.create(self._store, self._owner)
-        _sync_directory(self.path)
+        sync_directory(self.path)
         self._write_roster(self.identity.node, self.incarnation)
-        self.fresh = True
 
     def _write_cluster(self, *, roster_sum: int) -> None:
         row = (1, self._stored_members, roster_sum)
@@ -196,52 +208,37 @@ class DataDirectory:
 
     # --- the roster --------------------------------------------------------------------------------------------------
 
-    def check_peer(self, node: int, incarnation: int) -> bool:
-        """Return whether packets of `node` are accepted: it is a member, and has the incarnation that it had first.
+    @property
+    def roster(self) -> Mapping[int, int]:
+        """What `record` has stored, always up to date: see `core/admission.py`."""
+        return self._roster
 
-        The incarnation of a new peer is on disk before this returns. Any thread may call this, for each packet.
+    def record(self, node: int, incarnation: int) -> None:
+        """Add an entry to the roster durably, unless it has one for `node`. Any thread may call this.
 
         Raises:
-            StorageFailed: a new incarnation may or may not have been written; the node must stop.
+            StorageFailed: it may or may not have been written; the node must stop.
         """
-        known = self._roster.get(node)
-        if known is not None:
-            return known == incarnation
-        if node not in self.members or not 0 < incarnation <= INT_MAX:
-            return False
         with self._peer_lock:
-            known = self._roster.get(node)  # another thread may have added it in the meantime
-            if known is None:
+            if node not in self._roster:
                 self._write_roster(node, incarnation)
-                known = incarnation
-        return known == incarnation
 
     @property
-    def joined_as(self) -> int:
-        """The incarnation if the node joined a running cluster, 0 for a founder."""
-        return self.incarnation if self._stored_members == JOINED else 0
+    def joined(self) -> bool:
+        """Whether the node votes only if the log names it: it was started with `--join`, or restored."""
+        return self._stored_members == JOINED
 
-    def admit(self, voters: Iterable[Voter]) -> None:
-        """Accept packets of these members only, and of those that joined only under the incarnation in the log.
+    def release_members(self) -> None:
+        """Accept any members in `--cluster` from now on, since the lease state has them.
 
         Raises:
             StorageFailed: this may or may not have been written; the node must stop.
         """
         with self._peer_lock:
-            voters = tuple(voters)
-            self.members = tuple([voter.node for voter in voters])
             if self._stored_members not in (JOINED, CHANGED):
                 self._stored_members = CHANGED
                 with self._database.transaction:
                     self._write_cluster(roster_sum=self._read_cluster()[1])
-            for voter in voters:
-                known = voter.incarnation in (0, self._roster.get(voter.node))
-                if not known and voter.node != self.identity.node:
-                    self._write_roster(voter.node, voter.incarnation)
-
-    def known_incarnation(self, node: int) -> int | None:
-        """Return the first known incarnation of `node`, None if it is not known yet."""
-        return self._roster.get(node)
 
     def _read_roster(self) -> dict[int, int]:
         """Return the incarnations of all known nodes, none if the first opening has never finished.
@@ -265,11 +262,9 @@ class DataDirectory:
     def _write_roster(self, node: int, incarnation: int) -> None:
         row = (node, incarnation)
         row_sum = checksum(*row)
-        former = self._roster.get(node)
-        former_sum = checksum(node, former) if former is not None else 0
         with self._database.transaction as connection:
             connection.execute(_PUT_PEER, (*row, row_sum))
-            self._write_cluster(roster_sum=self._read_cluster()[1] + row_sum - former_sum)
+            self._write_cluster(roster_sum=self._read_cluster()[1] + row_sum)
         self._roster[node] = incarnation
 
     # --- the other databases -----------------------------------------------------------------------------------------
@@ -291,7 +286,7 @@ class DataDirectory:
             )
 
     def open_journal(self) -> Journal:
-        """Open the journal for the calling thread, which must also close it.
+        """Open the journal. The caller must close it.
 
         Raises:
             ForeignDatabase: it is not the journal that was created with this directory.
@@ -301,7 +296,7 @@ class DataDirectory:
         return Journal(self._store, self._owner)
 
     def open_lease_tables(self) -> LeaseTables:
-        """Open the lease tables for the calling thread, which must also close them.
+        """Open the lease tables. The caller must close them.
 
         Raises:
             ForeignDatabase: they were not created with this directory.
@@ -358,15 +353,7 @@ def _make_directory(path: Path) -> None:
         path = path.parent
     for directory in reversed(made):
         directory.mkdir(mode=0o700, exist_ok=True)
-        _sync_directory(directory.parent)
-
-
-def _sync_directory(path: Path) -> None:
-    directory = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(directory)
-    finally:
-        os.close(directory)
+        sync_directory(directory.parent)
 
 
 def _take_lock(path: Path, node: int) -> int:
@@ -381,7 +368,7 @@ def _take_lock(path: Path, node: int) -> int:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             holder = os.read(lock, 32).decode("ascii", "replace").strip() or "unknown"
-            raise ForeignDatabase(
+            raise DirectoryInUse(
                 f"{path.parent} is in use by process {holder}: end that process, or give --data of node {node} "
                 "another directory"
             ) from None

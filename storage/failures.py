@@ -1,7 +1,10 @@
 """The errors of a node's storage: each names the file, the cause and the remedy."""
 
 import errno
+import os
 import sqlite3
+import tempfile
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -17,9 +20,16 @@ class StorageFailed(LessorError):
 
     indefinite = True
 
+    cause = ""
+    """The message without its remedy, which is for a node. It is empty if the two cannot be separated."""
+
 
 class StorageForbidden(StorageFailed):
     """The node's user has no access to a file or directory, or it is read-only. An operator must change that."""
+
+
+class DirectoryInUse(ForeignDatabase):
+    """Another process has the data directory open. It may be this node's last process, which is still ending."""
 
 
 _REMEDIES: Final = {
@@ -37,6 +47,12 @@ _REMEDIES: Final = {
     sqlite3.SQLITE_PROTOCOL: "another program works on this file: end it, then start the node again",
     sqlite3.SQLITE_NOMEM: "the machine is out of memory: give it more, then start the node again",
 }
+_SHORTAGES: Final[dict[int | None, str]] = {
+    errno.ENOSPC: "the disk is full: make room",
+    errno.EDQUOT: "the disk quota of the node's user is used up: make room or raise it",
+    errno.EMFILE: "raise the limit on open files (LimitNOFILE or `ulimit -Hn`)",
+    errno.ENFILE: "the machine has too many open files: close some, or raise fs.file-max",
+}
 _DAMAGE: Final = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
 _FORBIDDEN: Final = (sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_PERM, sqlite3.SQLITE_READONLY)
 _FORBIDDEN_ERRNO: Final = (errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOENT, errno.ENOTDIR, errno.EISDIR)
@@ -44,7 +60,8 @@ _FORBIDDEN_ERRNO: Final = (errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOENT,
 
 def exclusion_advice(node: int) -> str:
     """Return what to do with a node whose promises are lost."""
-    return f'replace node {node} by one with an empty directory (docs/operations.md, "A lost node")'
+    steps = f"start it there with --join, and run `lessor member replace {node}`"
+    return f'replace node {node} by one with an empty directory (docs/operations.md, "A lost node"): {steps}'
 
 
 def damaged(name: Path | str, node: int, what: str) -> Corrupt:
@@ -75,13 +92,60 @@ def failed(error: BaseException, path: Path, node: int, doing: str, *, reading: 
     if primary in _DAMAGE or (reading and remedy is None):
         return damaged(path, node, str(error))
     name = getattr(error, "sqlite_errorname", type(error).__name__)
-    kind = StorageForbidden if primary in _FORBIDDEN else StorageFailed
-    return kind(f"cannot {doing} {path}: {error} ({name}); {remedy or 'the node stops, start it again'}")
+    cause = f"cannot {doing} {path}: {error} ({name})"
+    if primary in _FORBIDDEN:
+        # SQLite reports missing rights and a shortage that passes with the same code.
+        obstacle = _obstacle_to_creating(path.parent)
+        if obstacle is not None and obstacle.errno not in _FORBIDDEN_ERRNO:
+            cause = f"cannot {doing} {path}: {obstacle.strerror}"
+            return _error(StorageFailed, cause, _shortage_remedy(obstacle, path.parent))
+        if obstacle is not None or primary != sqlite3.SQLITE_CANTOPEN or not _is_accessible(path):
+            return _error(StorageForbidden, cause, remedy)
+        remedy = "its permissions are right, so the cause may have passed: start the node again"
+    return _error(StorageFailed, cause, remedy)
 
 
 def unusable(error: OSError, path: Path) -> StorageFailed:
     """Return the error for a data directory that cannot be used."""
-    why = f"cannot use the data directory {path}: {error.strerror}; "
+    cause = f"cannot use the data directory {path}: {error.strerror}"
     if error.errno in _FORBIDDEN_ERRNO:
-        return StorageForbidden(f"{why}let the node's user read and write it, or give --data another one")
-    return StorageFailed(f"{why}fix the cause, then start the node again, or give --data another one")
+        return _error(StorageForbidden, cause, "let the node's user read and write it, or give --data another one")
+    return _error(StorageFailed, cause, f"{_shortage_remedy(error, path)}, or give --data another one")
+
+
+def _error(kind: type[StorageFailed], cause: str, remedy: str | None) -> StorageFailed:
+    error = kind(f"{cause}; {remedy or 'the node stops, start it again'}")
+    error.cause = cause
+    return error
+
+
+def _obstacle_to_creating(directory: Path) -> OSError | None:
+    """Return why no file can be created in a directory, None if one can.
+
+    The database itself is not tried: closing a descriptor of it would release the locks of the whole process.
+    """
+    try:
+        tempfile.TemporaryFile(dir=directory).close()
+    except OSError as error:
+        return error
+    return None
+
+
+def _is_accessible(path: Path) -> bool:
+    """Return whether a database, and the files that SQLite keeps beside it, can be read and written."""
+    beside = [file for part in ("-wal", "-shm") if os.path.lexists(file := Path(f"{path}{part}"))]
+    return all(file.is_file() and os.access(file, os.R_OK | os.W_OK) for file in (path, *beside))
+
+
+def _shortage_remedy(error: OSError, directory: Path) -> str:
+    if error.errno == errno.ENOSPC and _lacks_inodes(directory):
+        return "the disk is full, it has no inodes left (see `df -i`): delete files, then start the node again"
+    return f"{_SHORTAGES.get(error.errno, 'fix the cause')}, then start the node again"
+
+
+def _lacks_inodes(directory: Path) -> bool:
+    for path in (directory, *directory.parents):  # the directory itself may be what could not be created
+        with suppress(OSError):
+            disk = os.statvfs(path)
+            return disk.f_files > 0 and disk.f_favail == 0
+    return False

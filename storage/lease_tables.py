@@ -10,6 +10,7 @@ import json
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import asdict, astuple
+from json.encoder import encode_basestring
 from operator import attrgetter
 from types import TracebackType
 from typing import Any, Final, Self
@@ -30,7 +31,9 @@ from .database import PAGE_BYTES, Connection, Owner, Store, checksum, new_schema
 from .event_table import EventTable
 from .failures import damaged
 
-SCHEMA: Final = new_schema("leases", irreplaceable=False, deferred="m002_state_version_2")
+SCHEMA: Final = new_schema(
+    "leases", irreplaceable=False, deferred="m002_state_version_2", deferred_next="m006_byte_quotas"
+)
 
 ROW_BYTES: Final = 256
 """What a changed row adds to the log besides its blobs, about."""
@@ -63,9 +66,12 @@ _COLUMNS: Final[dict[str, dict[str, type]]] = {
 
 _ADDED: Final[dict[str, dict[str, int | str]]] = {
     "header": {"version": versions.FIRST, "cluster": 0, "members": ""},
-    "lapses": {"cause": ""},
+    "lapses": {"cause": "", "owner": ""},
     "sessions": {"owner": ""},
     "claims": {"owner": ""},
+    "semaphores": {"owner": ""},
+    "pins": {"owner": ""},
+    "registers": {"owner": ""},
 }
 """The columns that later versions of the state added, by table, with their defaults.
 
@@ -76,7 +82,12 @@ _to_json: Final = json.JSONEncoder(ensure_ascii=False).encode
 
 
 def _resources_to_text(resources: tuple[Resource, ...]) -> str:
-    return _to_json([[list(one.path), one.mode, one.count, one.limit] for one in resources])
+    """Return the same text as `_to_json` would, without creating an encoder. This runs for every renewal."""
+    items = [
+        f"[[{', '.join(map(encode_basestring, one.path))}], {one.mode:d}, {one.count:d}, {one.limit:d}]"
+        for one in resources
+    ]
+    return f"[{', '.join(items)}]"
 
 
 def _resources_of_text(text: str) -> tuple[Resource, ...]:
@@ -84,7 +95,7 @@ def _resources_of_text(text: str) -> tuple[Resource, ...]:
 
 
 def _members_to_text(members: Members) -> str:
-    return _to_json([members.epoch, *map(astuple, members.voters)]) if members.epoch else ""
+    return _to_json([members.epoch, *map(astuple, members.voters)]) if members != NO_CHANGE else ""
 
 
 def _members_of_text(text: str) -> Members:
@@ -143,6 +154,13 @@ def m004_members(db: sqlite_utils.Database) -> None:
 def m005_owners(db: sqlite_utils.Database) -> None:
     """Add in whose quota a session or claim counts, from version 3 of the state on."""
     for table in ("sessions", "claims"):
+        db.table(table).add_column("owner", str, not_null_default="")
+
+
+@SCHEMA.migrations()
+def m006_byte_quotas(db: sqlite_utils.Database) -> None:
+    """Add in whose byte quota the other records count, from version 4 of the state on."""
+    for table in ("lapses", "semaphores", "pins", "registers"):
         db.table(table).add_column("owner", str, not_null_default="")
 
 
@@ -218,23 +236,35 @@ class _Table:
 
     def size(self, row: tuple[Any, ...]) -> int:
         """Return about how many bytes a row adds to the log."""
-        return ROW_BYTES + sum(len(row[place]) for place in self._blobs)
+        size = ROW_BYTES
+        for place in self._blobs:
+            size += len(row[place])
+        return size
 
 
 class _Format:
-    """The tables before or after the columns of state version 2 were added."""
+    """The tables with the columns that were added up to some state version."""
 
     def __init__(self, added: dict[str, dict[str, int | str]]) -> None:
         self.header = _Header(added.get("header", {}))
         self.tables = [_Table(name, added.get(name, {})) for name in RECORD_KINDS]
 
 
-_FORMATS: Final = {False: _Format({}), True: _Format(_ADDED)}
-"""By whether the file was upgraded."""
+_FORMATS: Final = {
+    SCHEMA.deferred: _Format({}),
+    SCHEMA.deferred_next: _Format(
+        {name: _ADDED[name] for name in ("header", "sessions", "claims")} | {"lapses": {"cause": ""}}
+    ),
+    None: _Format(_ADDED),
+}
+"""By the first migration that the file still lacks."""
+
+_NEEDED_FROM: Final = {SCHEMA.deferred: versions.CODES, SCHEMA.deferred_next: versions.BYTE_QUOTAS}
+"""The state version that needs each deferred migration. Until then a node can go back to an older release."""
 
 
 class LeaseTables:
-    """The open lease tables, for the thread that opened them. Other processes may read them in the meantime.
+    """The open lease tables. Other processes may read them in the meantime.
 
     New records reuse the space of deleted ones. So the file grows only to what the cluster once held at the same time,
     which is limited.
@@ -257,7 +287,7 @@ class LeaseTables:
         self._uncommitted_bytes = 0
         self._events = EventTable()
         self._database = store.open(SCHEMA, owner)
-        self._format = _FORMATS[self._database.upgraded]
+        self._format = _FORMATS[self._database.waiting]
         try:
             self._read_header()
         except BaseException:
@@ -275,7 +305,7 @@ class LeaseTables:
         try:
             with database.transaction as connection:
                 database.write_owner(owner)
-                header = _FORMATS[database.upgraded].header
+                header = _FORMATS[database.waiting].header
                 connection.execute(header.put, header.row(LeaseState(), 0, 0))
             database.tidy_up()
         finally:
@@ -375,6 +405,10 @@ class LeaseTables:
         state.forget_changes()
         self._database.tidy_up()
 
+    def probe(self) -> None:
+        """See `Database.probe`."""
+        self._database.probe()
+
     def close(self) -> None:
         """Close the database; may be called twice."""
         self._database.close()
@@ -395,18 +429,21 @@ class LeaseTables:
         parts = state.tables
         for table in self._format.tables:
             put, drop = [], []
+            record_of, stored = parts[table.name].record, self._sums[table.name]
             for number in taken[table.name]:
-                record = parts[table.name].record(number)
-                if record is None:
-                    drop.append((number,))
-                    self._count_sum(table, number, 0)
-                    self._uncommitted_bytes += ROW_BYTES
-                else:
+                record = record_of(number)
+                if record is not None:
                     put.append(row := table.row(record))
                     self._count_sum(table, number, row[-1])
                     self._uncommitted_bytes += table.size(row)
-            connection.executemany(table.drop, drop)
-            connection.executemany(table.put, put)
+                elif number in stored:  # most claims end before the next save
+                    drop.append((number,))
+                    self._count_sum(table, number, None)
+                    self._uncommitted_bytes += ROW_BYTES
+            if drop:
+                connection.executemany(table.drop, drop)
+            if put:
+                connection.executemany(table.put, put)
         return taken
 
     def _all_rows(self, table: _Table, records: Iterable[Any]) -> Iterator[tuple[Any, ...]]:
@@ -422,6 +459,8 @@ class LeaseTables:
             for name, numbers in taken.items():
                 assert self._state is not None
                 self._state.tables[name].changed.update(dict.fromkeys(numbers))
+                for number in numbers:
+                    self._sums[name].setdefault(number, 0)  # a row that was deleted is back
         self._events.rolled_back()
         self._forget_uncommitted()
 
@@ -433,20 +472,21 @@ class LeaseTables:
             raise InvariantBroken(f"a state that is not the one in {self._database.name} cannot be saved there")
 
     def _upgrade_for(self, state: LeaseState) -> None:
-        if state.header.version > versions.FIRST and not self._database.upgraded:
+        while self._database.waiting and state.header.version >= _NEEDED_FROM[self._database.waiting]:
             self._roll_back_uncommitted()  # tables cannot be altered within this transaction
             self._database.upgrade()
-            self._format = _FORMATS[True]
+            self._format = _FORMATS[self._database.waiting]
 
     def _clear_sums(self) -> None:
         self._sums = {name: {} for name in RECORD_KINDS}
         self._rows_sum = 0
 
-    def _count_sum(self, table: _Table, number: int, row_sum: int) -> None:
-        """Replace the checksum of a row in the total; 0 if the row was deleted."""
+    def _count_sum(self, table: _Table, number: int, row_sum: int | None) -> None:
+        """Replace the checksum of a row in the total; None if the row was deleted."""
         sums = self._sums[table.name]
-        self._rows_sum += row_sum - sums.pop(number, 0)
-        if row_sum:
+        self._rows_sum -= sums.pop(number, 0)
+        if row_sum is not None:
+            self._rows_sum += row_sum
             sums[number] = row_sum
 
     def _read_header(self) -> tuple[StateHeader, int, int]:

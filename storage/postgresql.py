@@ -34,7 +34,7 @@ LOCK_WAIT_S: Final = 5
 LOCK_CLASS: Final = 0x6C657373
 """Keeps lessor's advisory locks apart from those of other programs."""
 
-_LOCKS: Final = {"journal": 1, "leases": 2}
+LOCKS: Final = {"journal": 1, "leases": 2}
 _TITLES: Final = {"journal": "the journal", "leases": "the lease state"}
 
 _CONNECTION: Final = {
@@ -87,9 +87,18 @@ _REMEDIES: Final = {
 }
 """What to do, by the beginning of the SQLSTATE. The first ones take an operator."""
 
+_SESSION_ENDED: Final = ("08", "57P")
+"""The server sends these before it closes the connection, so libpq may not have noticed the end yet."""
+
 _DAMAGE: Final = ("XX001", "XX002")
 _NONSENSE: Final = ("XX", "22", "42")
 """Kinds of errors that mean damage when the tables are read: our statements are constant, and match the schema."""
+
+
+def connect(url: PostgresqlUrl, **defaults: str) -> "psycopg.Connection[Any]":
+    """Open a session without implicit transactions. `defaults` are for libpq, unless the URL says something else."""
+    given: dict[str, Any] = {**_CONNECTION, **defaults, **conninfo_to_dict(url.secret), "client_encoding": "utf8"}
+    return psycopg.connect(make_conninfo(**given), autocommit=True)
 
 
 class PostgresqlStore:
@@ -135,13 +144,7 @@ class PostgresqlDatabase(Database):
         self._queue = ExitStack()
         self._space = f"lessor_{schema.kind}"
         with self.translating_errors("open"):
-            given: dict[str, Any] = {
-                **_CONNECTION,
-                "application_name": f"lessor node {owner.node}",
-                **conninfo_to_dict(url.secret),
-            }
-            given["client_encoding"] = "utf8"
-            self._session = psycopg.connect(make_conninfo(**given), autocommit=True)
+            self._session = connect(url, application_name=f"lessor node {owner.node}")
         try:
             with self.translating_errors("open"):
                 register_types(self._session)
@@ -182,7 +185,7 @@ class PostgresqlDatabase(Database):
         ask("SELECT set_config('synchronous_commit', %s, false)", (settings["synchronous_commit"],))
 
     def _take_lock(self) -> None:
-        lock = (LOCK_CLASS, _LOCKS[self.schema.kind])
+        lock = (LOCK_CLASS, LOCKS[self.schema.kind])
         try:
             self._session.execute("SELECT pg_advisory_lock(%s::int, %s::int)", lock)
         except LockNotAvailable:
@@ -200,6 +203,7 @@ class PostgresqlDatabase(Database):
             )
         self._marks.create(self.schema.kind)
         self.upgraded = not self.schema.deferred
+        self.waiting = self.schema.first_waiting(())
         self.begin()
         for statement in (
             f"DROP SCHEMA IF EXISTS {self._space} CASCADE",
@@ -217,6 +221,7 @@ class PostgresqlDatabase(Database):
             raise lost(self.name, self.node, "is missing")
         applied = self._applied()
         self.upgraded = has_upgraded(self.schema, applied, self.name, self.node)
+        self.waiting = self.schema.first_waiting(applied)
         self.require(owner)
         (self._commits,) = self.connection.execute("SELECT count FROM commits").fetchone()
         made = self._marks.read(self.schema.kind)
@@ -226,7 +231,7 @@ class PostgresqlDatabase(Database):
                 "a backup, or a standby that was behind took over. So promises of the node are lost. If a database "
                 f"that has them is still there, name it in --store; if not, {exclusion_advice(self.node)}"
             )
-        if applied != expected_shape(self.schema, self._stop_before)[0]:
+        if applied != expected_shape(self.schema, self.waiting)[0]:
             self.begin()
             self._migrate(applied)
             self.commit()
@@ -238,13 +243,9 @@ class PostgresqlDatabase(Database):
     def _applied(self) -> set[str]:
         return {name for (name,) in self.connection.execute("SELECT name FROM migrations").fetchall()}
 
-    @property
-    def _stop_before(self) -> str | None:
-        return None if self.upgraded else self.schema.deferred
-
     def _migrate(self, applied: AbstractSet[str]) -> None:
         """Add the tables and columns that SQLite has after the migrations. So far, migrations do nothing else."""
-        names, shape = expected_shape(self.schema, self._stop_before)
+        names, shape = expected_shape(self.schema, self.waiting)
         defaults = defaults_of(self.schema)
         found = self._session.execute(
             "SELECT table_name, column_name FROM information_schema.columns WHERE table_schema = %s", (self._space,)
@@ -264,14 +265,20 @@ class PostgresqlDatabase(Database):
                 self._session.execute(f"ALTER TABLE {table} {', '.join(f'ADD COLUMN {text}' for text in added)}")
         self.connection.executemany("INSERT INTO migrations VALUES (?)", [(name,) for name in sorted(names - applied)])
 
+    def probe(self) -> None:
+        """Make a round trip to the server."""
+        with self.reading():
+            self.connection.execute("SELECT 1").fetchall()
+
     def upgrade(self) -> None:
-        """Run the deferred migrations. From then on no older release can open the schema.
+        """Run the next deferred migrations. From then on no older release can open the schema.
 
         Raises:
             StorageFailed: they may or may not have run; the node must stop.
         """
         with self.transaction:
             self.upgraded = True
+            self.waiting = self.schema.first_waiting({*self._applied(), self.waiting or ""})
             self._migrate(self._applied())
 
     # --- reading and writing -----------------------------------------------------------------------------------------
@@ -314,7 +321,7 @@ class PostgresqlDatabase(Database):
         session = getattr(self, "_session", None)
         if session is None:
             return StorageFailed(f"{why}; start the server or correct --store, then start the node again")
-        if session.closed:
+        if session.closed or state.startswith(_SESSION_ENDED):
             return StorageFailed(
                 f"{why}; the connection is lost, and the last commit may be there or not. Start the node again"
             )

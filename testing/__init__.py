@@ -8,6 +8,7 @@
 True
 """
 
+from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -23,9 +24,9 @@ def __getattr__(name: str) -> Any:
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     try:
-        from . import cluster, shared_node  # noqa: PLC0415 - imported at first use
+        module = import_module(".shared_node" if name == "share_node" else ".cluster", __name__)  # one needs pytest
     except ModuleNotFoundError as error:
         if error.name not in ("pykka", "sqlite_utils"):
             raise
         raise ImportError(f'lessor.testing needs the server; run: pip install "lessor[testing]" ({error})') from error
-    return getattr(shared_node if name == "share_node" else cluster, name)
+    return getattr(module, name)

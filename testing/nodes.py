@@ -210,7 +210,9 @@ class ProcessNode:
     def pause(self) -> None:
         """Send SIGSTOP, and wait until the process has stopped."""
         self._process.send_signal(signal.SIGSTOP)
-        os.waitid(os.P_PID, self._process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        _, status = os.waitpid(self._process.pid, os.WUNTRACED)  # macOS has no `waitid` before Python 3.13
+        if not os.WIFSTOPPED(status):
+            self._process.returncode = os.waitstatus_to_exitcode(status)
 
     def resume(self) -> None:
         """Send SIGCONT."""

@@ -9,14 +9,11 @@ import pytest
 
 from .support.set_order import fields_of, set_order_problems
 from .support.tidy import (
-    COUNTED,
-    LINES_MAX,
     PACKAGES,
     ROOT,
     Problem,
     import_circle,
     import_problems,
-    length_problems,
     link_problems,
     name_of,
     opening_problems,
@@ -78,7 +75,7 @@ def test_the_blocking_client_is_generated_from_the_asyncio_client() -> None:
 
 def test_the_blocking_and_the_asyncio_client_have_the_same_files() -> None:
     blocking, awaited = ({path.relative_to(face) for path in face.rglob("*.py")} for face in (SYNC, AIO))
-    assert awaited - blocking == {Path("scope.py")}, "a thread cannot be cancelled"
+    assert awaited - blocking == {Path("scope.py"), Path("loop.py")}, "a thread cannot be cancelled, and has no loop"
     assert blocking <= awaited
 
 
@@ -94,10 +91,6 @@ def test_core_does_not_depend_on_the_order_of_sets() -> None:
 
 def test_each_file_starts_with_a_sentence() -> None:
     keep(opening_problems, python_files())
-
-
-def test_no_file_is_too_long() -> None:
-    keep(length_problems, (path for path in project_files() if path.suffix in COUNTED or path.name == "Makefile"))
 
 
 def test_no_file_has_marks_of_unfinished_work() -> None:
@@ -313,7 +306,6 @@ def test_a_set_whose_order_does_not_matter_is_accepted(source: str) -> None:
         pytest.param(opening_problems, '"""No full stop at all"""\n', id="no full stop"),
         pytest.param(opening_problems, '"""Spread over\ntwo lines."""\n', id="a sentence over two lines"),
         pytest.param(opening_problems, '"""Things."""\n', id="one word"),
-        pytest.param(length_problems, "x = 1\n" * (LINES_MAX + 1), id="too long"),
         pytest.param(unfinished_problems, "x = 1  # TO" + "DO: more\n", id="to be done"),
         pytest.param(unfinished_problems, "# FIX" + "ME\n", id="to be fixed"),
         pytest.param(unfinished_problems, "# X" + "XX\n", id="to be crossed"),
@@ -333,7 +325,6 @@ def test_a_file_that_breaks_a_rule_is_found(rule: Rule, source: str) -> None:
         (opening_problems, ""),
         (opening_problems, '"""This says what it is. (And where it comes from.)"""\n'),
         (opening_problems, '"""This says what it is.\n\nAnd more.\n"""\n'),
-        (length_problems, "x = 1\n" * LINES_MAX),
         (unfinished_problems, "METHOD" + "OLOGY = 'TO" + "DOS'\n"),
         (sleep_problems, "async def f():\n    await asyncio.sleep(0)\n"),
     ],

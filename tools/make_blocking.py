@@ -27,6 +27,7 @@ BY_HAND = {
     "caller.py",
     "engine.py",
     "flow.py",
+    "loop.py",
     "scope.py",
     "watch.py",
     "recipes/__init__.py",
@@ -64,8 +65,8 @@ PHRASES = {
 }
 
 ASYNCIO_ONLY = "# asyncio only"
-OF_A_TASK = re.compile(r"\bthe task that runs the (body|function)\b", re.IGNORECASE)
-"""A paragraph of a docstring that says this is left out: a thread cannot be cancelled."""
+OF_A_TASK = re.compile(r"\bthe task that runs the (body|function)\b|^\s*In asyncio,", re.IGNORECASE)
+"""A paragraph of a docstring that says this is left out: a thread cannot be cancelled, and runs no coroutines."""
 
 EXAMPLES = {
     "waiting": """

@@ -20,7 +20,10 @@ def clocks_of(platform: Any) -> tuple[Clock, Clock]:
     """Return two clocks of a platform, given its module `time`: without and with the time that the machine sleeps."""
     raw, whole = _clock(platform, "CLOCK_MONOTONIC_RAW"), _clock(platform, "CLOCK_BOOTTIME")
     if raw is None:
-        return platform.monotonic_ns, whole or platform.monotonic_ns
+        # On Windows before Python 3.13, `monotonic` advances in steps of 16 ms, and a holder could rely on a lease for
+        # that long after its deadline. The performance counter is exact, and includes sleep there.
+        steady: Clock = getattr(platform, "perf_counter_ns", platform.monotonic_ns)
+        return steady, whole or steady
     if whole is None:  # macOS: its CLOCK_MONOTONIC_RAW includes sleep
         return _clock(platform, "CLOCK_UPTIME_RAW") or raw, raw
     # not `monotonic_ns`, which tests of users may replace with a clock that stands still

@@ -7,11 +7,11 @@ there are too few.
 import errno
 import os
 import sys
-import threading
 from typing import Final
 
 from ..core import limits
 from ..core.errors import LessorError
+from . import native
 
 if sys.platform != "win32":
     import resource
@@ -79,17 +79,21 @@ def need_threads(count: int) -> None:
     Raises:
         NoDescriptors: it may not.
     """
-    over = threading.Event()
-    started: list[threading.Thread] = []
+    gate = native.allocate_lock()
+    gate.acquire()
+
+    def wait() -> None:
+        with gate:
+            pass
+
+    started: list[native.Thread] = []
     try:
         for _ in range(count):
-            thread = threading.Thread(target=over.wait, name="lessor-trial", daemon=True)
-            thread.start()
-            started.append(thread)
+            started.append(native.start_thread(wait, "lessor-trial"))  # noqa: PERF401 - kept if the next one fails
     except RuntimeError as error:
         raise shortage(error) or error from None
     finally:
-        over.set()
+        gate.release()
         for thread in started:
             thread.join()
 

@@ -181,6 +181,10 @@ class Guard:
         checked = self._suspects or self._ahead or self._identify
         return self._arriving_checked() if checked else arriving(self.socket)
 
+    def drained(self, count: int) -> bool:
+        """Return whether `arriving` has certainly found the socket empty, if it has ended after so many messages."""
+        return count < limits.RECEIVE_BURST and self._identify is None  # with keys, it also counts those that it drops
+
     def look(self) -> int:
         """Check all connections. Return after how many milliseconds to do so again.
 

@@ -5,12 +5,12 @@ other side may have hung up first. Then this asks the port itself, whose greetin
 """
 
 import socket
-import threading
 import time
 from typing import Final
 
 import zmq
 
+from . import native
 from .keys import Credentials
 
 GREETING_S: Final = 2.0
@@ -74,7 +74,7 @@ class Handshakes:
                 elif time.monotonic() - self._asked_at >= ASK_AGAIN_S:
                     self.unsure = self._asking = True
                     try:
-                        threading.Thread(target=self._ask, name="lessor-greeting", daemon=True).start()
+                        native.start_thread(self._ask, "lessor-greeting")
                     except RuntimeError:  # the system allows no more threads now
                         self.unsure = self._asking = False
 

@@ -12,17 +12,21 @@ import os
 import re
 import stat
 import sys
+import threading
+import time
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from contextlib import suppress
+from dataclasses import field
 from pathlib import Path
 from typing import Final
 
 import zmq
 from zmq.utils import z85
 
+from ..core import limits
 from ..core.errors import BadRequest
-from ..core.permissions import Need, allows
-from ..core.wire.access import EVERYWHERE, AccessRule, Grant, Right
+from ..core.value import frozen
+from ..core.wire.access import AccessRule, Grant
 from ..core.wire.validation import KEY_NAME as NAME
 
 SERVICE: Final = "service"
@@ -36,10 +40,13 @@ _NODE: Final = re.compile(r"node-[1-9][0-9]*")
 FILE_BYTES_MAX: Final = 64 * 1024
 """The longest file with keys that is read."""
 
+SETTLED_NS: Final = 2_000_000_000
+"""A file that changed more recently is read every time: a second change might not show in its coarse time stamps."""
+
 log = logging.getLogger(__name__)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Credentials:
     """What a connection proves itself with. Its text shows no key."""
 
@@ -55,7 +62,7 @@ class Credentials:
         return zmq.curve_public(self.secret)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Identity:
     """Whose key a connection has. Without `grants` it may do everything that its port is for.
 
@@ -65,11 +72,6 @@ class Identity:
     name: str
     grants: tuple[Grant, ...] | None = None
     requests_max: int = field(default=0, compare=False)  # connections stay open when only this changes
-
-    @property
-    def operates(self) -> bool:
-        """Whether it may operate the cluster."""
-        return self.grants is None or allows(self.grants, Need(Right.OPERATE, EVERYWHERE))
 
 
 def need_curve() -> None:
@@ -115,24 +117,46 @@ def make_key(directory: Path, name: str, *, services: Sequence[str] = (), replac
             f"got {name!r:.80}"
         )
     private, public = directory / f"{name}{PRIVATE}", directory / f"{name}{PUBLIC}"
-    if not replace and (private.exists() or public.exists()):
+    if not replace and (os.path.lexists(private) or os.path.lexists(public)):
         raise BadRequest(f"{directory} has a key {name!r}; --replace makes a new one, and the old one stays valid")
     known = [checked(key, "the service's public key") for key in services]
     if name != SERVICE and not known:
-        known = read_public(directory / f"{SERVICE}{PUBLIC}") if (directory / f"{SERVICE}{PUBLIC}").exists() else []
+        known = service_keys(directory)[0]
         if not known:
             raise BadRequest(
                 f"{directory} has no key of the service; make it first with `lessor keys new {SERVICE}`, or give its "
                 "public key with --service"
             )
-    own, secret = (z85.decode(key).hex() for key in zmq.curve_keypair())
+    own, secret = map(_text_of, zmq.curve_keypair())
     lines = [f"# The private key of {name}. Whoever can read this file can act as {name}.", f"name {name}"]
     lines += [f"secret {secret}", *(f"service {key}" for key in known if name != SERVICE)]
+    for path in (private, public):
+        if path.exists() and not path.is_file():
+            raise BadRequest(f"{path} is not a regular file; remove it, or choose another name")
     earlier = read_public(public) if public.exists() else []
     directory.mkdir(parents=True, exist_ok=True)
     _write(private, lines, 0o600)
     _write(public, [own, *earlier], 0o644)
     return private, own
+
+
+def service_keys(directory: Path) -> tuple[list[str], str]:
+    """Return the public keys of the service that a new key should trust, and a warning if the public file is outdated.
+
+    The private file decides: after a rotation, the public one may still have only the retired key.
+
+    Raises:
+        BadRequest: the public file is invalid.
+    """
+    private, public = directory / f"{SERVICE}{PRIVATE}", directory / f"{SERVICE}{PUBLIC}"
+    listed = read_public(public) if public.is_file() else []
+    try:
+        current = _text_of(read_private(private).public) if private.is_file() else ""
+    except BadRequest:  # whoever makes keys need not be able to read it
+        current = ""
+    if not current or current in listed:
+        return listed, ""
+    return [current], f"{public} does not match {private}; replace its contents with {current}" if listed else ""
 
 
 def make_keys(directory: Path, nodes: Iterable[int]) -> Path:
@@ -186,8 +210,8 @@ class KeyDirectory:
     Clients whose keys are in files may do everything, as the operator who put them there.
     """
 
-    def __init__(self, path: Path, node: int, members: Sequence[int]) -> None:
-        """Read the directory.
+    def __init__(self, path: Path, node: int, members: Sequence[int] = ()) -> None:
+        """Read the directory. `members` are for `require`, if they are known already.
 
         Raises:
             BadRequest: a key that the node needs is missing or invalid; the text says how to make it.
@@ -198,18 +222,50 @@ class KeyDirectory:
         missing = [name for name in (SERVICE, node_name(node)) if not (path / f"{name}{PRIVATE}").exists()]
         if missing:
             raise BadRequest(f"{path} has no private key {missing[0]!r}; make it with `lessor keys new {missing[0]}`")
-        self.service = read_private(path / f"{SERVICE}{PRIVATE}").secret
+        service = read_private(path / f"{SERVICE}{PRIVATE}")
+        self.service = service.secret
         self.credentials = read_client(path / f"{node_name(node)}{PRIVATE}")
-        self._seen: object = None
+        self._refreshing = threading.Lock()  # or an older result could replace a newer one, and revive a key
+        self._files: dict[Path, _PublicFile] = {}
+        self._problems: set[str] = set()  # each is logged once, until it is fixed
         self._names: dict[str, str] = {}
         self._rules: Mapping[str, AccessRule] = {}
         self._identities: dict[str, Identity] = {}
         self.removals = 0
         """How often keys were removed or got other rights."""
-        self.refresh()
-        lacking = [member for member in members if not self.knows_node(member)]
-        if lacking:
-            raise BadRequest(f"{path} has no public key of node {lacking[0]}, {node_name(lacking[0])}{PUBLIC}")
+        self._read_files()
+        self.require(members)
+        self._warn_of_mismatches(service)
+
+    def require(self, members: Iterable[int], *, has_state: bool = False) -> None:
+        """Check that there is a public key of each member.
+
+        If the node `has_state`, a missing one is only logged. That member may have been removed while this node was
+        down, which it learns only by running; and the others may need this node for a majority.
+
+        Raises:
+            BadRequest: one is missing.
+        """
+        for member in members:
+            if not self.knows_node(member):
+                problem = f"{self.path} has no public key of node {member}, {node_name(member)}{PUBLIC}"
+                if not has_state:
+                    raise BadRequest(problem)
+                log.warning("%s: copy it there, unless that node was removed", problem)
+
+    def _warn_of_mismatches(self, service: Credentials) -> None:
+        """Log what a half-finished rotation has left. The node starts anyway, since its peers may have other files."""
+        own = self.credentials
+        with suppress(BadRequest):  # the node itself does not use the public file of the service
+            if outdated := service_keys(self.path)[1]:
+                log.warning("%s", outdated)
+        if service.public not in own.services:
+            log.warning(
+                "%s lacks the line `%s %s`, so this node cannot connect to nodes with the same %s",
+                *(own.path, SERVICE, _text_of(service.public), service.path.name),
+            )
+        if own.name in self._names.values() and self._names.get(own.public.decode()) != own.name:
+            log.warning("%s%s does not match %s, so other nodes may refuse this one", own.name, PUBLIC, own.path)
 
     def knows_node(self, node: int) -> bool:
         """Return whether there is a public key of this node."""
@@ -234,38 +290,86 @@ class KeyDirectory:
         }
         if any(self._identities.get(key) != identity for key, identity in former.items()):
             self.removals += 1
+        for key in self._names.keys() & (former.keys() | self._identities.keys()):
+            if former.get(key) != self._identities.get(key):
+                file = self.path / f"{self._names[key]}{PUBLIC}"
+                log.warning("the key in %s may do everything, whatever `lessor keys` says: delete that file", file)
 
     def refresh(self) -> None:
-        """Read the public keys again if a file has changed. Log an invalid file, and accept none of its keys."""
+        """Read the public files that have changed or were bad. Log a bad file, and accept none of its keys."""
+        with self._refreshing:
+            if self._read_files():
+                log.info("the keys in %s have changed: %d are accepted", self.path, len(self._names))
+
+    def _read_files(self) -> bool:
+        """Judge each public file on its own, and return whether the accepted keys have changed."""
+        problems = []
         try:
-            files = sorted(path for path in self.path.iterdir() if path.suffix == PUBLIC)
-            seen = [_trace(path) for path in files]
-        except OSError as error:  # such as while the files are exchanged
-            log.debug("cannot look for keys: %s", error)
-            return
-        if seen == self._seen:
-            return
+            paths = sorted(path for path in self.path.iterdir() if path.suffix == PUBLIC and path.stem != SERVICE)
+        except OSError as error:  # a shortage of descriptors must neither end nor prolong the keys that are known
+            problems.append(f"cannot look for new keys in {self.path}: {error.strerror}")
+            paths = list(self._files)
+        files: dict[Path, _PublicFile] = {}
         names: dict[str, str] = {}
-        for path in files:
-            if path.stem == SERVICE:
-                continue
+        for path in paths:
             try:
-                for key in read_public(path):
-                    names[z85.encode(bytes.fromhex(key)).decode()] = path.stem
+                files[path] = _read_if_changed(path, self._files.get(path))
             except BadRequest as error:
-                log.warning("%s; its keys are not accepted", error)
-        former, self._names = self._names, names
+                problems.append(f"{error}; its keys are not accepted")
+                continue
+            for key in files[path].keys:
+                if (other := names.get(key, path.stem)) != path.stem:
+                    problems.append(f"{path} has a key of {other}{PUBLIC}: it stays valid until both are deleted")
+                if is_client(other) or not is_client(path.stem):  # a stray copy must not lock a node out
+                    other = path.stem
+                names[key] = other
+        for problem in problems:
+            if problem not in self._problems:
+                log.warning("%s", problem)
+        former, self._names, self._files, self._problems = self._names, names, files, set(problems)
         if any(names.get(key) != name for key, name in former.items()):
             self.removals += 1
-        if self._seen is not None:
-            log.info("the keys in %s have changed: %d are accepted", self.path, len(names))
-        self._seen = seen
+        return names != former
 
 
-def _trace(path: Path) -> tuple[str, int, int, int]:
-    """Return what changes when a file is written or exchanged."""
-    found = path.stat()
-    return path.name, found.st_mtime_ns, found.st_size, found.st_ino
+@frozen
+class _PublicFile:
+    """The keys in a public file, in the form of ZeroMQ. `trace` changes when it is written, exchanged or locked."""
+
+    keys: tuple[str, ...]
+    trace: tuple[int, ...]
+    settled: bool
+
+
+def _read_if_changed(path: Path, known: _PublicFile | None) -> _PublicFile:
+    name, most = os.fsencode(path.stem), limits.KEY_NAME_BYTES_MAX
+    if len(name) > most or name.decode(errors="replace") != path.stem:  # no node could read a command with this name
+        raise BadRequest(f"the name of the key {str(path)!r} must have at most {most} bytes in UTF-8: rename the file")
+    try:
+        found = path.stat()
+    except OSError as error:
+        dangling = isinstance(error, FileNotFoundError) and os.path.lexists(path)
+        why = "it is a link to a file that does not exist" if dangling else error.strerror
+        raise BadRequest(f"cannot read the key {path}: {why}") from None
+    if not stat.S_ISREG(found.st_mode):  # opening a pipe would block the node
+        raise BadRequest(f"{path} is not a regular file")
+    trace = (found.st_dev, found.st_ino, found.st_size, found.st_mtime_ns, found.st_ctime_ns)
+    unchanged = known if known is not None and known.trace == trace else None
+    if unchanged is not None and unchanged.settled:
+        return unchanged
+    settled = abs(time.time_ns() - found.st_ctime_ns) > SETTLED_NS
+    try:
+        keys = tuple(z85.encode(bytes.fromhex(key)).decode() for key in read_public(path))
+    except BadRequest as error:
+        if unchanged is not None and isinstance(error.__context__, OSError):
+            return unchanged
+        raise
+    return _PublicFile(keys, trace, settled)
+
+
+def _text_of(key: bytes) -> str:
+    """Return a key of ZeroMQ as it is written in files."""
+    return z85.decode(key).hex()
 
 
 def read_public(path: Path) -> list[str]:
@@ -323,7 +427,8 @@ def check_mode(path: Path, mode: int, what: str) -> None:
 
 
 def _write(path: Path, lines: Sequence[str], mode: int) -> None:
-    """Write a file as a whole, with this mode from the start."""
+    """Write a file as a whole, with this mode from the start. A link stays, and the file behind it is written."""
+    path = Path(os.path.realpath(path))
     part = path.with_name(f".{path.name}.{os.getpid()}")
     part.unlink(missing_ok=True)
     with os.fdopen(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w", encoding="ascii") as file:

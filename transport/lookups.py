@@ -5,10 +5,14 @@ may begin before it has ended. All connections to a host share what was found.
 """
 
 import os
-from socket import AF_INET6, SOCK_STREAM, getaddrinfo
-from threading import Event, Lock, Thread
+from functools import partial
+from socket import AF_INET6, SOCK_STREAM
 from time import monotonic
 from typing import Final
+
+from . import native
+
+getaddrinfo = native.original("socket", "getaddrinfo")  # gevent's would start a thread pool for each lookup
 
 EVERY_S: Final = 0.5
 """How often a name is looked up while its host is not reached, or the name cannot be resolved. A container may have
@@ -38,8 +42,10 @@ class Host:
     def __init__(self, name: str) -> None:
         """Start without a lookup."""
         self._name = name
-        self._lock = Lock()
-        self._answered = Event()
+        self._lock = native.allocate_lock()
+        self._unanswered = native.allocate_lock()  # held until the first lookup has ended
+        self._unanswered.acquire()
+        self._answered = False
         self.found: list[str] = []
         """The latest addresses."""
         self.found_by = 0
@@ -56,7 +62,7 @@ class Host:
                 return
             self._begun_at = monotonic()
             try:
-                Thread(target=self._look_up, args=(self.begun + 1,), name="lessor-names", daemon=True).start()
+                native.start_thread(partial(self._look_up, self.begun + 1), "lessor-names")
             except RuntimeError:
                 return  # the system allows no more threads now
             self.begun += 1
@@ -70,8 +76,8 @@ class Host:
     def first_addresses(self) -> list[str]:
         """Return the latest addresses; wait a moment for the first answer."""
         found = self.addresses()
-        if not found:
-            self._answered.wait(max(0.0, self._begun_at + FIRST_S - monotonic()))
+        if not found and self._unanswered.acquire(timeout=max(0.0, self._begun_at + FIRST_S - monotonic())):
+            self._unanswered.release()
         return self.found
 
     def _look_up(self, number: int) -> None:
@@ -80,7 +86,9 @@ class Host:
             self._under_way -= 1
             if found and number > self.found_by:
                 self.found, self.found_by = found, number
-        self._answered.set()
+            if not self._answered:
+                self._answered = True
+                self._unanswered.release()
 
 
 _hosts: dict[str, Host] = {}
@@ -91,5 +99,10 @@ def host(name: str) -> Host:
     return _hosts.setdefault(name, Host(name))
 
 
+def reset_after_fork() -> None:
+    """Forget all hosts: the threads of their lookups exist only in the parent."""
+    _hosts.clear()
+
+
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_hosts.clear)  # the threads of lookups exist only in the parent
+    os.register_at_fork(after_in_child=reset_after_fork)

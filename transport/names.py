@@ -5,7 +5,7 @@ import time
 from collections.abc import Iterable
 from typing import Final
 
-from .endpoints import parse
+from ..core.endpoints import parse
 from .lookups import addresses_of
 
 LOOK_UP_S: Final = 1.0

@@ -40,7 +40,7 @@ def decode_packet(frame: bytes) -> list[Any]:
     Raises:
         Malformed: the frame is not a packet of this version.
     """
-    return list(map(_message, _items(_parts(frame, 2)[1])))
+    return _messages(_parts(frame, 2)[1])
 
 
 def encode_peer_packet(sender: Sender, messages: Iterable[Any]) -> bytes:
@@ -58,7 +58,7 @@ def decode_peer_packet(frame: bytes) -> tuple[Sender, list[Any]]:
     for number in (cluster, node, incarnation):
         if type(number) is not int or not 0 <= number <= INT_MAX:
             raise Malformed("the sender must be three whole numbers")
-    return Sender(cluster, node, incarnation), list(map(_message, _items(items)))
+    return Sender(cluster, node, incarnation), _messages(items)
 
 
 def split(messages: Sequence[Any], encode: Callable[[Sequence[Any]], bytes]) -> list[bytes]:
@@ -95,10 +95,13 @@ def _parts(frame: bytes, count: int) -> list[Any]:
     return parts
 
 
-def _items(items: Any) -> list[Any]:
+def _messages(items: Any) -> list[Any]:
     if type(items) is not list or len(items) > limits.PACKET_MESSAGES_MAX:
         raise Malformed(f"a packet must have a list of at most {limits.PACKET_MESSAGES_MAX} messages")
-    return items
+    try:
+        return list(map(from_list, items))
+    except Malformed:
+        return list(map(_message, items))
 
 
 def _message(item: Any) -> Any:

@@ -16,7 +16,7 @@ LOOK_MS: Final = 1_000
 
 
 class Unattended:
-    """Watches the guards of a node. It belongs to the thread of a role that never waits for a disk."""
+    """Watches the guards of a node. It belongs to a role that never waits for a disk."""
 
     def __init__(self, guards: list[Guard]) -> None:
         """Watch these guards. Other threads may add some."""

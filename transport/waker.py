@@ -1,9 +1,13 @@
 """A waker: one thread rings it to wake another one, which polls the waker's descriptor together with its sockets."""
 
 import os
+import socket
+import sys
 from collections.abc import Callable
 from functools import partial
 from typing import Protocol
+
+from .native import original
 
 
 class Waker(Protocol):
@@ -34,7 +38,7 @@ class _Descriptor(int):
 
     # This calls `os.close(self)`, and runs no Python code: an exception of a signal handler would be lost in it, and at
     # exit, the interpreter may clear the module first.
-    __del__ = property(partial(partial, os.close))
+    __del__ = property(partial(partial, original("os", "close")))
 
 
 class _EventFd:
@@ -90,6 +94,47 @@ class _Pipe:
         self._out = self._in = -1
 
 
+class _Socket(socket.SocketType):
+    """A socket that is closed once nothing refers to it, like a `_Descriptor`, and without a ResourceWarning."""
+
+    __del__ = socket.SocketType.close
+
+
+class _SocketPair:
+    """For Windows, which can poll only sockets."""
+
+    def __init__(self) -> None:
+        out, into = (_Socket(end.family, end.type, end.proto, end.detach()) for end in socket.socketpair())
+        out.setblocking(False)
+        into.setblocking(False)
+        if into.family != getattr(socket, "AF_UNIX", None):
+            into.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # or a ring waits for the last one's ACK
+        self._out: _Socket | None = out
+        self._in: _Socket | None = into
+
+    def fileno(self) -> int:
+        return -1 if self._out is None else self._out.fileno()
+
+    def ring(self) -> None:
+        try:
+            if (into := self._in) is not None:
+                into.send(b"\0")
+        except (BlockingIOError, ConnectionError):
+            pass  # full: already ringing; or closed just now
+
+    def clear(self) -> None:
+        try:
+            if (out := self._out) is not None:
+                out.recv(4096)
+        except BlockingIOError:
+            pass
+
+    def close(self) -> None:
+        self._out = self._in = None
+
+
 def make_waker() -> Waker:
     """Return the cheapest waker of this platform."""
+    if sys.platform == "win32":
+        return _SocketPair()
     return _EventFd() if hasattr(os, "eventfd") else _Pipe()

@@ -22,6 +22,7 @@ from ..core import limits
 from ..core.errors import BadRequest
 from ..transport.keys import check_mode
 from .api.requests import body_of, text_of
+from .errors import error_response
 from .guard import refuse
 
 log = logging.getLogger("lessor.web.access")
@@ -110,7 +111,7 @@ class Access:
         try:
             given = text_of(await body_of(request, "token"), "token")
         except BadRequest as error:
-            return JSONResponse({"error": str(error), "indefinite": False}, 400)
+            return error_response(str(error), 400)
         if not self._is_token(given.strip()):
             return self.refuse_token(request)
         until = str(int(self._clock()) + limits.WEB_LOGIN_S_MAX)
@@ -139,8 +140,8 @@ class Access:
             self._cookie,
             value,
             max_age=max_age,
-            path=request.scope.get("root_path") or "/",
-            secure=request.url.scheme == "https",
+            path=None,  # the browser takes the folder of the login, and so any prefix that a proxy has removed
+            secure=request.url.scheme == "https" or request.headers.get("origin", "").startswith("https://"),
             httponly=True,
             samesite="strict",
         )
@@ -176,7 +177,7 @@ class TokenNeeded:
 
 
 def _refusal(why: str) -> Response:
-    return JSONResponse({"error": why, "indefinite": False}, 401, {"WWW-Authenticate": "Bearer"})
+    return error_response(why, 401, headers={"WWW-Authenticate": "Bearer"})
 
 
 def _same(given: str, wanted: str) -> bool:

@@ -5,18 +5,21 @@ from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager
 
 from starlette.applications import Starlette
+from starlette.exceptions import HTTPException
 from starlette.middleware import Middleware
 from starlette.middleware.cors import CORSMiddleware
-from starlette.routing import BaseRoute, Mount
+from starlette.routing import BaseRoute, Mount, Router
 
 from ..client.durations import Duration, milliseconds
 from ..core import limits
 from .access import Access, TokenNeeded
-from .api.service import Api
+from .api.service import REPLAYED, Api
 from .clients import Clients
 from .dashboard import pages as dashboard
+from .errors import ErrorLog, routing_error
 from .guard import Guard, checked_origin
 from .locktopus.service import Locktopus
+from .prefix import routes_under, trailing_slash_route
 
 ABANDON_TIMEOUT_S = 60.0
 """How long a lock outlives its connection if the client does not say: as in Locktopus."""
@@ -29,6 +32,7 @@ def make_app(
     abandon_timeout: Duration = ABANDON_TIMEOUT_S,
     stats_interval: Duration = 0,
     access_token: str | None = None,
+    path_prefix: str = "",
 ) -> Starlette:
     """Return the ASGI application that `lessor web` serves.
 
@@ -41,6 +45,7 @@ def make_app(
         abandon_timeout: how long a lock outlives the connection of its Locktopus client, unless that says otherwise.
         stats_interval: how often the log says how much is locked by Locktopus clients; 0: never.
         access_token: what scripts must send and browsers log in with; None: nobody is asked for one.
+        path_prefix: the path to serve everything under, such as /locks, for a proxy that does not remove it.
 
     Raises:
         BadRequest: an argument is wrong.
@@ -60,6 +65,7 @@ def make_app(
             for task in reports:
                 task.cancel()
             await api.streams.stop()
+            await api.keys.stop()
             locktopus.stop()
             await clients.close()
 
@@ -68,20 +74,27 @@ def make_app(
     if allowed:  # so that their scripts may read the answers
         middleware.append(
             Middleware(
-                CORSMiddleware, allow_origins=allowed, allow_methods=["GET", "POST", "DELETE"], allow_headers=["*"]
+                CORSMiddleware,
+                allow_origins=allowed,
+                allow_methods=["GET", "POST", "DELETE"],
+                allow_headers=["*"],
+                expose_headers=[REPLAYED],
             )
         )
-    services: list[BaseRoute] = [*locktopus.routes, *api.routes]
+    middleware.append(Middleware(ErrorLog))
+    services: list[BaseRoute] = [*locktopus.routes, *api.routes, trailing_slash_route()]
     if access_token is not None:
         access = Access(access_token)
         needs_token = Middleware(TokenNeeded, access=access)
-        services = [*access.routes, Mount("", routes=services, middleware=[needs_token])]
+        services = [*access.routes, Mount("", Router(services, redirect_slashes=False), middleware=[needs_token])]
     pages = dashboard.routes(log_out=access_token is not None)  # not secret: they ask the API for what they show
     app = Starlette(
-        routes=[*pages, *services],
+        routes=routes_under(path_prefix, [*pages, *services]),
         middleware=middleware,
+        exception_handlers={HTTPException: routing_error},
         lifespan=lifespan,
     )
+    app.router.redirect_slashes = False
     app.state.stop = api.streams.stop
     """Ends answers that have no end of their own. A server that waits for its requests to end calls it before."""
     return app

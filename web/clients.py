@@ -1,5 +1,6 @@
 """One client of the service for each namespace that is used, shared by all who use it."""
 
+import logging
 import os
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
@@ -9,7 +10,9 @@ from ..client.aio.client import Client, connect
 from ..client.errors import ServiceBusy
 from ..client.shared.client import ENDPOINTS
 from ..core import limits
-from ..transport.endpoints import parse_list
+from ..core.endpoints import parse_list
+
+log = logging.getLogger("lessor.web.errors")
 
 
 @dataclass(slots=True)
@@ -17,9 +20,14 @@ class _Shared:
     client: Client
     users: int = 0
 
+    @property
+    def failed(self) -> bool:
+        """Whether the client has ended by itself; one that is closed here is forgotten first."""
+        return self.client._caller.protocol.closed  # noqa: SLF001 - a client has no public state
+
 
 class Clients:
-    """Keeps a client open while somebody uses it, and longer if there is room."""
+    """Keeps a client open while somebody uses it, and longer if there is room. Replaces one that has failed."""
 
     def __init__(self, endpoints: str | Sequence[str] | None) -> None:
         """Start without any.
@@ -41,6 +49,10 @@ class Clients:
             ServiceBusy: too many are in use.
         """
         shared = self._open.pop(namespace, None)
+        if shared is not None and shared.failed:
+            log.warning("the client of namespace %r has failed, and is replaced", namespace)
+            await shared.client.close()  # ends its watches, so that their readers reconnect
+            shared = None
         if shared is None:
             await self._make_room()
             # while others were closed, somebody else may have come for the same one

@@ -1,4 +1,4 @@
-"""Compares lessor with etcd and Redis on this machine, and prints a table.
+"""Compares lessor with etcd, Redis and PostgreSQL on this machine, and prints a table.
 
 All services run at the same time. Each workload is measured on one after the other, in several rounds, and the table
 shows medians, so that a noisy machine disturbs all of them alike. The clients are threads of one Python process.
@@ -6,10 +6,11 @@ shows medians, so that a noisy machine disturbs all of them alike. The clients a
   own locks     each worker acquires and releases its own lock, as fast as it can
   one lock      all workers compete for one lock
   leases kept   how much of a core the service needs to keep many leases alive
-  failover      the longest time without a lock when the leader is killed
+  failover      the longest time without a lock when the leader is killed: for one worker, and with waiters in queues
 
-lessor and etcd write each change to the disks of a majority before they answer. Redis is one process, which writes to
-its own disk (appendfsync always): it loses locks with its disk, and does not move to another machine.
+lessor and etcd write each change to the disks of a majority before they answer. Redis and PostgreSQL are not
+replicated here. Redis writes to its own disk (appendfsync always), and loses locks with it. PostgreSQL keeps advisory
+locks in memory, and loses them with a restart.
 """
 
 import argparse
@@ -28,8 +29,9 @@ from pathlib import Path
 from lessor.cli.output import table
 
 from ..processes import cpu_s
+from .lockers import WITHOUT_WAITING
 from .picture import draw
-from .servers import PACKAGES, Server, missing, started
+from .servers import PACKAGES, PROGRAMS, Server, missing, started
 
 RIVALS = 16
 """How many workers compete for one lock."""
@@ -38,6 +40,8 @@ KEPT_TTL_S = 30
 KEPT_SECONDS = 12
 """Longer than a third of the ttl, so each lease is renewed while it is measured."""
 
+REPLICATED = ("lessor", "etcd")
+FAILOVERS = (("failover, ms", "failover", 1), ("failover with waiters, ms", "queued", 4))
 FAILOVER_SECONDS = 6.0
 KILL_AFTER_S = 1.0
 END_S = 120
@@ -70,10 +74,12 @@ def options_of(arguments: list[str]) -> argparse.Namespace:
 
 
 @contextmanager
-def client(server: Server, workload: str, count: int, seconds: float) -> Iterator["subprocess.Popen[str]"]:
-    """Run a client process, which has connected and waits for its start."""
+def client(
+    server: Server, workload: str, count: int, seconds: float, kind: str = ""
+) -> Iterator["subprocess.Popen[str]"]:
+    """Run a client process, which has connected and waits for its start. `kind`: if it is not the usual one."""
     words = [",".join(server.endpoints), workload, str(count), str(seconds)]
-    command = [sys.executable, "-m", f"{__package__}.load", str(os.getpid()), server.name, *words]
+    command = [sys.executable, "-m", f"{__package__}.load", str(os.getpid()), kind or server.name, *words]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         try:
             assert process.stdout is not None
@@ -90,9 +96,9 @@ def result_of(process: "subprocess.Popen[str]") -> dict[str, float]:
     return found
 
 
-def measure(server: Server, workload: str, count: int, seconds: float) -> float:
+def measure(server: Server, workload: str, count: int, seconds: float, kind: str = "") -> float:
     """Return the pairs of acquire and release a second."""
-    with client(server, workload, count, seconds) as process:
+    with client(server, workload, count, seconds, kind) as process:
         result = result_of(process)
     if result["failed"]:
         print(f"{server.name}, {workload}, {count} workers: {result['failed']:g} requests failed", file=sys.stderr)
@@ -107,9 +113,9 @@ def cores_for_kept(server: Server, count: int) -> float:
         return (sum(map(cpu_s, server.pids)) - before) / KEPT_SECONDS
 
 
-def failover_ms(name: str, directory: Path) -> float:
-    """Return the longest time without a grant for one worker, while the leader of a new cluster is killed."""
-    with started(name, directory) as server, client(server, "failover", 1, FAILOVER_SECONDS) as process:
+def failover_ms(name: str, directory: Path, workload: str, workers: int) -> float:
+    """Return the longest time without a grant of some lock, while the leader of a new cluster is killed."""
+    with started(name, directory) as server, client(server, workload, workers, FAILOVER_SECONDS) as process:
         threading.Timer(KILL_AFTER_S, server.kill_leader).start()
         return result_of(process)["gap_s"] * 1000
 
@@ -130,6 +136,8 @@ def compare(options: argparse.Namespace, names: list[str], directory: Path) -> R
                 for server in turns:
                     rate = measure(server, "own", workers, options.seconds)
                     note(f"own locks, {workers} workers, pairs/s", server.name, rate)
+            rate = measure(servers[0], "own", 1, options.seconds, WITHOUT_WAITING)
+            note("own lock, 1 worker, release(wait=False), pairs/s", "lessor", rate)
             rivals = min(RIVALS, max(options.workers))
             for server in turns:
                 rate = measure(server, "contended", rivals, options.seconds)
@@ -138,8 +146,8 @@ def compare(options: argparse.Namespace, names: list[str], directory: Path) -> R
             note(f"{options.kept} leases kept, cores", server.name, cores_for_kept(server, options.kept))
     for number in range(options.failovers):
         for name in names:
-            if name != "Redis":
-                note("failover, ms", name, failover_ms(name, directory / f"{name}-{number}"))
+            for title, workload, workers in FAILOVERS if name in REPLICATED else ():
+                note(title, name, failover_ms(name, directory / f"{name}-{workload}-{number}", workload, workers))
     return results
 
 
@@ -162,7 +170,7 @@ def main(arguments: list[str]) -> int:
     absent = missing()
     for name, program in absent.items():
         print(f"{name} is left out: there is no program {program!r} on PATH ({PACKAGES})", file=sys.stderr)
-    names = ["lessor", *(name for name in ("etcd", "Redis") if name not in absent)]
+    names = ["lessor", *(name for name in PROGRAMS if name not in absent)]
     with tempfile.TemporaryDirectory(prefix="lessor-compare-", dir=options.directory) as directory:
         results = compare(options, names, Path(directory))
     rows = summary(results, names)
@@ -172,7 +180,7 @@ def main(arguments: list[str]) -> int:
         header = ["MEDIANS", *names, *(["lessor : etcd"] if "etcd" in names else [])]
         cells = [
             [workload, *("-" if value is None else f"{value:,.4g}" for value in medians)]
-            + ([f"{ratio:.2f}"] if ratio is not None else [])
+            + ["-" if ratio is None else f"{ratio:.2f}"] * ("etcd" in names)
             for workload, medians, ratio in rows
         ]
         print(table(header, cells, header))

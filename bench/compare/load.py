@@ -7,10 +7,14 @@ import json
 import sys
 import threading
 import time
+from itertools import pairwise
 
 from lessor.cli.parent import end_with_parent
 
 from .lockers import SERVICES, Locker, Service
+
+QUEUES = 2
+"""The locks for which workers compete while the leader is killed."""
 
 PAUSE_S = 0.002
 """How long a worker waits after a failure, before it tries again."""
@@ -25,8 +29,8 @@ class Worker(threading.Thread):
         self._locker, self._errors, self._go = locker, errors, start
         self.until = 0.0
         self.warm = threading.Event()
-        self.pairs = self.failed = 0
-        self.gap_s = 0.0
+        self.failed = 0
+        self.granted_at: list[float] = []
 
     def run(self) -> None:
         """Work until `until`; the first pair opens connections and is not counted."""
@@ -35,14 +39,10 @@ class Worker(threading.Thread):
         locker.release()
         self.warm.set()
         self._go.wait()
-        last = clock()
-        while last < self.until:
+        while clock() < self.until:
             try:
                 locker.acquire()
-                now = clock()
-                self.gap_s = max(self.gap_s, now - last)
-                last = now
-                self.pairs += 1
+                self.granted_at.append(clock())
                 locker.release()
             except self._errors:
                 self.failed += 1
@@ -59,16 +59,20 @@ def work(service: Service, names: list[str], seconds: float) -> dict[str, float]
         worker.warm.wait()
     print("ready", flush=True)
     sys.stdin.readline()
-    until = time.perf_counter() + seconds
+    began = time.perf_counter()
+    until = began + seconds
     for worker in workers:
         worker.until = until
     start.set()
     for worker in workers:
         worker.join()
+    grants: dict[str, list[float]] = {name: [began, until] for name in names}
+    for name, worker in zip(names, workers, strict=True):
+        grants[name] += [at for at in worker.granted_at if at < until]
     return {
-        "pairs": sum(worker.pairs for worker in workers),
+        "pairs": sum(len(times) - 2 for times in grants.values()),
         "failed": sum(worker.failed for worker in workers),
-        "gap_s": max(worker.gap_s for worker in workers),
+        "gap_s": max(later - earlier for times in grants.values() for earlier, later in pairwise(sorted(times))),
     }
 
 
@@ -83,7 +87,8 @@ def main(arguments: list[str]) -> None:
         print("ready", flush=True)
         sys.stdin.readline()
     else:
-        names = [f"{workload}-{0 if workload == 'contended' else number}" for number in range(int(count))]
+        locks = {"contended": 1, "queued": QUEUES}.get(workload, int(count))
+        names = [f"{workload}-{number % locks}" for number in range(int(count))]
         result = work(service, names, float(seconds))
     print(json.dumps(result), flush=True)
     service.close()

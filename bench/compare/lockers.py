@@ -1,10 +1,12 @@
-"""The three services as a worker sees them: acquire a lock, release it, keep many leases alive."""
+"""The services as a worker sees them: acquire a lock, release it, keep many leases alive."""
 
 import queue
 import threading
 import time
+import zlib
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any, Protocol
 
 import lessor
@@ -34,7 +36,9 @@ class Locker(Protocol):
 class Service(Protocol):
     """A client process's connection to a service."""
 
-    errors: tuple[type[Exception], ...]
+    @property
+    def errors(self) -> tuple[type[Exception], ...]:
+        """What a request may raise."""
 
     def locker(self, name: str) -> Locker:
         """Return access to the lock of this name, for one worker."""
@@ -47,15 +51,15 @@ class Service(Protocol):
 
 
 class _LessorLocker:
-    def __init__(self, client: lessor.Client, name: str) -> None:
-        self._client, self._name = client, name
+    def __init__(self, client: lessor.Client, name: str, *, wait: bool = True) -> None:
+        self._client, self._name, self._wait = client, name, wait
         self._lease: Any = None
 
     def acquire(self) -> None:
         self._lease = self._client.acquire(self._name, TTL_S, timeout=WAIT_S)
 
     def release(self) -> None:
-        self._lease.release()
+        self._lease.release(wait=self._wait)
 
 
 class Lessor:
@@ -79,6 +83,14 @@ class Lessor:
     def close(self) -> None:
         """Disconnect."""
         self._client.close()
+
+
+class LessorWithoutWaiting(Lessor):
+    """The same, with releases that do not wait for their response. Those of the other services do."""
+
+    def locker(self, name: str) -> Locker:
+        """Return access to the lock of this name."""
+        return _LessorLocker(self._client, name, wait=False)
 
 
 class _EtcdLocker:
@@ -204,4 +216,50 @@ class Redis:
         self._client.close()
 
 
-SERVICES: dict[str, type[Lessor] | type[Etcd] | type[Redis]] = {"lessor": Lessor, "etcd": Etcd, "Redis": Redis}
+class _PostgresqlLocker:
+    def __init__(self, connection: Any, name: str) -> None:
+        self._connection, self._key = connection, (zlib.crc32(name.encode()),)
+
+    def acquire(self) -> None:
+        self._connection.execute("SELECT pg_advisory_lock(%s)", self._key, prepare=True)
+
+    def release(self) -> None:
+        self._connection.execute("SELECT pg_advisory_unlock(%s)", self._key, prepare=True)
+
+
+class Postgresql:
+    """Advisory locks of one PostgreSQL server. They are in its memory only, and each worker needs a connection."""
+
+    def __init__(self, endpoints: list[str]) -> None:
+        """Start without a connection."""
+        import psycopg
+
+        self.errors = (psycopg.Error,)
+        self._connect = partial(psycopg.connect, f"postgresql://bench@{endpoints[0]}/postgres", autocommit=True)
+        self._connections: list[Any] = []
+
+    def locker(self, name: str) -> Locker:
+        """Return access to the lock of this name, over a connection of its own."""
+        self._connections.append(self._connect())
+        return _PostgresqlLocker(self._connections[-1], name)
+
+    def keep(self, count: int, ttl_s: int) -> None:
+        """Take locks, which need no renewal."""
+        self._connections.append(self._connect())
+        self._connections[-1].execute("SELECT pg_advisory_lock(key) FROM generate_series(1, %s) AS key", (count,))
+
+    def close(self) -> None:
+        """Disconnect."""
+        for connection in self._connections:
+            connection.close()
+
+
+WITHOUT_WAITING = "lessor, release(wait=False)"
+
+SERVICES: dict[str, Callable[[list[str]], Service]] = {
+    "lessor": Lessor,
+    WITHOUT_WAITING: LessorWithoutWaiting,
+    "etcd": Etcd,
+    "Redis": Redis,
+    "PostgreSQL": Postgresql,
+}

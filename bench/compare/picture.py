@@ -3,7 +3,7 @@
 from pathlib import Path
 
 COLUMNS = 4
-COLOURS = {"lessor": "#2b6cb0", "etcd": "#718096", "Redis": "#cbd5e0"}
+COLOURS = {"lessor": "#2b6cb0", "etcd": "#718096", "Redis": "#cbd5e0", "PostgreSQL": "#cbd5e0"}
 
 
 def draw(path: Path, names: list[str], rows: list[tuple[str, list[float | None]]]) -> None:
@@ -25,6 +25,7 @@ def draw(path: Path, names: list[str], rows: list[tuple[str, list[float | None]]
         diagram.bar_label(bars, fmt="{:,.4g}")
         diagram.set_title("\n".join(workload.rsplit(", ", 1)), fontsize=9)
         diagram.set_yticks([])
+        diagram.tick_params(labelsize=8)
         diagram.margins(y=0.15)
         diagram.spines[["top", "right", "left"]].set_visible(False)
     figure.tight_layout()

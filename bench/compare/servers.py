@@ -1,18 +1,22 @@
-"""Starts the services on this machine: three nodes of lessor, three members of etcd, one Redis."""
+"""Starts the services on this machine: three nodes of lessor, three members of etcd, one Redis, one PostgreSQL."""
 
+import os
 import shutil
+import signal
 import socket
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from lessor.cli.local_cluster import HOST, LocalCluster
 
 NODES = 3
-PROGRAMS = {"etcd": "etcd", "Redis": "redis-server"}
-PACKAGES = "Debian's packages etcd-server and redis-server have them, and so has conda-forge"
+PROGRAMS = {"etcd": "etcd", "Redis": "redis-server", "PostgreSQL": "postgres"}
+PACKAGES = "Debian's packages etcd-server, redis-server and postgresql have them, and so has conda-forge"
+START_S = 60
 END_S = 10
 
 
@@ -67,7 +71,12 @@ class LessorServer(Server):
 
 def missing() -> dict[str, str]:
     """Return the services whose program is not on this machine, and the name of the program."""
-    return {name: program for name, program in PROGRAMS.items() if shutil.which(program) is None}
+    return {name: program for name, program in PROGRAMS.items() if _find(program) is None}
+
+
+def _find(program: str) -> str | None:
+    """Return the path of a program. Debian keeps those of PostgreSQL out of PATH."""
+    return shutil.which(program) or max(map(str, Path("/usr/lib/postgresql").glob(f"*/bin/{program}")), default=None)
 
 
 @contextmanager
@@ -80,6 +89,10 @@ def started(name: str, directory: Path) -> Iterator[Server]:
             cluster.wait_for_leader()
             yield LessorServer(cluster)
         return
+    if name == "PostgreSQL":
+        with _postgresql(directory) as server:
+            yield server
+        return
     with ExitStack() as stack:
         commands = _etcd(directory) if name == "etcd" else _redis(directory)
         server = Server(name, list(commands))
@@ -90,7 +103,18 @@ def started(name: str, directory: Path) -> Iterator[Server]:
                 )
             stack.callback(_end, process)
             server.processes[endpoint] = process
+        for endpoint in commands:
+            _wait_until_listening(server, endpoint, Path(directory, f"{endpoint}.log"))
         yield server
+
+
+def _wait_until_listening(server: Server, endpoint: str, log: Path) -> None:
+    deadline = time.monotonic() + START_S
+    while server.processes[endpoint].poll() is None and time.monotonic() < deadline:
+        with suppress(OSError), socket.create_connection((HOST, int(endpoint.rpartition(":")[2])), 1):
+            return
+        time.sleep(0.1)
+    raise SystemExit(f"{server.name} did not start:\n{log.read_text(errors='replace')[-2000:]}")
 
 
 def _end(process: "subprocess.Popen[bytes]") -> None:
@@ -126,3 +150,34 @@ def _redis(directory: Path) -> dict[str, list[str]]:
     port = _free_ports(1)[0]
     command = ["redis-server", "--port", str(port), "--bind", HOST, "--dir", str(directory), "--save", ""]
     return {f"{HOST}:{port}": [*command, "--appendonly", "yes", "--appendfsync", "always"]}
+
+
+@contextmanager
+def _postgresql(directory: Path) -> Iterator[Server]:
+    """Run one server with room for all workers and their locks. It refuses to run as root."""
+    import psycopg
+
+    user = "nobody" if os.geteuid() == 0 else None
+    if user:
+        directory.parent.chmod(0o711)
+        shutil.chown(directory, user)
+    program, data, port = Path(_find("postgres") or ""), str(directory / "data"), _free_ports(1)[0]
+    create = [str(program.resolve().with_name("initdb")), "-D", data, "-U", "bench", "--auth=trust", "--no-sync"]
+    subprocess.run(create, user=user, cwd=directory, check=True, stdout=subprocess.DEVNULL)
+    settings = (f"listen_addresses={HOST}", f"port={port}", "unix_socket_directories=", "max_connections=600")
+    command = [str(program), "-D", data, *[f"--{setting}" for setting in settings]]
+    server = Server("PostgreSQL", [f"{HOST}:{port}"])
+    with (
+        (directory / "log").open("wb") as log,
+        subprocess.Popen(command, user=user, cwd=directory, stderr=log) as process,
+    ):
+        server.processes[server.endpoints[0]] = process
+        try:
+            _wait_until_listening(server, server.endpoints[0], directory / "log")
+            while process.poll() is None:
+                with suppress(psycopg.OperationalError), psycopg.connect(f"postgresql://bench@{HOST}:{port}/postgres"):
+                    break
+                time.sleep(0.1)
+            yield server
+        finally:
+            process.send_signal(signal.SIGQUIT)  # it ends its own processes then

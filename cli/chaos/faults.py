@@ -32,13 +32,17 @@ class Whom(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """A kind of fault: how it begins and ends for a node, or for a client, by its number."""
+    """A kind of fault: how it begins and ends for a node, or for a client, by its number.
+
+    `alone`: it never overlaps with another fault, because ending it needs the other nodes.
+    """
 
     what: str
     whom: Whom
     begin: Callable[[int], object]
     end: Callable[[int], object]
     lasts: tuple[float, float] = (1.0, 3.0)
+    alone: bool = False
 
 
 def choose(kinds: list[Kind], text: str, nodes: int, clients: int) -> list[Kind]:
@@ -117,7 +121,7 @@ class Faults:
             lasts = self._random.uniform(*kind.lasts)
             self._start(kind)
             over = now() + lasts
-            if second is not None:
+            if second is not None and not (kind.alone or second.alone):
                 if successor and kind.whom is Whom.LEADER:
                     self._wait_for_leader(over)  # the second fault begins at this moment
                 else:

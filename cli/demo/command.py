@@ -57,6 +57,8 @@ BAR_S: Final = 0.05
 BARS_ALIVE_S: Final = 3.0
 BARS_BEFORE_S: Final = 1.3
 BARS_AFTER_S: Final = 1.8
+FIRST_GRANT_S: Final = 20
+"""The clients are new processes, which take seconds to start on a busy machine."""
 FRESH_NS: Final = 4_000_000
 """A hold that began less than this ago lasts until the signal has reached the leader: the work takes twice as long."""
 
@@ -221,6 +223,7 @@ class Demo:
             story.say("hold", f"the demo holds {KEEPER!r} with a ttl of {ttl_s:g} s: token {keeper.token}")
             self.contenders.start()
             story.say("compete", f"clients {', '.join(CONTENDERS)} want one lock; its holder writes to a shared file")
+            self._wait_for_first_grant()
             self.began = time.monotonic()
             self._watch_until(self.seconds / 3)
             self._kill()
@@ -231,6 +234,13 @@ class Demo:
             ended_ns = time.monotonic_ns()
             self.ledger.read()
             return self._sum_up(client, keeper, ended_ns)
+
+    def _wait_for_first_grant(self) -> None:
+        deadline = time.monotonic() + FIRST_GRANT_S
+        while not any(record.kind == ENTER for record in self.ledger.read()):
+            if time.monotonic() > deadline:
+                raise ClusterFailed(f"no client gets the lock{self.cluster.ends_of_logs(*self.cluster.nodes)}")
+            time.sleep(0.01)
 
     def _watch_until(self, seconds: float) -> None:
         while (passed := time.monotonic() - self.began) < seconds:
@@ -251,22 +261,16 @@ class Demo:
 
     def _kill(self) -> None:
         self.leader = self.cluster.wait_for_leader()
-        deadline = time.monotonic() + 5
-        while not self._lock_just_acquired():
-            if time.monotonic() > deadline:
-                raise ClusterFailed(f"no client gets the lock{self.cluster.ends_of_logs(*self.cluster.nodes)}")
+        deadline = time.monotonic() + 2  # a busy machine may never show a hold in time
+        while not (held := self._lock_just_acquired()) and time.monotonic() < deadline:
             time.sleep(0.0005)
         before = time.monotonic_ns()
         os.kill(self.cluster.pid_of(self.leader), signal.SIGKILL)
         self.killed_ns = (before, time.monotonic_ns())
         self.cluster.kill(self.leader)
-        holder = next((record for record in reversed(self.ledger.records) if record.kind == ENTER), None)
-        assert holder is not None
-        self.story.say(
-            "kill",
-            f"SIGKILL to node {self.leader}, the leader, while {holder.client} holds token {holder.token}",
-            "red",
-        )
+        last = self.ledger.records[-1]
+        moment = f"{last.client} holds token {last.token}" if held else "the clients compete"
+        self.story.say("kill", f"SIGKILL to node {self.leader}, the leader, while {moment}", "red")
         leader = self.cluster.wait_for_leader(10, other_than=self.leader)
         passed_ms = (time.monotonic_ns() - before) / 1e6
         self.story.say(

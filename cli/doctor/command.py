@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import Any, Final
 
+from ...core.conditions import FAULT, WARNING
 from .. import exit_codes
 from ..options import add_endpoints, add_json, add_request_timeout
 from ..output import colourful, counted, paint, print_json, printable
@@ -13,19 +14,21 @@ from ..parser import Commands, Parser
 from ..status import as_json
 from .findings import findings
 from .looking import look
-from .seen import FAULT, GOOD, WARNING, Finding
+from .seen import GOOD, Finding
 
 SUMMARY = "Say what is wrong with a cluster, as seen from this machine, and how to mend it."
 NOTES = """
-It checks whether the endpoints resolve and answer, belong to one cluster, and know one leader; whether the nodes reach
-each other at all their ports; and releases, clocks, disks and file descriptors. Members that --endpoints does not name
-are asked at their addresses in --cluster.
+It shows the conditions that the nodes report (docs/conditions.md), and checks whether the endpoints resolve and answer,
+belong to one cluster, and know one leader; whether the nodes reach each other at all their ports; and releases, clocks,
+disks and file descriptors. Members that --endpoints does not name are asked at their addresses in --cluster.
 
 Each line is a finding, its cause, and what to do:
 
   fault     something is broken
   warning   everything works, but something may fail later, or could not be checked
   good      nothing is wrong with this
+
+"all is well" means that the cluster can grant, and can lose as many nodes as its size allows.
 
 It changes nothing. Even if no node answers it takes at most three times --request-timeout and some seconds.
 """

@@ -7,9 +7,9 @@ from typing import Final
 from ...client.shared.credentials import credentials_of
 from ...client.status import NodeStatus, ask_status
 from ...core.effects import Role
+from ...core.endpoints import of_role
 from ...transport import sockets
 from ...transport.clock import awake_ns
-from ...transport.endpoints import of_role
 from ...transport.feed import FeedSubscriber
 from ...transport.names import unresolved
 from .seen import Seen

@@ -4,31 +4,16 @@ from typing import Final
 
 from ...client.status import NodeStatus
 from ...core import limits
-from ...transport.guard import SHORT
+from ...core.capacity import format_size
+from ...core.conditions import FAULT, WARNING, Kind, first_of
 from ..output import short
-from .seen import FAULT, GOOD, WARNING, Cluster, Finding, count, size_text
+from .seen import GOOD, Cluster, Finding
 
 CLOCK_RATE_PPM: Final = 2 * limits.CLOCK_RATE_DRIFT_PPM
 """Two clocks may differ by twice what each may be off. Beyond that a lease can end early, or be granted too soon."""
 
 WALL_CLOCK_MS: Final = 1_000
 """Events and logs show wall clocks. With a larger difference their order misleads. Leases do not depend on it."""
-
-JOURNAL_SLOW_US: Final = 50_000
-"""A grant waits for one write on a majority of the nodes. That takes a server's disk 1 to 10 ms; with more than this
-something else keeps the disk busy, or it has no fast sync."""
-
-JOURNAL_STUCK_US: Final = limits.LEADER_STUCK_MS * 1_000 // 3
-"""A leader steps down when nothing is chosen for `LEADER_STUCK_MS`. A median of a third of it makes that likely."""
-
-DISK_LOW: Final = limits.SNAPSHOT_BYTES_MAX
-"""A node that catches up stores a snapshot beside its old state, and that may be this large."""
-
-DISK_FULL: Final = limits.JOURNAL_HELD_BYTES_MAX
-"""The journal may grow by this much within two minutes, while a peer installs a snapshot."""
-
-DESCRIPTORS_SHARE: Final = 0.8
-"""A node refuses connections when it has opened all but its reserve. This share leaves time to raise the limit."""
 
 
 def clocks(cluster: Cluster) -> list[Finding]:
@@ -37,7 +22,7 @@ def clocks(cluster: Cluster) -> list[Finding]:
     rates, walls = {}, {}
     for node in cluster.answered:
         assert node.answer is not None
-        wall_ms = count(node.answer, "wall_clock_ms")
+        wall_ms = node.answer.counter("wall_clock_ms")
         if wall_ms:
             ahead = [wall_ms - (at + cluster.seen.wall_ns) // 1_000_000 for at in (node.answered_ns, node.asked_ns)]
             walls[node.answer.node] = _outside(ahead[0], ahead[1], WALL_CLOCK_MS)
@@ -61,7 +46,7 @@ def _rate(before: NodeStatus, after: NodeStatus) -> float:
     """Return by how many ppm a node's clock certainly runs faster than the one here; 0: it may run at the same rate."""
     assert before.answer is not None
     assert after.answer is not None
-    ran_ns = 1_000 * (count(after.answer, "uptime_us") - count(before.answer, "uptime_us"))
+    ran_ns = 1_000 * (after.answer.counter("uptime_us") - before.answer.counter("uptime_us"))
     longest, shortest = after.answered_ns - before.asked_ns, after.asked_ns - before.answered_ns
     if ran_ns <= 0 or shortest <= 0:  # the node was started again, or does not report its clock
         return 0
@@ -91,50 +76,22 @@ def _direction(ahead_ms: float) -> str:
 
 
 def disks(cluster: Cluster) -> list[Finding]:
-    """Judge how fast the disks are."""
-    found, known = [], []
-    for number, answer in cluster.answers.items():
-        took_us = count(answer, "journal_commit_us")
-        took = f"a write to the journal of node {number} takes {short(took_us / 1e6)}"
-        if took_us >= JOURNAL_STUCK_US:
-            remedy = "repair or replace the disk; with this one the node cannot lead for long"
-            found.append(Finding(FAULT, "disks", took, remedy, number))
-        elif took_us >= JOURNAL_SLOW_US:
-            remedy = "give --data a disk of its own with fast syncs; every grant waits for a majority of the disks"
-            found.append(Finding(WARNING, "disks", took, remedy, number))
-        known += [took_us] if took_us else []
-    return found or ([Finding(GOOD, "disks", f"writes to the journals take {_span(known)}")] if known else [])
-
-
-def space(cluster: Cluster) -> list[Finding]:
-    found, known = [], []
-    for number, answer in cluster.answers.items():
-        free = count(answer, "disk_free_bytes", -1)
-        if free < 0:
-            continue
-        left = f"the disk of node {number} has {size_text(free)} left"
-        if free < DISK_FULL:
-            found.append(Finding(FAULT, "disks", f"{left}; the node ends when it is full", "free some space", number))
-        elif free < DISK_LOW:
-            text = f"{left}; a snapshot can take {size_text(limits.SNAPSHOT_BYTES_MAX)}"
-            found.append(Finding(WARNING, "disks", text, "free some space", number))
-        known.append(free)
-    return found or ([Finding(GOOD, "disks", f"the disks have {size_text(min(known))} or more left")] if known else [])
+    """Say how fast and how full the disks are, unless a condition is about that."""
+    found = []
+    times_us = [took_us for answer in cluster.answers.values() if (took_us := answer.counter("journal_commit_us"))]
+    if times_us and not first_of(cluster.conditions, Kind.DISK_SLOW, Kind.DISK_TOO_SLOW, Kind.ROLE_UNRESPONSIVE):
+        found.append(Finding(GOOD, "disks", f"writes to the journals take {_span(times_us)}"))
+    free = [left for answer in cluster.answers.values() if (left := answer.counter("disk_free_bytes"))]
+    if free and not first_of(cluster.conditions, Kind.DISK_LOW, Kind.DISK_FULL):
+        found.append(Finding(GOOD, "disks", f"the disks have {format_size(min(free))} or more left"))
+    return found
 
 
 def descriptors(cluster: Cluster) -> list[Finding]:
-    found, known = [], 0
-    for number, answer in cluster.answers.items():
-        allowed, taken = count(answer, "descriptors_max"), count(answer, "connections_open")
-        remedy = "raise its limit (LimitNOFILE or `ulimit -Hn`), and restart it"
-        if count(answer, SHORT):
-            text = f"node {number} has no file descriptors left for more clients"
-            found.append(Finding(FAULT, "descriptors", text, remedy, number))
-        elif allowed and taken > DESCRIPTORS_SHARE * allowed:
-            text = f"node {number} has {taken} connections, and may open {allowed} files"
-            found.append(Finding(WARNING, "descriptors", text, remedy, number))
-        known += allowed > 0
-    return found or ([Finding(GOOD, "descriptors", "every node can take more clients")] if known else [])
+    known = any(answer.counter("descriptors_max") for answer in cluster.answers.values())
+    if not known or first_of(cluster.conditions, Kind.NO_DESCRIPTORS, Kind.FEW_DESCRIPTORS):
+        return []
+    return [Finding(GOOD, "descriptors", "every node can take more clients")]
 
 
 def _span(times_us: list[int]) -> str:

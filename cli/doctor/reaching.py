@@ -1,11 +1,12 @@
 """Concludes whether the nodes can be reached from here, and belong together."""
 
 from ...client.status import UNREACHED, NodeStatus
+from ...core.conditions import FAULT, WARNING, Kind
 from ...core.effects import Role
-from ...transport.endpoints import parse
+from ...core.endpoints import parse
 from ...transport.names import host_of
 from ..output import counted
-from .seen import FAULT, GOOD, WARNING, Cluster, Finding, names
+from .seen import GOOD, Cluster, Finding, names
 
 
 def endpoints(cluster: Cluster) -> list[Finding]:
@@ -17,7 +18,9 @@ def endpoints(cluster: Cluster) -> list[Finding]:
     places: dict[int, list[str]] = {}
     for node in cluster.answered:
         assert node.answer is not None
-        places.setdefault(node.answer.node, []).append(node.endpoint)
+        member = cluster.answers.get(node.answer.node)
+        if member is not None and member.incarnation == node.answer.incarnation:
+            places.setdefault(member.node, []).append(node.endpoint)
     found += [
         Finding(
             WARNING,
@@ -30,7 +33,7 @@ def endpoints(cluster: Cluster) -> list[Finding]:
         if len(several) > 1
     ]
     if not found:
-        found.append(Finding(GOOD, "endpoints", f"{counted(len(cluster.answers), 'node')} can be reached from here"))
+        found.append(Finding(GOOD, "endpoints", f"{counted(len(cluster.answered), 'node')} can be reached from here"))
     return found
 
 
@@ -57,6 +60,8 @@ def _unanswered(cluster: Cluster, node: NodeStatus) -> Finding:
     elif node.error.startswith("no answer"):
         text = f"{who}: {node.error}, so the node hangs or a firewall drops packets"
         remedy = f"look into the log of the node, or open port {parse(endpoint)[1]} to this machine"
+    elif "another service key" in node.error:
+        text, remedy = f"{who}: {node.error}", "add the new `service` line to that file, or correct the endpoint"
     else:
         text, remedy = f"{who}: {node.error}", "correct the endpoint: something else listens there"
     return Finding(FAULT, "endpoints", text, remedy, number, endpoint)
@@ -75,9 +80,9 @@ def _unnamed(cluster: Cluster, node: NodeStatus) -> Finding:
 
 
 def identity(cluster: Cluster) -> list[Finding]:
-    if not cluster.answers:
+    first = next((node.answer for node in cluster.answered), None)
+    if first is None:
         return []
-    first, *_ = cluster.answers.values()
     found = []
     for node in cluster.strangers:
         assert node.answer is not None
@@ -85,7 +90,7 @@ def identity(cluster: Cluster) -> list[Finding]:
         text = f"{node.endpoint} belongs to another cluster{same or f', {node.answer.cluster!r}'}"
         others = ", ".join(each.endpoint for each in cluster.answered)
         remedy = f"correct the endpoint: the others ({others}) belong to {first.cluster!r}"
-        found.append(Finding(FAULT, "identity", text, remedy, node.answer.node, node.endpoint))
+        found.append(Finding(FAULT, "identity", text, remedy, node.answer.node, node.endpoint, Kind.TWO_CLUSTERS))
     return found or [Finding(GOOD, "identity", f"all belong to one cluster, {first.cluster!r}")]
 
 

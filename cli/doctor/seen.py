@@ -6,15 +6,12 @@ from functools import cached_property
 from typing import Final
 
 from ...client.status import NodeStatus
-from ...core.wire.requests import StatusAnswer
-
-FAULT: Final = "fault"
-"""Something is broken: a node, an address, a disk, a clock."""
-
-WARNING: Final = "warning"
-"""Everything works, but something is likely to fail later, or could not be checked."""
+from ...core.conditions import FAULT, WARNING
+from ...core.diagnosis import diagnose_cluster, members_among, newest_of
+from ...core.wire.requests import Condition, StatusAnswer
 
 GOOD: Final = "good"
+LEVELS: Final = (FAULT, WARNING, GOOD)
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +42,8 @@ class Finding:
     remedy: str = ""
     node: int = 0
     endpoint: str = ""
+    condition: str = ""
+    """Its name in docs/conditions.md, unless it can be seen only from this machine."""
 
 
 class Cluster:
@@ -69,18 +68,21 @@ class Cluster:
 
     @cached_property
     def answers(self) -> dict[int, StatusAnswer]:
-        """The answer of each node, by its number."""
-        return {node.answer.node: node.answer for node in self.answered if node.answer is not None}
+        """The answer of each member, by its number. A node without a vote can have the same number as one."""
+        answers = [node.answer for node in self.answered if node.answer is not None]
+        return {answer.node: answer for answer in members_among(answers)}
+
+    @cached_property
+    def conditions(self) -> tuple[Condition, ...]:
+        """The conditions of the cluster and its nodes; none if no node answers."""
+        responses = {node.endpoint: node.answer for node in self.seen.nodes if node not in self.strangers}
+        return diagnose_cluster(responses) if self.answered else ()
 
     @cached_property
     def members(self) -> dict[int, str]:
-        """The address of each member in `--cluster`; none if only nodes of the first release answer."""
-        return {member.node: member.endpoint for answer in self.answers.values() for member in answer.members}
-
-    @cached_property
-    def size(self) -> int:
-        """How many members there are, as far as can be known."""
-        return len(self.members) or max(len(self.answers), len(set(self.seen.given)) - len(self.strangers))
+        """The address of each member; none if only nodes of the first release answer."""
+        answers = [node.answer for node in self.answered if node.answer is not None]
+        return {member.node: member.endpoint for member in newest_of(answers).members} if answers else {}
 
     @cached_property
     def silent(self) -> list[int]:
@@ -108,16 +110,3 @@ def names(nodes: Iterable[int]) -> str:
     """
     *others, last = map(str, nodes)
     return f"nodes {', '.join(others)} and {last}" if others else f"node {last}"
-
-
-def count(answer: StatusAnswer, name: str, missing: int = 0) -> int:
-    return next((counter.value for counter in answer.counters if counter.name == name), missing)
-
-
-def size_text(count: int) -> str:
-    """Return a number of bytes for people.
-
-    >>> size_text(300 * 1024 * 1024), size_text(5 * 1024**3)
-    ('300 MiB', '5.0 GiB')
-    """
-    return f"{count / 1024**3:.1f} GiB" if count >= 1024**3 else f"{count // 1024**2} MiB"

@@ -2,60 +2,33 @@
 
 from typing import Final
 
-from ...client.status import ClusterStatus
 from ...core import limits
-from ...core.ballot import quorum
+from ...core.conditions import FAULT, WARNING, Kind, first_of
+from ...core.endpoints import parse
 from ...core.wire.requests import Member
-from ...transport.endpoints import parse
 from ..output import short
-from .seen import FAULT, GOOD, WARNING, Cluster, Finding, count, names, size_text
+from .seen import GOOD, Cluster, Finding, names
 
 SETTLED_US: Final = 10_000_000
 """A node that runs for less than this may not have met its peers yet: it looks for them every five seconds."""
 
-STATE_SHARE: Final = 0.8
-"""Nothing can be added to a full state. This share leaves time to find out who fills it."""
-
 
 def leader(cluster: Cluster) -> list[Finding]:
-    answers, needed = cluster.answers, quorum(cluster.size)
-    if not answers:
+    """Say who leads if all members agree. Otherwise a condition says why they do not."""
+    answers = cluster.answers
+    leaders = {answer.leader for answer in answers.values()}
+    if len(leaders) != 1 or 0 in leaders:
         return []
-    leader = ClusterStatus(tuple(cluster.answered)).leader
-    if not leader and len(answers) < needed:
-        text = f"no leader is known: {len(answers)} of {cluster.size} nodes answer, and {needed} are needed"
-        remedy = "start the others; until then leases cannot be renewed, and holders stop when theirs have run out"
-        return [Finding(FAULT, "leader", text, remedy)]
-    if not leader:
-        text = f"no leader is known, though {len(answers)} of {cluster.size} nodes answer"
-        remedy = "run this again, since an election takes about a second; then check the ports between the nodes"
-        return [Finding(FAULT, "leader", text, remedy)]
-    found = []
-    for number, answer in answers.items():
-        if answer.leader != leader:
-            believes = f"follows node {answer.leader}" if answer.leader else "knows no leader"
-            text = f"node {leader} leads, but node {number} {believes}"
-            remedy = "run this again, since it may be a moment late; then check the ports between the nodes"
-            found.append(Finding(WARNING, "leader", text, remedy, number))
     agree = "" if len(answers) == 1 else f", and {names(answers)} agree"
-    return found or [Finding(GOOD, "leader", f"node {leader} leads{agree}")]
-
-
-def spare(cluster: Cluster) -> list[Finding]:
-    running = len(cluster.answers) + sum(1 for node in cluster.silent if cluster.heard_by(node))
-    needed = quorum(cluster.size)
-    if running != needed or running == cluster.size:
-        return []
-    text = f"only {running} of {cluster.size} nodes run: if one more fails, nothing can be acquired"
-    return [Finding(WARNING, "leader", text, "bring the others back")]
+    return [Finding(GOOD, "leader", f"node {leaders.pop()} leads{agree}")]
 
 
 def peers(cluster: Cluster) -> list[Finding]:
-    settled = {number for number, answer in cluster.answers.items() if count(answer, "uptime_us") >= SETTLED_US}
+    settled = {number for number, answer in cluster.answers.items() if answer.counter("uptime_us") >= SETTLED_US}
     found = []
     for number, answer in cluster.answers.items():
         if answer.members and number not in settled:
-            ran = short(count(answer, "uptime_us") / 1e6)
+            ran = short(answer.counter("uptime_us") / 1e6)
             remedy = "run this again in ten seconds; if it restarts again and again, its log says why"
             found.append(Finding(WARNING, "peers", f"node {number} started {ran} ago", remedy, number))
             continue
@@ -75,7 +48,9 @@ def _between(cluster: Cluster, number: int, member: Member) -> list[Finding]:
         text = f"node {number} cannot connect to node {member.node} at {member.endpoint}, port {ports}"
         remedy = f"open these ports between them, or correct the address in --cluster of node {number}"
         if cluster.answers[number].epoch:  # the log has the addresses now
-            remedy = f"open these ports between them, or replace node {member.node} if it has moved to another address"
+            remedy = (
+                f"open these ports between them, or run `lessor member update {member.node} ENDPOINT` if it has moved"
+            )
         return [Finding(FAULT, "peers", text, remedy, number)]
     back = [each for each in cluster.answers[member.node].members if each.node == number]
     if member.heard or (back and back[0].unreached):
@@ -116,14 +91,8 @@ def progress(cluster: Cluster) -> list[Finding]:
     found = []
     for number, answer in cluster.answers.items():
         behind = newest - answer.applied_upto
-        if behind > limits.JOURNAL_RETAIN_SLOTS:
+        if behind > limits.JOURNAL_RETAIN_SLOTS and not first_of(answer.conditions, Kind.CATCHING_UP):
             text = f"node {number} is {behind} log entries behind: it catches up by a snapshot"
             remedy = "wait, and run this again; if it falls further behind, its disk or network is too slow"
-            found.append(Finding(WARNING, "progress", text, remedy, number))
-        size = count(answer, "state_bytes")
-        if size > STATE_SHARE * limits.STATE_BYTES_MAX:
-            allowed = size_text(limits.STATE_BYTES_MAX)
-            text = f"the state has {size_text(size)} of at most {allowed}; a full one refuses more"
-            remedy = "look for what nobody needs: `lessor ls --all`, `lessor register ls`, `lessor sessions --all`"
             found.append(Finding(WARNING, "progress", text, remedy, number))
     return found

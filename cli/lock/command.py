@@ -38,6 +38,9 @@ until the command has ended. If `lessor lock` is killed, the command is killed, 
 started, nor a command that changed its user. If only `lessor lock` is stopped (SIGSTOP), the command works on, even if
 the lease ends.
 
+macOS: the command survives if `lessor lock` is killed. A process whose parent ended before the lease was lost is not
+stopped. In the foreground of a terminal, SIGINT and SIGQUIT count as typed there, and are not forwarded.
+
 Other users: a command that becomes another user, such as sudo, cannot be stopped. Write
 `sudo lessor lock NAME -- COMMAND`, not `lessor lock NAME -- sudo COMMAND`.
 

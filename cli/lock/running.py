@@ -12,7 +12,7 @@ from .. import exit_codes
 from ..output import short
 from ..surroundings import for_environment
 from .messages import report
-from .processes import Command, processes_visible
+from .processes import Command, why_hidden
 from .signals import FORWARDED, Signals
 
 CHECK_INTERVAL_S: Final = 0.25
@@ -63,12 +63,12 @@ def _supervise(command: Command, lease: Lease, options: argparse.Namespace, sign
             ended = command.kill()
             if not killed:
                 what = f"killed {name}" if ended else f"{name} still runs WITHOUT the lease: {OTHER_USER}"
-                hidden = (
-                    "" if processes_visible() else "; processes that it started may still run: /proc does not show them"
-                )
+                reason = why_hidden()
+                hidden = f"; processes that it started may still run: {reason}" if reason else ""
                 report("lock", f"the lease has ended; {what}{hidden}")
-            killed = True
-        wait_until = now + CHECK_INTERVAL_S if killed else deadline if stopping else deadline - grace
+            # Not at once: `ps` ends with a SIGCHLD, which wakes this loop.
+            killed, deadline = True, now + CHECK_INTERVAL_S
+        wait_until = deadline if stopping else deadline - grace
         received = signals.next(min(CHECK_INTERVAL_S, max(0.01, wait_until - now)))
         if received is None or received.number not in FORWARDED or received.reached_command:
             continue

@@ -8,6 +8,7 @@ from itertools import takewhile
 from typing import Final
 
 from ...client.sync.client import Client, Lease, connect
+from ...client.views import Lapse
 from ...core.errors import LessorError
 from ...core.wire.resources import Mode, Resource
 from .. import exit_codes
@@ -16,6 +17,7 @@ from ..explain import what_is_missing
 from ..names import called
 from ..options import command_of
 from ..output import complain, printable, short
+from ..show import closed_above
 from .messages import report
 from .signals import ENDING, Signals
 
@@ -116,7 +118,7 @@ def _why_waiting(options: argparse.Namespace) -> str:
 
 def _blockers(service: Client, wanted: Sequence[Resource]) -> str:
     """Return who holds the resources, and how many clients wait before this one; "" if nobody blocks them now."""
-    closed_for = 0.0
+    lapses: list[Lapse] = []
     holders: dict[int, str] = {}
     earlier: set[int] = set()
     for resource in wanted:
@@ -129,9 +131,13 @@ def _blockers(service: Client, wanted: Sequence[Resource]) -> str:
                 details = f"token {view.token}" if at.mode == Mode.WRITE else f"{mode(at)}, token {view.token}"
                 holders[view.claim] = f"{name}held by {printable(view.holder)} for {short(view.held_for)} ({details})"
         earlier |= {view.claim for view in takewhile(lambda view: view.holder != service.holder, claims.waiting)}
-        closed_for = max(closed_for, about.closed_for)
-    if not holders and closed_for:
-        return f"closed for {short(closed_for)} after its last lease expired or was broken (lock delay)"
+        if not holders:
+            lapses += filter(None, (about.lapse, *closed_above(service, resource.path).values()))
+    last = max(lapses, key=lambda lapse: lapse.closed_for, default=None)
+    if not holders and last is not None and last.closed_for:
+        if not last.token:  # no lease: the cluster was restored from a backup
+            return f"closed for {short(last.closed_for)}: {printable(last.why)}"
+        return f"closed for {short(last.closed_for)} after its last lease expired or was broken (lock delay)"
     parts = list(holders.values())[:1]
     if len(holders) > 1:
         parts.append(f"{len(holders) - 1} more in the way")

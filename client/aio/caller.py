@@ -1,9 +1,12 @@
 """How a task asks and waits: the bridge between coroutines and the protocol, which the loop's engine runs."""
 
 import asyncio
+import inspect
 import os
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import partial
 from typing import Any, TypeVar
 
 from ...core.wire.commands import FOREVER, Claim
@@ -11,11 +14,13 @@ from ..clock import now_ms
 from ..errors import ClientClosed
 from ..sansio.protocol import Protocol, give_back
 from ..sansio.records import LeaseRecord, Terms
+from ..shared.callbacks import Calls, call
 from ..shared.caller import CLOSE_TIMEOUT_MS, BaseCaller
-from ..shared.fork import leave_to_parent
+from ..shared.fork import check_fork, finalize, leave_to_parent
 from ..shared.process_exit import END_TIMEOUT_MS, end_at_exit
 from ..shared.waiting import Wait
-from .engine import LoopEngine, runs_here
+from .engine import LoopEngine
+from .loop import call_soon, refuse_trio, running_loop, runs_here
 
 T = TypeVar("T")
 
@@ -23,12 +28,26 @@ T = TypeVar("T")
 class Caller(BaseCaller):
     """Asks on behalf of any task of one event loop. The engine is started with the first question."""
 
+    awaits_callbacks = True
+
     def __init__(self, make_protocol: Callable[[], Protocol], request_timeout_ms: int) -> None:
-        """Start without a socket."""
+        """Start without a socket.
+
+        Raises:
+            RuntimeError: trio runs the caller.
+        """
+        refuse_trio()
         super().__init__(make_protocol, request_timeout_ms)
-        self._engine: LoopEngine | None = None
+        self._own_engine: LoopEngine | None = None
+        self._callback_tasks: set[asyncio.Future[Any]] = set()  # the loop holds only weak references to tasks
         self._closing: asyncio.Future[None] | None = None
         self._finalizer: weakref.finalize[..., Any] | None = None
+
+    @property
+    def _engine(self) -> LoopEngine | None:
+        """The engine of this process, once it is started."""
+        check_fork()
+        return self._own_engine
 
     async def ask(
         self,
@@ -91,7 +110,7 @@ class Caller(BaseCaller):
         if self._engine is None or runs_here(self._engine.loop):
             self.do(step)
         else:
-            _call(self._engine.loop, lambda: self.do(step))
+            call_soon(self._engine.loop, lambda: self.do(step))
 
     def give_back(self, record: LeaseRecord) -> None:
         """Release a lease if it is not over, from any thread, without waiting for the answer."""
@@ -101,9 +120,29 @@ class Caller(BaseCaller):
     def release_with(self, entered: object, record: LeaseRecord) -> None:
         """Do nothing: only a thread can be interrupted so that the end of its `with` does not run."""
 
-    def post(self, tell: Callable[[], None]) -> bool:
-        """Have user code called by the event loop."""
-        return self._engine is not None and _call(self._engine.loop, tell)
+    async def sleep(self, seconds: float) -> None:
+        """Suspend the calling task."""
+        await asyncio.sleep(seconds)
+
+    def post(self, calls: Calls) -> bool:
+        """Have the event loop run user code."""
+        return self._engine is not None and call_soon(self._engine.loop, partial(self._run_calls, iter(calls)))
+
+    def _run_calls(self, calls: Iterator[Callable[[], object]]) -> None:
+        for callback in calls:
+            result = call(callback)
+            # a future runs by itself, and whoever returns one from a plain callback does not expect a wait for it
+            if inspect.isawaitable(result) and not asyncio.isfuture(result):
+                task = asyncio.ensure_future(result)
+                self._callback_tasks.add(task)
+                task.add_done_callback(partial(self._callback_done, calls))
+                return
+
+    def _callback_done(self, rest: Iterator[Callable[[], object]], task: "asyncio.Future[Any]") -> None:
+        self._callback_tasks.discard(task)
+        if not task.cancelled():
+            call(task.result)  # logs its error
+        self._run_calls(rest)
 
     def make_event(self) -> asyncio.Event:
         """Return an event for tasks."""
@@ -121,31 +160,23 @@ class Caller(BaseCaller):
         if not runs_here(engine.loop):
             await self._close_elsewhere(engine)
             return
-        if self._closing is None:
-            if engine.ended:
-                return
-            closing = self._closing = engine.loop.create_future()
-            protocol = self.protocol
-
-            def done(_: Any) -> None:
-                engine.loop.call_soon(end)
-
-            def end() -> None:
-                try:
-                    engine.stop()
-                    protocol.end_calls()
-                finally:
-                    _set(closing, None)
-
-            now = protocol.now_ms = now_ms()
-            protocol.close(done, now + CLOSE_TIMEOUT_MS)
-            engine.wake()
-        await asyncio.shield(self._closing)
+        deadline = engine.loop.time() + CLOSE_TIMEOUT_MS / 1000
+        if self._closing is None and not engine.ended:
+            ended = engine.loop.create_future()
+            engine.end_session(CLOSE_TIMEOUT_MS, partial(_set, ended, None))
+            self._closing = asyncio.create_task(_stop_after(ended, engine), name="lessor-close")
+        if self._closing is not None:
+            await asyncio.shield(self._closing)
+        # Callbacks for the last changes would be cancelled if the program ended now. One of them may be the caller.
+        while asyncio.current_task() not in self._callback_tasks and self._callback_tasks:
+            _, pending = await asyncio.wait(self._callback_tasks, timeout=max(0.0, deadline - engine.loop.time()))
+            if pending:
+                break
 
     async def _close_elsewhere(self, engine: LoopEngine) -> None:
         """Close in another loop than that of the client, which may not run any more."""
         engine.retire(CLOSE_TIMEOUT_MS)
-        await asyncio.get_running_loop().run_in_executor(None, engine.join, CLOSE_TIMEOUT_MS / 1000)
+        await running_loop().run_in_executor(None, engine.join, CLOSE_TIMEOUT_MS / 1000)
 
     def begin_end(self) -> None:
         """Begin to end, as the interpreter does."""
@@ -159,19 +190,19 @@ class Caller(BaseCaller):
 
     def _running(self) -> LoopEngine:
         self.check_open()
-        if self._engine is None:
+        if self._own_engine is None:
             self.protocol.now_ms = now_ms()
-            self._engine = LoopEngine(self.protocol)
-            self._finalizer = weakref.finalize(self, LoopEngine.retire, self._engine, END_TIMEOUT_MS)
-            self._finalizer.atexit = False
+            self._own_engine = LoopEngine(self.protocol)
+            self._finalizer = finalize(self, partial(self._own_engine.retire, END_TIMEOUT_MS))
             end_at_exit()
-        elif self._engine.loop is not asyncio.get_running_loop():
+        elif self._own_engine.loop is not running_loop():
             raise ClientClosed("this client belongs to another event loop; connect anew in this one")
-        return self._engine
+        return self._own_engine
 
     def _abandon_engine(self) -> None:
-        leave_to_parent((self._engine, self.protocol))
-        self._engine = self._closing = None
+        leave_to_parent((self._engine, self.protocol, self._callback_tasks))
+        self._own_engine = self._closing = None
+        self._callback_tasks = set()
         if self._finalizer is not None:
             self._finalizer.detach()
 
@@ -192,7 +223,21 @@ class _Event(asyncio.Event):
         if home is None or not home.is_running() or os.getpid() != self._pid or runs_here(home):
             super().set()
         else:
-            _call(home, super().set)
+            call_soon(home, super().set)
+
+
+async def _stop_after(ended: "asyncio.Future[None]", engine: LoopEngine) -> None:
+    """Stop an engine once its session has ended, which takes a bounded time.
+
+    Under anyio, `close` is cancelled again at once if its scope is, and the program may end right after it. Then
+    `asyncio.run` cancels this task and waits for it, so ignoring that keeps the loop alive for the last requests.
+    """
+    while not ended.done():
+        with suppress(asyncio.CancelledError):
+            await asyncio.shield(ended)
+    if not engine.ended:  # else a thread has taken over, and owns the protocol
+        engine.stop()
+        engine.protocol.end_calls()
 
 
 def _set(outcome: "asyncio.Future[Any]", value: Any) -> None:
@@ -204,16 +249,7 @@ def _set(outcome: "asyncio.Future[Any]", value: Any) -> None:
     if runs_here(loop):
         step()
     else:
-        _call(loop, step)
-
-
-def _call(loop: asyncio.AbstractEventLoop, step: Callable[[], object]) -> bool:
-    """Have a step done by a loop, which may run elsewhere, or be closed: then nobody waits for it any more."""
-    try:
-        loop.call_soon_threadsafe(step)
-    except RuntimeError:
-        return False
-    return True
+        call_soon(loop, step)
 
 
 def _told(value: Any) -> Any:

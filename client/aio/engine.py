@@ -5,18 +5,20 @@ there: an event that was not looked for is not told of again. So each turn reads
 after it has sent, since sending may take in what had arrived.
 """
 
-import _thread
 import asyncio
 import logging
-import threading
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
-from ...transport import sockets
+from ...transport import native, sockets
 from .. import clock
 from ..errors import Unavailable
 from ..sansio.protocol import Protocol
+from ..shared import green
 from ..shared.process_exit import has_ended, wait_at_exit
 from ..shared.sockets import FAIL_AGAIN_S, Pump
+from .loop import Readers, call_soon, running_loop, runs_here
 
 log = logging.getLogger(__name__)
 
@@ -31,30 +33,48 @@ class LoopEngine:
             RuntimeError: asyncio runs no loop here.
         """
         self.protocol = protocol
-        try:
-            self.loop = asyncio.get_running_loop()
-        except RuntimeError as error:
-            raise RuntimeError(
-                f"{error}: lessor.aio needs a loop of asyncio; under another one, such as trio's, call the client of "
-                "lessor.connect in a thread"
-            ) from None
+        self.loop = running_loop()
         self.ended = False  # it takes no turns any more
-        self._over = threading.Event()
+        self._over = green.Event()
         self._turning = False
         self._retire_ms = 0
-        self._pump = Pump(protocol, self._watch)
+        self._pump = Pump(protocol, self._watch, self._unwatch)
         self._called = False
-        self._timer: asyncio.TimerHandle | None = None
+        self._readers = Readers(self.loop, self._on_readable)
+        self._timer: asyncio.Handle | None = None
+        self._timer_at = 0.0  # uvloop's handle of a timer that is already due has no `when`
+        self._closing = False
+        self._session_ended = False
 
-    def _watch(self, socket: sockets.Socket) -> None:
+    def _watch(self, descriptor: int) -> None:
         if not self.ended and not self.loop.is_closed():
-            self.loop.add_reader(socket.fileno(), self._turn)
+            self._readers.add(descriptor)
+
+    def _unwatch(self, _descriptor: int) -> None:
+        if not self.ended and not self.loop.is_closed():
+            self._readers.clear()
+            for other in self._pump.descriptors:  # the pump has dropped that one already
+                self._watch(other)
 
     def wake(self) -> None:
         """Have what the protocol has to send be sent in the next turn of the loop."""
         if not self._called and not self.ended and not self.loop.is_closed():
             self._called = True
             self.loop.call_soon(self._turn_as_called)
+
+    def end_session(self, within_ms: int, on_ended: Callable[[], object] = lambda: None) -> None:
+        """Begin to end the session, unless that has begun. If the loop stops first, `retire` finishes it."""
+        if self._closing:
+            return
+        self._closing = True
+
+        def done(_: object) -> None:
+            self._session_ended = True
+            on_ended()
+
+        now = self.protocol.now_ms = clock.now_ms()
+        self.protocol.close(done, now + within_ms)
+        self.wake()
 
     def stop(self) -> None:
         """Close the sockets. What is under way is not waited for."""
@@ -76,9 +96,7 @@ class LoopEngine:
         if self.ended:
             return
         if self.loop.is_running() and not runs_here(self.loop):
-            try:
-                self.loop.call_soon_threadsafe(self._hand_over, within_ms)
-            except RuntimeError:  # it was closed just now
+            if not call_soon(self.loop, partial(self._hand_over, within_ms)):  # it was closed just now
                 self._hand_over(within_ms)
         else:
             self._hand_over(within_ms)
@@ -91,9 +109,7 @@ class LoopEngine:
         self.ended = True
         if self._timer is not None:
             self._timer.cancel()
-        if not self.loop.is_closed():
-            for socket in self._pump.all_sockets():
-                self.loop.remove_reader(socket.fileno())
+        self._readers.clear()
 
     def _hand_over(self, within_ms: int) -> None:
         if self.ended:
@@ -105,16 +121,14 @@ class LoopEngine:
         wait_at_exit(self)
         try:
             # a Thread would take a lock of `threading`, which the collector may have interrupted somebody under
-            _thread.start_new_thread(self._end, (within_ms,))
+            native.start_bare_thread(partial(self._end, within_ms))
         except RuntimeError:  # there is none to be had
             self._end(within_ms)
 
     def _end(self, within_ms: int) -> None:
-        over: list[object] = []
         try:
-            now = self.protocol.now_ms = clock.now_ms()
-            self.protocol.close(over.append, now + within_ms)
-            self._pump.run(lambda: bool(over), within_ms)
+            self.end_session(within_ms)
+            self._pump.run(lambda: self._session_ended, within_ms)
             self.protocol.end_calls()
         except Exception:
             log.exception("the end of a client failed")
@@ -128,6 +142,10 @@ class LoopEngine:
         self._called = False
         self._turn()
 
+    def _on_readable(self, *descriptors: int) -> None:
+        self._pump.signal(descriptors)
+        self._turn()
+
     def _turn(self) -> None:
         if self.ended:
             return
@@ -135,6 +153,8 @@ class LoopEngine:
         try:
             self._take_turn()
         except (KeyboardInterrupt, SystemExit):
+            self._pump.signal(self._pump.descriptors)  # the turn may have consumed their signals
+            self.wake()
             raise
         except BaseException as error:
             with suppress(MemoryError):
@@ -156,31 +176,24 @@ class LoopEngine:
             self.loop.call_later(FAIL_AGAIN_S, self._fail, error)
 
     def _take_turn(self) -> None:
-        packets = self._pump.step(self._pump.receive())
-        for packet in self._pump.send(packets):
+        unsent = self._pump.send(self._pump.step(self._pump.receive()))
+        for packet in unsent:
             self.protocol.not_sent(packet)
         if self.ended:
             return
-        if packets or any(sockets.readable(socket) for socket in self._pump.all_sockets()):
+        if unsent or self._pump.signalled:
             self.wake()
-        self._set_timer(self._pump.wait_ms())
+        else:
+            self._set_timer(self._pump.wait_ms())
 
     def _set_timer(self, wait_ms: int | None) -> None:
         at = None if wait_ms is None else self.loop.time() + wait_ms / 1000
-        if self._timer is not None and (at is None or self._timer.when() > at):
+        if self._timer is not None and (at is None or self._timer_at > at):
             self._timer.cancel()
             self._timer = None
         if at is not None and self._timer is None:  # one that comes too early sets the next
-            self._timer = self.loop.call_at(at, self._ring)
+            self._timer, self._timer_at = self.loop.call_at(at, self._ring), at
 
     def _ring(self) -> None:
         self._timer = None
         self._turn()
-
-
-def runs_here(loop: asyncio.AbstractEventLoop) -> bool:
-    """Return whether a loop is what runs in this thread."""
-    try:
-        return asyncio.get_running_loop() is loop
-    except RuntimeError:
-        return False

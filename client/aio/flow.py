@@ -5,13 +5,14 @@ import weakref
 from typing import Any
 
 from ..shared.flows import numbers
+from .loop import running_loop
 
 _tasks: "weakref.WeakKeyDictionary[asyncio.Task[Any], int]" = weakref.WeakKeyDictionary()
 
 
 def flow_number() -> int:
     """Return the number of the task that runs now, which no other one has had or will have; 0 if there is none."""
-    task = asyncio.current_task()
+    task = asyncio.current_task(running_loop())
     if task is None:
         return 0
     number = _tasks.get(task)

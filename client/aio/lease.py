@@ -3,15 +3,17 @@
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from types import TracebackType
-from typing import Literal, Self
+from typing import Final, Literal, Self
 
 from ...core.wire.results import Released
-from ...core.wire.validation import check
+from ...core.wire.validation import check, check_flag
 from .. import operations
 from ..durations import Duration
 from ..errors import ClientClosed, ServiceBusy, Unavailable
 from ..operations import Ask, Register, T
+from ..plain import plain
 from ..resources import Name
 from ..shared.client import renewal_milliseconds
 from ..shared.lease import BaseLease
@@ -21,6 +23,9 @@ from .caller import Caller
 
 OnLost = Callable[["Lease"], object] | Literal["terminate", "kill"]
 """What is done when a lease is lost: a call, by the event loop; or SIGTERM or SIGKILL to this process."""
+
+KEEPER_POLL_S: Final = 0.005
+"""How often an acquire checks whether its keeper is ready."""
 
 
 class Lease(BaseLease, OfOneProcess):
@@ -57,6 +62,8 @@ class Lease(BaseLease, OfOneProcess):
         The calls are made by the event loop, one after the other, in the order of the changes. An error in one is
         logged. If the lease is over already, the callback is called at once.
 
+        In asyncio, a callback may be a coroutine function. It runs as a task, and the next call waits for its end.
+
         >>> async def example(client):
         ...     told = []
         ...     async with client.lock("x") as lease:
@@ -80,24 +87,29 @@ class Lease(BaseLease, OfOneProcess):
         if self._record.over:
             raise self._is_lost()
 
-    async def release(self) -> bool:
+    async def release(self, *, wait: bool = True) -> bool:
         """Give the lease back; True if it was held until now, False if it had been lost or released before.
 
         The request names the grant by its token, so a late release cannot end the lease of the next holder.
+
+        With `wait=False` the request is sent in the background, and repeated until it succeeds. That saves a round
+        trip, but others, and this client's own next request, may find the lease held for a moment longer.
 
         Raises:
             Unavailable: no answer came. The client counts the lease as released all the same, and keeps trying in the
                 background; until it succeeds, others may see the lease as held.
         """
+        check_flag("wait", wait)
         try:
             self._given_back = True
             if self._is_not_ours():
                 return False
             held = self.held
-            if not self._caller.can_wait():
+            if not (wait and self._caller.can_wait()):
+                self._let_go |= held
                 self._give_back()
                 return held
-            result = await self._caller.ask(lambda done, deadline: self._protocol.release(self._record, done, deadline))
+            result = await self._caller.ask(partial(self._protocol.release, self._own_record))
             return held and isinstance(result, Released)
         except BaseException:
             self._give_back()  # an exception from elsewhere may have come before the request was made
@@ -108,6 +120,22 @@ class Lease(BaseLease, OfOneProcess):
         self._given_back = True
         if not self._is_not_ours():
             self._caller.give_back(self._record)
+
+    async def _wait_for_keeper(self) -> None:
+        """Wait until the keeper renews: the caller may hold the GIL from its first statement on.
+
+        Raises:
+            LeaseLost: the lease was lost meanwhile.
+            Unavailable: the keeper did not start.
+        """
+        assert self._keeper is not None
+        while not self._keeper.ready:
+            self.check()
+            self._keeper.check_starting()
+            if self._record.progress_ms:
+                self.progress()  # the work has not begun, so it cannot be stuck
+            await self._caller.sleep(KEEPER_POLL_S)
+        self.check()
 
     async def shrink(self, count: int) -> None:
         """Keep only `count` units of the semaphore; whoever waits may have the others at once.
@@ -158,7 +186,7 @@ class Lease(BaseLease, OfOneProcess):
         b'step 2'
         """
         self._take_status(await self._asked(operations.update(self._record.claim, data)))
-        self._record.data = data
+        self._record.data = plain(data)
 
     async def write(self, data: bytes, name: Name | None = None, *, version: int | None = None) -> Register:
         """Write the fenced register of `name`, which the lease must cover (None: of the lease's own).
@@ -218,10 +246,13 @@ class Lease(BaseLease, OfOneProcess):
         Raises:
             LeaseLost: it was lost while the body ran, so that some of it was done without the lease.
         """
+        await self._end_body(error, wait=True)
+
+    async def _end_body(self, error: BaseException | None, *, wait: bool) -> None:
         try:
             lost = self._lost_before("the body of `with` had ended")
             with suppress(Unavailable, ServiceBusy, ClientClosed):
-                await self.release()  # else it ends by itself with its ttl or its session; the guarded work is done
+                await self.release(wait=wait)  # else it ends by itself with its ttl or its session; the work is done
         except BaseException:
             self._give_back()
             raise

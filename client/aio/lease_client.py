@@ -30,6 +30,7 @@ from .caller import Caller
 from .flow import flow_number
 from .lease import Lease, OnLost
 from .lock import Lock
+from .loop import running_loop  # asyncio only
 from .model import Model
 from .queries import Queries
 from .watch import Watches
@@ -37,6 +38,8 @@ from .watch import Watches
 
 class LeaseClient(BaseClient, Queries, Model, Watches):
     """A client without recipes. All tasks of an event loop may use it."""
+
+    _caller: Caller
 
     def __init__(
         self,
@@ -104,11 +107,13 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
         progress_timeout: Duration | None = None,
         on_lost: OnLost | None = None,
         keeper: Literal["process"] | None = None,
+        wait_for_release: bool = True,
         cancel_on_loss: bool = False,  # asyncio only
     ) -> Lock:
         """Return a lock for `async with`, which waits for its turn and returns the lease.
 
-        It also has `acquire` and `release`, as locks of `threading` do. The arguments are those of `Client.acquire`.
+        It also has `acquire` and `release`, as locks of `threading` do, and it decorates functions. The arguments are
+        those of `Client.acquire`. With `wait_for_release=False` it releases as `Lease.release(wait=False)` does.
 
         With `cancel_on_loss` the task that runs the body is cancelled when the lease is lost, and the `async with`
         raises LeaseLost.
@@ -121,6 +126,7 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
         """
         how: dict[str, Any] = {"data": data, "holder": holder, "detached": detached, "auto_renew": auto_renew}
         how |= {"max_hold": max_hold, "progress_timeout": progress_timeout, "on_lost": on_lost, "keeper": keeper}
+        check_flag("wait_for_release", wait_for_release)
         check_flag("cancel_on_loss", cancel_on_loss)  # asyncio only
         arguments = {"name": resources_of(name), "ttl": ttl, "timeout": timeout, **how}
         self._wish(**arguments, begins=False)  # what is wrong is refused here, and not where it is entered
@@ -129,6 +135,7 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
             self._acquire,
             self._is_held,
             arguments,
+            wait_for_release=wait_for_release,
             cancel_on_loss=cancel_on_loss,  # asyncio only
         )
 
@@ -250,8 +257,8 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
             on_lost: what to do when the lease is lost: a function, called with the lease by the event loop; or
                 "terminate" or "kill" for this process.
             keeper: "process": a helper process renews the lease too, for work that holds the GIL for longer than the
-                ttl. With `on_lost` "terminate" or "kill" it also sends the signal. It takes a tenth of a second to
-                start.
+                ttl. With `on_lost` "terminate" or "kill" it also sends the signal. The call returns once the
+                keeper renews, which takes a few tenths of a second. It needs a POSIX system.
 
         Raises:
             AcquireTimeout: it was not granted in time.
@@ -329,7 +336,7 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
         >>> run(example)
         True True
         """
-        check_on_lost(on_lost)
+        check_on_lost(on_lost, awaited=True)
         read_ticket = read_ticket_text(ticket)
         terms = checked_terms(
             read_ticket.ttl_ms, auto_renew=auto_renew, max_hold=max_hold, progress_timeout=progress_timeout
@@ -428,7 +435,7 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
         The client goes on with a new session. It learns of the end when it sends something. `close` is not reported.
 
         Raises:
-            BadRequest: it is not callable.
+            BadRequest: it is not callable, or this client cannot run it.
 
         >>> async def example(client):
         ...     client.on_session_end(lambda why: print("the session ended:", why))
@@ -469,7 +476,7 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
         >>> run(example)
         True
         """
-        check_on_lost(on_lost)
+        check_on_lost(on_lost, awaited=True)
         protocol = self._caller.protocol
 
         def take(found: list[LeaseRecord]) -> list[Lease]:
@@ -500,6 +507,7 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
         Raises:
             ClientClosed: it was closed.
         """
+        running_loop()  # asyncio only
         self._caller.check_open()
         return self
 
@@ -521,11 +529,22 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
         wish = self._wish(**arguments)
 
         def take(outcome: Any) -> Lease:
-            if isinstance(refused(outcome), Denied):  # without any time to wait
+            if type(outcome) is not LeaseRecord and isinstance(refused(outcome), Denied):  # without any time to wait
                 raise AcquireTimeout(f"{shown(wish.claim.resources)} is not free{outcome.why and f': {outcome.why}'}")
             return self._kept(outcome, wish, keep)
 
-        lease: Lease = await self._caller.acquire(wish.claim, wish.terms, take, wait)
+        lease: Lease = await self._claim(wish, take, wait)
+        return lease
+
+    async def _claim(self, wish: Wish, take: Callable[[Any], Lease | None], wait: Wait | None = None) -> Any:
+        """Return what `take` makes of the outcome, once the keeper of the lease, if any, is ready."""
+        lease = await self._caller.acquire(wish.claim, wish.terms, take, wait)
+        if lease is not None and wish.keeper is not None:
+            try:
+                await lease._wait_for_keeper()  # noqa: SLF001 - a part of the client
+            except BaseException:
+                lease._give_back()  # noqa: SLF001 - a part of the client
+                raise
         return lease
 
     async def _is_held(self, resources: Sequence[Resource]) -> bool:
@@ -542,7 +561,7 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
         def take(outcome: Any) -> Lease | None:
             return None if isinstance(refused(outcome), Denied) else self._kept(outcome, wish, keep)
 
-        lease: Lease | None = await self._caller.acquire(wish.claim, wish.terms, take)
+        lease: Lease | None = await self._claim(wish, take)
         return lease
 
     def _kept(self, record: Any, wish: Wish, keep: Callable[[Lease], object] | None) -> Lease:

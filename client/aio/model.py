@@ -5,11 +5,12 @@ Each method sends what `operations` or `holders` says, and returns what that mak
 
 from collections.abc import Callable
 
-from .. import access, holders, operations
+from .. import access, holders, operations, purging
 from ..access import KeyRule
 from ..durations import Duration, ttl_milliseconds
 from ..holders import Steps
 from ..operations import Ask, Events, Namespace, Pinned, Register, RegisterView, Semaphore, Session, T, Transaction
+from ..plain import plain
 from ..resources import Name, path_of
 
 
@@ -118,7 +119,9 @@ class Model:
         True
         True
         """
-        held = await self._walk(holders.claim(self.namespace, path_of(name), holder, ttl_milliseconds(duration), data))
+        held = await self._walk(
+            holders.claim(self.namespace, path_of(name), plain(holder), ttl_milliseconds(duration), data)
+        )
         return held.token
 
     async def extend(self, name: Name, holder: str, duration: Duration) -> int:
@@ -127,7 +130,9 @@ class Model:
         Raises:
             NotHeldError: the holder does not hold it.
         """
-        held = await self._walk(holders.extend(self.namespace, path_of(name), holder, ttl_milliseconds(duration)))
+        held = await self._walk(
+            holders.extend(self.namespace, path_of(name), plain(holder), ttl_milliseconds(duration))
+        )
         return held.token
 
     async def revoke(self, name: Name, holder: str) -> bool:
@@ -136,7 +141,7 @@ class Model:
         Raises:
             NotHeldError: somebody else holds it.
         """
-        return await self._walk(holders.revoke(self.namespace, path_of(name), holder))
+        return await self._walk(holders.revoke(self.namespace, path_of(name), plain(holder)))
 
     async def check_holder(self, name: Name, holder: str) -> int:
         """Return the token of the holder's lease (Juju's Token.Check).
@@ -144,7 +149,7 @@ class Model:
         Raises:
             NotHeldError: the holder does not hold it.
         """
-        found = await self._walk(holders.check(self.namespace, path_of(name), holder))
+        found = await self._walk(holders.check(self.namespace, path_of(name), plain(holder)))
         return found.token
 
     async def create_namespace(
@@ -224,7 +229,7 @@ class Model:
         """Remove a namespace; with `force` also what is in it.
 
         Raises:
-            NoSuchNamespace: it was not created.
+            NoSuchNamespace: it was not created, and is empty.
             NamespaceInUse: it is not empty.
         """
         await self._run(operations.drop_namespace(name, force=force))
@@ -259,6 +264,24 @@ class Model:
     async def erase_register(self, name: Name, token: int, *, version: int | None = None) -> bool:
         """Remove the fenced register of a name; False if there was none. The errors are those of `write_register`."""
         return await self._run(operations.erase_register(self.namespace, name, token, version))
+
+    async def purge_registers(self, name: Name, *, below: bool = False, version: int | None = None) -> int:
+        """Erase the register of a name without a lease, with `below` also all under it; return how many there were.
+
+        This works while the state is full. Many registers take several requests: after an error, call it again.
+
+        Raises:
+            NotAllowed: the key of this client may not manage the name.
+            VersionConflict: a single register has another version than `version`; nothing was erased.
+
+        >>> async def example(client):
+        ...     async with client.lock("jobs") as lease:
+        ...         _ = await lease.write(b"done", ("jobs", "7"))
+        ...     print(await client.purge_registers("jobs", below=True))
+        >>> run(example)
+        1
+        """
+        return await self._walk(purging.purge_registers(self.namespace, path_of(name), below=below, version=version))
 
     async def transact(self, transaction: Transaction) -> None:
         """Carry out a transaction: all of it, or nothing.
@@ -374,6 +397,7 @@ class Model:
         sessions: int | None = None,
         claims: int | None = None,
         requests: int | None = None,
+        bytes: int | None = None,  # noqa: A002 - named like the other quotas
     ) -> bool:
         """Let a client with this public key connect, and give the keys of a name a right; False if nothing changed.
 
@@ -386,6 +410,7 @@ class Model:
             sessions: how many sessions the clients of this name may have open together. None: as before; 0: any number.
             claims: how many leases they may hold and wait for together, in the same way.
             requests: how many requests a second they may send together, in the same way.
+            bytes: how much they may store together. 0: a quarter of the state if they have any other quota.
 
         Raises:
             NotAllowed: the key of this client may not operate the cluster.
@@ -399,7 +424,7 @@ class Model:
         [('ann', (KeyRight(right='hold', namespace='reports', path=('nightly',)),))]
         True []
         """
-        return await self._run(access.allow(name, key, right, namespace, under, (sessions, claims, requests)))
+        return await self._run(access.allow(name, key, right, namespace, under, (sessions, claims, requests, bytes)))
 
     async def revoke_key(
         self,

@@ -15,8 +15,9 @@ from ..errors import ClientClosed, ServiceBusy, Unavailable
 from ..resources import Name
 from ..sansio.watch import READ_S, RETRY_S, Course, Told
 from ..shared.feed import Feed
-from ..shared.fork import leave_to_parent, start_anew_after_fork
+from ..shared.fork import check_fork, finalize, leave_to_parent, start_anew_after_fork
 from .caller import Caller
+from .loop import Readers, running_loop
 
 
 class _Closed(Exception):
@@ -35,6 +36,7 @@ class Watch:
         self._caller = caller
         self._course = course
         self._feed: Feed | None = None
+        self._readers: Readers | None = None
         self._closed = False
         self._over: BaseException | None = None
         self._interrupt: Callable[[Any], None] | None = None
@@ -67,7 +69,9 @@ class Watch:
             BadRequest: the name is invalid.
             ClientClosed: the client was closed.
         """
-        until = None if timeout is None else asyncio.get_running_loop().time() + milliseconds(timeout) / 1000
+        check_fork()
+        now = running_loop().time()
+        until = None if timeout is None else now + milliseconds(timeout) / 1000
         async with self._reading:
             try:
                 return await self._next(until)
@@ -80,15 +84,17 @@ class Watch:
 
     def _end(self, error: BaseException | None) -> None:
         """Close the watch; the reader gets the error."""
+        check_fork()
         if self._closed:
             return
         self._closed, self._over = True, error
         if self._interrupt is not None:
             self._interrupt(_Closed())
         self._news.set()
+        if self._readers is not None:
+            self._readers.clear()
         feed, self._feed = self._feed, None
         if feed is not None and self._finalizer is not None and self._finalizer.detach():  # else it was collected
-            asyncio.get_running_loop().remove_reader(feed.fileno())
             _leave(feed)
 
     def _start_anew(self) -> None:
@@ -97,7 +103,7 @@ class Watch:
             leave_to_parent(self._feed)
         if self._finalizer is not None:
             self._finalizer.detach()
-        self._feed = self._interrupt = self._finalizer = None
+        self._feed = self._readers = self._interrupt = self._finalizer = None
         self._news, self._reading = asyncio.Event(), asyncio.Lock()
 
     def __aiter__(self) -> Self:
@@ -117,6 +123,7 @@ class Watch:
         Raises:
             Unavailable, ServiceBusy, BadRequest: as `Client.acquire`.
         """
+        check_fork()
         async with self._reading:
             try:
                 self._open()
@@ -180,13 +187,12 @@ class Watch:
         """Wait for the feed. Only this method reads its descriptor."""
         if feed.readable:
             return
-        loop = asyncio.get_running_loop()
-        loop.add_reader(feed.fileno(), self._news.set)
+        readers = self._readers = Readers(asyncio.get_running_loop(), lambda *_: self._news.set())
+        readers.add(feed.fileno())
         try:
             await self._wait(until)
         finally:
-            if not self._closed:
-                loop.remove_reader(feed.fileno())
+            readers.clear()
 
     async def _wait(self, until: float) -> None:
         try:
@@ -202,8 +208,7 @@ class Watch:
             raise self._over or _Closed
         if self._feed is None:
             self._feed = Feed(self._caller, self._course)
-            self._finalizer = weakref.finalize(self, _leave, self._feed)
-            self._finalizer.atexit = False
+            self._finalizer = finalize(self, functools.partial(_leave, self._feed))
         return self._feed
 
 

@@ -14,8 +14,8 @@ from ...core import limits
 from ...core.errors import LessorError
 from ...core.value import value
 from ...core.wire.commands import FOREVER, Cancel, Claim, Operation, Ping
-from ...core.wire.resources import Mode
-from ...core.wire.results import FREE, Cancelled, ClaimPhase, ClaimStatus, Pong
+from ...core.wire.resources import OBSERVE
+from ...core.wire.results import FREE, GONE, HELD, Cancelled, ClaimStatus, Pong
 from ...core.wire.wording import in_words
 from ..errors import AcquireTimeout, ClientClosed, Unavailable
 from ..states import Loss
@@ -41,6 +41,7 @@ class Hooks:
     why: Callable[[Call], str]  # says why a request has no result
     on_pong: Callable[[Pong], None]
     on_claim_answered: Callable[[], None]
+    doubt: Callable[[int], None]  # has the service asked about a waiting claim soon
 
 
 class Acquires:
@@ -59,6 +60,7 @@ class Acquires:
         self._leases = leases
         self._hooks = hooks
         self._under_way: dict[int, Acquire] = {}
+        self._unknown = 0  # the highest claim that was reported while it was not known to wait
 
     def every(self) -> list[Acquire]:
         """Return every acquire that has not ended."""
@@ -74,7 +76,7 @@ class Acquires:
         auto_renew: bool = True,
     ) -> Acquire:
         """Begin to acquire; `on_done` gets the LeaseRecord, a Denied, or an error."""
-        if operation.wait_ms and operation.resources[0].mode == Mode.OBSERVE:
+        if operation.wait_ms and operation.resources[0].mode == OBSERVE:
             # so that its claim can only end because the name is free
             operation = replace(operation, wait_ms=FOREVER)
         acquire = Acquire(operation, on_done, deadline_ms, terms if auto_renew else replace(terms, auto_renew=False))
@@ -152,6 +154,7 @@ class Acquires:
 
     def replaced(self) -> None:
         """Take note that another cluster answers, in which this client has no claims."""
+        self._unknown = 0
         for acquire in self._under_way.values():
             asked = acquire.call is not None and acquire.call.indefinite
             acquire.ghost = acquire.ghost or bool(acquire.claim) or asked
@@ -176,17 +179,21 @@ class Acquires:
 
     def _claimed(self, acquire: Acquire, result: Any) -> None:
         if isinstance(result, ClaimStatus):
-            if result.phase == ClaimPhase.GONE:
+            if result.phase == GONE:
                 # for an observer: the name is free, or it may not wait
                 self._finish(acquire, replace(result, why=in_words(result)))
             elif acquire.finished or acquire.withdrawing:
                 self._withdraw_claim(acquire, result.claim)
-            elif result.phase == ClaimPhase.HELD:
+            elif result.phase == HELD:
                 self._granted(acquire, result)
             else:
                 acquire.claim = result.claim
                 acquire.waiters_ahead = result.waiters_ahead
                 self.waiting[result.claim] = acquire
+                if result.claim <= self._unknown or (acquire.call is not None and acquire.call.left > 1):
+                    # The claim may have been granted since this response was made: its notice came first, or was lost
+                    # with the old leader while a retry got the stored response.
+                    self._hooks.doubt(result.claim)
         elif acquire.ghost:
             self._finish(acquire, Unavailable(f"{_name(acquire)}: the session ended meanwhile", indefinite=True))
         else:
@@ -197,10 +204,11 @@ class Acquires:
         """Take the new state of a claim, which may belong to another client."""
         acquire = self.waiting.get(status.claim)
         if acquire is None:
+            self._unknown = max(self._unknown, status.claim)
             return
-        if status.phase == ClaimPhase.HELD:
+        if status.phase == HELD:
             self._granted(acquire, status)
-        elif status.phase == ClaimPhase.GONE:
+        elif status.phase == GONE:
             del self.waiting[status.claim]
             if acquire.observes and not acquire.withdrawing:
                 # its session is alive and its claim has no timeout, so only a free name ends it; the push that said so

@@ -34,6 +34,9 @@ class Verdict(enum.Enum):
     RESTORED = "the service came back in an earlier state"
 
 
+OURS: Final = Verdict.OURS
+
+
 class Origin:
     """The cluster that is known, and the nodes that know that it is asked for."""
 
@@ -70,6 +73,9 @@ class Origin:
             announced: whether no sending of the request went without an announcement.
             leapt: whether the lease clock is further than it can be.
         """
+        if cluster == self.cluster != 0 and clock_ms >= asked_at_ms:
+            self._unnamed = 0
+            return OURS
         if cluster and self.cluster not in (0, cluster):
             verdict = Verdict.REPLACED
         elif clock_ms < asked_at_ms:

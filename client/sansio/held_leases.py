@@ -40,6 +40,9 @@ STALL_MS = 500
 RETRY_SHARE = 20
 """A renewal that the service was too busy for is sent again after the ttl divided by this."""
 
+RENEWAL_STEPS = 100
+"""Renewals begin at multiples of the ttl divided by this, so that many leases share packets and log entries."""
+
 Ask = Callable[[Operation, Callable[[Any], None], int | None], Any]
 
 
@@ -358,7 +361,8 @@ class Leases:
 
     def _schedule(self, lease: LeaseRecord) -> None:
         # after a third of the ttl there is time for two more tries; the jitter spreads the renewals of many leases
-        lease.renew_at_ms = self._calls.now_ms + int(lease.ttl_ms / 3 * (0.9 + 0.1 * self._luck()))
+        due_ms = self._calls.now_ms + int(lease.ttl_ms / 3 * (0.93 + 0.07 * self._luck()))
+        lease.renew_at_ms = due_ms - due_ms % (lease.ttl_ms // RENEWAL_STEPS or 1)
 
 
 def _safe_until_ms(lease: LeaseRecord, granted_ms: int) -> int:

@@ -37,6 +37,9 @@ class Targets:
         if named in self._own:
             self._wanted = 0
             return named
+        if leader == self._wanted and told_by == self._sent_to != named and told_by not in self._own:
+            self._sent_to = named  # another node has moved to the leader's address, and knows better
+            return named
         if leader != self._wanted:
             self._wanted, self._others = leader, set()
         self._others.add(told_by)

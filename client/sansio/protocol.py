@@ -6,7 +6,7 @@ It is told what happened and what time it is, and says what to send and when to 
 """
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 from ...core.errors import LessorError
 from ...core.wire.commands import (
@@ -42,6 +42,8 @@ from .takeover import Attaching, Heritage, Recovery, SessionTicket, parted
 
 __all__ = ["NOT_HELD", "WITHDRAW_GRACE_MS", "Acquire", "LeaseRecord", "LeaseState", "Protocol", "Terms"]
 
+_RETRIED: Final = (ServiceBusy, Unavailable)
+
 
 class Protocol:
     """A client of the service, as a function of messages and time."""
@@ -57,6 +59,7 @@ class Protocol:
         ticket: SessionTicket | None = None,
         *,
         auto_ping: bool = True,
+        probe: bool = False,
     ) -> None:
         """Start with no session; one is opened when it is first needed.
 
@@ -69,10 +72,11 @@ class Protocol:
             namespace: of the session: its settings are those of its namespace.
             ticket: of a session to be taken over, instead of opening one.
             auto_ping: whether to keep the session alive without being asked to.
+            probe: whether to check that the endpoints belong to one cluster; see `take_unused`.
         """
         self._namespace = namespace
         hooks = Hooks(self._notice, self._session_ended, lambda: self._pings.ask_soon(), self.fail_all, self._replaced)  # noqa: PLW0108 - it is made later
-        self._calls = Calls(endpoints, luck, hooks)
+        self._calls = Calls(endpoints, luck, hooks, probe=probe)
         self.closed = False
         self.session: Session | None = None
         self.session_timeout_ms = session_timeout_ms
@@ -92,9 +96,17 @@ class Protocol:
         self._attaching: Attaching | None = None
         self._inherited: list[LeaseRecord] = []
         self._closing: Call | None = None
+        self._releasing: set[int] = set()  # the tokens of detached leases whose release is not confirmed yet
         self._ends = Ends(self._leases, self.call, self.release, self._give_back)
         acquire_hooks = AcquireHooks(
-            self.call, self._cancel, self._give_back, self._forget, self._why, self._ponged, self._claim_answered
+            self.call,
+            self._cancel,
+            self._give_back,
+            self._forget,
+            self._why,
+            self._ponged,
+            self._close_if_settled,
+            lambda claim: self._pings.doubt(claim),  # noqa: PLW0108 - it is made later
         )
         self._acquires = Acquires(self._calls, self._leases, acquire_hooks)
         self._pings = Pings(
@@ -161,7 +173,11 @@ class Protocol:
 
     def ask(self, operation: Operation, on_done: Callable[[Any], None], deadline_ms: int | None) -> None:
         """Send any request of a user. Leases of this client that it may end do not count as held from now on (P3)."""
-        self._ends.ask(operation, on_done, deadline_ms)
+        by_foreign_token = isinstance(operation, Release | Renew) and self._leases.find(operation.token) is None
+        if by_foreign_token and (conflict := self._calls.probes.conflict()):
+            on_done(Unavailable(conflict, indefinite=False))  # the token may be of either cluster
+        else:
+            self._ends.ask(operation, on_done, deadline_ms)
 
     def acquire(
         self,
@@ -203,11 +219,15 @@ class Protocol:
             return
 
         def done(result: Any) -> None:
-            if isinstance(result, ServiceBusy | Unavailable):
+            if isinstance(result, _RETRIED):
                 result.indefinite = True  # it is sent again
                 self._give_back(lease.token)
+            else:
+                self._release_ended(lease.token)
             on_done(result)
 
+        if lease.detached:
+            self._releasing.add(lease.token)
         self._leases.let_go(lease, "released")
         self.call(Release(lease.token), done, deadline_ms)
 
@@ -215,10 +235,17 @@ class Protocol:
         """Release a grant that nobody wants, and try again whenever the service is too busy."""
 
         def done(result: Any) -> None:
-            if isinstance(result, ServiceBusy | Unavailable):
+            if isinstance(result, _RETRIED):
                 self._begin_later(Release(token), done)
+            else:
+                self._release_ended(token)
 
         self.call(Release(token), done, None)
+
+    def _release_ended(self, token: int) -> None:
+        if token in self._releasing:
+            self._releasing.remove(token)
+            self._close_if_settled()
 
     def _give_up(self, lease: LeaseRecord) -> None:
         """Release a lease that was lost here, but not one that another client has taken over."""
@@ -232,7 +259,7 @@ class Protocol:
 
     def _cancel(self, claim: int, on_done: Callable[[Any], None]) -> None:
         def done(result: Any) -> None:
-            if isinstance(result, ServiceBusy | Unavailable):
+            if isinstance(result, _RETRIED):
                 self._begin_later(Cancel(claim), done)
             else:
                 on_done(result)
@@ -335,10 +362,11 @@ class Protocol:
             self._begin(closing)
 
     def _unsettled(self) -> bool:
-        """Whether a detached claim may be granted that would outlive the session, so that closing must wait for it."""
-        return any(isinstance(call.operation, Claim) and call.operation.detached for call in self._calls.under_way())
+        """Whether closing must wait for a detached claim or its release, since the claim would outlive the session."""
+        claims = (call.operation for call in self._calls.under_way() if isinstance(call.operation, Claim))
+        return bool(self._releasing) or any(claim.detached for claim in claims)
 
-    def _claim_answered(self) -> None:
+    def _close_if_settled(self) -> None:
         if self._closing is not None and not self._unsettled() and self._forget(self._closing):
             self._begin(self._closing)
 
@@ -402,7 +430,15 @@ class Protocol:
 
     def take_output(self) -> list[Packet]:
         """Return the packets to send now; requests of many callers share a packet."""
+        if self._blocked and (conflict := self._calls.probes.conflict()):
+            for call in [call for call in self._blocked if call.needs_one_cluster]:
+                if self._forget(call):
+                    call.on_done(Unavailable(conflict, indefinite=call.indefinite))
         return self._calls.take_output()
+
+    def take_unused(self) -> list[str]:
+        """Return the endpoints whose connections are to be closed, without a call of `disconnected`."""
+        return self._calls.probes.take_unused(self.target)
 
     def wake_at_ms(self) -> int | None:
         """Return when to call `tick` next; None if only an event matters.

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, Final
 
 from ...core.value import value
 from ...core.wire.commands import Claim
@@ -12,6 +12,8 @@ from ..states import LeaseState, Loss
 from .requests import Call
 
 __all__ = ["Acquire", "LeaseRecord", "LeaseState", "Terms", "granted"]
+
+_OVER: Final = (LeaseState.LOST, LeaseState.RELEASED)
 
 
 @value
@@ -63,7 +65,7 @@ class LeaseRecord:
     @property
     def over(self) -> bool:
         """Whether it has been lost or released."""
-        return self.state is LeaseState.LOST or self.state is LeaseState.RELEASED
+        return self.state in _OVER
 
     @property
     def kept_alive(self) -> bool:
@@ -124,20 +126,19 @@ class Waiting:
 def granted(acquire: Acquire, status: ClaimStatus, session: int) -> LeaseRecord:
     """Return the record of a lease that was granted."""
     claim = acquire.operation
-    free = (replace(claim.resources[0], count=status.units),) if status.units else ()
-    return LeaseRecord(
-        namespace=claim.namespace,
-        path=claim.resources[0].path,
-        resources=free or claim.resources,
-        holder=claim.holder,
-        data=claim.data,
-        claim=status.claim,
-        token=status.token,
-        ttl_ms=status.ttl_ms,  # the namespace may have one for those who ask for none
-        bound_ms=status.hold_until_ms,
-        expires_at_ms=status.expires_at_ms,
-        pinned=status.pinned,
-        auto_renew=acquire.terms.auto_renew,
-        detached=claim.detached,
-        session=session,
+    lease = LeaseRecord(  # by position, which takes half the time
+        claim.namespace,
+        claim.resources[0].path,
+        claim.holder,
+        claim.data,
+        status.claim,
+        status.token,
+        status.ttl_ms,  # the namespace may have one for those who ask for none
+        status.expires_at_ms,
+        acquire.terms.auto_renew,
+        claim.detached,
+        session,
     )
+    lease.resources = (replace(claim.resources[0], count=status.units),) if status.units else claim.resources
+    lease.bound_ms, lease.pinned = status.hold_until_ms, status.pinned
+    return lease

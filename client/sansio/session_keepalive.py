@@ -1,7 +1,7 @@
 """The pings of one client's session, without any I/O. They also ask about its claims, since a push may be lost.
 
 Laws it keeps:
-- every ping asks about waiting claims, and so does one that is sent at once on a new connection or to a new leader;
+- every ping asks about waiting claims. On a new connection or with a new leader, all of them are asked about at once;
 - if the user pings by hand, none is sent by itself, except while a claim waits;
 - every `LOOK_PINGS`-th ping, and one on a new connection or to a new leader, also asks about leases that are held. So a
   client learns of a broken or taken over lease even if the push was lost.
@@ -69,6 +69,7 @@ class Pings:
         self._count = 0
         self._turns = [0, 0]
         self._look = False
+        self._doubted: dict[int, None] = {}  # waiting claims whose grant may have been announced in vain
 
     def session_begins(self) -> None:
         """Begin to count."""
@@ -78,7 +79,17 @@ class Pings:
     def ask_soon(self) -> None:
         """Ask about the claims on a new connection, since pushes may have been lost with the old one."""
         self._look = True
-        if (self._waiting or self._held()) and self.call is None:
+        self._doubted = dict.fromkeys(self._waiting)
+        self._hurry()
+
+    def doubt(self, claim: int) -> None:
+        """Ask about a waiting claim soon, since its state may be outdated."""
+        self._doubted[claim] = None
+        self._hurry()
+
+    def _hurry(self) -> None:
+        """Ping now if there is something to ask. A ping in flight was composed too early: another one follows it."""
+        if self.call is None and (self._doubted or (self._look and self._held())):
             self.at_ms = self._calls.now_ms
             self._calls.wake_by(self.at_ms)
 
@@ -86,6 +97,7 @@ class Pings:
         """Send a ping, if it is time."""
         if self.call is not None or self._calls.now_ms < self.at_ms:
             return
+        doubted, self._doubted = [claim for claim in self._doubted if claim in self._waiting], {}
         if not self._auto and not self._waiting:
             self.session_begins()  # look again later
             return
@@ -98,13 +110,16 @@ class Pings:
             self._look = False
             self._look_at_outlived()
         # a session with more waiting claims than fit into a ping asks about them in turns
-        waiting = self._in_turn(0, list(self._waiting), limits.CLAIMS_PER_PING_MAX - len(held))
+        room = limits.CLAIMS_PER_PING_MAX - len(held)
+        waiting = doubted[:room] or self._in_turn(0, list(self._waiting), room)
+        self._doubted = dict.fromkeys(doubted[room:])
 
         def done(result: Any) -> None:
             self.call = None
             self.session_begins()
             if isinstance(result, Pong):
                 self.take(result, held)
+                self._hurry()
 
         self.call = Call(Ping((*waiting, *[lease.claim for lease in held])), done, None)
         self._calls.begin(self.call)

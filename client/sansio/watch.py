@@ -14,6 +14,7 @@ from ...core.wire.events import Event
 from ...core.wire.validation import check, check_flag
 from .. import operations
 from ..operations import Ask, Events
+from ..plain import plain
 from ..resources import Name, path_of
 
 
@@ -54,6 +55,7 @@ class Course:
 
     def __init__(self, namespace: str, name: Name | None, since: int | None, *, below: bool) -> None:
         """Begin after revision `since`; None: now."""
+        since = plain(since)
         self.namespace = "" if name is None else namespace
         self.path = () if name is None else path_of(name)
         check_flag("below", below)

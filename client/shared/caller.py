@@ -5,12 +5,13 @@ when the interpreter ends (see `process_exit`). Both take a bounded time. For fo
 """
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any, ClassVar, TypeVar
 
 from ..clock import now_ms
 from ..errors import ClientClosed
 from ..sansio.protocol import Protocol
-from .fork import lose_leases, start_anew_after_fork
+from .callbacks import Calls, run_calls
+from .fork import check_fork, lose_leases, start_anew_after_fork
 from .process_exit import end_with_process
 
 CLOSE_TIMEOUT_MS = 2_000
@@ -23,9 +24,12 @@ T = TypeVar("T")
 class BaseCaller:
     """Sends requests for a client."""
 
+    awaits_callbacks: ClassVar[bool] = False
+    """Whether a callback may be a coroutine function."""
+
     def __init__(self, make_protocol: Callable[[], Protocol], request_timeout_ms: int) -> None:
         """Start without an engine."""
-        self.protocol = make_protocol()
+        self._protocol = make_protocol()
         self.request_timeout_ms = request_timeout_ms
         self._make_protocol = make_protocol
         self._closed = False
@@ -33,12 +37,19 @@ class BaseCaller:
         # from the start: a fork may come while another thread makes the engine
         start_anew_after_fork(self, lambda caller: caller.start_anew())
 
+    @property
+    def protocol(self) -> Protocol:
+        """The protocol of this process."""
+        check_fork()
+        return self._protocol
+
     def check_open(self) -> None:
         """Return if the client may still be used.
 
         Raises:
             ClientClosed: it was closed.
         """
+        check_fork()
         if self._closed:
             raise ClientClosed("the client is closed")
 
@@ -51,9 +62,9 @@ class BaseCaller:
         self.protocol.now_ms = now_ms()
         return step()
 
-    def post(self, tell: Callable[[], None]) -> bool:
-        """Call user code where it cannot delay the client; False if that is impossible."""
-        tell()
+    def post(self, calls: Calls) -> bool:
+        """Run user code where it cannot delay the client; False if that is impossible."""
+        run_calls(calls)
         return True
 
     def make_event(self) -> Any:
@@ -70,7 +81,7 @@ class BaseCaller:
         """Start again in the child of a fork; leases that were held belong to the parent."""
         self._abandon_engine()
         lose_leases(self.protocol)
-        self.protocol = self._make_protocol()
+        self._protocol = self._make_protocol()
 
     def _abandon_engine(self) -> None:
         """Forget the engine of the parent without touching its sockets."""

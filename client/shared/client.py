@@ -1,26 +1,29 @@
 """What both clients share: arguments, which are checked before a request is sent, and what answers mean."""
 
 import os
-import secrets
 import socket
+import sys
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from functools import lru_cache
 from random import random
 from typing import Any, Final, TypedDict
 
 from ...core import limits
+from ...core.endpoints import parse_list
+from ...core.value import value
 from ...core.wire.commands import FOREVER, Claim, OpenSession, Renew
 from ...core.wire.resources import Resource
 from ...core.wire.results import ClaimInfo, ClaimPage
 from ...core.wire.validation import check, check_flag
-from ...transport.endpoints import parse_list
 from ..durations import Duration, milliseconds, ttl_milliseconds
 from ..errors import BadRequest
+from ..plain import plain
 from ..resources import Want, resources_of
 from ..sansio.protocol import Protocol
 from ..sansio.records import Terms
 from ..sansio.takeover import read_session
 from ..views import LeaseView, lease_view
+from .caller import BaseCaller
 from .credentials import credentials_of
 from .notify import check_on_lost
 from .pickling import CLIENT, OfOneProcess
@@ -42,7 +45,10 @@ class Options(TypedDict, total=False):
     key: str | os.PathLike[str] | None
 
 
-@dataclass(frozen=True, slots=True)
+_DEFAULT_TERMS = Terms()
+
+
+@value
 class Wish:
     """What a caller wants to hold, and how."""
 
@@ -56,6 +62,7 @@ class BaseClient(OfOneProcess):
     """What the clients of both kinds have in common."""
 
     _instead = CLIENT
+    _caller: BaseCaller
 
     def __init__(
         self,
@@ -72,6 +79,7 @@ class BaseClient(OfOneProcess):
         key: str | os.PathLike[str] | None,
     ) -> None:
         """Check the arguments."""
+        namespace, holder, description, session = plain((namespace, holder, description, session))
         self.namespace = namespace
         check_flag("detect_deadlocks", detect_deadlocks)
         check_flag("auto_ping", auto_ping)
@@ -95,7 +103,15 @@ class BaseClient(OfOneProcess):
             # once: a child of a fork begins with a session of its own
             ticket = tickets.pop() if tickets else None
             protocol = Protocol(
-                nodes, _draw_key, session_timeout_ms, description, random, namespace, ticket, auto_ping=auto_ping
+                nodes,
+                _draw_key,
+                session_timeout_ms,
+                description,
+                random,
+                namespace,
+                ticket,
+                auto_ping=auto_ping,
+                probe=True,
             )
             protocol.on_session_end = on_session_end
             protocol.credentials = credentials
@@ -112,7 +128,7 @@ class BaseClient(OfOneProcess):
     @property
     def holder(self) -> str:
         """The holder that others see, unless an acquire names another one."""
-        return self._holder if self._holder is not None else f"{socket.gethostname()}:{os.getpid()}"
+        return self._holder if self._holder is not None else _default_holder(os.getpid())
 
     def _chain(self) -> int:
         """Return the number of the thread or task that asks."""
@@ -130,23 +146,37 @@ class BaseClient(OfOneProcess):
         on_lost: Any = None,
         keeper: str | None = None,
         begins: bool = True,
-        **terms: Any,
+        auto_renew: bool = True,
+        max_hold: Duration | None = None,
+        progress_timeout: Duration | None = None,
     ) -> Wish:
         """Return the checked request; not `begins`: it is only checked now, and sent later."""
-        holder = self.holder if holder is None else holder
+        holder = self.holder if holder is None else plain(holder)
         ttl_ms = 0 if ttl is None else ttl_milliseconds(ttl)
         wait_ms = FOREVER if timeout is None else milliseconds(timeout, "timeout", 0, limits.WAIT_MS_MAX)
-        check_on_lost(on_lost)
-        if keeper not in (None, "process"):
-            raise BadRequest(f"a keeper is 'process' or None, not {keeper!r}")
-        if keeper is not None and not (ttl_ms and terms.get("auto_renew", True)):
-            raise BadRequest("a keeper needs a ttl and auto_renew: it renews the lease")
-        found = checked_terms(ttl_ms, **terms)
+        if on_lost is not None:
+            check_on_lost(on_lost, awaited=self._caller.awaits_callbacks)
+        if keeper is not None:
+            _check_keeper(keeper := plain(keeper), renews=bool(ttl_ms and auto_renew))
+        terms = _DEFAULT_TERMS
+        if auto_renew is not True or max_hold is not None or progress_timeout is not None:
+            terms = checked_terms(ttl_ms, auto_renew=auto_renew, max_hold=max_hold, progress_timeout=progress_timeout)
         chain = self._chain() if self._detect_deadlocks and wait_ms and begins else 0
         resources = resources_of(name)
-        claim = Claim(self.namespace, resources, holder, data, ttl_ms, wait_ms, detached, found.max_hold_ms, chain)
+        claim = Claim(
+            self.namespace, resources, holder, plain(data), ttl_ms, wait_ms, detached, terms.max_hold_ms, chain
+        )
         check(claim)
-        return Wish(claim, found, on_lost, keeper)
+        return Wish(claim, terms, on_lost, keeper)
+
+
+def _check_keeper(keeper: str, *, renews: bool) -> None:
+    if keeper != "process":
+        raise BadRequest(f"a keeper is 'process' or None, not {keeper!r}")
+    if sys.platform == "win32":
+        raise BadRequest('keeper="process" needs a POSIX system; on Windows, choose a longer ttl instead')
+    if not renews:
+        raise BadRequest("a keeper needs a ttl and auto_renew: it renews the lease")
 
 
 def views(protocol: Protocol, page: Any) -> tuple[list[LeaseView], int]:
@@ -207,8 +237,13 @@ def patience(usual: Duration | None, *, blocking: bool, timeout: Duration | None
     return 0
 
 
+@lru_cache(1)  # `gethostname` releases the GIL, which is slow with many threads
+def _default_holder(pid: int) -> str:
+    return f"{socket.gethostname()}:{pid}"
+
+
 def _draw_key() -> bytes:
-    return secrets.token_bytes(limits.SESSION_KEY_BYTES)
+    return os.urandom(limits.SESSION_KEY_BYTES)
 
 
 def _joined(endpoints: Any) -> str:
@@ -219,9 +254,9 @@ def _joined(endpoints: Any) -> str:
                 f"no endpoints: give connect() those of the nodes, or set {ENDPOINTS}, as to tcp://127.0.0.1:7411"
             )
     if isinstance(endpoints, str):
-        return endpoints
+        return plain(endpoints)
     if not isinstance(endpoints, Sequence) or not all(isinstance(each, str) for each in endpoints):
         raise BadRequest(
             f"endpoints are text, or a list of texts such as 'tcp://127.0.0.1:7411', not {endpoints!r:.80}"
         )
-    return ",".join(endpoints)
+    return ",".join(plain(tuple(endpoints)))

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from ...transport.keys import Credentials, read_client
 from ..errors import BadRequest
+from ..plain import plain
 
 KEY: Final = "LESSOR_KEY"
 """The environment variable that names the file with the client's private key."""
@@ -21,7 +22,7 @@ def credentials_of(key: Any = None) -> Credentials | None:
         BadRequest: the file cannot be used; the message says why.
     """
     given = os.environ.get(KEY, "") if key is None else key
-    path = os.fspath(given) if isinstance(given, os.PathLike) else given
+    path = os.fspath(given) if isinstance(given, os.PathLike) else plain(given)
     if not isinstance(path, str) or "\0" in path:  # without its text, which may be the key itself
         raise BadRequest("a key is the path of its private file, as `lessor keys new` writes it")
     return read_client(Path(path).absolute()) if path else None

@@ -1,11 +1,10 @@
 """The event feeds of all nodes, for a watch: they only tell that something has happened."""
 
-import threading
 import weakref
 
 from ...core.effects import Role
-from ...transport import sockets
-from ...transport.endpoints import of_role
+from ...core.endpoints import of_role
+from ...transport import native, sockets
 from ...transport.feed import FeedSubscriber
 from ...transport.keys import Credentials
 from ..sansio.protocol import Protocol
@@ -23,12 +22,12 @@ class _Shared:
 
 
 _shared: "weakref.WeakKeyDictionary[Protocol, _Shared]" = weakref.WeakKeyDictionary()
-_lock = threading.RLock()  # also the garbage collector may close a watch
+_lock = native.allocate_rlock()  # also the garbage collector may close a watch
 
 
 def _replace_lock() -> None:
     global _lock  # noqa: PLW0603 - a thread of the parent may have held it
-    _lock = threading.RLock()
+    _lock = native.allocate_rlock()
 
 
 replace_after_fork(_replace_lock)

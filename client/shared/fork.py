@@ -3,6 +3,9 @@
 In the child every lease of the client is lost, with `Loss.FORK`; no callback or signal that the parent asked for tells
 of it there. The child can use the client: it starts again with a session and sockets of its own. A watch continues from
 where the parent's was. Nothing of the parent's engine is used or closed in the child.
+
+A server that forks in C, such as uWSGI, may not run the hooks of `os.register_at_fork`. So everything that uses a
+client, lease or watch calls `check_fork` first.
 """
 
 import os
@@ -10,18 +13,61 @@ import weakref
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+from ...transport import lookups, native
 from ..sansio.protocol import Protocol
 from ..states import Loss
 
 W = TypeVar("W")
 
-_replacing: list[Callable[[], None]] = []
+_replacing: list[Callable[[], None]] = [lookups.reset_after_fork]
 """Steps that replace locks, since a thread of the parent may have held them."""
 
 _starting_anew: "weakref.WeakKeyDictionary[Any, Callable[[Any], None]]" = weakref.WeakKeyDictionary()
 
 _of_parent: list[object] = []
 """What belongs to the parent process. If the child freed it, that would close what the parent still uses."""
+
+_pid = os.getpid()
+"""The process that the clients belong to."""
+
+_reset_locks: dict[int, Any] = {}
+"""A lock for each process, since a thread of the parent may have held the parent's."""
+
+_resetting_pid = 0
+
+
+def check_fork() -> None:
+    """Reset all clients and watches if this process is a fork of the one that last used them."""
+    global _pid, _resetting_pid  # noqa: PLW0603 - the state is the process's own
+    pid = os.getpid()
+    if pid == _pid:
+        return
+    with _reset_locks.setdefault(pid, native.allocate_rlock()):
+        if pid in (_pid, _resetting_pid):  # another thread was first, or the reset itself has called this
+            return
+        _resetting_pid = pid
+        try:
+            for replace in _replacing:
+                replace()
+            for owner, start_anew in list(_starting_anew.items()):
+                start_anew(owner)
+            _pid = pid
+        finally:
+            _resetting_pid = 0
+
+
+def finalize(owner: object, cleanup: Callable[[], object]) -> "weakref.finalize[..., Any]":
+    """Call `cleanup` when the owner is collected in this process; not in a forked child, and not at exit."""
+    finalizer = weakref.finalize(owner, _clean_up_in, os.getpid(), cleanup)
+    finalizer.atexit = False
+    return finalizer
+
+
+def _clean_up_in(pid: int, cleanup: Callable[[], object]) -> None:
+    if os.getpid() == pid:
+        cleanup()
+    else:
+        leave_to_parent(cleanup)
 
 
 def lose_leases(protocol: Protocol) -> None:
@@ -31,6 +77,7 @@ def lose_leases(protocol: Protocol) -> None:
 
 def start_anew_after_fork(owner: W, start_anew: Callable[[W], None]) -> None:
     """Call `start_anew(owner)` in the child of each fork, as long as the owner lives."""
+    check_fork()  # or an owner made in the child would be taken for the parent's
     _starting_anew[owner] = start_anew
 
 
@@ -45,10 +92,9 @@ def leave_to_parent(thing: object) -> None:
 
 
 def _after_fork() -> None:
-    for replace in _replacing:
-        replace()
-    for owner, start_anew in list(_starting_anew.items()):
-        start_anew(owner)
+    global _pid  # noqa: PLW0603 - in a new PID namespace, the child may have its parent's number
+    _pid = 0
+    check_fork()
 
 
 if hasattr(os, "register_at_fork"):

@@ -15,10 +15,12 @@ import mmap
 import os
 import subprocess
 import tempfile
-import threading
+from contextlib import suppress
 from typing import IO, Final
 
+from ...transport import native
 from ..clock import now_ms
+from ..errors import Unavailable
 from ..interpreter import environment, python
 from ..sansio.protocol import Protocol
 from ..sansio.records import LeaseRecord
@@ -34,6 +36,9 @@ PROCESS: Final = "lessor.client.keeper_process"
 
 LOOK_MS_MAX: Final = 100
 LOOKS_IN_TTL: Final = 30
+
+START_TIMEOUT_MS: Final = 60_000
+"""How long the process may take to start and renew. Without cached bytecode, on a busy machine, it takes seconds."""
 
 
 class Keeper:
@@ -57,20 +62,51 @@ class Keeper:
             self.share_progress()
             key = str(protocol.credentials.path) if protocol.credentials else ""
             facts = {"endpoints": protocol.endpoints, "ticket": ticket, "parent": os.getpid(), "signal": number}
-            # a session of its own: Ctrl-C in a terminal is for the parent alone
-            self._process = subprocess.Popen(  # noqa: S603 - it is this program
-                python(PROCESS, str(file.fileno())),
-                env=environment(),
-                stdin=subprocess.PIPE,
-                pass_fds=(file.fileno(),),
-                start_new_session=True,
-            )
-        assert self._process.stdin is not None
-        self._stdin = self._process.stdin
-        self._looked_ms = now_ms()
+            # not `subprocess.PIPE`: under gevent, only the thread that has opened such a pipe can close it
+            read_end, write_end = os.pipe()
+            self._stdin = os.fdopen(write_end, "wb", buffering=0)
+            try:
+                # a session of its own: Ctrl-C in a terminal is for the parent alone
+                self._process = subprocess.Popen(  # noqa: S603 - it is this program
+                    python(PROCESS, str(file.fileno())),
+                    env=environment(),
+                    stdin=read_end,
+                    pass_fds=(file.fileno(),),
+                    start_new_session=True,
+                )
+                self._stdin.write(json.dumps(facts | {"key": key}).encode() + b"\n")
+            except BaseException:
+                self._stdin.close()
+                raise
+            finally:
+                os.close(read_end)
+        self._looked_ms = self._started_ms = now_ms()
         self._noticed = False
-        self._stdin.write(json.dumps(facts | {"key": key}).encode() + b"\n")
-        self._stdin.flush()
+
+    @property
+    def ready(self) -> bool:
+        """Whether the process has taken over the renewal."""
+        return self._shared[KEPT] > 0
+
+    def check_starting(self) -> None:
+        """Return if the process may still become ready.
+
+        Raises:
+            Unavailable: it has ended, or takes too long.
+        """
+        if (status := self._process.poll()) is not None:
+            problem = f"ended with status {status}"
+        elif now_ms() - self._started_ms >= START_TIMEOUT_MS:
+            self._process.kill()
+            problem = f"was stopped after {START_TIMEOUT_MS // 1000} s"
+        else:
+            return
+        self._noticed = True
+        raise Unavailable(
+            f"the keeper of {'/'.join(self._record.path)!r} {problem} before it had renewed the lease, which is being "
+            "released; check that it can reach the service, and its output on stderr",
+            indefinite=True,
+        )
 
     @property
     def pid(self) -> int:
@@ -105,17 +141,13 @@ class Keeper:
         """Learn of a change of the lease: once it is over, the process is told to end."""
         if record.over and not self._shared[OVER]:
             self._shared[OVER] = 1
-            try:
-                threading.Thread(target=self._end, name="lessor-keeper-end", daemon=True).start()
-            except RuntimeError:
-                pass  # the interpreter ends, and the process soon after
-
-    def _end(self) -> None:
-        try:
             self._stdin.close()
-        except BrokenPipeError:
-            pass  # it has ended already
-        self._process.wait()
+            with suppress(RuntimeError):  # the interpreter ends, and the process soon after
+                native.start_thread(self._reap, "lessor-keeper-end")
+
+    def _reap(self) -> None:
+        while self._process.poll() is None:  # under gevent, `wait` works only in the thread that started the process
+            native.sleep(LOOK_MS_MAX / 1000)
 
 
 def _shared_file() -> IO[bytes]:

@@ -4,7 +4,8 @@ import datetime as dt
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, TypeVar
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from ...core.errors import BadRequest, LessorError
 from ...core.wire.resources import Mode, Resource
@@ -12,14 +13,19 @@ from ...core.wire.results import ClaimPhase, ClaimStatus
 from .. import clock
 from ..durations import checked_gap
 from ..errors import LeaseLost
+from ..plain import plain
 from ..sansio.records import LeaseRecord
 from ..states import LeaseState, Loss
 from ..ticket import Ticket
 from .caller import BaseCaller
-from .notify import SIGNALS, News, call, on_loss, post
+from .fork import check_fork
+from .functions import check_callback
+from .notify import SIGNALS, News, on_loss, post
 
 if TYPE_CHECKING:
     from .keeper import Keeper  # it needs much that few programs load otherwise
+
+_OF_OTHERS: Final = (Loss.FORK, Loss.TAKEN_OVER, Loss.STOLEN, Loss.REPLACED)
 
 
 def _sentence(loss: Loss | None, reason: str) -> str:
@@ -33,10 +39,11 @@ class BaseLease:
         """Made by the client. `on_lost` says what to do when it is lost; a `keeper` process renews it too."""
         self._caller: Any = caller
         self._protocol = caller.protocol
-        self._record = record
+        self._own_record = record
         self._lost: Any = None
         self._ended: Any = None
         self._given_back = False
+        self._let_go = False  # released while it was held, though the protocol may not know that yet
         self._keeper: Keeper | None = None
         if on_lost is not None:
             self._tell_first(on_loss(caller, on_lost, type(self)))
@@ -46,6 +53,12 @@ class BaseLease:
     def __repr__(self) -> str:
         """Show the name, the token and the state."""
         return f"<{type(self).__name__} {self.name!r} token={self.token} {self.state.value}>"
+
+    @property
+    def _record(self) -> LeaseRecord:
+        """The state of the lease in this process: in a forked child it is lost."""
+        check_fork()
+        return self._own_record
 
     @property
     def name(self) -> str:
@@ -95,7 +108,7 @@ class BaseLease:
         declined, it is held again.
         """
         state = self._record.state
-        if self._record.laid_down and not self._record.over:
+        if (self._record.laid_down or self._let_go) and not self._record.over:
             return LeaseState.RELEASED
         return LeaseState.LOST if not self._record.over and not self.held else state
 
@@ -143,9 +156,10 @@ class BaseLease:
         It is measured by this machine's clock from when the request was sent, less a margin for clock drift. Each
         renewal extends it.
         """
-        if self._record.over or self._record.laid_down:
+        record = self._record
+        if record.over or record.laid_down or self._let_go:
             return 0.0
-        return max(0, self._protocol.safe_until_ms(self._record) - clock.now_ms()) / 1000
+        return max(0, self._protocol.safe_until_ms(record) - clock.now_ms()) / 1000
 
     def check(self) -> None:
         """Return if the lease is held.
@@ -190,7 +204,7 @@ class BaseLease:
     @contextmanager
     def _shrinking(self, count: int | None, *, to_read: bool) -> Iterator[None]:
         """Count less as held as soon as the request is sent, and as much as before only if it was certainly refused."""
-        record, before = self._record, self._record.resources
+        record, before, count = self._record, self._record.resources, plain(count)
         if count is not None:
             record.resources = tuple(
                 [replace(each, count=min(count, each.count)) if each.mode == Mode.COUNT else each for each in before]
@@ -209,9 +223,8 @@ class BaseLease:
     def _on_change(self, callback: Callable[[Any, LeaseState], object]) -> None:
         if not callable(callback):
             raise BadRequest(f"the callback must be a function, got {callback!r:.80}")
-        self._watch(
-            lambda news: news.tell(callback), lambda: post(self._caller, lambda: call(callback, self, self.state))
-        )
+        check_callback(callback, awaited=self._caller.awaits_callbacks, arguments=2)
+        self._watch(lambda news: news.tell(callback), lambda: post(self._caller, [partial(callback, self, self.state)]))
 
     def _tell_first(self, step: Callable[[LeaseRecord], None]) -> None:
         """Call a step with each change as soon as it is noticed; the step must neither wait nor fail."""
@@ -219,6 +232,7 @@ class BaseLease:
 
     def _event(self) -> Any:
         """Return the event, for threads or for tasks, that is set when the lease is lost."""
+        check_fork()
         if self._lost is None:
             event = self._lost = self._caller.make_event()
             self._watch(lambda news: news.set_on_loss(event), lambda: self._set_if_lost(event))
@@ -226,6 +240,7 @@ class BaseLease:
 
     def _end_event(self) -> Any:
         """Return the event, for threads or for tasks, that is set when the lease is lost or released."""
+        check_fork()
         if self._ended is None:
             event = self._ended = self._caller.make_event()
             self._watch(lambda news: news.set_on_end(event), event.set)
@@ -244,7 +259,7 @@ class BaseLease:
         """Start a helper process that renews the lease too, and sends the signal that `on_lost` names."""
         from .keeper import Keeper  # noqa: PLC0415 - few need it, and it needs much
 
-        signal = SIGNALS[on_lost] if isinstance(on_lost, str) else 0
+        signal = SIGNALS[plain(on_lost)] if isinstance(on_lost, str) else 0
         try:
             keeper = self._keeper = Keeper(self._protocol, self.ticket(), self._record, signal)
         except BaseException:  # for instance because no process can be started; nobody would ever release the lease
@@ -268,9 +283,8 @@ class BaseLease:
 
     def _is_not_ours(self) -> bool:
         """Return whether there is nothing to release: it was released before, or belongs to another client now."""
-        record = self._record
-        others = record.loss in (Loss.FORK, Loss.TAKEN_OVER, Loss.STOLEN, Loss.REPLACED)
-        return others or record.state is LeaseState.RELEASED or self._is_of_a_parent()
+        record = self._own_record
+        return self._is_of_a_parent() or record.loss in _OF_OTHERS or record.state is LeaseState.RELEASED
 
     def _is_of_a_parent(self) -> bool:
         """Return whether this process was forked after the lease was acquired: its protocol does not run here."""

@@ -3,21 +3,26 @@
 import logging
 import os
 import signal
-import threading
+import sys
 import weakref
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, Final
 
+from ...transport import native
 from ..errors import BadRequest
+from ..plain import plain
 from ..sansio.records import LeaseRecord
 from ..states import LeaseState, Loss
+from .callbacks import Calls
 from .caller import BaseCaller
+from .functions import check_callback
 
 log = logging.getLogger(__name__)
 
-SIGNALS: Final = {"terminate": signal.SIGTERM, "kill": signal.SIGKILL}
-"""What `on_lost` may name."""
+SIGNALS: Final = {"terminate": signal.SIGTERM, "kill": getattr(signal, "SIGKILL", signal.SIGTERM)}
+"""What `on_lost` may name. Windows has no SIGKILL: see `_signal_this_process`."""
 
 
 class News:
@@ -37,7 +42,7 @@ class News:
         self._ends: list[Any] = []
         self._untold: deque[LeaseState] = deque()
         self._telling = False
-        self._lock = threading.Lock()
+        self._lock = native.allocate_lock()
         record.on_change = self
 
     @classmethod
@@ -82,16 +87,14 @@ class News:
             begin, self._telling = not self._telling, True
         if begin:
             lease = self._lease_of(caller, record)
-            post(caller, lambda: self._tell(lease))
+            post(caller, self._calls(lease))
 
     def _forked(self) -> None:
         """Set the events in the child of a fork; callbacks and signals are for the parent alone."""
         for event in (*self._events, *self._ends):
-            if isinstance(event, threading.Event):
-                event._at_fork_reinit()  # type: ignore[attr-defined]  # noqa: SLF001 - a thread of the parent may have held its lock
-            event.set()
+            _at_once(event.set)
 
-    def _tell(self, lease: Any) -> None:
+    def _calls(self, lease: Any) -> Iterator[Callable[[], object]]:
         while True:
             with self._lock:
                 if not self._untold:
@@ -99,7 +102,7 @@ class News:
                     return
                 state = self._untold.popleft()
             for callback in list(self._callbacks):
-                call(callback, lease, state)
+                yield partial(callback, lease, state)
 
 
 def _at_once(step: Callable[[], object]) -> None:
@@ -109,18 +112,10 @@ def _at_once(step: Callable[[], object]) -> None:
         log.debug("a change of a lease could not be told", exc_info=True)
 
 
-def post(caller: BaseCaller, tell: Callable[[], None]) -> None:
+def post(caller: BaseCaller, calls: Calls) -> None:
     """Have user code called where it cannot delay the client; if that is impossible now, the client tries again."""
-    if not caller.post(tell):
-        caller.protocol.untold.append(lambda: post(caller, tell))
-
-
-def call(callback: Callable[..., object], *arguments: object) -> None:
-    """Call user code; an error in it is logged, and harms nothing."""
-    try:
-        callback(*arguments)
-    except Exception:
-        log.exception("a callback failed")
+    if not caller.post(calls):
+        caller.protocol.untold.append(lambda: post(caller, calls))
 
 
 def on_loss(caller: BaseCaller, on_lost: Any, lease_of: Callable[[Any, LeaseRecord], Any]) -> Callable[[Any], None]:
@@ -130,41 +125,51 @@ def on_loss(caller: BaseCaller, on_lost: Any, lease_of: Callable[[Any, LeaseReco
     def step(record: LeaseRecord) -> None:
         if record.state is not LeaseState.LOST:
             return
-        if on_lost in SIGNALS:
+        if isinstance(on_lost, str):
             log.critical("%r was lost (%s): this process is told to end", "/".join(record.path), record.reason)
-            os.kill(os.getpid(), SIGNALS[on_lost])
+            _signal_this_process(plain(on_lost))
             return
         found = reference()
         if found is not None:
             lease = lease_of(found, record)
-            post(found, lambda: call(on_lost, lease))
+            post(found, [partial(on_lost, lease)])
 
     return step
+
+
+def _signal_this_process(action: str) -> None:
+    if sys.platform == "win32" and action == "terminate":
+        signal.raise_signal(signal.SIGTERM)  # there `os.kill` ends a process without running its handler
+    else:
+        os.kill(os.getpid(), SIGNALS[action])
 
 
 def teller(caller: BaseCaller, callback: Callable[[str], object]) -> Callable[[str], None]:
     """Return the step that has a callback called with a text. It does not keep the caller alive.
 
     Raises:
-        BadRequest: the callback is not callable.
+        BadRequest: the callback is not callable, or this client cannot run it.
     """
     if not callable(callback):
         raise BadRequest(f"a callback must be callable, got {callback!r:.80}")
+    check_callback(callback, awaited=caller.awaits_callbacks)
     reference = weakref.ref(caller)
 
     def tell(text: str) -> None:
         found = reference()
         if found is not None:
-            post(found, lambda: call(callback, text))
+            post(found, [partial(callback, text)])
 
     return tell
 
 
-def check_on_lost(on_lost: Any) -> None:
-    """Refuse an invalid `on_lost`.
+def check_on_lost(on_lost: Any, *, awaited: bool) -> None:
+    """Refuse an invalid `on_lost`; `awaited`: the client runs coroutines.
 
     Raises:
-        BadRequest: it is neither a callable nor the name of a signal.
+        BadRequest: it is neither a callable that this client can run nor the name of a signal.
     """
-    if on_lost is not None and not callable(on_lost) and on_lost not in list(SIGNALS):  # the value may not be hashable
+    if callable(on_lost):
+        check_callback(on_lost, awaited=awaited)
+    elif on_lost is not None and plain(on_lost) not in list(SIGNALS):  # the value may not be hashable
         raise BadRequest(f"on_lost is a callable, 'terminate' or 'kill', not {on_lost!r:.80}")

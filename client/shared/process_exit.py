@@ -5,11 +5,12 @@ import os
 import sys
 import threading
 import weakref
+from contextlib import suppress
 from importlib import import_module
 from typing import Protocol
 
 from ..clock import now_ms
-from .fork import leave_to_parent, replace_after_fork
+from .fork import check_fork, leave_to_parent, replace_after_fork
 
 END_TIMEOUT_MS = 1_000
 """How long the end of the interpreter, or of a client that was collected, waits for the service to answer."""
@@ -95,6 +96,7 @@ def _end_after_threads() -> None:
 
 def end_all() -> None:
     """End every client, as at the end of the process."""
+    check_fork()
     clients = list(_clients)
     until_ms = now_ms() + END_TIMEOUT_MS
     for client in clients:
@@ -106,6 +108,19 @@ def end_all() -> None:
         client.wait_end(max(0, until_ms - now_ms()))
     for engine in list(_ending):
         engine.join(max(0, until_ms - now_ms()) / 1000)
+    _keep_exit_status()
+
+
+def _keep_exit_status() -> None:
+    """Let a program that Ctrl-C has ended die of SIGINT, as shells expect.
+
+    CPython records that in a flag, which every `exec` of a text resets. Ending a client may have run one, since
+    dataclasses and codecs are generated on first use. An `exec` that is interrupted sets the flag again.
+    """
+    interactive = hasattr(sys, "ps1")
+    if type(getattr(sys, "last_value", None)) is KeyboardInterrupt and not interactive:
+        with suppress(KeyboardInterrupt):
+            exec("raise KeyboardInterrupt")  # noqa: S102 - a constant
 
 
 def _leave_engines() -> None:

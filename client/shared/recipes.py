@@ -1,20 +1,20 @@
 """What the recipes of both clients share, without any I/O: the names that they use, and what answers mean."""
 
-import functools
-import inspect
+import enum
 import random
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, Literal, TypeVar
 
 from ...core import limits
 from ...core.errors import BadRequest, LessorError
+from ...core.value import frozen
 from ...core.wire.events import DELETED, OWNERS_CHANGED, Event
 from ...core.wire.validation import check_path
 from ..durations import Duration, milliseconds, ttl_milliseconds
 from ..errors import LockMisused
+from ..plain import plain
 from ..resources import Name, path_of, several
 from ..sansio.watch import Told
 from ..views import LeaseView
@@ -39,19 +39,26 @@ ENDPOINTS: Final = ("LESSOR_ENDPOINTS", "tcp://127.0.0.1:7411")
 """Where a job without a client finds the service: an environment variable, and the endpoint if it is not set."""
 
 
-class Skipped:
-    """What a singleton returns if it was skipped, because it ran elsewhere or had just run. It is false."""
+class Skipped(enum.Enum):
+    """What a singleton returns if it was skipped, because it ran elsewhere or had just run. It is false.
 
-    def __bool__(self) -> bool:
+    As an enum, it keeps its identity through pickling, and type checkers understand `result is SKIPPED`.
+    """
+
+    SKIPPED = "SKIPPED"
+
+    def __bool__(self) -> Literal[False]:
         """Return False."""
         return False
 
     def __repr__(self) -> str:
         """Show its name."""
-        return "SKIPPED"
+        return self.name
+
+    __str__ = __repr__
 
 
-SKIPPED: Final = Skipped()
+SKIPPED: Final = Skipped.SKIPPED
 
 
 class LeadershipChanged(LessorError):
@@ -70,7 +77,7 @@ class MemberExists(LessorError):
     """The group has a member of this name."""
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Leader:
     """The leader: its name, its value, and the fencing token of its leadership (0: this candidate waits to lead)."""
 
@@ -79,7 +86,7 @@ class Leader:
     token: int
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Member:
     """A member of a party: its name, its data, and the token of its lease."""
 
@@ -108,7 +115,9 @@ def check_ttl(ttl: Duration | None) -> None:
         ttl_milliseconds(ttl)
 
 
-def check_job(name: Name, ttl: Duration | None, timeout: Duration | None, min_hold: Duration, on_lost: Any) -> None:
+def check_job(
+    name: Name, ttl: Duration | None, timeout: Duration | None, min_hold: Duration, on_lost: Any, *, awaited: bool
+) -> None:
     """Refuse an invalid job on the line that defines it, instead of when it runs first.
 
     Raises:
@@ -116,33 +125,11 @@ def check_job(name: Name, ttl: Duration | None, timeout: Duration | None, min_ho
     """
     checked(name, ttl)
     check_path(started(name))
-    check_on_lost(on_lost)
+    check_on_lost(on_lost, awaited=awaited)
     if timeout is not None:
         milliseconds(timeout, "timeout", 0, limits.WAIT_MS_MAX)
     if milliseconds(min_hold, "min_hold"):
         milliseconds(min_hold, "min_hold other than 0", limits.TTL_MS_MIN)
-
-
-def check_function(function: Callable[..., Any], *, awaited: bool) -> None:
-    """Refuse a function that this kind of singleton cannot run, where it is decorated.
-
-    Raises:
-        BadRequest: the blocking client was given a coroutine function or a generator, whose body would run after the
-            lease was released; or the asyncio client was given a plain function, which returns nothing to await.
-    """
-    what = getattr(function, "__qualname__", repr(function))
-    # a plain wrapper of a coroutine function returns its coroutine, or has run it
-    if awaited and not _is_awaited(inspect.unwrap(function)):
-        raise BadRequest(f"{what} is no coroutine function; lessor.recipes has one for plain functions")
-    later = inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function) or _is_awaited(function)
-    if not awaited and later:
-        raise BadRequest(f"{what} is no plain function; lessor.recipes.aio has one for coroutines")
-
-
-def _is_awaited(function: Any) -> bool:
-    while isinstance(function, functools.partial):
-        function = function.func
-    return inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(type(function).__call__)
 
 
 def under(name: Name, *parts: str) -> tuple[str, ...]:
@@ -228,7 +215,7 @@ def check_parties(parties: Any) -> int:
 def _count(what: str, number: Any) -> int:
     if not isinstance(number, int) or isinstance(number, bool) or number < 1:
         raise BadRequest(f"{what} a whole number from 1 on, not {number!r}")
-    return number
+    return plain(number)
 
 
 class Deadline:
@@ -257,7 +244,7 @@ class Deadline:
 class Entry(Generic[L]):
     """A lease that a thread or task (a flow) has taken; `scoped`: until the end of a `with`."""
 
-    __slots__ = ("__weakref__", "flow", "lease", "left", "scoped")
+    __slots__ = ("__weakref__", "flow", "lease", "left", "releasers", "scoped")
 
     def __init__(self, flow: Any, lease: L, *, scoped: bool) -> None:
         """Begin."""
@@ -265,6 +252,12 @@ class Entry(Generic[L]):
         self.lease = lease
         self.scoped = scoped
         self.left = False
+        self.releasers: list[object] = []
+
+    def take_release(self, releaser: object) -> bool:
+        """Return whether the caller is to release it; True for one only, though several threads may ask at a time."""
+        self.releasers.append(releaser)
+        return self.releasers[0] is releaser
 
 
 class Kept(Generic[L]):
@@ -306,6 +299,11 @@ class Kept(Generic[L]):
         """
         self._forget()
         return _last([entry for entry in self._entries if entry.flow == flow and not entry.scoped])
+
+    def releasable(self) -> list[Entry[L]]:
+        """Return what any flow has acquired, other than by a `with`, and nobody has begun to release."""
+        self._forget()
+        return [entry for entry in list(self._entries) if not entry.scoped and not entry.releasers]
 
     def leave(self, flow: Any) -> L:
         """Forget and return the lease of the `with` that this flow leaves now."""

@@ -1,8 +1,11 @@
-"""Tells threads apart, for what belongs to the thread that has asked for it."""
+"""Tells threads and greenlets apart, for what belongs to the one that has asked for it."""
 
 import threading
+import weakref
+from typing import Any
 
 from ..shared.flows import numbers
+from ..shared.green import spawned_greenlet
 
 
 class _Thread(threading.local):
@@ -12,8 +15,10 @@ class _Thread(threading.local):
 
 
 _thread = _Thread()
+_greenlets: "weakref.WeakKeyDictionary[Any, int]" = weakref.WeakKeyDictionary()
 
 
 def flow_number() -> int:
-    """Return the number of this thread, which no other one of this process has had or will have."""
-    return _thread.number
+    """Return the number of this thread or greenlet, which no other one of this process has had or will have."""
+    greenlet = spawned_greenlet()
+    return _thread.number if greenlet is None else _greenlets.setdefault(greenlet, next(numbers))

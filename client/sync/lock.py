@@ -1,15 +1,19 @@
 # Generated from client/aio/lock.py by tools/make_blocking.py: edit that file, then run `make format`.
 """A lock by name: `with` and `acquire` wait for its lease, and any task may release it."""
 
+import functools
+import logging
 from collections.abc import Callable
 from contextlib import suppress
 from types import TracebackType
-from typing import Any
+from typing import Any, ParamSpec, TypeVar
 
 from ...core.wire.resources import Mode
+from ...core.wire.validation import check_flag
 from ..durations import Duration
 from ..errors import AcquireTimeout, ClientClosed, LockMisused, ServiceBusy, Unavailable
 from ..shared.client import patience, shown
+from ..shared.functions import check_decorated, finished
 from ..shared.lease import gone
 from ..shared.pickling import LOCK, OfOneProcess
 from ..shared.waiting import Wait
@@ -17,6 +21,11 @@ from ..shared.with_statement import Place, With, entering, for_each_with
 from .caller import Caller
 from .flow import flow_number
 from .lease import Lease
+
+log = logging.getLogger("lessor.client.lock")
+
+P = ParamSpec("P")
+R = TypeVar("R")
 
 Acquire = Callable[[dict[str, Any], Callable[[Lease], object], Wait], Lease]
 """How a lock acquires: with the arguments of `acquire`, a step that keeps the lease, and a wait to cancel."""
@@ -108,18 +117,48 @@ class Lock(OfOneProcess):
 
     _instead = LOCK
 
-    def __init__(self, caller: Caller, acquire: Acquire, is_held: IsHeld, arguments: dict[str, Any]) -> None:
+    def __init__(
+        self,
+        caller: Caller,
+        acquire: Acquire,
+        is_held: IsHeld,
+        arguments: dict[str, Any],
+        *,
+        wait_for_release: bool = True,
+    ) -> None:
         """Made by `Client.lock`."""
         self._caller = caller
         self._acquire = acquire
         self._is_held = is_held
         self._arguments = arguments
+        self._wait_for_release = wait_for_release
         self._entered: list[Entered] = []
         self._waits: list[Wait] = []
 
     def __repr__(self) -> str:
         """Show what it acquires."""
         return f"<Lock {shown(self._arguments['name'])}>"
+
+    def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
+        """Decorate a function, so that each call runs in a `with` of this lock.
+
+        Raises:
+            BadRequest: the body of the function would not run within the call, as that of a generator.
+
+        >>> @client.lock("x")
+        ... def holders():
+        ...     return len(client.describe("x"))
+        >>> print(holders())
+        1
+        """
+        check_decorated(function, awaited=False)
+
+        @functools.wraps(function)
+        def locked(*arguments: P.args, **options: P.kwargs) -> R:
+            with self:
+                return finished(function, function(*arguments, **options))
+
+        return locked
 
     @property
     def lease(self) -> Lease | None:
@@ -164,25 +203,30 @@ class Lock(OfOneProcess):
         else:  # nothing is called after this, so no signal handler can run in between
             return True
 
-    def release(self) -> None:
+    def release(self, *, wait: bool | None = None) -> None:
         """Release what was acquired last through this object, and not released yet.
 
         What this thread has acquired comes first; if it has nothing, what another one has.
 
         If the service does not answer, the client keeps trying in the background, or the lease ends by itself.
+        `wait` is as for `Lease.release`; by default, what `Client.lock` was told.
 
         Raises:
             LockMisused: nothing is acquired that was not released.
             LeaseLost: it had been lost, so some of the work was done without it.
         """
+        if wait is not None:
+            check_flag("wait", wait)
         entered: Entered | None = None
         try:
             entered = self._to_release()
             while not entered.take_release():  # another thread was faster
                 entered = self._to_release()
+            if entered.scoped and entered.flow != flow_number():
+                log.warning("%r was released while somebody else is in its `with`, which goes on without it", self)
             lost = entered.lease._lost_before("it was released")  # noqa: SLF001 - a part of the lease
             with suppress(Unavailable, ServiceBusy, ClientClosed):
-                entered.lease.release()
+                entered.lease.release(wait=self._wait_for_release if wait is None else wait)
         except BaseException:  # it may come from a signal handler, before anything was done
             if entered is not None:
                 entered.lease._give_back()  # noqa: SLF001 - a part of the lease
@@ -241,7 +285,7 @@ class Lock(OfOneProcess):
             return lease
 
     def _end(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None, this: With
+        self, _kind: type[BaseException] | None, error: BaseException | None, _trace: TracebackType | None, this: With
     ) -> None:
         """Release the lease.
 
@@ -251,7 +295,7 @@ class Lock(OfOneProcess):
         """
         try:
             entered = self._body(this)
-            entered.lease.__exit__(kind, error, trace)
+            entered.lease._end_body(error, wait=self._wait_for_release)  # noqa: SLF001 - a part of the lease
         except BaseException as problem:  # it may come from a signal handler, before anything was done
             if this.begun is not None or not isinstance(problem, LockMisused):
                 self._body(this).leave()
@@ -333,7 +377,7 @@ class Lock(OfOneProcess):
             elif alone and forever and not (scoped and entered.place and not entered.place.is_around()):
                 raise LockMisused(
                     f"{shown(self._arguments['name'])} is acquired already by whoever asks, who would wait forever; "
-                    "release it first, or use client.reentrant_lock"
+                    "release it first, or use client.reentrant_lock if the same caller is to enter again"
                 )
 
     def _forget(self) -> None:

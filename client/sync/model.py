@@ -6,11 +6,12 @@ Each method sends what `operations` or `holders` says, and returns what that mak
 
 from collections.abc import Callable
 
-from .. import access, holders, operations
+from .. import access, holders, operations, purging
 from ..access import KeyRule
 from ..durations import Duration, ttl_milliseconds
 from ..holders import Steps
 from ..operations import Ask, Events, Namespace, Pinned, Register, RegisterView, Semaphore, Session, T, Transaction
+from ..plain import plain
 from ..resources import Name, path_of
 
 
@@ -111,7 +112,7 @@ class Model:
         >>> print(client.revoke("redis", "redis/0"))
         True
         """
-        held = self._walk(holders.claim(self.namespace, path_of(name), holder, ttl_milliseconds(duration), data))
+        held = self._walk(holders.claim(self.namespace, path_of(name), plain(holder), ttl_milliseconds(duration), data))
         return held.token
 
     def extend(self, name: Name, holder: str, duration: Duration) -> int:
@@ -120,7 +121,7 @@ class Model:
         Raises:
             NotHeldError: the holder does not hold it.
         """
-        held = self._walk(holders.extend(self.namespace, path_of(name), holder, ttl_milliseconds(duration)))
+        held = self._walk(holders.extend(self.namespace, path_of(name), plain(holder), ttl_milliseconds(duration)))
         return held.token
 
     def revoke(self, name: Name, holder: str) -> bool:
@@ -129,7 +130,7 @@ class Model:
         Raises:
             NotHeldError: somebody else holds it.
         """
-        return self._walk(holders.revoke(self.namespace, path_of(name), holder))
+        return self._walk(holders.revoke(self.namespace, path_of(name), plain(holder)))
 
     def check_holder(self, name: Name, holder: str) -> int:
         """Return the token of the holder's lease (Juju's Token.Check).
@@ -137,7 +138,7 @@ class Model:
         Raises:
             NotHeldError: the holder does not hold it.
         """
-        found = self._walk(holders.check(self.namespace, path_of(name), holder))
+        found = self._walk(holders.check(self.namespace, path_of(name), plain(holder)))
         return found.token
 
     def create_namespace(
@@ -215,7 +216,7 @@ class Model:
         """Remove a namespace; with `force` also what is in it.
 
         Raises:
-            NoSuchNamespace: it was not created.
+            NoSuchNamespace: it was not created, and is empty.
             NamespaceInUse: it is not empty.
         """
         self._run(operations.drop_namespace(name, force=force))
@@ -248,6 +249,22 @@ class Model:
     def erase_register(self, name: Name, token: int, *, version: int | None = None) -> bool:
         """Remove the fenced register of a name; False if there was none. The errors are those of `write_register`."""
         return self._run(operations.erase_register(self.namespace, name, token, version))
+
+    def purge_registers(self, name: Name, *, below: bool = False, version: int | None = None) -> int:
+        """Erase the register of a name without a lease, with `below` also all under it; return how many there were.
+
+        This works while the state is full. Many registers take several requests: after an error, call it again.
+
+        Raises:
+            NotAllowed: the key of this client may not manage the name.
+            VersionConflict: a single register has another version than `version`; nothing was erased.
+
+        >>> with client.lock("jobs") as lease:
+        ...     _ = lease.write(b"done", ("jobs", "7"))
+        >>> print(client.purge_registers("jobs", below=True))
+        1
+        """
+        return self._walk(purging.purge_registers(self.namespace, path_of(name), below=below, version=version))
 
     def transact(self, transaction: Transaction) -> None:
         """Carry out a transaction: all of it, or nothing.
@@ -351,6 +368,7 @@ class Model:
         sessions: int | None = None,
         claims: int | None = None,
         requests: int | None = None,
+        bytes: int | None = None,  # noqa: A002 - named like the other quotas
     ) -> bool:
         """Let a client with this public key connect, and give the keys of a name a right; False if nothing changed.
 
@@ -363,6 +381,7 @@ class Model:
             sessions: how many sessions the clients of this name may have open together. None: as before; 0: any number.
             claims: how many leases they may hold and wait for together, in the same way.
             requests: how many requests a second they may send together, in the same way.
+            bytes: how much they may store together. 0: a quarter of the state if they have any other quota.
 
         Raises:
             NotAllowed: the key of this client may not operate the cluster.
@@ -374,7 +393,7 @@ class Model:
         >>> print(client.revoke_key("ann"), client.keys())
         True []
         """
-        return self._run(access.allow(name, key, right, namespace, under, (sessions, claims, requests)))
+        return self._run(access.allow(name, key, right, namespace, under, (sessions, claims, requests, bytes)))
 
     def revoke_key(
         self,

@@ -8,6 +8,7 @@ from ...core.wire.commands import Describe, ListClaims, Operation, Validate
 from ...core.wire.results import ClaimPage, Valid
 from ...core.wire.validation import check
 from ..operations import everywhere
+from ..plain import plain
 from ..resources import Name, path_of
 from ..sansio.records import Waiting
 from ..shared.client import view_of, views
@@ -109,6 +110,7 @@ class Queries:
         return found
 
     def _ask(self, operation: Operation) -> Any:
+        operation = plain(operation)
         check(operation)
         protocol = self._caller.protocol
         return self._caller.ask(lambda done, deadline: protocol.ask(operation, done, deadline))

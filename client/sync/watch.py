@@ -1,25 +1,24 @@
 """The watch of the blocking client: an iterator over the events of a name or a prefix."""
 
+import _thread
 import functools
-import threading
 import time
 import weakref
 from collections.abc import Callable
 from types import TracebackType
 from typing import Any, Self
 
-import zmq
-
 from ...core.wire.validation import check
-from ...transport import sockets
+from ...transport import native, sockets
 from ...transport.waker import make_waker
 from ..clock import now_ms
 from ..durations import Duration, milliseconds
 from ..errors import ClientClosed, ServiceBusy, Unavailable
 from ..resources import Name
 from ..sansio.watch import READ_S, RETRY_S, Course, Told
+from ..shared import green
 from ..shared.feed import Feed
-from ..shared.fork import leave_to_parent, replace_after_fork, start_anew_after_fork
+from ..shared.fork import check_fork, finalize, leave_to_parent, replace_after_fork, start_anew_after_fork
 from .caller import Caller
 
 
@@ -42,8 +41,8 @@ class Watch:
         self._closed = False
         self._over: BaseException | None = None
         self._interrupt: Callable[[Any], None] | None = None
-        self._reading = threading.Lock()
-        self._state = threading.RLock()
+        self._reading = native.allocate_lock()
+        self._state = native.allocate_rlock()
         self._finalizer: weakref.finalize[..., Any] | None = None
         self._look_at = 0.0
         start_anew_after_fork(self, Watch._start_anew)
@@ -72,7 +71,7 @@ class Watch:
             ClientClosed: the client was closed.
         """
         until = None if timeout is None else time.monotonic() + milliseconds(timeout) / 1000
-        with self._reading:
+        with self._turn_to_read():
             try:
                 return self._next(until)
             except _Closed:
@@ -87,6 +86,7 @@ class Watch:
 
     def _end(self, error: BaseException | None) -> None:
         """Close the watch; the reader gets the error."""
+        check_fork()
         with self._state:
             if self._closed:
                 return
@@ -102,6 +102,12 @@ class Watch:
             finally:
                 self._reading.release()
 
+    def _turn_to_read(self) -> _thread.LockType:
+        """Return the lock of the reader, which must be taken at once: a greenlet has waited for it to be free."""
+        check_fork()
+        green.yield_while(self._reading.locked)
+        return self._reading
+
     def _start_anew(self) -> None:
         """Continue in the child of a fork, from where the parent's watch was."""
         if self._line is not None:
@@ -109,7 +115,7 @@ class Watch:
         if self._finalizer is not None:
             self._finalizer.detach()
         self._line = self._interrupt = self._finalizer = None
-        self._reading, self._state = threading.Lock(), threading.RLock()
+        self._reading, self._state = native.allocate_lock(), native.allocate_rlock()
 
     def __iter__(self) -> Self:
         """Return the watch itself."""
@@ -128,7 +134,7 @@ class Watch:
         Raises:
             Unavailable, ServiceBusy, BadRequest: as `Client.acquire`.
         """
-        with self._reading:
+        with self._turn_to_read():
             try:
                 self._open()
                 if not self._course.begun:
@@ -194,8 +200,7 @@ class Watch:
             if self._line is None:
                 self._line = _Line(Feed(self._caller, self._course))
                 # not at the interpreter's end: a daemon thread may still be reading
-                self._finalizer = weakref.finalize(self, self._line.close)
-                self._finalizer.atexit = False
+                self._finalizer = finalize(self, self._line.close)
             return self._line
 
     def _free(self) -> None:
@@ -205,12 +210,12 @@ class Watch:
             line.close()
 
 
-_watches_lock = threading.RLock()  # the collector may close a client meanwhile
+_watches_lock = native.allocate_rlock()  # the collector may close a client meanwhile
 
 
 def _replace_lock() -> None:
     global _watches_lock  # noqa: PLW0603 - a thread of the parent may have held it
-    _watches_lock = threading.RLock()
+    _watches_lock = native.allocate_rlock()
 
 
 replace_after_fork(_replace_lock)
@@ -260,23 +265,18 @@ class _Line:
     def __init__(self, feed: Feed) -> None:
         self.feed = feed
         self.waker = make_waker()
-        self._poller = zmq.Poller()
-        self._poller.register(feed.fileno(), zmq.POLLIN)
-        self._poller.register(self.waker.fileno(), zmq.POLLIN)
 
     def wait(self, until: float) -> None:
         """Wait for the feed, or to be woken."""
-        left_ms = int((until - time.monotonic()) * 1000) + 1
-        if left_ms > 0 and not self.feed.readable:
-            self._poller.poll(left_ms)
+        left = until - time.monotonic()
+        if left > 0 and not self.feed.readable:
+            green.wait_readable([self.feed.fileno(), self.waker.fileno()], left)
 
     def waits_for_end(self, seconds: float, until: float | None) -> bool:
         """Wait to be woken; True once there is no time left."""
         now = time.monotonic()
         end = min(now + seconds, until or now + seconds)
-        poller = zmq.Poller()
-        poller.register(self.waker.fileno(), zmq.POLLIN)
-        poller.poll(max(0, int((end - now) * 1000)))
+        green.wait_readable([self.waker.fileno()], max(0.0, end - now))
         return until is not None and time.monotonic() >= until
 
     def close(self) -> None:

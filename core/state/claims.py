@@ -7,11 +7,12 @@ from dataclasses import replace
 
 from .. import limits
 from ..wire import causes
-from ..wire.commands import FOREVER, KEEP, Amend, Claim
-from ..wire.resources import ALL_FREE, ALL_UNITS, Mode, Resource, reduced
+from ..wire.commands import FOREVER, KEEP, Amend, Claim, NamespaceConfig
+from ..wire.resources import ALL_FREE, ALL_UNITS, COUNT, OBSERVE, WRITE, Mode, Resource, reduced
 from ..wire.results import (
     CANNOT_GROW,
     COUNT_TOO_LARGE,
+    HELD,
     LIMIT_DIFFERS,
     NO_SUCH_NAMESPACE,
     NO_SUCH_SEMAPHORE,
@@ -83,80 +84,93 @@ class Claims:
 
     def claim(self, operation: Claim, session: Session, *, strict: bool) -> Result:
         """Grant the claim, queue it, or return why neither happens."""
-        refusal = self._refusal(operation, strict=strict)
+        namespace, resources, context = operation.namespace, operation.resources, self._context
+        config = self._namespaces.config(namespace)
+        refusal = self._refusal(operation, config, strict)
         if refusal is not None:
-            self.drop_empty(operation.namespace)
+            self.drop_empty(namespace)
             return refusal
-        if self._ended_leases.all_closed and (closed := self._ended_leases.close_like_all(operation.namespace)):
-            self.keep_closed(closed)
-            self._deadlines.add(closed.closed_until_ms, NAME_OPENS, closed.number)
-        resources = reduced(operation.resources)
-        queues = self.queues_of(operation.namespace)
-        all_free = resources[0].count == ALL_FREE
+        if self._ended_leases.closed_by_namespace:
+            self._close_after_restore(namespace)
+        if len(resources) > 1:
+            resources = reduced(resources)
+        queues = self.queues.get(namespace) or self.queues_of(namespace)
+        first = resources[0]
+        all_free, observes = first.count == ALL_FREE, first.mode == OBSERVE
         if all_free:
-            resources = (queues.with_free_units(resources[0]),)
-        header = self._context.header
+            resources = (queues.with_free_units(first),)
+        header = context.header
         number = header.last_claim + 1
-        if resources[0].mode == Mode.OBSERVE:
-            ready = queues.free(resources[0].path, header.last_token, self._tokens)
+        if observes:
+            ready = queues.free(first.path, header.last_token, self._tokens)
             if ready or operation.wait_ms == 0:
-                self.drop_empty(operation.namespace)
+                self.drop_empty(namespace)
                 return ClaimStatus(0, ClaimPhase.GONE, 0, 0, 0, cause=causes.FREE if ready else causes.HELD)
         else:
             ready = queues.ready(number, resources)
             if not ready and operation.wait_ms == 0:
-                return self._denied(queues, operation.namespace, number, resources)
-        wait_ms = 0 if operation.wait_ms in (0, FOREVER) else operation.wait_ms
-        claim = ClaimRecord(
-            claim=number,
-            namespace=operation.namespace,
-            resources=resources,
-            holder=operation.holder,
-            data=operation.data,
-            session=session.record.session,
-            detached=operation.detached,
-            ttl_ms=operation.ttl_ms or self._namespaces.config(operation.namespace).default_ttl_ms,
-            since_ms=self._context.clock_ms,
-            token=0,
-            ends_at_ms=self._context.clock_ms + wait_ms if wait_ms else 0,
-            max_hold_ms=operation.max_hold_ms,
-            chain=operation.chain,
-            watermark=header.last_token if resources[0].mode == Mode.OBSERVE else 0,
-            owner=self._context.owner,
+                return self._denied(queues, namespace, number, resources)
+        claim = ClaimRecord(  # by position, which takes half the time
+            number,
+            namespace,
+            resources,
+            operation.holder,
+            operation.data,
+            session.record.session,
+            operation.detached,
+            operation.ttl_ms or config.default_ttl_ms,
+            header.clock_ms,
+            0,  # the token
+            0,  # when it ends
+            operation.max_hold_ms,
+            0,  # the end of its maximum hold
+            operation.chain,
+            header.last_token if observes else 0,
+            context.owner,
         )
-        if not ready and claim.chain and (deadlock := self.find_deadlock(claim)) is not None:
-            return deadlock
+        if not ready:
+            return self._enqueue(claim, operation.wait_ms)
         header.last_claim = number
-        if ready:
-            self._add_record(claim)
-            self._grant(claim, waited=False)
-        else:
-            self.add(claim)
-            if not claim.watermark:
-                self._context.emit_claim("queued", claim)
+        self._add_record(claim)
+        self._grant(claim, waited=False)
         status = self.status(claim)
-        if not ready and not claim.watermark:
-            self._context.tally.queue_places.observe(status.waiters_ahead)
         return replace(status, units=resources[0].count) if all_free else status
 
-    def _refusal(self, operation: Claim, *, strict: bool) -> Failed | None:
+    def _enqueue(self, claim: ClaimRecord, wait_ms: int) -> Result:
+        """Let a new claim wait, unless that would be a deadlock."""
+        claim.ends_at_ms = 0 if wait_ms == FOREVER else claim.since_ms + wait_ms
+        if claim.chain and (deadlock := self.find_deadlock(claim)) is not None:
+            return deadlock
+        self._context.header.last_claim = claim.claim
+        self.add(claim)
+        status = self.status(claim)
+        if not claim.watermark:
+            self._context.emit_claim("queued", claim)
+            self._context.tally.queue_places.observe(status.waiters_ahead)
+        return status
+
+    def _close_after_restore(self, namespace: str) -> None:
+        if self._ended_leases.all_closed and (closed := self._ended_leases.close_like_all(namespace)):
+            self.keep_closed(closed)
+            self._deadlines.add(closed.closed_until_ms, NAME_OPENS, closed.number)
+
+    def _refusal(self, operation: Claim, config: NamespaceConfig, strict: bool) -> Failed | None:  # noqa: FBT001
         """Return why a claim is impossible, whatever is held at the moment."""
-        namespace = operation.namespace
+        namespace, context, ended = operation.namespace, self._context, self._ended_leases
         if strict and not self._namespaces.created(namespace):
             return failed(NO_SUCH_NAMESPACE, "no_namespace", name=(namespace,))
-        config = self._namespaces.config(namespace)
         if config.ttl_max_ms and operation.ttl_ms > config.ttl_max_ms:
             return _too_long(operation.ttl_ms, config.ttl_max_ms)
         # a lease that keeps its name closed still counts as a claim
-        if len(self.all) + self._ended_leases.closed >= limits.CLAIMS_MAX:
+        if len(self.all) + (ended.closed if ended.closed_by_namespace else 0) >= limits.CLAIMS_MAX:
             return failed(TOO_MANY, "claims", limits.CLAIMS_MAX)
-        there = self._namespaces.claims.get(namespace, 0) + self._ended_leases.closed_in(namespace)
-        if config.claims_max and there >= config.claims_max:
-            return failed(TOO_MANY, "claims_in_namespace", config.claims_max, name=(namespace,))
-        if over := self._context.over_quota("claims_of_key", self._context.quota.claims, self.of_owner):
+        most = config.claims_max
+        if most and self._namespaces.claims.get(namespace, 0) + ended.closed_in(namespace) >= most:
+            return failed(TOO_MANY, "claims_in_namespace", most, name=(namespace,))
+        if context.owner and (over := context.over_quota("claims_of_key", context.quota.claims, self.of_owner)):
             return over
         for resource in operation.resources:
-            if resource.mode != Mode.COUNT:
+            if resource.mode != COUNT:
                 continue
             limit, created = self.queues_of(namespace).capacity(resource.path)
             if not resource.limit and not created:
@@ -258,8 +272,9 @@ class Claims:
                 queues.shrink(claim.claim, before, after, held=held)
         claim.resources = smaller
         if operation.new_data:
-            self._context.size.total_bytes += len(operation.data) - len(claim.data)
+            self._context.size.remove(claim)
             claim.data = operation.data
+            self._context.size.add(claim)
         if not held and operation.wait_ms not in (KEEP, 0):
             claim.ends_at_ms = 0 if operation.wait_ms == FOREVER else self._context.clock_ms + operation.wait_ms
             if claim.ends_at_ms:
@@ -310,60 +325,68 @@ class Claims:
         self.changed[claim.claim] = None
 
     def _add_record(self, claim: ClaimRecord) -> None:
-        self.all[claim.claim] = claim
+        number = claim.claim
+        self.all[number] = claim
         self._context.size.add(claim)
-        self.numbers.append(claim.claim)
+        self.numbers.append(number)
         self._namespaces.count_claim(claim.namespace, 1)
-        count(self.of_owner, claim.owner, 1)
-        if claim.session:
-            self._sessions[claim.session].claims[claim.claim] = None
-            self._join_chain(claim)
+        if claim.owner:
+            count(self.of_owner, claim.owner, 1)
+        if (session := self._sessions.get(claim.session)) is not None:
+            session.claims[number] = None
+            if claim.chain:
+                self._join_chain(claim)
 
     def _grant(self, claim: ClaimRecord, *, waited: bool) -> None:
-        header, clock_ms = self._context.header, self._context.clock_ms
-        self.queues_of(claim.namespace).hold(claim.claim, claim.resources, waited=waited)
-        header.last_token += 1
-        claim.token = header.last_token
-        self._context.tally.waits_ms.observe(clock_ms - claim.since_ms)
+        context, number = self._context, claim.claim
+        header = context.header
+        clock_ms = header.clock_ms
+        self.queues[claim.namespace].hold(number, claim.resources, waited=waited)
+        claim.token = header.last_token = token = header.last_token + 1
+        context.tally.waits_ms.observe(clock_ms - claim.since_ms)
         claim.since_ms = clock_ms
-        claim.hold_until_ms = clock_ms + claim.max_hold_ms if claim.max_hold_ms else 0
-        ends = [at_ms for at_ms in (claim.ttl_ms and clock_ms + claim.ttl_ms, claim.hold_until_ms) if at_ms]
-        claim.ends_at_ms = min(ends, default=0)
-        self.by_token[claim.token] = claim.claim
-        self._tokens[claim.claim] = claim.token
-        if claim.ends_at_ms:
-            self._deadlines.add(claim.ends_at_ms, LEASE_ENDS, claim.claim)
-        self.changed[claim.claim] = None
+        ends_at_ms = clock_ms + claim.ttl_ms if claim.ttl_ms else 0
+        if claim.max_hold_ms:
+            claim.hold_until_ms = clock_ms + claim.max_hold_ms
+            ends_at_ms = min(ends_at_ms or claim.hold_until_ms, claim.hold_until_ms)
+        claim.ends_at_ms = ends_at_ms
+        self.by_token[token] = number
+        self._tokens[number] = token
+        if ends_at_ms:
+            self._deadlines.add(ends_at_ms, LEASE_ENDS, number)
+        self.changed[number] = None
         self._ended_leases.forget(claim.namespace, claim.resources)
-        self._context.emit_claim("granted", claim, expires_at_ms=self.expires_at_ms(claim))
+        context.emit_claim("granted", claim, ends_at_ms if claim.ttl_ms else self.expires_at_ms(claim))
 
     def end(self, claim: ClaimRecord, kind: str, cause: str = "", *, notify: bool = False, why: str = "") -> None:
         """End a claim, and grant those that it blocked. Without a cause, the kind says it all."""
-        number, namespace = claim.claim, claim.namespace
+        number, namespace, context = claim.claim, claim.namespace, self._context
         cause = cause or kind
         gone = ClaimStatus(number, ClaimPhase.GONE, claim.token, 0, 0, why=why, cause=cause) if notify else None
         self._leave_session(claim, gone)
         del self.all[number]
-        self._context.size.remove(claim)
+        context.size.remove(claim)
         self._namespaces.count_claim(namespace, -1)
-        count(self.of_owner, claim.owner, -1)
+        if claim.owner:
+            count(self.of_owner, claim.owner, -1)
         self.changed[number] = None
-        self._context.emit_claim(kind, claim, cause=cause, why=why)
+        context.emit_claim(kind, claim, 0, cause, why)
+        if claim.token:
+            del self.by_token[claim.token]
+            context.tally.holds_ms.observe(context.header.clock_ms - claim.since_ms)
+            self._end_grant(claim, kind, cause, why)
+            return
         queues = self.queues_of(namespace)
         if claim.watermark:
             queues.stop_observing(number, claim.resources[0].path)
-        elif not claim.token:
+        else:
             queues.leave(number, claim.resources)
             self.grant_ready(namespace, claim.resources)
-        else:
-            del self.by_token[claim.token]
-            self._context.tally.holds_ms.observe(self._context.clock_ms - claim.since_ms)
-            self._end_grant(claim, kind, cause, why)
         self.drop_empty(namespace)
 
     def _end_grant(self, claim: ClaimRecord, kind: str, cause: str, why: str) -> None:
-        delay_ms = self._namespaces.config(claim.namespace).lock_delay_ms if kind in NOT_RELEASED else 0
         if kind in NOT_RELEASED:
+            delay_ms = self._namespaces.config(claim.namespace).lock_delay_ms
             self._context.tally.losses[cause] += 1
             number = self._ended_leases.add(claim, cause, why, delay_ms)
             if delay_ms:
@@ -374,10 +397,13 @@ class Claims:
     def open(self, number: int, namespace: str, resources: tuple[Resource, ...]) -> None:
         """Make the resources of an ended grant available to others."""
         del self._tokens[number]
-        self.queues_of(namespace).release(number, resources)
-        self.grant_ready(namespace, resources, ended=True)
-        self._free_observers(namespace, resources)
-        self.drop_empty(namespace)
+        queues = self.queues[namespace]
+        if queues.release(number, resources):
+            self.grant_ready(namespace, resources, ended=True)
+            self._free_observers(namespace, resources)
+            self.drop_empty(namespace)
+        elif queues.empty():
+            del self.queues[namespace]
 
     def keep_closed(self, lapsed: LapsedRecord) -> None:
         """Keep the names of a lapsed lease closed; used when records are restored."""
@@ -401,7 +427,7 @@ class Claims:
                 continue
             self._grant(claim, waited=True)
             self._context.notify(claim.session, self.status(claim))  # a waiting claim ends with its session
-            if any(resource.mode != Mode.WRITE for resource in claim.resources):
+            if any(resource.mode != WRITE for resource in claim.resources):
                 for head in queues.may_be_ready(claim.resources):  # the next ones may share with it
                     heapq.heappush(heads, head)
 
@@ -418,15 +444,14 @@ class Claims:
             del session.claims[claim.claim]
             if status is not None:
                 self._context.notify(claim.session, status)
-        chain = self.chains.get((claim.session, claim.chain))
+        chain = self.chains.get((claim.session, claim.chain)) if claim.chain else None
         if chain is not None:
             chain.pop(claim.claim, None)
             if not chain:
                 del self.chains[claim.session, claim.chain]
 
     def _join_chain(self, claim: ClaimRecord) -> None:
-        if claim.chain:
-            self.chains.setdefault((claim.session, claim.chain), {})[claim.claim] = None
+        self.chains.setdefault((claim.session, claim.chain), {})[claim.claim] = None
 
     # --- time --------------------------------------------------------------------------------------------------------
 
@@ -527,15 +552,10 @@ class Claims:
     def status(self, claim: ClaimRecord, count_max: int | None = None) -> ClaimStatus:
         """Return the state of a claim. Queue places are counted up to `count_max`; beyond that, it says the limit."""
         if claim.token:
+            expires_at_ms = claim.ends_at_ms if claim.ttl_ms else self.expires_at_ms(claim)
+            pinned = self._pins.pinned(claim)
             return ClaimStatus(
-                claim.claim,
-                ClaimPhase.HELD,
-                claim.token,
-                self.expires_at_ms(claim),
-                0,
-                claim.ttl_ms,
-                claim.hold_until_ms,
-                pinned=self._pins.pinned(claim),
+                claim.claim, HELD, claim.token, expires_at_ms, 0, claim.ttl_ms, claim.hold_until_ms, pinned=pinned
             )
         ahead = 0
         if not claim.watermark:

@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
+from .. import limits
 from ..wire import versions
 from ..wire.access import NO_QUOTA, Quota
 from ..wire.events import Event
@@ -30,7 +31,7 @@ class Outcome:
 class Context:
     """The numbers given so far, the lease clock, events and notices."""
 
-    __slots__ = ("address", "header", "outcome", "owner", "quotas", "size", "tally", "wall_ms", "who")
+    __slots__ = ("address", "byte_quotas", "header", "outcome", "owner", "quotas", "size", "tally", "wall_ms", "who")
 
     def __init__(self, header: StateHeader) -> None:
         """Continue with the numbers of this header."""
@@ -42,6 +43,7 @@ class Context:
         self.address = ""  # where the client was, if that is to be in the events
         self.owner = ""  # the same name if a rule limits that key: for whom new sessions and claims count
         self.quotas: dict[str, Quota] = {}  # by name, of those that have one
+        self.byte_quotas: dict[str, int] = {}  # in the same way
         self.wall_ms = 0  # wall-clock time of the entry being applied, for people
 
     @property
@@ -59,6 +61,28 @@ class Context:
         if not most or there.get(self.owner, 0) < most:
             return None
         return failed(TOO_MANY, about, most, name=(self.owner,))
+
+    @property
+    def sessions_max(self) -> int:
+        """How many sessions that client may have, 0 for any number. They run out long before its bytes do."""
+        share = limits.SESSIONS_MAX // limits.KEY_SHARE_OF_STATE if self.bytes_max(self.owner) else 0
+        return self.quota.sessions or share
+
+    @property
+    def data_owner(self) -> str:
+        """For whom the registers, semaphores and pins count that are written now."""
+        return self.owner if self.header.version >= versions.BYTE_QUOTAS else ""
+
+    def bytes_max(self, owner: str) -> int:
+        """Return how many bytes a name may store, 0 if there is no limit."""
+        return self.byte_quotas.get(owner, 0) if self.header.version >= versions.BYTE_QUOTAS else 0
+
+    def over_bytes(self, owner: str, added: int, *, reserve: bool) -> Failed | None:
+        """Return a refusal if so many more bytes would exceed the quota of a name, with or without its reserve."""
+        most, used = self.bytes_max(owner), self.size.of_owner.get(owner, 0)
+        if not most or used + added <= most + (limits.KEY_RESERVE_BYTES if reserve else 0):
+            return None
+        return failed(TOO_MANY, "bytes_of_key", most, used, added, name=(owner,))
 
     @property
     def codes(self) -> bool:
@@ -100,7 +124,7 @@ class Context:
         """Publish an event that is not about a claim."""
         self._append(
             Event(
-                revision=self._next_revision(),
+                revision=self.header.revision + 1,
                 slot=self.header.applied_upto,
                 clock_ms=self.clock_ms,
                 kind=kind,
@@ -118,38 +142,33 @@ class Context:
             )
         )
 
-    def emit_claim(
-        self, kind: str, claim: ClaimRecord, *, expires_at_ms: int = 0, cause: str = "", why: str = ""
-    ) -> None:
+    def emit_claim(self, kind: str, claim: ClaimRecord, expires_at_ms: int = 0, cause: str = "", why: str = "") -> None:
         """Publish an event about a claim."""
-        resources = claim.resources
+        header, resources = self.header, claim.resources
         self._append(
-            Event(
-                revision=self._next_revision(),
-                slot=self.header.applied_upto,
-                clock_ms=self.clock_ms,
-                kind=kind,
-                namespace=claim.namespace,
-                path=resources[0].path,
-                claim=claim.claim,
-                token=claim.token,
-                session=claim.session,
-                holder=claim.holder,
-                expires_at_ms=expires_at_ms,
-                others=tuple([other.path for other in resources[1:]]) if len(resources) > 1 else (),
-                why=why,
-                wall_ms=self.wall_ms,
-                cause=cause,
-                who=self.who,
-                address=self.address,
+            Event(  # by position, which takes half the time
+                header.revision + 1,
+                header.applied_upto,
+                header.clock_ms,
+                kind,
+                claim.namespace,
+                resources[0].path,
+                claim.claim,
+                claim.token,
+                claim.session,
+                claim.holder,
+                expires_at_ms,
+                tuple([other.path for other in resources[1:]]) if len(resources) > 1 else (),
+                why,
+                self.wall_ms,
+                cause,
+                self.who,
+                self.address,
             )
         )
 
-    def _next_revision(self) -> int:
-        self.header.revision += 1
-        return self.header.revision
-
     def _append(self, event: Event) -> None:
+        self.header.revision = event.revision
         self.tally.events[event.kind] += 1
         if event.cause and not self.codes:
             event = replace(event, cause="", why=in_words(event))

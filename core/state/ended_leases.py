@@ -13,6 +13,7 @@ from dataclasses import replace
 from typing import Final
 
 from .. import limits
+from ..wire import versions
 from ..wire.resources import Resource
 from ..wire.results import Lapsed
 from ..wire.wording import how_it_ended
@@ -34,7 +35,8 @@ class EndedLeases:
         self._context = context
         self._records: dict[int, LapsedRecord] = {}  # by number, which is the order in which they ended
         self._open: list[int] = []  # those that keep no name closed, in the same order
-        self._closed: dict[str, int] = {}  # by namespace: how many keep names closed
+        self.closed_by_namespace: dict[str, int] = {}
+        """How many keep names closed. Usually it is empty."""
         self._by_key: dict[Key, dict[int, None]] = {}
         self._by_claim: dict[int, int] = {}
 
@@ -49,12 +51,18 @@ class EndedLeases:
 
     def closed_in(self, namespace: str) -> int:
         """Return how many keep names in this namespace closed."""
-        return self._closed.get(namespace, 0)
+        return self.closed_by_namespace.get(namespace, 0)
 
     @property
     def all_closed(self) -> bool:
         """Whether every name is closed, since the cluster was restored from a backup."""
-        return ALL_NAMESPACES in self._closed
+        return ALL_NAMESPACES in self.closed_by_namespace
+
+    @property
+    def all_closed_until_ms(self) -> int:
+        """Until when every name is closed, 0 if not all are."""
+        record = self._keeps_closed(ALL_NAMESPACES)
+        return 0 if record is None else record.closed_until_ms
 
     def close_like_all(self, namespace: str) -> LapsedRecord | None:
         """Return a new record that keeps a namespace closed as long as all of them, None if there is one."""
@@ -93,6 +101,7 @@ class EndedLeases:
             closed_until_ms=clock_ms + delay_ms if delay_ms else 0,
             why=why,
             cause=cause,
+            owner=claim.owner if delay_ms and self._context.header.version >= versions.BYTE_QUOTAS else "",
         )
         self.restore(record)
         self._forget_the_oldest()
@@ -102,7 +111,7 @@ class EndedLeases:
         """Add a record with a higher number than all before."""
         self._records[record.number] = record
         if record.closed_until_ms:
-            self._closed[record.namespace] = self.closed_in(record.namespace) + 1
+            self.closed_by_namespace[record.namespace] = self.closed_in(record.namespace) + 1
         else:
             self._open.append(record.number)
         self._context.size.add(record)
@@ -116,18 +125,20 @@ class EndedLeases:
         record = self._records.get(number)
         if record is None or not record.closed_until_ms:
             return None
-        record.closed_until_ms = 0
+        self._context.size.remove(record)
+        record.closed_until_ms, record.owner = 0, ""
+        self._context.size.add(record)
         self.changed[number] = None
-        left = self._closed.pop(record.namespace) - 1
+        left = self.closed_by_namespace.pop(record.namespace) - 1
         if left:
-            self._closed[record.namespace] = left
+            self.closed_by_namespace[record.namespace] = left
         bisect.insort(self._open, number)
         self._forget_the_oldest()
         return record
 
     def forget(self, namespace: str, resources: tuple[Resource, ...]) -> None:
         """Forget lapsed leases on paths that are granted again."""
-        for resource in resources:
+        for resource in resources if self._by_key else ():
             for number in list(self._by_key.get((namespace, resource.path), ())):
                 if not self._records[number].closed_until_ms:
                     self._drop(self._records[number])

@@ -52,7 +52,7 @@ def new_cluster(state: LeaseState, cluster: int, wall_ms: int, closed_ms: int) -
         last_item=first,
         version=versions.LATEST,
         cluster=cluster,
-        members=NO_CHANGE,  # those with which the new nodes are started
+        members=NO_CHANGE,  # recorded once their directories exist
     )
     closed = [_closed(claim, now_ms, _lasts_ms(state, claim)) for claim in state.claims.records() if claim.token]
     closed += [replace(each, cause=causes.RESTORED, why="") for each in state.ended_leases.records()]

@@ -25,7 +25,7 @@ class Namespaces:
 
     def config(self, name: str) -> NamespaceConfig:
         """Return the config of a namespace."""
-        record = self.table.of(name)
+        record = self.table.by_key.get(name)
         return record.config if record is not None else _PLAIN
 
     def count_claim(self, name: str, change: int) -> None:
@@ -63,8 +63,9 @@ class Namespaces:
         return Done(changed=True)
 
     def drop(self, name: str) -> None:
-        """Remove a namespace."""
-        self.table.drop(name)
+        """Remove a namespace, which is empty."""
+        if self.created(name):
+            self.table.drop(name)
         self._context.emit("namespace_dropped", namespace=name)
 
 

@@ -18,9 +18,12 @@ class Pins:
 
     def pinned(self, claim: ClaimRecord) -> bool:
         """Return whether any of a claim's paths is pinned."""
-        return len(self.table) > 0 and any(
-            self.table.of((claim.namespace, resource.path)) is not None for resource in claim.resources
-        )
+        pins = self.table.by_key
+        if pins:
+            for resource in claim.resources:
+                if (claim.namespace, resource.path) in pins:
+                    return True
+        return False
 
     def of(self, namespace: str, path: tuple[str, ...]) -> tuple[str, ...]:
         """Return the entities that pin a path."""
@@ -50,6 +53,7 @@ class Pins:
         if operation.entity in record.entities:
             return Done(changed=False)
         record.entities = (*record.entities, operation.entity)
+        record.owner = self._context.data_owner
         self.table.put(key, record)
         self._context.emit("pinned", namespace=operation.namespace, path=operation.path, holder=operation.entity[:60])
         return Done(changed=True)

@@ -9,15 +9,19 @@ the order of arrival.
 import itertools
 from collections import OrderedDict
 from collections.abc import Iterator
+from typing import Any, Final
 
 from .. import limits
 from ..wire.encoding import INT_MAX
-from ..wire.resources import ALL_UNITS, Mode, Resource
+from ..wire.resources import ALL_UNITS, COUNT, OBSERVE, READ, WRITE, Resource
 
 ResourceByClaim = OrderedDict[int, Resource]
 
 NO_BLOCKER = 0
 """Marks an examined item that does not block; no claim has this number."""
+
+_UNUSED: Final[Any] = OrderedDict()
+"""Stays empty: a node replaces it before it adds something. Most paths are only ever held by one claim."""
 
 
 class _Node:
@@ -47,10 +51,10 @@ class _Node:
     def __init__(self, segment: str) -> None:
         self.segment = segment
         self.children: dict[str, _Node] = {}
-        self.active: dict[str, _Node] = {}  # children with waiting or observing claims on or under them
+        self.active: dict[str, _Node] = _UNUSED  # children with waiting or observing claims on or under them
         self.held: ResourceByClaim = OrderedDict()
-        self.waiting: ResourceByClaim = OrderedDict()
-        self.observers: ResourceByClaim = OrderedDict()
+        self.waiting: ResourceByClaim = _UNUSED
+        self.observers: ResourceByClaim = _UNUSED
         self.units = 0  # taken by claims that read or count
         self.shared = 0  # how many of `held` read
         self.claim_limits: dict[int, int] = {}  # by claim: the semaphore limit that it brought; all have the same
@@ -58,10 +62,7 @@ class _Node:
         self.below_held = 0
         self.below_shared = 0
         self.below_observers = 0
-        self.below_waiting: OrderedDict[int, int] = OrderedDict()  # by claim: on how many paths it waits
-
-    def empty(self) -> bool:
-        return not (self.children or self.held or self.waiting or self.observers)
+        self.below_waiting: OrderedDict[int, int] = _UNUSED  # by claim: on how many paths it waits
 
 
 NodePath = list[_Node]
@@ -84,9 +85,12 @@ class Queues:
         """Put a claim at the end of all its queues."""
         for resource in resources:
             *above, node = nodes = self._nodes_to(resource.path)
+            node.waiting = node.waiting or OrderedDict()
             node.waiting[claim] = resource
-            self._count_limit(node, claim, resource)
+            if resource.limit:
+                node.claim_limits[claim] = resource.limit
             for each in above:
+                each.below_waiting = each.below_waiting or OrderedDict()
                 each.below_waiting[claim] = each.below_waiting.get(claim, 0) + 1
             _mark_active(nodes)
 
@@ -106,32 +110,40 @@ class Queues:
                 _stop_waiting(nodes, claim)
             node = nodes[-1]
             node.held[claim] = resource
-            self._count_limit(node, claim, resource)
             _count_held(nodes, resource, 1)
-            node.limited_held += bool(resource.limit)
+            if resource.limit:
+                node.claim_limits[claim] = resource.limit
+                node.limited_held += 1
 
     def close(self, claim: int) -> None:
         """Block everything, also beside what is held on the same path, until `claim` is released."""
-        whole = Resource((), Mode.WRITE)
+        whole = Resource((), WRITE)
         self.hold(claim, (whole,), waited=False)
         self._root.held.move_to_end(claim, last=False)  # the first holder of a path decides who may share it
 
-    def release(self, claim: int, resources: tuple[Resource, ...]) -> None:
-        """Mark resources as no longer held by a claim."""
+    def release(self, claim: int, resources: tuple[Resource, ...]) -> bool:
+        """Mark resources as no longer held by a claim. Return False if that concerns no waiting or observing claim."""
+        root = self._root
+        concerns = bool(root.waiting or root.observers)
         for resource in resources:
             nodes = self._nodes_to(resource.path)
             node = nodes[-1]
             del node.held[claim]
-            node.claim_limits.pop(claim, None)
             _count_held(nodes, resource, -1)
-            node.limited_held -= bool(resource.limit)
+            if resource.limit:
+                del node.claim_limits[claim]
+                node.limited_held -= 1
+            if root.active and (node is root or nodes[1].segment in root.active):
+                concerns = True
             _prune(nodes)
+        return concerns
 
     def observe(self, claim: int, path: tuple[str, ...]) -> None:
         """Add a claim that observes a path."""
         self._observers += 1
         *above, node = nodes = self._nodes_to(path)
-        node.observers[claim] = Resource(path, Mode.OBSERVE)
+        node.observers = node.observers or OrderedDict()
+        node.observers[claim] = Resource(path, OBSERVE)
         for each in above:
             each.below_observers += 1
         _mark_active(nodes)
@@ -158,13 +170,17 @@ class Queues:
 
     def empty(self) -> bool:
         """Return whether these queues have no content at all."""
-        return self._root.empty() and not self.limits
+        root = self._root
+        return not (root.children or root.held or root.waiting or root.observers or self.limits)
 
     # --- queries -----------------------------------------------------------------------------------------------------
 
     def ready(self, claim: int, resources: tuple[Resource, ...]) -> bool:
         """Return whether nothing blocks the claim. It need not be in a queue itself."""
-        return all(self._ready_on(claim, resource) for resource in resources)
+        for resource in resources:  # noqa: SIM110 - `all` with a generator takes twice as long
+            if not self._ready_on(claim, resource):
+                return False
+        return True
 
     def free(self, path: tuple[str, ...], watermark: int, token_of: dict[int, int]) -> bool:
         """Return whether no grant up to token `watermark` still overlaps the path.
@@ -232,7 +248,7 @@ class Queues:
     def with_free_units(self, resource: Resource) -> Resource:
         """Return a claim for all free units of a semaphore as one for so many units: at least one, free or not."""
         free = (resource.limit or self.limits[resource.path]) - self.units(resource.path)
-        return Resource(resource.path, Mode.COUNT, max(1, free), resource.limit)
+        return Resource(resource.path, COUNT, max(1, free), resource.limit)
 
     def overlapping(self, path: tuple[str, ...]) -> Iterator[int]:
         """Yield all claims that overlap the path.
@@ -285,12 +301,12 @@ class Queues:
         The result is the same on every node, whatever the order in which a node learned of the paths.
         """
         for resource in resources:
-            shares = resource.mode == Mode.READ
+            shares = resource.mode == READ
             node: _Node | None = self._root
             for segment in resource.path:
                 assert node is not None
                 for other, has in node.held.items():
-                    if not (shares and has.mode == Mode.READ):
+                    if not (shares and has.mode == READ):
                         return other
                 if _first(node.waiting) < claim:
                     return _first(node.waiting)
@@ -325,7 +341,7 @@ class Queues:
                     break
                 node = child
             else:
-                below = not (ended and resource.mode == Mode.READ and (others or node.held))
+                below = not (ended and resource.mode == READ and (others or node.held))
                 yield from _heads(node, before, below=below)
 
     def may_be_free(self, resources: tuple[Resource, ...]) -> Iterator[int]:
@@ -344,10 +360,12 @@ class Queues:
     # --- parts -------------------------------------------------------------------------------------------------------
 
     def _ready_on(self, claim: int, resource: Resource) -> bool:
-        shares = resource.mode == Mode.READ
+        shares = resource.mode == READ
         node = self._root
         for segment in resource.path:
-            if len(node.held) > (node.shared if shares else 0) or _first(node.waiting) < claim:
+            if node.held and (not shares or len(node.held) > node.shared):
+                return False
+            if node.waiting and _first(node.waiting) < claim:
                 return False
             child = node.children.get(segment)
             if child is None:
@@ -373,7 +391,7 @@ class Queues:
 
     def _conflicts(self, claim: int, resource: Resource) -> Iterator[int]:
         """Yield the claims that block this one on a resource, and `NO_BLOCKER` for every other item examined."""
-        shares = resource.mode == Mode.READ
+        shares = resource.mode == READ
         node = self._root
         for segment in resource.path:
             yield from _conflicts_on(node, claim, shares=shares)
@@ -381,7 +399,7 @@ class Queues:
             if child is None:
                 return
             node = child
-        if resource.mode == Mode.OBSERVE or not self._shares_units(node, resource):
+        if resource.mode == OBSERVE or not self._shares_units(node, resource):
             yield from node.held
         yield from itertools.takewhile(lambda other: other < claim, node.waiting)
         yield from _conflicts_below(node, claim, shares=shares)
@@ -389,7 +407,7 @@ class Queues:
     def _shares_units(self, node: _Node, resource: Resource) -> bool:
         """Return whether the resource fits beside the holders of the same path."""
         first = next(iter(node.held.values()), None)
-        if first is not None and Mode.WRITE in (resource.mode, first.mode):  # an exclusive claim shares with none
+        if first is not None and WRITE in (resource.mode, first.mode):  # an exclusive claim shares with none
             return False
         return node.units + resource.units <= self._units_for(node, resource)
 
@@ -424,10 +442,6 @@ class Queues:
             nodes.append(node := child)
         return nodes
 
-    def _count_limit(self, node: _Node, claim: int, resource: Resource) -> None:
-        if resource.limit:
-            node.claim_limits[claim] = resource.limit
-
 
 def _first(queue: OrderedDict[int, Resource] | OrderedDict[int, int]) -> int:
     return next(iter(queue), INT_MAX)
@@ -451,20 +465,23 @@ def _stop_waiting(nodes: NodePath, claim: int) -> None:
 
 
 def _count_held(nodes: NodePath, resource: Resource, change: int) -> None:
-    *above, node = nodes
-    shares = resource.mode == Mode.READ
-    if resource.mode != Mode.WRITE:
+    node, mode = nodes[-1], resource.mode
+    for each in nodes:
+        if each is not node:
+            each.below_held += change
+    if mode != WRITE:
         node.units += change * resource.units
-    node.shared += change * shares
-    for each in above:
-        each.below_held += change
-        each.below_shared += change * shares
+        if mode == READ:
+            node.shared += change
+            for each in nodes[:-1]:
+                each.below_shared += change
 
 
 def _mark_active(nodes: NodePath) -> None:
     for node, above in _upwards(nodes):
         if node.segment in above.active:
             return
+        above.active = above.active or {}
         above.active[node.segment] = node
 
 
@@ -472,14 +489,16 @@ def _unmark_active(nodes: NodePath) -> None:
     for node, above in _upwards(nodes):
         if node.waiting or node.observers or node.active:
             return
-        above.active.pop(node.segment, None)
+        if node.segment in above.active:
+            del above.active[node.segment]
 
 
 def _prune(nodes: NodePath) -> None:
-    for node, above in _upwards(nodes):
-        if not node.empty():
-            return
-        del above.children[node.segment]
+    """Delete the empty nodes at the end of a path, which is used up."""
+    node = nodes.pop()
+    while nodes and not (node.children or node.held or node.waiting or node.observers):
+        segment, node = node.segment, nodes.pop()
+        del node.children[segment]
 
 
 def _below(node: _Node) -> Iterator[int]:
@@ -511,7 +530,7 @@ def _observers(node: _Node) -> Iterator[int]:
 
 
 def _conflicts_on(node: _Node, claim: int, *, shares: bool) -> Iterator[int]:
-    yield from (NO_BLOCKER if shares and has.mode == Mode.READ else other for other, has in node.held.items())
+    yield from (NO_BLOCKER if shares and has.mode == READ else other for other, has in node.held.items())
     yield from itertools.takewhile(lambda other: other < claim, node.waiting)
 
 

@@ -112,12 +112,13 @@ class ClaimRecord:
     owner: KeyName = ""
 
 
-@wire(124, added=1)
+@wire(124, added=2)
 @dataclass(slots=True)
 class LapsedRecord:
     """A lease that expired or was broken. It can be read for a while, and may keep its name closed.
 
-    `cause` and `why` are as in `ClaimStatus`. Without a cause, `why` is a text of the first release.
+    `cause` and `why` are as in `ClaimStatus`. Without a cause, `why` is a text of the first release. `owner` is that of
+    the claim while the name is closed, and empty afterwards.
     """
 
     number: int
@@ -131,35 +132,41 @@ class LapsedRecord:
     closed_until_ms: int
     why: Reason
     cause: Cause = ""
+    owner: KeyName = ""
 
 
-@wire(125)
+@wire(125, added=1)
 @dataclass(slots=True)
 class SemaphoreRecord:
-    """A semaphore that was created and not yet deleted."""
+    """A semaphore that was created and not yet deleted. `owner` is as for a register."""
 
     number: int
     namespace: Namespace
     path: Path
     limit: int
     data: Data
+    owner: KeyName = ""
 
 
-@wire(126)
+@wire(126, added=1)
 @dataclass(slots=True)
 class PinRecord:
-    """A path whose leases do not expire, and the entities that pin it."""
+    """A path whose leases do not expire, and the entities that pin it. `owner` is as for a register."""
 
     number: int
     namespace: Namespace
     path: Path
     entities: Annotated[tuple[Name, ...], MaxItems(limits.PINS_PER_NAME_MAX)]
+    owner: KeyName = ""
 
 
-@wire(127)
+@wire(127, added=1)
 @dataclass(slots=True)
 class RegisterRecord:
-    """A fenced register: data that a holder wrote under its token."""
+    """A fenced register: data that a holder wrote under its token.
+
+    `owner` is the name in whose byte quota it counts: that of the key that last wrote it, "" if no rule limits that.
+    """
 
     number: int
     namespace: Namespace
@@ -167,6 +174,7 @@ class RegisterRecord:
     version: int
     token: int
     data: Data
+    owner: KeyName = ""
 
 
 @wire(128)

@@ -5,9 +5,9 @@ name ever has the same version again, although an erased register leaves nothing
 """
 
 from .. import limits
-from ..wire.commands import ANY_VERSION, EraseRegister, PutRegister
+from ..wire.commands import ANY_VERSION, EraseRegister, PurgeRegisters, PutRegister
 from ..wire.resources import Mode
-from ..wire.results import NOT_COVERED, TOO_MANY, Done, NotHeld, Register, Result, VersionDiffers
+from ..wire.results import NOT_COVERED, TOO_MANY, Done, NotHeld, Purged, Register, Result, VersionDiffers
 from .claims import Claims
 from .context import Context, Key, failed
 from .namespaces import Namespaces
@@ -63,7 +63,7 @@ class Registers:
             record = RegisterRecord(self._context.next_item(), *key, 0, 0, b"")
         self._emit("written", operation)
         record.version = self._context.header.revision
-        record.token, record.data = operation.token, operation.data
+        record.token, record.data, record.owner = operation.token, operation.data, self._context.data_owner
         self.table.put(key, record)
         return Register(record.version, record.token, b"")
 
@@ -78,6 +78,35 @@ class Registers:
         self.table.drop(key)
         self._emit("erased", operation)
         return Done(changed=True)
+
+    def purge(self, operation: PurgeRegisters) -> Result:
+        """Erase a register without a lease, or the next ones under a path."""
+        namespace, path = operation.namespace, operation.path
+        if operation.below:
+            paths, upto = self._find_below(namespace, path, operation.after)
+        else:
+            version = self.version(namespace, path)
+            if operation.version not in (ANY_VERSION, version):
+                return VersionDiffers(version)
+            paths, upto = [path] if version else [], 0
+        for each in paths:
+            self.table.drop((namespace, each))
+            self._context.emit("erased", namespace=namespace, path=each)
+        if paths:
+            self._context.emit("registers_purged", namespace=namespace, path=path)
+        return Purged(len(paths), upto)
+
+    def _find_below(self, namespace: str, path: tuple[str, ...], after: int) -> tuple[list[tuple[str, ...]], int]:
+        """Return the next paths with a register on or under a path, and the number to continue after (0: the end)."""
+        found: list[tuple[str, ...]] = []
+        # Only existing records count as examined: which deleted numbers a table remembers differs between nodes (P1).
+        records = filter(None, map(self.table.record, self.table.numbers_after(after)))
+        for examined, record in enumerate(records):
+            if examined >= limits.PURGE_SEARCH_MAX or len(found) >= limits.PURGE_REGISTERS_MAX:
+                return found, record.number - 1
+            if record.namespace == namespace and record.path[: len(path)] == path:
+                found.append(record.path)
+        return found, 0
 
     def _emit(self, kind: str, operation: PutRegister | EraseRegister) -> None:
         claim = self._claims.granted(operation.token)

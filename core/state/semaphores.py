@@ -44,6 +44,7 @@ class Semaphores:
         if queues is not None and queues.occupied(path):
             return failed(SEMAPHORE_IN_USE, "claimed", name=path)
         record = SemaphoreRecord(self._context.next_item(), namespace, path, operation.limit, operation.data)
+        record.owner = self._context.data_owner
         self.restore(record)
         self._emit("semaphore_created", record)
         return Done(changed=True)
@@ -67,7 +68,7 @@ class Semaphores:
             return failed(NO_SUCH_SEMAPHORE, "no_semaphore", name=operation.path)
         if record.data == operation.data:
             return Done(changed=False)
-        record.data = operation.data
+        record.data, record.owner = operation.data, self._context.data_owner
         self.table.put(key, record)
         self._emit("semaphore_updated", record)
         return Done(changed=True)

@@ -1,7 +1,7 @@
 """Sessions: opened, kept alive, taken over and ended; and the answers kept for retries."""
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 from .. import limits
@@ -21,7 +21,7 @@ from .context import Context, failed
 from .deadlines import SESSION_ENDS, Deadlines
 from .paging import numbers_after
 from .records import KeptReply, SessionRecord
-from .size import reply_bytes
+from .size import record_bytes, reply_bytes
 
 
 @dataclass(slots=True)
@@ -32,6 +32,11 @@ class Session:
     replies: dict[int, Result] = field(default_factory=dict)
     claims: dict[int, None] = field(default_factory=dict)
     kept_bytes: int = 0
+    proof: int = field(init=False)
+    """Of the key in its record."""
+
+    def __post_init__(self) -> None:
+        self.proof = proof_of(self.record.key)
 
     def refuses(self, number: int, proof: int) -> str:
         """Return the code with which to refuse a request that is not from the attached client, "" if it is.
@@ -40,11 +45,10 @@ class Session:
         seem to exist: a client that guesses numbers learns nothing, and one whose session was lost with the old state
         (the service was restored from a backup) opens a new one.
         """
-        attach = number // ATTACH_STEP
-        if attach < self.record.attach:
-            return SESSION_STOLEN
-        mine = attach == self.record.attach and proof == proof_of(self.record.key)
-        return "" if mine else SESSION_EXPIRED
+        attach, record = number // ATTACH_STEP, self.record
+        if attach == record.attach and proof == self.proof:
+            return ""
+        return SESSION_STOLEN if attach < record.attach else SESSION_EXPIRED
 
 
 def count(owners: Counter[str], owner: str, change: int) -> None:
@@ -64,6 +68,8 @@ class Sessions:
         self._context = context
         self._deadlines = deadlines
         self._sessions: dict[int, Session] = {}
+        self.get: Callable[[int], Session | None] = self._sessions.get
+        """Returns a session, None if it has ended."""
         self._by_key: dict[bytes, int] = {}
         self._numbers: list[int] = []  # in order; some may have ended
         self.in_namespace: Counter[str] = Counter()
@@ -74,10 +80,6 @@ class Sessions:
     def __len__(self) -> int:
         """Return how many sessions are open."""
         return len(self._sessions)
-
-    def get(self, number: int) -> Session | None:
-        """Return a session, None if it has ended."""
-        return self._sessions.get(number)
 
     def __getitem__(self, number: int) -> Session:
         """Return a session that must exist."""
@@ -99,11 +101,10 @@ class Sessions:
         if number is None:
             if len(self._sessions) >= limits.SESSIONS_MAX:
                 return failed(TOO_MANY, "sessions", limits.SESSIONS_MAX)
-            if over := self._context.over_quota("sessions_of_key", self._context.quota.sessions, self.of_owner):
+            if over := self._context.over_quota("sessions_of_key", self._context.sessions_max, self.of_owner):
                 return over
             header = self._context.header
-            header.last_session += 1
-            number = header.last_session
+            number = header.last_session + 1
             record = SessionRecord(
                 session=number,
                 key=operation.key,
@@ -116,6 +117,9 @@ class Sessions:
                 namespace=operation.namespace,
                 owner=self._context.owner,
             )
+            if over := self._context.over_bytes(record.owner, record_bytes(record), reserve=True):
+                return over
+            header.last_session = number
             self.add(Session(record))
             self._context.emit(
                 "session_opened", session=number, namespace=operation.namespace, expires_at_ms=record.expires_at_ms
@@ -147,7 +151,7 @@ class Sessions:
             self._forget(session, list(session.replies))
             if operation.new_key:
                 del self._by_key[record.key]
-                record.key = operation.new_key
+                record.key, session.proof = operation.new_key, proof_of(operation.new_key)
                 self._by_key[record.key] = record.session
         size = self._context.size
         size.remove(record)
@@ -193,7 +197,9 @@ class Sessions:
     def touch(self, session: Session, acked_below: int) -> None:
         """Keep the session alive, and forget the answers that its client has acknowledged."""
         record = session.record
-        record.expires_at_ms = max(record.expires_at_ms, self._context.clock_ms + record.timeout_ms)
+        alive_ms = self._context.header.clock_ms + record.timeout_ms
+        if alive_ms > record.expires_at_ms:  # noqa: PLR1730 - `max` takes several times as long
+            record.expires_at_ms = alive_ms
         if acked_below > record.acked_below:
             record.acked_below = acked_below
             self._forget(session, [number for number in session.replies if number < acked_below])
@@ -224,12 +230,18 @@ class Sessions:
         record = session.record
         if number < record.acked_below:
             return failed(STALE_NUMBER)
-        kept = session.replies.get(number)
-        if kept is not None:
-            return kept
-        most = limits.REPLIES_WHEN_FULL_MAX if self._context.size.full else limits.REPLIES_PER_SESSION_MAX
-        overrun = len(session.replies) >= most or session.kept_bytes >= limits.REPLIES_BYTES_PER_SESSION_MAX
-        if overrun or number < record.refused_below:
+        replies, context = session.replies, self._context
+        if number in replies:
+            return replies[number]
+        if (
+            number < record.refused_below
+            or len(replies) >= limits.REPLIES_PER_SESSION_MAX
+            or session.kept_bytes >= limits.REPLIES_BYTES_PER_SESSION_MAX
+            or (
+                len(replies) >= limits.REPLIES_WHEN_FULL_MAX
+                and (context.size.full or (record.owner and context.over_bytes(record.owner, 0, reserve=True)))
+            )
+        ):
             # The refusal itself is not kept, only this number: a late copy of the command must not take effect.
             record.refused_below = max(record.refused_below, min(number + 1, INT_MAX))
             return failed(TOO_MANY, "answers", len(session.replies), session.kept_bytes)
@@ -241,12 +253,15 @@ class Sessions:
         taken = reply_bytes(result)
         session.kept_bytes += taken
         self._context.size.total_bytes += taken
+        if session.record.owner:
+            self._context.size.charge(session.record.owner, taken)
 
     def _forget(self, session: Session, numbers: list[int]) -> None:
-        for number in numbers:
-            given = reply_bytes(session.replies.pop(number))
-            session.kept_bytes -= given
-            self._context.size.total_bytes -= given
+        given = sum(map(reply_bytes, map(session.replies.pop, numbers)))
+        session.kept_bytes -= given
+        self._context.size.total_bytes -= given
+        if session.record.owner:
+            self._context.size.charge(session.record.owner, -given)
 
     # --- records -----------------------------------------------------------------------------------------------------
 

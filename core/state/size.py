@@ -32,15 +32,19 @@ SEGMENT_BYTES: Final = 3
 SHORT: Final = {ClaimStatus: 96, Denied: 48, Renewed: 48, Failed: 16, Released: 16, NotHeld: 16, Done: 16}
 """Bytes of the numbers in common answers; their texts are added. Other answers are encoded to measure them."""
 
+_RELEASED_BYTES: Final = FRAME_BYTES + SHORT[Released]
+_STATUS_BYTES: Final = FRAME_BYTES + SHORT[ClaimStatus] + SEGMENT_BYTES
+
 
 class StateSize:
-    """The total size of the records of a state."""
+    """The size of the records of a state: in total, and by the name in whose quota they count."""
 
-    __slots__ = ("total_bytes",)
+    __slots__ = ("of_owner", "total_bytes")
 
     def __init__(self) -> None:
         """Start without records."""
         self.total_bytes = 0
+        self.of_owner: dict[str, int] = {}
 
     @property
     def full(self) -> bool:
@@ -49,34 +53,56 @@ class StateSize:
 
     def add(self, record: Any) -> None:
         """Count a new record."""
-        self.total_bytes += record_bytes(record)
+        taken = record_bytes(record)
+        self.total_bytes += taken
+        if record.owner:
+            self.charge(record.owner, taken)
 
     def remove(self, record: Any) -> None:
         """Subtract a record that is deleted. It must be unchanged since it was added."""
-        self.total_bytes -= record_bytes(record)
+        given = record_bytes(record)
+        self.total_bytes -= given
+        if record.owner:
+            self.charge(record.owner, -given)
+
+    def charge(self, owner: str, change: int) -> None:
+        """Count bytes for a name, besides the total. Names with nothing are not kept."""
+        left = self.of_owner.pop(owner, 0) + change
+        if left:
+            self.of_owner[owner] = left
 
 
 def record_bytes(record: Any) -> int:
     """Return how many bytes a record takes at most, without the answers that a session keeps."""
     kind = type(record)
     if kind is ClaimRecord:
-        texts = _text(record.namespace) + _text(record.holder) + _added(record.owner)
-        return ROW_BYTES + _all(record.resources) + texts + len(record.data)
+        text: str = record.namespace + record.holder + record.owner  # measured together: this runs for every claim
+        size: int = ROW_BYTES + len(record.data) + SEGMENT_BYTES * (3 if record.owner else 2)
+        for resource in record.resources:
+            size += FRAME_BYTES + SEGMENT_BYTES * len(resource.path)
+            text += "".join(resource.path)
+        return size + (len(text) if text.isascii() else len(text.encode()))
     if kind is LapsedRecord:
         texts = _text(record.namespace) + _text(record.holder) + _text(record.why) + _added(record.cause)
-        return ROW_BYTES + _all(record.resources) + texts
+        return ROW_BYTES + _all(record.resources) + texts + _added(record.owner)
     if kind is SessionRecord:
         return ROW_BYTES + _text(record.namespace) + _text(record.description) + _added(record.owner)
     if kind is SemaphoreRecord or kind is RegisterRecord:
-        return ROW_BYTES + _text(record.namespace) + _texts(record.path) + len(record.data)
+        return ROW_BYTES + _text(record.namespace) + _texts(record.path) + len(record.data) + _added(record.owner)
     if kind is PinRecord:
-        return ROW_BYTES + _text(record.namespace) + _texts(record.path) + _texts(record.entities)
+        return (
+            ROW_BYTES + _text(record.namespace) + _texts(record.path) + _texts(record.entities) + _added(record.owner)
+        )
     assert kind is NamespaceRecord, f"{kind.__name__} is no record of the state"
     return ROW_BYTES + _text(record.name)
 
 
 def reply_bytes(result: Result) -> int:
     """Return how many bytes a kept answer takes at most."""
+    if type(result) is Released:
+        return _RELEASED_BYTES
+    if type(result) is ClaimStatus and not result.why and not result.cause:
+        return _STATUS_BYTES
     short = SHORT.get(type(result))
     if short is None or (isinstance(result, Denied) and result.paths) or (isinstance(result, Failed) and result.facts):
         return FRAME_BYTES + len(encode(result))
@@ -95,17 +121,11 @@ def _added(name: str) -> int:
 
 
 def _all(resources: tuple[Resource, ...]) -> int:
-    total = 0
-    for resource in resources:  # no generator expression, since this runs twice for every claim
-        total += FRAME_BYTES + _texts(resource.path)
-    return total
+    return sum(FRAME_BYTES + _texts(resource.path) for resource in resources)
 
 
 def _texts(names: tuple[str, ...]) -> int:
-    total = 0
-    for name in names:
-        total += _text(name)
-    return total
+    return sum(map(_text, names))
 
 
 def _text(name: str) -> int:

@@ -23,10 +23,11 @@ class Table(Generic[R]):
         """Start empty. The records count in `size`."""
         self._size = size
         self._bytes_of: dict[int, int] = {}
+        self._owner_of: dict[int, str] = {}  # only of records that count in a quota
         self.changed: dict[int, None] = {}
         """The numbers of records that were added, changed or deleted since the last save."""
         self._records: dict[int, R] = {}
-        self._number_of: dict[object, int] = {}
+        self.by_key: dict[object, R] = {}
         self._numbers: list[int] = []  # in order; some may be deleted
 
     def __len__(self) -> int:
@@ -38,20 +39,19 @@ class Table(Generic[R]):
         if record.number not in self._records:
             self._numbers.append(record.number)
         self._records[record.number] = record
-        self._count(record.number, record_bytes(record))
-        self._number_of[key] = record.number
+        self._count(record.number, record_bytes(record), getattr(record, "owner", ""))
+        self.by_key[key] = record
         self.changed[record.number] = None
 
     def of(self, key: object) -> R | None:
         """Return the record of a key, None if there is none."""
-        number = self._number_of.get(key)
-        return None if number is None else self._records[number]
+        return self.by_key.get(key)
 
     def drop(self, key: object) -> R:
         """Delete the record of a key, and return it."""
-        number = self._number_of.pop(key)
+        number = self.by_key.pop(key).number
         self.changed[number] = None
-        self._count(number, 0)
+        self._count(number, 0, "")
         record = self._records.pop(number)
         if len(self._numbers) > 2 * len(self._records) + 1000:
             self._numbers = sorted(self._records)
@@ -69,8 +69,14 @@ class Table(Generic[R]):
         """Yield the numbers above this one, in order. Some may belong to deleted records."""
         return numbers_after(self._numbers, number)
 
-    def _count(self, number: int, new: int) -> None:
-        """Count the size of a record, which may have changed since it was last put."""
-        self._size.total_bytes += new - self._bytes_of.pop(number, 0)
+    def _count(self, number: int, new: int, owner: str) -> None:
+        """Count the size of a record for its owner. Both may have changed since it was last put."""
+        old = self._bytes_of.pop(number, 0)
+        self._size.total_bytes += new - old
         if new:
             self._bytes_of[number] = new
+        if number in self._owner_of:
+            self._size.charge(self._owner_of.pop(number), -old)
+        if owner:
+            self._owner_of[number] = owner
+            self._size.charge(owner, new)

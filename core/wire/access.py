@@ -32,7 +32,7 @@ class Right(enum.IntEnum):
     HOLD = 2
     """Acquire, renew and release leases, and write registers."""
     MANAGE = 3
-    """Break leases, end sessions, and change semaphores, pins and namespaces."""
+    """Break leases, end sessions, erase registers without a lease, and change semaphores, pins and namespaces."""
     OPERATE = 4
     """Change keys, hand over the leadership, and everything else that concerns the whole cluster."""
 
@@ -71,17 +71,21 @@ AS_BEFORE: Final = INT_MAX
 SAME_QUOTA: Final = Quota(AS_BEFORE, AS_BEFORE, AS_BEFORE)
 
 
-@wire(191, added=1)
+@wire(191, added=2)
 @value
 class AccessRule:
-    """The contents of a rule: the public keys that are valid under its name, and what they may do."""
+    """The contents of a rule: the public keys that are valid under its name, and what they may do.
+
+    `bytes_max` is how much they may store. 0: a share of the state if they have any other quota, otherwise no limit.
+    """
 
     keys: Annotated[tuple[PublicKey, ...], MaxItems(limits.KEYS_PER_NAME_MAX)]
     grants: Grants
     quota: Quota = NO_QUOTA
+    bytes_max: int = 0
 
 
-@wire(192, added=1)
+@wire(192, added=2)
 @value
 class Allow:
     """Add a public key (empty: none) and rights to those of a name, and change its quota."""
@@ -90,6 +94,7 @@ class Allow:
     key: PublicKey
     grants: Grants
     quota: Quota = SAME_QUOTA
+    bytes_max: int = AS_BEFORE
 
 
 @wire(193)
@@ -111,14 +116,16 @@ class ListKeys:
     limit: int
 
 
-@wire(195)
+@wire(195, added=2)
 @value
 class KeyInfo:
-    """The rule of one name."""
+    """The rule of one name, the byte quota that follows from it (0: none), and how much the name has stored."""
 
     number: int
     name: KeyName
     rule: AccessRule
+    bytes_max: int = 0
+    bytes_used: int = 0
 
 
 @wire(196)

@@ -4,8 +4,10 @@ from typing import Annotated, Final
 
 from .. import limits
 from ..value import value
-from .access import Allow, KeyName, ListKeys, PeerAddress, Revoke
+from . import versions
+from .access import ACCESS_COMMANDS, AS_BEFORE, Allow, KeyName, ListKeys, PeerAddress, Revoke
 from .encoding import INT_MAX, MaxBytes, MaxItems, wire
+from .entries import Voter
 from .resources import ALL_FREE, Name, Path, Resource
 
 Namespace = Annotated[str, MaxBytes(limits.NAMESPACE_BYTES_MAX)]
@@ -288,7 +290,7 @@ class AlterNamespace:
 @wire(154)
 @value
 class DropNamespace:
-    """Remove a namespace; with `force` also everything in it."""
+    """Remove a namespace, created or only used; with `force` also everything in it."""
 
     name: Namespace
     force: bool
@@ -318,6 +320,22 @@ class EraseRegister:
     path: Path
     token: int
     version: int
+
+
+@wire(200)
+@value
+class PurgeRegisters:
+    """As an operator, erase the register of a path without a lease, with `below` also all under it.
+
+    `version` is as in `PutRegister`, for a single register. One command examines only so many registers, by number,
+    after number `after`; its answer says where to continue.
+    """
+
+    namespace: Namespace
+    path: Path
+    below: bool
+    version: int = ANY_VERSION
+    after: int = 0
 
 
 @wire(157)
@@ -449,16 +467,18 @@ class ReadEvents:
 # --- the state itself ------------------------------------------------------------------------------------------------
 
 
-@wire(168)
+@wire(168, added=1)
 @value
 class Upgrade:
     """Apply the rules of state version `version` from here on, since every member knows them.
 
     A leader proposes this, never a client. `cluster` becomes the identity of a cluster that has none yet.
+    `voters` are the members with the incarnations that they reported.
     """
 
     version: int
     cluster: int
+    voters: Annotated[tuple[Voter, ...], MaxItems(limits.NODES_MAX)] = ()
 
 
 Query = Describe | ListClaims | Validate | GetRegister | DescribeNamespace | ListRecords | ReadEvents
@@ -487,6 +507,7 @@ Operation = (
     | DropNamespace
     | PutRegister
     | EraseRegister
+    | PurgeRegisters
     | Transact
     | Describe
     | ListClaims
@@ -519,6 +540,7 @@ MANAGING: Final = (
     CreateNamespace,
     AlterNamespace,
     DropNamespace,
+    PurgeRegisters,
     Transact,
     Allow,
     Revoke,
@@ -549,8 +571,20 @@ class Command:
     address: PeerAddress = ""
 
 
-def needs_units_to_vary(operation: Operation) -> bool:
-    """Return whether the log may hold this only from the version `UNITS_VARY` of the state on."""
-    if isinstance(operation, Claim):
-        return operation.resources[0].count == ALL_FREE
-    return isinstance(operation, ResizeSemaphore)
+def version_needed(operation: Operation, *, limited: bool) -> int:
+    """Return the state version from which on the log may hold this. `limited`: as in `Command`."""
+    match operation:
+        case PurgeRegisters():
+            return versions.SPACE_IS_RECOVERABLE
+        case Allow(bytes_max=bytes_max) if bytes_max != AS_BEFORE:
+            return versions.BYTE_QUOTAS
+        case Amend() | EndSession() | DeleteSemaphore(force=True) if limited:  # before, they reached foreign leases
+            return versions.INDIRECT_RIGHTS
+        case _ if limited or isinstance(operation, ACCESS_COMMANDS):
+            return versions.KEYS_HAVE_RIGHTS
+        case ResizeSemaphore():
+            return versions.UNITS_VARY
+        case Claim(resources=resources) if resources[0].count == ALL_FREE:
+            return versions.UNITS_VARY
+        case _:
+            return versions.FIRST

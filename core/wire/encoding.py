@@ -15,7 +15,7 @@ import dataclasses
 import enum
 import types
 import typing
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final, TypeVar
 
 import cbor2
@@ -29,7 +29,9 @@ Packer = Callable[[Any], Any]
 Unpacker = Callable[[Any], Any]
 
 _by_code: dict[int, tuple[type, Unpacker]] = {}
+_trusted_by_code: dict[int, Unpacker] = {}
 _by_type: dict[type, Packer] = {}
+_code_of: dict[type, int] = {}
 
 INT_MAX: Final = 2**63 - 1  # the largest integer in an SQLite column; all our numbers are counts, ids or milliseconds
 
@@ -51,6 +53,9 @@ DECODER_OPTIONS: Final[dict[str, Any]] = {
     "semantic_decoders": dict.fromkeys(_TAGS, _refuse_tag),
 }
 """The limits of every decoder of bytes from outside."""
+
+_NULL: Final = b"\xf6"
+_LIST_OPTIONS: Final = DECODER_OPTIONS | {"max_depth": limits.CBOR_DEPTH_MAX + 1}
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -77,25 +82,32 @@ def wire(code: int, *, added: int = 0) -> Callable[[type[T]], type[T]]:
         if code in _by_code:
             raise TypeError(f"code {code} is taken by {_by_code[code][0].__name__}")
 
-        hints = typing.get_type_hints(cls, include_extras=True)
         declared = dataclasses.fields(cls)  # type: ignore[arg-type]
-        fields = {field.name: _field(hints[field.name]) for field in declared}
         defaults = {field.name: field.default for field in declared if field.default is not dataclasses.MISSING}
-        if any(name not in defaults for name in list(fields)[len(fields) - added :]):
+        if any(field.name not in defaults for field in declared[len(declared) - added :]):
             raise TypeError(f"a field that was added to {cls.__name__} has no default")
 
         # compiled on first use, so that command-line tools, which need few of them, start faster
+        def forms() -> dict[str, _Form]:
+            return {field.name: _field(field.type) for field in declared}
+
         def pack(value: Any) -> Any:
-            _by_type[cls] = compiled = _compile_pack(code, fields, defaults, added)
+            _by_type[cls] = compiled = _compile_pack(code, forms(), defaults, added)
             return compiled(value)
 
         def unpack(items: Any) -> Any:
-            compiled = _compile_unpack(cls, fields, defaults)
+            compiled = _compile_unpack(cls, forms(), defaults, trusted=False)
             _by_code[code] = (cls, compiled)
+            return compiled(items)
+
+        def unpack_trusted(items: Any) -> Any:
+            _trusted_by_code[code] = compiled = _compile_unpack(cls, forms(), defaults, trusted=True)
             return compiled(items)
 
         _by_type[cls] = pack
         _by_code[code] = (cls, unpack)
+        _trusted_by_code[code] = unpack_trusted
+        _code_of[cls] = code
         return cls
 
     return register
@@ -105,12 +117,20 @@ def wire(code: int, *, added: int = 0) -> Callable[[type[T]], type[T]]:
 # and `namedtuple` do it, takes a third of the time of a loop over the fields.
 
 
+_NAMES: Final[dict[str, Any]] = {
+    "_new": object.__new__,
+    "_new_tuple": tuple.__new__,
+    "_by_code": _by_code,
+    "_trusted_by_code": _trusted_by_code,
+    "Ballot": Ballot,
+    "Malformed": Malformed,
+}
+"""What the expressions of a `_Form` may refer to."""
+
+
 def _compile_pack(code: int, fields: dict[str, "_Form"], defaults: dict[str, Any], added: int) -> Packer:
-    names: dict[str, Any] = {}
-    items = [str(code)]
-    for name, (pack, _, _) in fields.items():
-        names[f"_pack_{name}"] = pack
-        items.append(f"_value.{name}" if pack is None else f"_pack_{name}(_value.{name})")
+    names: dict[str, Any] = {"_by_type": _by_type}
+    items = [str(code), *[_of(form.pack, f"_value.{name}") for name, form in fields.items()]]
     lines = ["def pack(_value):"]
     for name in reversed(list(fields)[len(fields) - added :]):  # from the longest form to the shortest
         names[f"_default_{name}"] = defaults[name]
@@ -119,46 +139,32 @@ def _compile_pack(code: int, fields: dict[str, "_Form"], defaults: dict[str, Any
     return _compile("pack", [*lines, f"    return [{', '.join(items)}]"], names)
 
 
-def _compile_unpack(cls: type, fields: dict[str, "_Form"], defaults: dict[str, Any]) -> Unpacker:
-    """Return a function that checks a decoded list and makes the value.
-
-    A field that fails the quick check goes to its unpacker.
-    """
-    names: dict[str, Any] = {"_new": object.__new__, "_cls": cls, "Malformed": Malformed, "INT_MAX": INT_MAX}
+def _compile_unpack(cls: type, fields: dict[str, "_Form"], defaults: dict[str, Any], *, trusted: bool) -> Unpacker:
+    """Return a function that makes the value of a decoded list, and checks its fields unless they are `trusted`."""
     count = len(fields)
-    names["_complete"] = _completer(cls.__name__, fields, defaults)
-    lines = ["def unpack(_items):", f"    if len(_items) != {count + 1}: _items = _complete(_items)"]
-    if fields:
-        lines += [f"    _, {', '.join(fields)}{',' if count == 1 else ''} = _items"]
-    for name, (_, unpack, passes) in fields.items():
-        names[f"_unpack_{name}"] = unpack
-        check = passes.format(name)
-        lines += [
-            f"    if not ({check}): {name} = _unpack_{name}({name})"
-            if check
-            else f"    {name} = _unpack_{name}({name})"
-        ]
-    lines += ["    _value = _new(_cls)"]
-    for name in fields:
-        names[f"_set_{name}"] = getattr(cls, name).__set__
-        lines += [f"    _set_{name}(_value, {name})"]
+
+    def refuse(items: list[Any]) -> None:
+        expected = f"{count - len(defaults)} to {count}" if defaults else str(count)
+        raise Malformed(f"{cls.__name__} must have {expected} fields, got {len(items) - 1}")
+
+    names = _NAMES | {"_cls": cls, "_tails": _tails(fields, defaults), "_refuse": refuse}
+    body = [f"if len(_items) != {count + 1}: _items = _items + (_tails.get(len(_items)) or _refuse(_items))"]
+    body += [f"_, {', '.join(fields)} = _items", "_value = _new(_cls)"]
+    for name, form in fields.items():
+        names[f"_unpack_{name}"] = form.unpack
+        unpacked = _of(form.trusted, name) if trusted else form.checked(name, f"_unpack_{name}")
+        body.append(f"_value.{name} = {unpacked}")
+    lines = ["def unpack(_items):", "    try:", *[f"        {line}" for line in body]]
+    lines += [f"    except Malformed as _error: raise Malformed(f'{cls.__name__}: {{_error}}') from None"]
     return _compile("unpack", [*lines, "    return _value"], names)
 
 
-def _completer(kind: str, fields: dict[str, "_Form"], defaults: dict[str, Any]) -> Callable[[list[Any]], list[Any]]:
-    """Return a function that gives the missing trailing fields of a list their defaults, or refuses the list."""
-    count, fewest = len(fields), len(fields) - len(defaults)
+def _tails(fields: dict[str, "_Form"], defaults: dict[str, Any]) -> dict[int, list[Any]]:
+    """Return the packed defaults that complete a list, by its length."""
     plain = {name: int(value) if isinstance(value, enum.IntEnum) else value for name, value in defaults.items()}
-
-    def complete(items: list[Any]) -> list[Any]:
-        given = len(items) - 1
-        if not fewest <= given <= count:
-            expected = f"{fewest} to {count}" if defaults else str(count)
-            raise Malformed(f"{kind} must have {expected} fields, got {given}")
-        missing = list(fields.items())[given:]
-        return [*items, *[plain[name] if pack is None else pack(plain[name]) for name, (pack, _, _) in missing]]
-
-    return complete
+    packed = ", ".join(_of(fields[name].pack, f"_plain[{name!r}]") for name in defaults)
+    tail = _compile("tail", [f"def tail(_plain): return [{packed}]"], {"_by_type": _by_type})(plain)
+    return {1 + len(fields) - len(tail) + given: tail[given:] for given in range(len(tail))}
 
 
 def _compile(name: str, lines: list[str], names: dict[str, Any]) -> Callable[[Any], Any]:
@@ -185,19 +191,14 @@ def from_list(items: Any) -> Any:
     known = _by_code.get(code) if type(code) is int else None
     if known is None:
         raise Malformed("unknown message code")
-    cls, unpack = known
-    try:
-        return unpack(items)
-    except Malformed as error:
-        raise Malformed(f"{cls.__name__}: {error}") from None
+    return known[1](items)
 
 
-def dumps(value: Any) -> bytes:
-    """Encode plain lists, numbers, strings and bytes as CBOR. The same value gives the same bytes on every node."""
-    return cbor2.dumps(value)
+dumps: Final[Callable[[Any], bytes]] = cbor2.dumps
+"""Encodes plain lists, numbers, strings and bytes as CBOR. The same value gives the same bytes on every node."""
 
 
-def loads(data: bytes) -> Any:
+def loads(data: bytes, options: dict[str, Any] = DECODER_OPTIONS) -> Any:
     """Decode CBOR bytes to a plain value.
 
     Raises:
@@ -205,7 +206,7 @@ def loads(data: bytes) -> Any:
         MemoryError: there is too little memory, which says nothing about the bytes.
     """
     try:
-        return cbor2.loads(data, **DECODER_OPTIONS)
+        return cbor2.loads(data, **options)
     except MemoryError:
         raise
     except Exception as error:  # noqa: BLE001 - hostile bytes can raise anything in the decoder (P11)
@@ -218,7 +219,7 @@ def loads(data: bytes) -> Any:
 
 def encode(value: Any) -> bytes:
     """Encode one wire value."""
-    return dumps(to_list(value))
+    return dumps(_by_type[type(value)](value))
 
 
 def decode(data: bytes) -> Any:
@@ -230,8 +231,48 @@ def decode(data: bytes) -> Any:
     return from_list(loads(data))
 
 
-_Form = tuple[Packer | None, Unpacker, str]
-"""How a field is packed (None: unchanged) and unpacked, and a quick check that accepts most values as they are."""
+def decode_trusted(encoded: Sequence[bytes]) -> list[Any]:
+    """Decode values that a node has checked before it encoded them. The types and sizes of fields are not checked.
+
+    Raises:
+        Malformed: one has a code or a number of fields that this release does not know, or is no wire value at all.
+    """
+    # As one CBOR array, since each call of the decoder is slow. Its last item shows that no value was too long.
+    joined = b"".join((b"\x9a", (len(encoded) + 1).to_bytes(4), *encoded, _NULL))
+    *values, last = loads(joined, _LIST_OPTIONS)
+    if last is not None:
+        raise Malformed("bytes after the end of a message")
+    try:
+        return [_trusted_by_code[items[0]](items) for items in values]
+    except (LookupError, TypeError):
+        raise Malformed("unknown message code") from None
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class _Form:
+    """How a field is packed and unpacked. The texts are Python expressions, with `{0}` for the field.
+
+    `unpack` checks any value, and says what is wrong with it. `passes` is a quick check that most values pass; then
+    `converted` is the result. `trusted` is the result for a value that needs no check.
+    """
+
+    unpack: Unpacker
+    passes: str = "False"
+    converted: str = "{0}"
+    pack: str = "{0}"
+    trusted: str = "{0}"
+
+    def checked(self, name: str, unpack: str) -> str:
+        """Return the expression that unpacks the variable `name`. `unpack` is the name of that function there."""
+        return f"{_of(self.converted, name)} if {_of(self.passes, name)} else {unpack}({name})"
+
+
+def _of(expression: str, field: str) -> str:
+    return expression.replace("{0}", field)
+
+
+def _is_int(name: str, most: int = INT_MAX) -> str:
+    return f"type({name}) is int and 0 <= {name} <= {most}"
 
 
 def _field(hint: Any) -> _Form:
@@ -239,25 +280,26 @@ def _field(hint: Any) -> _Form:
     if typing.get_origin(hint) is typing.Annotated:
         hint, limit = typing.get_args(hint)[:2]
     if hint is int:
-        return None, _unpack_int, "type({0}) is int and 0 <= {0} <= INT_MAX"
+        return _Form(_unpack_int, _is_int("{0}"))
     if hint is bool:
-        return None, _unpack_bool, "type({0}) is bool"
+        return _Form(_unpack_bool, "type({0}) is bool")
     if hint is str:
         count = limit.count if isinstance(limit, MaxBytes) else limits.NAME_BYTES_MAX
-        return None, _unpack_str(count), f"type({{0}}) is str and len({{0}}) <= {count} and {{0}}.isascii()"
+        return _Form(_unpack_str(count), f"type({{0}}) is str and len({{0}}) <= {count} and {{0}}.isascii()")
     if hint is bytes:
         count = limit.count if isinstance(limit, MaxBytes) else limits.PACKET_BYTES_MAX
-        return None, _unpack_bytes(count), f"type({{0}}) is bytes and len({{0}}) <= {count}"
+        return _Form(_unpack_bytes(count), f"type({{0}}) is bytes and len({{0}}) <= {count}")
     if hint is Ballot:
-        return list, _unpack_ballot, ""
+        numbers = f"{_is_int('{0}[0]', limits.BALLOT_COUNTER_MAX)} and {_is_int('{0}[1]')}"
+        ballot = "_new_tuple(Ballot, {0})"
+        return _Form(_unpack_ballot, "type({0}) is list and len({0}) == 2 and " + numbers, ballot, "[*{0}]", ballot)
     if typing.get_origin(hint) is tuple:
-        pack, unpack, _ = _field(typing.get_args(hint)[0])
         count = limit.count if isinstance(limit, MaxItems) else limits.PACKET_MESSAGES_MAX
-        return _pack_items(pack), _unpack_items(unpack, count), ""
+        return _tuple_of(_field(typing.get_args(hint)[0]), count)
     if isinstance(hint, types.UnionType) or typing.get_origin(hint) is typing.Union:
-        return to_list, _unpack_one_of(typing.get_args(hint)), ""
+        return _one_of(typing.get_args(hint))
     if dataclasses.is_dataclass(hint):
-        return to_list, _unpack_one_of((hint,)), ""
+        return _one_of((hint,))
     raise TypeError(f"no encoding for {hint}")
 
 
@@ -300,29 +342,42 @@ def _unpack_ballot(value: Any) -> Ballot:
         raise Malformed("expected a ballot")
     if _unpack_int(value[0]) > limits.BALLOT_COUNTER_MAX:
         raise Malformed("a ballot higher than any election could reach")
-    return Ballot(value[0], _unpack_int(value[1]))
+    _unpack_int(value[1])
+    return tuple.__new__(Ballot, value)
 
 
-def _pack_items(pack: Packer | None) -> Packer:
-    return list if pack is None else lambda items: list(map(pack, items))
+def _tuple_of(item: _Form, count: int) -> _Form:
+    """Most tuples have one item, as the resources of a claim and their paths do. That one is handled without a call."""
+    compiled: list[Unpacker] = []
 
-
-def _unpack_items(unpack: Unpacker, count: int) -> Unpacker:
-    def unpack_all(value: Any) -> tuple[Any, ...]:
+    def unpack(value: Any) -> Any:
         if type(value) is not list:
             raise Malformed("expected a list")
         if len(value) > count:
             raise Malformed(f"more than {count} items")
-        return tuple(map(unpack, value))
+        if not compiled:
+            line = f"def each(items): return tuple([{item.checked('item', '_unpack')} for item in items])"
+            compiled.append(_compile("each", [line], _NAMES | {"_unpack": item.unpack}))
+        return compiled[0](value)
 
-    return unpack_all
+    def each(expression: str) -> str:
+        if expression == "{0}":
+            return "{0}"
+        first, every = _of(expression, "{0}[0]"), _of(expression, "_item")
+        return f"[] if not {{0}} else [{first}] if len({{0}}) == 1 else [{every} for _item in {{0}}]"
+
+    passes = "type({0}) is list and len({0}) == 1 and " + _of(item.passes, "{0}[0]")
+    converted = f"({_of(item.converted, '{0}[0]')},)"
+    pack = "[*{0}]" if item.pack == "{0}" else f"({each(item.pack)})"
+    return _Form(unpack, passes, converted, pack, f"tuple({each(item.trusted)})")
 
 
-def _unpack_one_of(classes: tuple[Any, ...]) -> Unpacker:
+def _one_of(classes: tuple[Any, ...]) -> _Form:
     def unpack(value: Any) -> Any:
-        message = from_list(value)
-        if type(message) not in classes:
-            raise Malformed(f"{type(message).__name__} is not allowed here")
-        return message
+        raise Malformed(f"{type(from_list(value)).__name__} is not allowed here")
 
-    return unpack
+    codes = ", ".join(str(_code_of[cls]) for cls in classes)
+    passes = "type({0}) is list and {0} and type({0}[0]) is int and {0}[0] in {" + codes + ",}"
+    return _Form(
+        unpack, passes, "_by_code[{0}[0]][1]({0})", "_by_type[type({0})]({0})", "_trusted_by_code[{0}[0]]({0})"
+    )

@@ -8,7 +8,7 @@ from ..value import value
 from .access import KeyName, PeerAddress
 from .encoding import MaxBytes, MaxItems, encode, wire
 
-Endpoint = Annotated[str, MaxBytes(255)]
+Endpoint = Annotated[str, MaxBytes(limits.ENDPOINT_BYTES_MAX)]
 CommandBytes = Annotated[bytes, MaxBytes(limits.BATCH_BYTES_MAX)]
 
 
@@ -49,8 +49,9 @@ class NoOp:
 class Voter:
     """A member of the cluster.
 
-    `endpoint` is where clients reach it. `incarnation` is that of its data directory, 0 for a node that was there when
-    the cluster was made. `since` is the epoch in which it became a member, with this incarnation.
+    `endpoint` is where clients reach it; in epoch 0 it is empty, and `--cluster` has it. `incarnation` is that of its
+    data directory; before version 4 of the state it is 0 for a founder. `since` is the epoch in which it became a
+    member, with this incarnation.
     """
 
     node: int

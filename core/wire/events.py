@@ -35,6 +35,7 @@ KINDS = (
     "unpinned",
     "written",
     "erased",
+    "registers_purged",
     "namespace_created",
     "namespace_altered",
     "namespace_dropped",
@@ -42,7 +43,8 @@ KINDS = (
     "key_revoked",
     "members_changed",
 )
-"""Every kind of event. `cancelled` and `timed_out` end a waiting claim; `released`, `expired` and `broken` a grant."""
+"""Every kind of event. `cancelled` and `timed_out` end a waiting claim; `released`, `expired` and `broken` a grant.
+`registers_purged` follows the `erased` events of registers that an operator erased without a lease."""
 
 AUDITED = (
     "broken",
@@ -51,6 +53,7 @@ AUDITED = (
     "semaphore_deleted",
     "pinned",
     "unpinned",
+    "registers_purged",
     "namespace_created",
     "namespace_altered",
     "namespace_dropped",

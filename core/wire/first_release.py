@@ -104,7 +104,13 @@ _CHANGES: Final[dict[type, Callable[[Any], Any]]] = {
     Answer: _answer,
     Notice: _notice,
     StatusAnswer: lambda one: replace(
-        one, state_version=versions.FIRST, identity=0, members=(), joined_as=0, epoch=0, refusal=""
+        one.for_version(versions.FIRST),
+        state_version=versions.FIRST,
+        identity=0,
+        members=(),
+        joined_as=0,
+        epoch=0,
+        refusal="",
     ),
     Event: _event,
     EventPage: lambda one: EventPage(_all(one.events), one.upto, one.missed_upto),

@@ -8,6 +8,7 @@ from ..effects import Role
 from ..value import value
 from . import versions
 from .encoding import MaxBytes, MaxItems, wire
+from .entries import Members, Voter
 
 EntryBytes = Annotated[bytes, MaxBytes(limits.PACKET_BYTES_MAX)]
 """A log entry as its leader encoded it. Only the learner decodes it."""
@@ -140,6 +141,27 @@ class KnownVersion:
     version: int
 
 
+@wire(24)
+@value
+class VersionQuery:
+    """From the leader of `ballot`, before it raises the version: which release do you run now?"""
+
+    ballot: Ballot
+    sent_ms: int
+
+
+@wire(25)
+@value
+class VersionReport:
+    """The response to a `VersionQuery`: `node` runs on the directory `incarnation`, and knows `version`."""
+
+    ballot: Ballot
+    node: int
+    sent_ms: int
+    version: int
+    incarnation: int
+
+
 # --- catch-up --------------------------------------------------------------------------------------------------------
 
 
@@ -198,12 +220,75 @@ class SnapshotChunk:
 class LostJournal:
     """To a node that is known here with another incarnation: it has lost its journal and must not come back as `node`.
 
-    Only a node that has just started with an empty directory acts on this, so a forged packet cannot stop a healthy
-    one.
+    Releases before version 4 of the state read no `Greeting`, and stop on this.
     """
 
     node: int
     incarnation: int
+
+
+@wire(20)
+@value
+class Greeting:
+    """Sent to each peer every second, in a frame that older releases skip. It is read even if the sender is foreign.
+
+    `to_incarnation` is the directory that the sender has on record for node `to_node`, 0 if it has none. `age_ms` is
+    as in `Admission.age_ms`.
+
+    A node that waits for `lessor init` also sends its `incarnation`, its `settings`, and the `obstacle` that it sees.
+    """
+
+    cluster_name: Annotated[str, MaxBytes(limits.CLUSTER_NAME_BYTES_MAX)]
+    to_node: int
+    to_incarnation: int = 0
+    age_ms: int = 0
+    incarnation: int = 0
+    settings: Annotated[str, MaxBytes(limits.SETTINGS_BYTES_MAX)] = ""
+    obstacle: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)] = ""
+
+
+# --- checks before a change of members (`reconfiguration.py`) --------------------------------------------------------
+
+
+@wire(21)
+@value
+class ChangeCheck:
+    """From the leader `node` to all nodes concerned: it plans these `members`, in which node `subject` changes.
+
+    A new node should copy the log up to `applied_upto`. `attempt` tells this plan from earlier ones.
+    """
+
+    node: int
+    attempt: int
+    members: Members
+    subject: int
+    applied_upto: int
+
+
+@wire(23)
+@value
+class Probe:
+    """From `node` to the port of `role`, at the very address that the change would store."""
+
+    node: int
+    attempt: int
+    role: int
+
+
+@wire(22)
+@value
+class ChangeReport:
+    """The response to a `ChangeCheck`: who the sender is, how far it is, and which probes have reached it."""
+
+    node: int
+    attempt: int
+    incarnation: int
+    joined: bool
+    cluster_name: Annotated[str, MaxBytes(limits.CLUSTER_NAME_BYTES_MAX)]
+    epoch: int
+    applied_upto: int
+    probes: Annotated[tuple[Probe, ...], MaxItems(limits.NODES_MAX * limits.PORTS_PER_NODE)]
+    configured: bool = True  # whether its --cluster has one of the other planned members at the planned address
 
 
 # --- whether a journal was rolled back (`journal_marks.py`) ----------------------------------------------------------
@@ -266,6 +351,31 @@ class Submit:
 
     ballot: Ballot
     commands: tuple[bytes, ...]
+
+
+@value
+class Comparison:
+    """A `Compare` as the acceptor gets it: with the incarnation of its sender, from the packet."""
+
+    node: int
+    incarnation: int
+    life: int
+
+
+@value
+class RaiseVersion:
+    """From the gateway to the proposer: let the members change without waiting for `without`, which is to leave."""
+
+    without: int
+
+
+@value
+class Found:
+    """From the gateway to the learner: if the state is still empty, make it the first one of this new cluster."""
+
+    cluster: int
+    members: Members
+    tokens_above: int
 
 
 @value
@@ -346,20 +456,44 @@ class SnapshotNeeded:
 
 
 @value
+class Membership:
+    """The members according to a node's durable lease state."""
+
+    epoch: int
+    nodes: tuple[int, ...]
+    votes: bool
+    """Whether this node, with this data directory, is one of them."""
+    voters: tuple[Voter, ...] = ()
+    """The same as the log has them; empty until it has recorded any."""
+
+
+@value
 class Installed:
-    """From the learner to the acceptor and the proposer: a snapshot up to `slot` was installed, durably."""
+    """From the learner to the acceptor and the proposer: a snapshot up to `slot` was installed, durably.
+
+    `membership` is as in `Progress`.
+    """
 
     slot: int
+    membership: Membership | None = None
 
 
 @value
 class Progress:
-    """From the learner: the slots applied so far, and the slots durably saved in the lease tables."""
+    """From the learner: the slots applied so far, and the slots durably saved in the lease tables.
+
+    `membership` is set if these slots have changed the members. It must not travel separately: a proposer that knew the
+    slot but not the new epoch would start phase 1 after the change, and go on proposing with the old members.
+
+    `voters` is a hint for a leader: the nodes whose votes have chosen the last slot, the fastest first.
+    """
 
     applied_upto: int
     saved_upto: int
     ballot: Ballot = NO_BALLOT  # the highest ballot of an applied slot
     version: int = versions.FIRST  # of the replicated state
+    membership: Membership | None = None
+    voters: tuple[int, ...] = ()
 
 
 @value
@@ -414,9 +548,9 @@ class WriteLives:
 
 @value
 class WriteHeard:
-    """Journal: what this node has heard of the journals of its peers, as pairs of node and mark."""
+    """Journal: what this node has heard of the journals of its peers, by node and incarnation."""
 
-    heard: tuple[tuple[int, JournalMark], ...]
+    heard: tuple[tuple[tuple[int, int], JournalMark], ...]
 
 
 @value

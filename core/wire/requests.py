@@ -1,6 +1,7 @@
 """Messages between clients and gateways."""
 
 import enum
+from dataclasses import asdict, replace
 from typing import Annotated
 
 from .. import limits
@@ -65,8 +66,8 @@ class Redirect:
     `indefinite`: the request was already passed on, and may still take effect. Number 0 belongs to no request: a client
     that waits for a push must ask again, since the leader has changed.
 
-    `members` are the endpoints of all members, and `epoch` counts how often they have changed. Both are missing before
-    the first change.
+    `members` are the stored endpoints of all members, followed by those in this node's `--cluster` that differ. `epoch`
+    counts how often the members have changed. Both are missing before the first change.
     """
 
     number: int
@@ -134,16 +135,18 @@ class Change(enum.IntEnum):
     ADD = 0
     REMOVE = 1
     REPLACE = 2
+    UPDATE = 3
 
 
 @wire(174)
 @value
 class ChangeMember:
-    """Ask the leader to add, remove or replace one member.
+    """Ask the leader to add, remove or replace one member, or to update its address.
 
     `endpoint` is where clients reach a new node, "" for that of the one it replaces. `incarnation` is that of its data
     directory. `epoch` counts the changes that the asker knows, so a repeated request changes nothing twice. The answer
-    is a `StatusAnswer`; the change has been made once its `epoch` is higher.
+    is a `StatusAnswer`; the change has been made once its `epoch` is higher. Repeat the request to learn its
+    `progress`, or its `refusal`.
     """
 
     number: int
@@ -152,6 +155,18 @@ class ChangeMember:
     endpoint: Endpoint
     incarnation: int
     epoch: int
+
+
+@wire(175)
+@value
+class InitCluster:
+    """Ask the node with the lowest number to found a cluster with the members in its `--cluster`, which all wait empty.
+
+    The response is a `StatusAnswer`; the cluster exists once it has an `identity`. Repeat the request until then.
+    """
+
+    number: int
+    tokens_above: int
 
 
 @wire(185)
@@ -189,13 +204,14 @@ class Counter:
     value: int
 
 
-@wire(169, added=1)
+@wire(169, added=2)
 @value
 class Member:
     """A member of the cluster, as a node is configured.
 
     `heard`: the node heard this member in the last seconds, or is it itself. `unreached`: the roles of the member to
     whose ports the node has no connection. `joined_as`: the incarnation of its data directory if it joined later.
+    `incarnation`: the same for any member, if it is on record.
     """
 
     node: int
@@ -203,9 +219,32 @@ class Member:
     heard: bool
     unreached: Annotated[tuple[int, ...], MaxItems(limits.PORTS_PER_NODE)] = ()
     joined_as: int = 0
+    incarnation: int = 0
 
 
-@wire(118, added=6)
+@wire(220)
+@value
+class Condition:
+    """Something that is wrong with `node`, or with the whole cluster if that is 0. docs/conditions.md lists them.
+
+    It has its own words and level, so that a client can show a condition of a later release.
+    """
+
+    name: Annotated[str, MaxBytes(64)]
+    level: Annotated[str, MaxBytes(16)]  # "fault" or "warning"
+    node: int
+    cause: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)]
+    remedy: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)]
+
+    def __str__(self) -> str:
+        return f"{self.cause}; {self.remedy}"
+
+    def as_json(self) -> dict[str, str | int | None]:
+        """Return the JSON object that commands and the HTTP API show."""
+        return asdict(self) | {"node": self.node or None}
+
+
+@wire(118, added=10)
 @value
 class StatusAnswer:
     """The status of a node, as far as it knows. `namespaces` and `semaphores` count only those that were created.
@@ -239,11 +278,34 @@ class StatusAnswer:
     members: Annotated[tuple[Member, ...], MaxItems(limits.NODES_MAX)] = ()
     joined_as: int = 0  # the incarnation of its data directory, if the node was started to join a running cluster
     epoch: int = 0  # how often the members have changed
-    refusal: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)] = ""  # why a `ChangeMember` is not carried out
+    refusal: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)] = ""  # why a change or `InitCluster` is refused
+    incarnation: int = 0  # of its data directory
+    last_token: int = 0
+    progress: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)] = ""  # what a change or `InitCluster` waits for
+    conditions: Annotated[tuple[Condition, ...], MaxItems(64)] = ()  # the gravest first
 
-    def is_member(self, node: int, joined_as: int) -> bool:
+    def counter(self, name: str, missing: int = 0) -> int:
+        """Return the value of a counter, or `missing` if the node does not report it."""
+        return next((counter.value for counter in self.counters if counter.name == name), missing)
+
+    def is_member(self, node: int, joined_as: int, incarnation: int = 0) -> bool:
         """Return whether a node with this directory is a member, as far as this one knows."""
-        return any((member.node, member.joined_as) == (node, joined_as) for member in self.members)
+        return any(
+            (member.node, member.joined_as) == (node, joined_as)
+            and (not incarnation or member.incarnation in (0, incarnation))
+            for member in self.members
+        )
+
+    def includes(self, other: "StatusAnswer") -> bool:
+        """Return whether the node that sent `other` is a member, as far as this one knows."""
+        return self.is_member(other.node, other.joined_as, other.incarnation)
+
+    def for_version(self, version: int) -> "StatusAnswer":
+        """Return the status without the fields that a client of this state version cannot read."""
+        if version >= versions.INCARNATIONS:
+            return self
+        members = tuple([replace(member, incarnation=0) for member in self.members])
+        return replace(self, members=members, incarnation=0, last_token=0, progress="", conditions=())
 
 
 @wire(119)

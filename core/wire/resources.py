@@ -31,6 +31,10 @@ class Mode(enum.IntEnum):
     """Nothing: the claim only waits until the grants of the moment have ended. It blocks no other claim."""
 
 
+WRITE, READ, COUNT, OBSERVE = Mode
+"""For code that runs for every command: in Python 3.11, looking up a member of an enum costs as much as a call."""
+
+
 @wire(43)
 @value
 class Resource:
@@ -49,7 +53,7 @@ class Resource:
     @property
     def units(self) -> int:
         """How many units it takes of those shared on this path. An exclusive claim shares with none."""
-        return self.count if self.mode == Mode.COUNT else 1
+        return self.count if self.mode == COUNT else 1
 
 
 def covers(one: Resource, other: Resource) -> bool:

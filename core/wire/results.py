@@ -21,6 +21,10 @@ class ClaimPhase(enum.IntEnum):
     HELD = 2
 
 
+GONE, WAITING, HELD = ClaimPhase
+"""For code that runs for every command, as the modes in `resources`."""
+
+
 @wire(61)
 @value
 class SessionClosed:
@@ -289,6 +293,15 @@ class VersionDiffers:
     version: int
 
 
+@wire(201)
+@value
+class Purged:
+    """This many registers were erased. If `upto` is not 0, more may follow after number `upto`."""
+
+    count: int
+    upto: int
+
+
 @wire(139)
 @value
 class Valid:
@@ -491,6 +504,7 @@ Result = (
     | Done
     | Register
     | VersionDiffers
+    | Purged
     | Transacted
     | Declined
     | Valid

@@ -37,6 +37,7 @@ from .commands import (
     Operation,
     Pin,
     Ping,
+    PurgeRegisters,
     PutRegister,
     ReadEvents,
     RegisterIs,
@@ -52,13 +53,13 @@ from .commands import (
     Validate,
 )
 from .encoding import INT_MAX, encode
-from .resources import ALL_FREE, Mode, Resource, reduced
+from .resources import ALL_FREE, WRITE, Mode, Resource, reduced
 from .results import LISTED
 
 KEY_NAME: Final = re.compile(r"[0-9A-Za-z][0-9A-Za-z._@-]{0,63}")
 """The name of a key, which is also the name of its files."""
 
-_UNPRINTABLE: Final = re.compile(
+_UNPRINTABLE: Final = (
     "["
     "\x00-\x1f\x7f-\xa0\xad\u0600-\u0605\u061c\u06dd\u070f\u0890\u0891\u08e2\u1680\u180e\u2000-\u200f\u2028-\u202f"
     "\u205f-\u2064\u2066-\u206f\u3000\ud800-\uf8ff\ufdd0-\ufdef\ufeff\ufff9-\ufffb\ufffe\uffff"
@@ -71,7 +72,7 @@ _UNPRINTABLE: Final = re.compile(
 
 The ranges are those of Unicode 14, written out: Python's own tables differ between its versions, and all nodes and
 clients must accept the same names. Code points that Unicode 14 has not assigned are accepted, since a newer version may
-define them."""
+define them. It is compiled on first use, which takes milliseconds."""
 
 
 def check(operation: Operation) -> None:
@@ -81,6 +82,14 @@ def check(operation: Operation) -> None:
         BadRequest: a name, size, count or duration is of a wrong type or out of bounds; the text names the bound.
     """
     match operation:
+        case Claim():
+            _check_claim(operation)
+        case Release() | Adopt() | Validate():
+            _check_number("token", operation.token)
+        case Renew():
+            _check_number("token", operation.token)
+            if operation.ttl_ms:
+                _within_time("ttl", operation.ttl_ms, limits.TTL_MS_MIN, limits.TTL_MS_MAX)
         case OpenSession(key, timeout_ms, description, namespace):
             _check_namespace(namespace)
             _check_session(key, timeout_ms, description)
@@ -100,8 +109,6 @@ def check(operation: Operation) -> None:
                 _check_number("claim", claim)
             if len(claims) > limits.CLAIMS_PER_PING_MAX:
                 raise BadRequest(f"a ping must name at most {limits.CLAIMS_PER_PING_MAX} claims, got {len(claims)}")
-        case Claim():
-            _check_claim(operation)
         case Cancel(claim):
             _check_number("claim", claim)
         case Amend(claim, count, _, wait_ms, _, data):
@@ -111,15 +118,9 @@ def check(operation: Operation) -> None:
             if wait_ms not in (KEEP, FOREVER):
                 _within_time("wait", wait_ms, 0, limits.WAIT_MS_MAX)
             _check_data(data)
-        case Release(token) | Adopt(token) | Validate(token):
-            _check_number("token", token)
         case Break(token, reason):
             _check_number("token", token)
             _check_text("a reason", reason, limits.DESCRIPTION_BYTES_MAX)
-        case Renew(token, ttl_ms):
-            _check_number("token", token)
-            if ttl_ms:
-                _within_time("ttl", ttl_ms, limits.TTL_MS_MIN, limits.TTL_MS_MAX)
         case Transact(checks, steps):
             _check_transaction(checks, steps)
         case CreateNamespace(name, config) | AlterNamespace(name, config):
@@ -140,9 +141,11 @@ def check(operation: Operation) -> None:
                 raise BadRequest("a path needs a namespace")
             _check_number("revision", after)
             _within("page size", limit, 1, limits.EVENT_PAGE_MAX)
-        case Allow(name, key, grants, quota):
+        case Allow(name, key, grants, quota, bytes_max):
             _check_rule(name, key, grants)
             _check_quota(quota)
+            if bytes_max != AS_BEFORE:
+                _within("the quota of bytes", bytes_max, 0, limits.STATE_BYTES_MAX)
         case Revoke(name, key, grants):
             _check_rule(name, key, grants)
         case ListKeys(after, limit):
@@ -203,6 +206,12 @@ def _check_operation_on_path(operation: Any) -> None:
         case EraseRegister(_, _, token, version):
             _check_number("token", token)
             _check_version(version)
+        case PurgeRegisters(_, _, below, version, after):
+            check_flag("below", below)
+            _check_version(version)
+            _check_number("register", after)
+            if below and version != ANY_VERSION:
+                raise BadRequest("a version can be given only for a single register, not for all under a path")
         case HeldBy(_, _, holder):
             check_holder(holder)
         case RegisterIs(_, _, version):
@@ -215,20 +224,20 @@ def _check_operation_on_path(operation: Any) -> None:
 
 def _check_claim(claim: Claim) -> None:
     _check_namespace(claim.namespace)
-    if not 1 <= len(claim.resources) <= limits.RESOURCES_PER_CLAIM_MAX:
-        raise BadRequest(
-            f"a claim must have 1 to {limits.RESOURCES_PER_CLAIM_MAX} resources, got {len(claim.resources)}"
-        )
+    count, all_free = len(claim.resources), False
+    if not 1 <= count <= limits.RESOURCES_PER_CLAIM_MAX:
+        raise BadRequest(f"a claim must have 1 to {limits.RESOURCES_PER_CLAIM_MAX} resources, got {count}")
     for resource in claim.resources:
         check_resource(resource)
-    if len(claim.resources) > 1:
+        all_free |= resource.count == ALL_FREE
+    if count > 1:
         size = sum(len(segment.encode()) for resource in claim.resources for segment in resource.path)
         if size > limits.CLAIM_PATHS_BYTES_MAX:
             raise BadRequest(
                 f"the paths of a claim must have at most {limits.CLAIM_PATHS_BYTES_MAX} bytes in total, got {size}"
             )
         _check_combination(claim.resources)
-    if any(resource.count == ALL_FREE for resource in claim.resources) and (len(claim.resources) > 1 or claim.wait_ms):
+    if all_free and (count > 1 or claim.wait_ms):
         raise BadRequest("a claim for all free units must have one resource and no time to wait")
     check_holder(claim.holder)
     _check_data(claim.data)
@@ -251,6 +260,8 @@ def check_resource(resource: Resource) -> None:
         BadRequest: with the reason.
     """
     check_path(resource.path)
+    if resource.mode == WRITE and not (resource.count or resource.limit):
+        return
     match resource.mode:
         case Mode.COUNT:
             _within("limit", resource.limit, 0, limits.SEMAPHORE_LIMIT_MAX)
@@ -418,6 +429,8 @@ def _check_data(data: Any) -> None:
 
 
 def _check_text(what: str, text: Any, bytes_max: int) -> None:
+    if type(text) is str and 0 < len(text) <= bytes_max and text.isascii() and text.isprintable():
+        return
     if not isinstance(text, str):
         raise BadRequest(f"{what} must be text, got {type(text).__name__}")
     if not text:
@@ -428,7 +441,7 @@ def _check_text(what: str, text: Any, bytes_max: int) -> None:
         raise BadRequest(f"{what} must be valid Unicode text") from None
     if size > bytes_max:
         raise BadRequest(f"{what} must have at most {bytes_max} bytes in UTF-8, got {size}")
-    if _UNPRINTABLE.search(text):
+    if re.search(_UNPRINTABLE, text):
         raise BadRequest(f"{what} must be printable: {text[:40]!r}")
 
 

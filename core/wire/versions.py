@@ -12,6 +12,8 @@ not texts; ending a session as an operator breaks its leases; holders are told w
 nodes save the latest events; the limit of a semaphore can change, and a claim can ask for all free units |
 | 3 | 0.2.0 | after a restore from a backup, all names stay closed for a while; the log can change the members of the \
 cluster; the state has the rights and quotas of clients' keys |
+| 4 | 0.3.0 | the state records the incarnation of every member; a command needs rights on all claims that it \
+touches; keys have byte quotas; registers can be erased without a lease, and any namespace can be dropped |
 """
 
 from typing import Final
@@ -49,5 +51,20 @@ MEMBERS_CHANGE: Final = 3
 KEYS_HAVE_RIGHTS: Final = 3
 """From this version on, the log may say whose key a request came with, and the state has rules for keys."""
 
-LATEST: Final = 3
+INCARNATIONS: Final = 4
+"""From this version on, the state has the incarnation of every member, and no node trusts its first contact with a
+peer."""
+
+INDIRECT_RIGHTS: Final = 4
+"""From this version on, a command also needs rights on the claims that it reaches through a claim's number, a session,
+a semaphore, or the token under which it writes."""
+
+BYTE_QUOTAS: Final = 4
+"""From this version on, every record says for which key it counts, and a key can store only so many bytes."""
+
+SPACE_IS_RECOVERABLE: Final = 4
+"""From this version on, the log may hold `PurgeRegisters`, a namespace that was never created can be dropped, and a
+full state refuses only what would make it larger."""
+
+LATEST: Final = 4
 """The newest version that this release knows."""

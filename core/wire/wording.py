@@ -42,6 +42,8 @@ ENDS: Final = {
 
 SENTENCES: Final = {
     "state_bytes": "the state takes {a} bytes and more: nothing can be added",
+    "state_full": "the state has reached its limit of {a} bytes: nothing can be added until something is erased, "
+    "for example with `lessor register erase --force` or `lessor namespace drop --force`",
     "answers": "{a} answers of this session, {b} bytes, are not acknowledged: "
     "that is too much, or was when this was refused",
     "sessions": "{a} sessions are open: no more are allowed",
@@ -77,6 +79,8 @@ SENTENCES: Final = {
     "key_rules": "a name can have {a} keys and {b} rights",
     "sessions_of_key": "{name} has as many sessions as its quota allows: {a}",
     "claims_of_key": "{name} has as many claims as its quota allows: {a}",
+    "bytes_of_key": "{name} has stored {b} bytes, and {c} more would exceed its quota of {a}: "
+    "erase registers, or raise the quota with `lessor keys allow --bytes`",
     "needs_see": "the key of this client may not see {name}",
     "needs_hold": "the key of this client may not hold {name}",
     "needs_manage": "the key of this client may not manage {name}",

@@ -1,7 +1,8 @@
 # One node on each of three hosts. Copy this file and .env to every host, set NODE there, and run `docker compose up -d`.
+# Then found the cluster, once and on any host: `docker compose exec lessor lessor init`.
 services:
   lessor:
-    image: ${IMAGE:-registry.example.com/lessor:0.2.0}
+    image: ${IMAGE:-registry.example.com/lessor:0.3.0}
     network_mode: host # clients and the other nodes reach all its ports at the host's name
     restart: unless-stopped
     init: true
@@ -9,11 +10,13 @@ services:
     environment:
       LESSOR_NODE_ID: ${NODE:?set it to 1, 2 or 3 in .env}
       LESSOR_CLUSTER: 1=tcp://${HOST_1:?}:7411,2=tcp://${HOST_2:?}:7411,3=tcp://${HOST_3:?}:7411
+      LESSOR_JOIN: "yes" # on an empty volume, wait for `lessor init` or `lessor member replace`
+      LESSOR_ENDPOINTS: tcp://${HOST_1:?}:7411,tcp://${HOST_2:?}:7411,tcp://${HOST_3:?}:7411 # for commands in the container
       LESSOR_HTTP_PORT: 7416
     ulimits:
       nofile: 65536
     volumes: ["data:/data"]
 
-# A node that lost its data must not come back under its old number: keep this volume.
+# Keep this volume. A node that lost it has no vote until it is replaced.
 volumes:
   data:

@@ -1,5 +1,7 @@
 # A cluster of three nodes. Clients in the same namespace reach it at
 # tcp://lessor-0.lessor:7411,tcp://lessor-1.lessor:7411,tcp://lessor-2.lessor:7411
+#
+# The nodes wait until `lessor init` founds the cluster. docs/deployment.md has the commands.
 apiVersion: v1
 kind: Service
 metadata:
@@ -34,6 +36,11 @@ spec:
   serviceName: lessor
   replicas: 3 # as many as LESSOR_CLUSTER names
   podManagementPolicy: Parallel # one node alone would never become ready
+  # A rolling update ignores the disruption budget, and deletes a healthy pod even while one with a lower number is down.
+  # So a change of the template restarts nothing: rollout.sh does.
+  updateStrategy:
+    type: OnDelete
+    rollingUpdate: null # removes the default from a set that had rolling updates
   selector:
     matchLabels: {app: lessor}
   template:
@@ -50,12 +57,15 @@ spec:
                 matchLabels: {app: lessor}
       containers:
         - name: lessor
-          image: registry.example.com/lessor:0.2.0
+          image: registry.example.com/lessor:0.3.0
           # pods count from 0, nodes from 1
           command: [sh, -c, 'exec lessor serve --node-id $((${HOSTNAME##*-} + 1))']
           env:
             - name: LESSOR_CLUSTER
               value: 1=tcp://lessor-0.lessor:7411,2=tcp://lessor-1.lessor:7411,3=tcp://lessor-2.lessor:7411
+            - name: LESSOR_ENDPOINTS # for `kubectl exec`
+              value: tcp://lessor-0.lessor:7411,tcp://lessor-1.lessor:7411,tcp://lessor-2.lessor:7411
+            - {name: LESSOR_JOIN, value: "yes"} # on an empty volume, wait for `lessor init` or `lessor member replace`
             - {name: LESSOR_DATA, value: /data}
             - {name: LESSOR_BIND, value: 0.0.0.0}
             - {name: LESSOR_HTTP_PORT, value: "7416"}

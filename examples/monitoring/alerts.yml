@@ -48,7 +48,7 @@ groups:
           description: Every grant waits for a majority of the disks. Look for other programs that write to this one.
 
       - alert: LessorDiskNearlyFull
-        expr: lessor_disk_free_bytes < 2 * 1024 ^ 3
+        expr: lessor_disk_free_bytes < 1024 ^ 3 # the largest snapshot; `lessor doctor` warns at the same level
         for: 5m
         labels: {severity: warning}
         annotations:

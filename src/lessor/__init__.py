@@ -15,7 +15,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from . import aio, recipes
-    from .actors.embedded import Embedded
+    from .actors.embedded import Embedded as Embedded
+    from .client.access import KeyRight, KeyRule
     from .client.durations import Duration
     from .client.errors import (
         AcquireCancelled,
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
         Unavailable,
     )
     from .client.holders import ClaimDenied
-    from .client.operations import Events, Namespace, Register, Session, Transaction
+    from .client.operations import Events, Namespace, Pinned, Register, RegisterView, Semaphore, Session, Transaction
     from .client.refusals import (
         CannotGrow,
         DeadlockDetected,
@@ -55,17 +56,18 @@ if TYPE_CHECKING:
     from .client.resources import read, units, write
     from .client.sansio.records import Waiting
     from .client.sansio.watch import Missed
-    from .client.shared.recipes import Leader, Member
+    from .client.shared.recipes import Leader, Member, Skipped
     from .client.states import LeaseState, Loss
     from .client.sync.client import Client, Lease, Lock, connect
-    from .client.views import Description, LeaseView
+    from .client.sync.watch import Watch
+    from .client.views import Description, Lapse, LeaseView
     from .core.errors import Corrupt, ForeignDatabase
     from .core.wire.events import DATA_CHANGED, DELETED, OWNERS_CHANGED, Event
     from .core.wire.resources import Mode, Resource
     from .storage.failures import StorageFailed
     from .transport.ports import AddressInUse
 
-__version__ = "0.2.0"
+__version__ = "0.3.0"
 
 __all__ = [
     "DATA_CHANGED",
@@ -87,6 +89,9 @@ __all__ = [
     "Events",
     "ForeignDatabase",
     "KeyRefused",
+    "KeyRight",
+    "KeyRule",
+    "Lapse",
     "Leader",
     "Lease",
     "LeaseLost",
@@ -109,21 +114,26 @@ __all__ = [
     "NotCovered",
     "NotHeldError",
     "OutOfSequence",
+    "Pinned",
     "Refused",
     "Register",
+    "RegisterView",
     "Resource",
+    "Semaphore",
     "SemaphoreExists",
     "SemaphoreInUse",
     "ServiceBusy",
     "Session",
     "SessionExpired",
     "SessionStolen",
+    "Skipped",
     "StorageFailed",
     "Transaction",
     "TransactionDeclined",
     "Unavailable",
     "VersionConflict",
     "Waiting",
+    "Watch",
     "WrongKey",
     "aio",
     "connect",
@@ -135,15 +145,17 @@ __all__ = [
 ]
 
 _HOMES = {
-    "client.operations": "Events Namespace Register Session Transaction",
-    "client.views": "Description LeaseView",
+    "actors.embedded": "Embedded",
+    "client.access": "KeyRight KeyRule",
+    "client.operations": "Events Namespace Pinned Register RegisterView Semaphore Session Transaction",
+    "client.views": "Description Lapse LeaseView",
     "client.durations": "Duration",
     "client.errors": (
         "AcquireCancelled AcquireTimeout BadRequest ClientClosed KeyRefused LeaseLost LessorError LockMisused "
         "ServiceBusy Unavailable"
     ),
     "client.holders": "ClaimDenied",
-    "client.shared.recipes": "Leader Member",
+    "client.shared.recipes": "Leader Member Skipped",
     "client.sansio.records": "Waiting",
     "client.sansio.watch": "Missed",
     "client.refusals": (
@@ -154,6 +166,7 @@ _HOMES = {
     "client.states": "LeaseState Loss",
     "client.resources": "read units write",
     "client.sync.client": "Client Lease Lock connect",
+    "client.sync.watch": "Watch",
     "core.errors": "Corrupt ForeignDatabase",
     "core.wire.events": "DATA_CHANGED DELETED OWNERS_CHANGED Event",
     "core.wire.resources": "Mode Resource",

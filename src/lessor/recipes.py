@@ -1,7 +1,16 @@
 """The recipes of the blocking face, which its clients have as methods; `aio` has the same names for `lessor.aio`."""
 
 from .client.aio.recipes import names as aio
-from .client.shared.recipes import SKIPPED, GroupNotEmpty, Leader, LeadershipChanged, Member, MemberExists, NoSuchGroup
+from .client.shared.recipes import (
+    SKIPPED,
+    GroupNotEmpty,
+    Leader,
+    LeadershipChanged,
+    Member,
+    MemberExists,
+    NoSuchGroup,
+    Skipped,
+)
 from .client.sync.recipes.names import (
     Barrier,
     DoubleBarrier,
@@ -37,6 +46,7 @@ __all__ = [
     "Party",
     "ReentrantLock",
     "Semaphore",
+    "Skipped",
     "StableLeadership",
     "Workers",
     "aio",

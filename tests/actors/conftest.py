@@ -5,12 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from lessor.actors.links import ACCEPTED_KINDS, Links, NodeCounters
+from lessor.actors.links import ACCEPTED_KINDS
 from lessor.actors.node import Node, NodeConfig
+from lessor.core.endpoints import of_role
 from lessor.core.errors import ForeignDatabase
-from lessor.core.wire.messages import LostJournal
-from lessor.transport.endpoints import of_role
-from lessor.transport.packets import Sender
 from lessor.transport.sockets import router
 
 from ..support.sockets import free_endpoints, make_context, status_of
@@ -20,7 +18,7 @@ from ..support.target import (
     working_target,
 )
 from ..support.waiting import until
-from .node_links import CLUSTER, ME, NodeLinks, Roster
+from .node_links import ME, NodeLinks, make_links
 
 
 class Nodes:
@@ -101,9 +99,9 @@ def target() -> Iterator[Target]:
 
 @pytest.fixture
 def node1() -> Iterator[NodeLinks]:
-    strangers: list[LostJournal] = []
+    disowned: list[tuple[int, int]] = []
     with make_context() as context:
         endpoints = free_endpoints(3)  # nothing listens at the other endpoints, unless a test binds their ports
-        links = Links(Sender(CLUSTER, ME, 11), endpoints, Roster(), NodeCounters(), context, {}, strangers.append)
+        links = make_links(context, endpoints, disowned)
         ports = {role: router(context, of_role(endpoints[ME], role)) for role in ACCEPTED_KINDS}
-        yield NodeLinks(context, links, ports, strangers)
+        yield NodeLinks(context, links, ports, disowned)

@@ -3,12 +3,18 @@
 from dataclasses import dataclass
 from typing import Any
 
-from lessor.actors.links import Links
+from lessor.actors.headers import Headers
+from lessor.actors.links import Links, NodeCounters
+from lessor.core.admission import Admission, NodeFacts
 from lessor.core.ballot import Ballot
-from lessor.core.effects import Address, Role
+from lessor.core.effects import Role
+from lessor.core.endpoints import of_role
+from lessor.core.wire.entries import Members
 from lessor.core.wire.messages import (
     Accept,
     Accepted,
+    ChangeCheck,
+    ChangeReport,
     Compare,
     Fetch,
     Fetched,
@@ -17,17 +23,19 @@ from lessor.core.wire.messages import (
     HeartbeatAnswer,
     JournalMark,
     KnownVersion,
-    LostJournal,
     Prepare,
     PreVote,
     PreVoteAnswer,
+    Probe,
     Promise,
     Refuse,
     Remembered,
     SnapshotChunk,
+    VersionQuery,
+    VersionReport,
     Vote,
 )
-from lessor.transport.endpoints import of_role
+from lessor.transport.headers import Header, encode_header
 from lessor.transport.packets import Sender, encode_peer_packet
 from lessor.transport.sockets import Context, Socket, dealer, receive, router, send
 
@@ -48,6 +56,11 @@ OF_PEER: dict[Role, tuple[Any, ...]] = {
         Heartbeat(BALLOT, 6),
         HeartbeatAnswer(Ballot(9, ME), PEER, 6),
         KnownVersion(PEER, 2),
+        VersionQuery(BALLOT, 1),
+        VersionReport(Ballot(9, ME), PEER, 1, 4, 22),
+        ChangeCheck(PEER, 1, Members(1), 4, 6),
+        ChangeReport(PEER, 1, 22, False, "test", 0, 6, ()),
+        Probe(PEER, 1, 1),
     ),
     Role.ACCEPTOR: (
         Prepare(BALLOT, 1),
@@ -56,23 +69,30 @@ OF_PEER: dict[Role, tuple[Any, ...]] = {
         Fetched(PEER, (VOTE,), 0),
         Compare(PEER, 5),
         Remembered(PEER, 5, (JournalMark(4, 9),)),
+        Probe(PEER, 1, 2),
     ),
-    Role.LEARNER: (Accepted(BALLOT, PEER, 7), FetchSnapshot(PEER, 0, 0), SnapshotChunk(PEER, 7, 0, 3, b"abc")),
+    Role.LEARNER: (
+        Accepted(BALLOT, PEER, 7),
+        FetchSnapshot(PEER, 0, 0),
+        SnapshotChunk(PEER, 7, 0, 3, b"abc"),
+        Probe(PEER, 1, 3),
+    ),
 }
 """Messages that node 2 may send to each role."""
 
 
-class Roster:
-    """The incarnations of known peers, as after a cluster has run for a while."""
+class Roster(dict[int, int]):
+    """The founders that node 1 has met, as its data directory keeps them."""
 
-    def __init__(self) -> None:
-        self.known = dict(KNOWN)
+    def record(self, node: int, incarnation: int) -> None:
+        self.setdefault(node, incarnation)
 
-    def check_peer(self, node: int, incarnation: int) -> bool:
-        return self.known.setdefault(node, incarnation) == incarnation
 
-    def known_incarnation(self, node: int) -> int | None:
-        return self.known.get(node)
+def make_links(context: Context, endpoints: dict[int, str], disowned: list[Any], *, joined: bool = False) -> Links:
+    """Return the links of node 1, in a cluster whose state has not recorded the members yet."""
+    roster = Roster({} if joined else KNOWN)
+    headers = Headers(Admission(NodeFacts(ME, "test", "0", endpoints, incarnation=11, joined=joined), roster))
+    return Links(Sender(CLUSTER, ME, 11), headers, roster, NodeCounters(), context, {}, lambda *it: disowned.append(it))
 
 
 @dataclass
@@ -82,7 +102,14 @@ class NodeLinks:
     context: Context
     links: Links
     ports: dict[Role, Socket]
-    strangers: list[LostJournal]
+    disowned: list[tuple[int, int]]
+
+    @property
+    def endpoints(self) -> dict[int, str]:
+        return self.links.admission.facts.endpoints
+
+    def remote(self, node: int, role: Role) -> Any:
+        return self.links.remote(self.endpoints[node], role)
 
     @property
     def counts(self) -> dict[str, int]:
@@ -92,13 +119,15 @@ class NodeLinks:
 
     def deliver(self, role: Role, *frames: list[bytes]) -> list[Any]:
         """Send these multipart messages to the port of a role; return what the role receives."""
-        far = dealer(self.context, of_role(self.links.endpoints[ME], role))
+        far = dealer(self.context, of_role(self.endpoints[ME], role))
         for each in frames:
             until(lambda each=each: send(far, each), "the connection", every=0.002)  # type: ignore[misc]
         batch: list[Any] = []
         read = self.links.reader(self.ports[role], role)
         done = encode_peer_packet(Sender(CLUSTER, PEER, KNOWN[PEER]), [OF_PEER[role][0]])
-        assert send(far, [done])  # when this last message arrives, all others have been read
+        assert send(
+            far, [encode_header(Header(self.links.admission.called_by)), done]
+        )  # when this last message arrives, all others have been read
 
         def is_over() -> bool:
             read(batch)
@@ -114,8 +143,8 @@ class NodeLinks:
 
 def listen(node1: NodeLinks, node: int, role: Role) -> Socket:
     """Bind the port of a role of another node, and wait until this node is connected to it."""
-    port = router(node1.context, of_role(node1.links.endpoints[node], role))
-    ref = node1.links.remote(Address(node, role))
+    port = router(node1.context, of_role(node1.endpoints[node], role))
+    ref = node1.remote(node, role)
     until(lambda: send(ref.socket, [b"hello"]), "the link", every=0.002)
     until(lambda: receive(port), "the link", every=0.002)
     return port

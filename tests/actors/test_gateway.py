@@ -7,20 +7,19 @@ import pytest
 
 import lessor
 from lessor.actors.gateway import GatewayShell
-from lessor.actors.links import Links, NodeCounters
 from lessor.actors.shell import Supervisor
 from lessor.core import limits
-from lessor.core.gateway import FromClient, NodeFacts
+from lessor.core.gateway import FromClient
 from lessor.core.wire.commands import Describe, ListClaims
 from lessor.core.wire.encoding import INT_MAX, dumps, to_list
 from lessor.core.wire.requests import Answer, Busy, Rejected, Request, StatusAnswer, StatusRequest
 from lessor.core.wire.results import ClaimPage
-from lessor.transport.packets import VERSION, Sender, encode_packet
+from lessor.transport.packets import VERSION, encode_packet
 from lessor.transport.sockets import Context, router
 
 from ..support.sockets import Asker, RawPeer, counter, free_endpoints, make_context, status_of, zmtp_frame
 from ..support.waiting import until
-from .node_links import Roster
+from .node_links import make_links
 
 
 @pytest.fixture(scope="module")
@@ -138,8 +137,8 @@ def test_one_read_returns_no_more_messages_than_one_packet_may_have(
     monkeypatch.setattr(limits, "PACKET_MESSAGES_MAX", 10)
     endpoints = free_endpoints(1)
     port = router(context, endpoints[1])
-    links = Links(Sender(1, 1, 1), endpoints, Roster(), NodeCounters(), context, {}, lambda _: None)
-    shell = GatewayShell(Supervisor(lambda *_: None), links, port, NodeFacts(1, "test", "1", endpoints))
+    links = make_links(context, endpoints, [])
+    shell = GatewayShell(Supervisor(lambda *_: None), links, port)
     shell.set_up()
     asker = Asker(context, endpoints[1])
     for number in range(20):

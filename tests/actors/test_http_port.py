@@ -22,7 +22,7 @@ def fail() -> Page:
 @pytest.fixture
 def server() -> Iterator[HttpPort]:
     pages = {"/page": lambda: Page(b"text"), "/failing": fail, "/large": lambda: Page(bytes(20_000_000))}
-    with HttpPort(listen(HOST, 0, ""), pages, lambda: None) as server:
+    with HttpPort(listen(HOST, 0, ""), pages) as server:
         yield server
 
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import shutil
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,9 +14,9 @@ import lessor
 from lessor.client.status import ask_status
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Role
+from lessor.core.endpoints import of_role
 from lessor.core.wire.messages import Heartbeat
 from lessor.core.wire.requests import StatusRequest
-from lessor.transport.endpoints import of_role
 from lessor.transport.feed import FeedSubscriber
 from lessor.transport.keys import make_key
 from lessor.transport.packets import Sender, encode_packet, encode_peer_packet
@@ -239,3 +240,17 @@ def test_the_error_comes_within_a_second(alone: Keyed) -> None:
             client.leases()
         took.append(time.monotonic() - began)
     assert min(took) < 1
+
+
+def test_only_a_new_node_needs_the_key_of_every_member_to_start(tmp_path: Path) -> None:
+    with keyed(tmp_path, 2) as cluster:
+        cluster.take()
+        until(cluster.is_upgraded, "both nodes have state")
+        cluster.stop()
+        (cluster.keys / "node-2.pub").unlink()
+        cluster.start(1)
+        assert ask_status([cluster.endpoints[1]], 60, cluster.key("alice")).answers
+        cluster.stop()
+        shutil.rmtree(tmp_path / "data1")
+        with pytest.raises(lessor.BadRequest, match="no public key of node 2"):
+            cluster.start(1)

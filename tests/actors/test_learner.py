@@ -22,7 +22,7 @@ def test_a_warning_of_the_core_is_counted_once() -> None:
     shell: Any = LearnerShell.__new__(LearnerShell)
     shell.core = SimpleNamespace(applied_upto=0, step=lambda _: Effects(), warning="a snapshot is too large")
     shell.links = SimpleNamespace(counters=SimpleNamespace(warn=lambda *what: told.append(what)), context=None)
-    shell.actor_inbox = SimpleNamespace()
+    shell.inbox, shell._publish_state = SimpleNamespace(), lambda: None
     shell.on_receive(Batch([]))
     shell.on_receive(Batch([]))
     assert told == [("snapshots_refused", "a snapshot is too large")]

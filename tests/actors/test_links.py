@@ -11,15 +11,18 @@ from lessor.actors.links import ACCEPTED_KINDS, WARNING_EVERY_S, LocalRef, NodeC
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Address, Role, Send
+from lessor.core.endpoints import of_role
 from lessor.core.journal_marks import RANDOM_RANGE
 from lessor.core.wire.encoding import INT_MAX, dumps, encode, to_list
 from lessor.core.wire.messages import (
     Accept,
     Accepted,
     Compare,
+    Comparison,
     Fetch,
     Fetched,
     FetchSnapshot,
+    Greeting,
     Heartbeat,
     HeartbeatAnswer,
     JournalMark,
@@ -27,13 +30,13 @@ from lessor.core.wire.messages import (
     Prepare,
     PreVote,
     PreVoteAnswer,
+    Probe,
     Promise,
     Refuse,
     SnapshotChunk,
     Tick,
 )
 from lessor.core.wire.requests import Busy
-from lessor.transport.endpoints import of_role
 from lessor.transport.headers import Header, encode_header
 from lessor.transport.packets import VERSION, Sender, decode_peer_packet, encode_peer_packet
 from lessor.transport.sockets import Socket, dealer, receive, router, send
@@ -50,13 +53,20 @@ GREETING = FetchSnapshot(PEER, 0, 0)
 @pytest.mark.parametrize("role", ACCEPTED_KINDS)
 def test_each_role_gets_its_own_kinds_of_messages_in_order(node1: NodeLinks, role: Role) -> None:
     assert {type(message) for message in OF_PEER[role]} == set(ACCEPTED_KINDS[role])
-    assert node1.deliver_packet(role, *OF_PEER[role]) == list(OF_PEER[role])
+    expected = [Comparison(PEER, KNOWN[PEER], 5) if type(each) is Compare else each for each in OF_PEER[role]]
+    assert node1.deliver_packet(role, *OF_PEER[role]) == expected
     assert node1.counts == {}
 
 
 @pytest.mark.parametrize("role", ACCEPTED_KINDS)
 def test_a_message_for_another_role_is_counted_and_dropped(node1: NodeLinks, role: Role) -> None:
-    misplaced = [message for other, messages in OF_PEER.items() if other != role for message in messages]
+    misplaced = [
+        message
+        for other, messages in OF_PEER.items()
+        if other != role
+        for message in messages
+        if type(message) is not Probe
+    ]
     misplaced += [VOTE, Busy(1)]
     assert node1.deliver_packet(role, *misplaced) == []
     assert node1.counts == {"messages_misplaced": len(misplaced)}
@@ -129,7 +139,7 @@ def test_one_read_returns_no_more_messages_than_one_packet_may_have(
     monkeypatch.setattr(limits, "PACKET_MESSAGES_MAX", 10)
     packets = [[encode_peer_packet(Sender(CLUSTER, PEER, KNOWN[PEER]), [Fetch(PEER, 1)] * 6)]] * 20
     port = node1.ports[Role.ACCEPTOR]
-    far = dealer(node1.context, of_role(node1.links.endpoints[ME], Role.ACCEPTOR))
+    far = dealer(node1.context, of_role(node1.endpoints[ME], Role.ACCEPTOR))
     for packet in packets:
         until(lambda packet=packet: send(far, packet), "the connection", every=0.002)  # type: ignore[misc]
     looks: list[int] = []
@@ -167,22 +177,22 @@ def test_a_packet_of_another_cluster_or_with_the_nodes_own_number_is_counted_and
     for role, messages in OF_PEER.items():
         assert node1.deliver_packet(role, *messages, sender=sender) == []
     assert node1.counts == {"packets_foreign": 3}
-    assert node1.strangers == []
+    assert node1.disowned == []
 
 
 def test_a_lost_journal_message_is_accepted_only_from_members(node1: NodeLinks) -> None:
     word = LostJournal(ME, 77)
     for sender in (Sender(CLUSTER + 1, PEER, KNOWN[PEER]), Sender(CLUSTER, 4, 44), Sender(CLUSTER, PEER, 99)):
         assert node1.deliver_packet(Role.LEARNER, word, sender=sender) == []
-    assert node1.strangers == []
+    assert node1.disowned == []
     assert node1.deliver_packet(Role.LEARNER, word) == []
-    assert node1.strangers == [word]
+    assert node1.disowned == [(PEER, 0)]
 
 
 def test_a_node_that_lost_its_journal_is_told_so_and_its_messages_are_ignored(node1: NodeLinks) -> None:
     """Without its journal it does not know what it has promised."""
     for role, messages in OF_PEER.items():
-        its_port = router(node1.context, of_role(node1.links.endpoints[PEER], role))
+        its_port = router(node1.context, of_role(node1.endpoints[PEER], role))
         node1.links.connect(role)
         said: list[list[bytes]] = []
 
@@ -195,7 +205,7 @@ def test_a_node_that_lost_its_journal_is_told_so_and_its_messages_are_ignored(no
         until(answered, "the answer to the stranger")
         assert decode_peer_packet(said[0][-1]) == (Sender(CLUSTER, ME, 11), [LostJournal(PEER, KNOWN[PEER])])
     assert node1.counts["packets_of_strangers"] >= 3
-    assert node1.strangers == []
+    assert node1.disowned == []
 
 
 def test_a_node_that_lost_its_journal_is_told_so_at_most_once_a_second(
@@ -215,11 +225,11 @@ def test_a_node_that_lost_its_journal_is_told_so_at_most_once_a_second(
 def test_the_incarnation_of_a_new_peer_is_remembered(node1: NodeLinks) -> None:
     roster = node1.links.roster
     assert isinstance(roster, Roster)
-    del roster.known[OTHER]
+    del roster[OTHER]
     message = Fetch(OTHER, 1)
     assert node1.deliver_packet(Role.ACCEPTOR, message, sender=Sender(CLUSTER, OTHER, 1234)) == [message]
     assert node1.deliver_packet(Role.ACCEPTOR, message, sender=Sender(CLUSTER, OTHER, 33)) == []
-    assert roster.known[OTHER] == 1234
+    assert roster[OTHER] == 1234
 
 
 # --- sent messages ---------------------------------------------------------------------------------------------------
@@ -274,7 +284,7 @@ def test_messages_to_an_unreachable_node_are_counted_and_dropped(node1: NodeLink
     for _ in range(10):
         node1.links.send_all([Send(Address(PEER, Role.ACCEPTOR), Prepare(Ballot(9, ME), 1))])
     assert node1.counts == {"packets_dropped": 10}
-    assert node1.links.remote(Address(PEER, Role.ACCEPTOR)).unsent == []
+    assert node1.remote(PEER, Role.ACCEPTOR).unsent == []
 
 
 def test_closing_the_links_closes_their_sockets(node1: NodeLinks) -> None:
@@ -339,9 +349,9 @@ def test_packets_of_a_cluster_with_the_same_name_and_another_identity_are_ignore
     elsewhere = encode_peer_packet(Sender(CLUSTER + 1, PEER, KNOWN[PEER]), [GREETING])
 
     def hears(own: int, said: int, frame: bytes = packet) -> bool:
-        node1.links.headers.cluster = lambda: own
+        node1.links.admission.cluster = own
         found = node1.deliver(Role.LEARNER, [encode_header(Header(said)), frame]) == [GREETING]
-        node1.links.headers.cluster = lambda: 0
+        node1.links.admission.cluster = 0
         return found
 
     assert hears(77, 77)
@@ -361,9 +371,12 @@ def test_messages_from_an_ended_life_of_a_peer_are_dropped_except_its_comparison
 
     fetch, compare = Fetch(PEER, 3), Compare(PEER, 5)
     assert deliver(6, fetch) == [fetch]
-    assert deliver(5, fetch, compare) == [compare]
+    assert deliver(5, fetch, compare) == [Comparison(PEER, KNOWN[PEER], 5)]
     assert deliver(7, fetch) == [fetch]
-    assert node1.links.headers.of(PEER) == (JournalMark(6 * RANDOM_RANGE, 9), JournalMark(7 * RANDOM_RANGE, 9))
+    assert node1.links.headers.of((PEER, KNOWN[PEER])) == (
+        JournalMark(6 * RANDOM_RANGE, 9),
+        JournalMark(7 * RANDOM_RANGE, 9),
+    )
     assert node1.counts == {}
 
 
@@ -385,3 +398,17 @@ def test_a_packet_with_an_invalid_header_is_counted_and_dropped(node1: NodeLinks
     longer = encode_header(Header(5)) + b"of a later release"
     assert node1.deliver(Role.LEARNER, [longer, packet]) == [GREETING]
     assert node1.deliver(Role.LEARNER, [longer[:24], packet]) == [GREETING], "only the three numbers are needed"
+
+
+def test_a_greeting_is_read_even_if_its_sender_is_foreign(node1: NodeLinks) -> None:
+    packet, header = encode_peer_packet(Sender(CLUSTER + 1, 7, 77), [GREETING]), encode_header(Header(5))
+    greetings = [
+        Greeting("test", ME, 11, 1),
+        Greeting("other", ME, 12, 2),
+        Greeting("test", PEER, 12, 3),
+        Greeting("test", ME, 12, 4),
+    ]
+    assert node1.deliver(Role.LEARNER, *[[encode(each), header, packet] for each in greetings]) == []
+    assert node1.disowned == [(7, 4)]
+    assert node1.deliver(Role.LEARNER, [encode(VOTE), header, packet], [b"\xff", header, packet]) == []
+    assert node1.counts["packets_malformed"] == 2

@@ -30,7 +30,10 @@ def refusal(nodes: Nodes, request: ChangeMember) -> str:
 
     def answered() -> StatusAnswer | None:
         """Return None if the node that was asked does not lead any more."""
-        asked = change_member(nodes.endpoints[nodes.leader()], request, 60)
+        leader = ask_status([nodes.endpoints[node] for node in nodes.running], 60).leader
+        if leader not in nodes.running:
+            return None
+        asked = change_member(nodes.endpoints[leader], request, 60)
         assert asked.answer is not None, asked.error
         return asked.answer if asked.answer.leader == asked.answer.node else None
 
@@ -77,7 +80,7 @@ def test_a_node_with_an_empty_disk_takes_the_place_of_a_lost_one(nodes: Callable
 def test_the_old_disk_of_a_replaced_node_is_ignored(nodes: Callable[[int], Nodes]) -> None:
     cluster = nodes(3)
     cluster.start()
-    until(lambda: status_of(cluster.endpoints[1]).state_version >= 3, "the state version")
+    until(lambda: all(status_of(at).state_version >= 3 for at in cluster.endpoints.values()), "the state version")
     leader = cluster.leader()
     lost, other = (node for node in cluster.endpoints if node != leader)
     cluster.stop(lost)

@@ -15,7 +15,7 @@ from lessor.actors.expiry_timer import ExpiryTimerShell
 from lessor.actors.metrics import COUNTERS, GAUGES, REFUSED
 from lessor.actors.monitor import Monitor
 from lessor.actors.node import Node
-from lessor.core import limits
+from lessor.core import capacity, limits
 from lessor.core.health import BUSY_AFTER, DEAD_AFTER
 from lessor.core.wire.commands import Describe
 from lessor.core.wire.requests import Busy, Request
@@ -55,7 +55,7 @@ def alone(nodes: Make) -> tuple[Node, Monitor]:
     node = nodes(1).start()
     monitor = Monitor(node)
     monitor.look()
-    until(lambda: page(monitor, "ready") == (200, "ready\n"), "the node to be ready")
+    until(lambda: page(monitor, "ready")[0] == 200, "the node to be ready")
     return node, monitor
 
 
@@ -64,11 +64,13 @@ def test_a_node_is_alive_before_it_starts_and_ready_once_it_follows_a_leader(nod
     cluster.start(1)
     monitor = Monitor(cluster.running[1])
     assert page(monitor, "live") == (200, "alive\n")
-    assert page(monitor, "ready") == (503, "not ready: it is starting\n")
+    assert page(monitor, "ready")[0] == 503
+    assert page(monitor, "ready")[1].startswith("not ready: node 1 is starting; ")
     assert page(monitor, "metrics") == (503, "the node is starting\n")
     monitor.look()
     until(lambda: "no leader is known" in page(monitor, "ready")[1], "the node to miss a leader")
     before = samples(monitor)
+    assert before['lessor_condition{name="no_majority"}'] == 1
     assert before["lessor_ready"] == before["lessor_leading"] == 0
     cluster.start(2, 3)
     until(lambda: page(monitor, "ready")[0] == 200, "the node to be ready")
@@ -83,7 +85,7 @@ def test_a_hanging_role_is_reported_by_name(alone: tuple[Node, Monitor], monkeyp
     monkeypatch.setattr(ExpiryTimerShell, "report_to", lambda self, reader: None)
     for _ in range(DEAD_AFTER + 1):
         monitor.look()
-    assert "its expiry timer has not answered for " in page(monitor, "live")[1]
+    assert "the expiry timer of node 1 has not answered for " in page(monitor, "live")[1]
     assert page(monitor, "live")[0] == page(monitor, "ready")[0] == 503
     assert BUSY_AFTER < DEAD_AFTER
 
@@ -100,6 +102,7 @@ def test_every_metric_changes_with_use(alone: tuple[Node, Monitor], monkeypatch:
     series = samples(monitor).keys()
     for name in (*GAUGES, *COUNTERS, *REFUSED):
         node.counters.count(name)
+    monkeypatch.setattr(capacity, "STATE_SHARE", -1)  # a condition that leaves the node ready
     with make_context() as context, Asker(context, node.endpoints) as asker, monkeypatch.context() as patched:
         patched.setattr(limits, "GATEWAY_IN_FLIGHT_MAX", 0)
         assert isinstance(asker.ask(Request(0, 1, 1, Describe("default", ("x",)))), Busy)

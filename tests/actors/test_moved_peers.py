@@ -6,16 +6,15 @@ from dataclasses import dataclass, field
 import pytest
 import zmq
 
-from lessor.actors.links import FOLLOW_LOST_MS, FOLLOW_MS, Links, NodeCounters
-from lessor.core.effects import Address, Role
+from lessor.actors.links import FOLLOW_LOST_MS, FOLLOW_MS, Links
+from lessor.core.effects import Role
+from lessor.core.endpoints import of_role
 from lessor.transport import addresses, lookups
-from lessor.transport.endpoints import of_role
-from lessor.transport.packets import Sender
 from lessor.transport.sockets import Context, Socket, receive, router
 
 from ..support.sockets import encrypted, free_endpoints, make_context
 from ..support.waiting import until
-from .node_links import Roster
+from .node_links import make_links
 
 PEER = "node2.invalid"
 
@@ -42,7 +41,7 @@ def moving(monkeypatch: pytest.MonkeyPatch) -> Iterator[Moving]:
         endpoints = free_endpoints(1)
         number = endpoints[1].rpartition(":")[2]
         endpoints[2] = f"tcp://{PEER}:{number}"
-        links = Links(Sender(1, 1, 1), endpoints, Roster(), NodeCounters(), context, {}, lambda _: None)
+        links = make_links(context, endpoints, [])
         moving = Moving(context, links, number)
         monkeypatch.setattr(lookups, "addresses_of", lambda name: moving.known.get(name, []))
         monkeypatch.setattr(lookups, "_hosts", {})
@@ -92,11 +91,11 @@ def test_a_peer_that_refused_this_node_is_reached_later() -> None:
     endpoints = free_endpoints(2)
     at = of_role(endpoints[2], Role.LEARNER)
     with make_context() as context:
-        links = Links(Sender(1, 1, 1), endpoints, Roster(), NodeCounters(), context, {}, lambda _: None)
+        links = make_links(context, endpoints, [])
         with make_context() as of_the_peer:
             encrypted(of_the_peer.socket(zmq.ROUTER), at)
             links.connect(Role.LEARNER)
-            handshakes = links.remote(Address(2, Role.LEARNER)).socket.handshakes
+            handshakes = links.remote(endpoints[2], Role.LEARNER).socket.handshakes
             until(lambda: links.follow() and handshakes.refusal, "the refusal")
         port = router(context, at)
         until(lambda: links.follow() and links.send_hello(Role.LEARNER) and receive(port), "the peer")

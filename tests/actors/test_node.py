@@ -19,12 +19,12 @@ from lessor.actors.expiry_timer import ExpiryTimerShell
 from lessor.actors.node import Node, NodeConfig
 from lessor.core import limits
 from lessor.core.effects import Role
+from lessor.core.endpoints import of_role, parse
 from lessor.core.errors import BadRequest, Corrupt, ForeignDatabase
 from lessor.core.proposer import Stage
 from lessor.core.wire.commands import Describe
 from lessor.core.wire.requests import Request
 from lessor.storage.failures import StorageFailed
-from lessor.transport.endpoints import of_role, parse
 from lessor.transport.feed import FeedSubscriber
 from lessor.transport.ports import AddressInUse
 
@@ -362,18 +362,18 @@ def test_a_node_that_lost_its_journal_cannot_vote_and_stops_with_the_reason(
     leader = three.leader()
     witness, follower = sorted(set(three.endpoints) - {leader})
     lost, away = (follower, leader) if lost_one == "a follower" else (leader, follower)
-    roster = three.running[witness].directory
-    until(lambda: roster.known_incarnation(lost), "the witness to have met the one that is to be lost")
+    admission = three.running[witness]._headers.admission
+    until(lambda: admission.incarnation_of(lost), "the witness to have met the one that is to be lost")
     three.stop(follower, leader)  # in this order, so that no other leader is elected meanwhile
     shutil.rmtree(three.data(lost))
     caplog.set_level("INFO", "lessor.actors.proposer")
     caplog.clear()
 
     reason = three.refusal(lost)
-    assert f"the cluster knows node {lost} with another journal than the new one in {three.data(lost)}" in reason
+    assert f"knows node {lost} with another journal than the new one in {three.data(lost)}" in reason
     assert "with an empty directory (docs/operations.md" in reason
     given_back(three.endpoints[lost])
-    with pytest.raises(ForeignDatabase, match="the cluster knows node"):
+    with pytest.raises(ForeignDatabase, match=f"knows node {lost} with another journal"):
         three.start(lost)  # as a supervisor would
 
     assert not [line for line in caplog.messages if " leads under " in line], "its vote was counted"

@@ -17,7 +17,9 @@ Make = Callable[[int], Nodes]
 
 def has_begun(cluster: Nodes) -> Callable[[], bool]:
     """Return whether each running node knows its cluster and counts the commits of its journal."""
-    return lambda: all(node._headers.journal().life and node._headers.cluster() for node in cluster.running.values())
+    return lambda: all(
+        node._headers.journal().life and node._headers.admission.cluster for node in cluster.running.values()
+    )
 
 
 def test_a_node_whose_directory_was_restored_from_an_older_copy_stops_with_the_reason(nodes: Make) -> None:  # P1
@@ -64,4 +66,4 @@ def test_a_node_of_another_cluster_with_the_same_name_and_members_is_ignored(
     ours.start(follower)
     told = f"node {follower} at {ours.endpoints[follower]} belongs to another cluster, created separately from this one"
     until(lambda: any(told in line for line in caplog.messages), "an operator to be told")
-    assert take_one(ours.connect_to)
+    assert take_one(",".join(endpoint for node, endpoint in ours.endpoints.items() if node != follower))

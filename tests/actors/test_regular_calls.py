@@ -1,13 +1,12 @@
 """What the roles of a node do regularly, also while nothing is sent or published."""
 
-import threading
 from collections.abc import Callable
 
 import pytest
 
 from lessor.actors.links import Links
 from lessor.core.effects import Role
-from lessor.transport.endpoints import parse
+from lessor.core.endpoints import parse
 
 from ..support.sockets import RawPeer, zmtp_frame
 from ..support.waiting import until
@@ -17,13 +16,13 @@ from .conftest import Nodes
 def test_each_role_with_peers_follows_them(nodes: Callable[[int], Nodes], monkeypatch: pytest.MonkeyPatch) -> None:
     callers = set()
 
-    def follow(_: Links) -> int:
-        callers.add(threading.current_thread().name.partition("Shell")[0])
+    def follow(links: Links) -> int:
+        callers.add(links)
         return 10
 
     monkeypatch.setattr(Links, "follow", follow)
     nodes(1).start()
-    until(lambda: callers == {"Acceptor", "Learner", "Proposer"}, "all of them")
+    until(lambda: len(callers) == 4, "all but the expiry timer")
 
 
 def test_subscriptions_are_read_while_nothing_is_published(nodes: Callable[[int], Nodes]) -> None:  # P10

@@ -12,7 +12,7 @@ import lessor
 from lessor.client.backup import fetch_state
 from lessor.client.status import ask_status, transfer_leadership
 from lessor.core.effects import Role
-from lessor.transport.endpoints import of_role
+from lessor.core.endpoints import of_role
 from lessor.transport.feed import FeedSubscriber, topic_of, topics_within
 from lessor.transport.keys import Identity, read_client
 
@@ -154,6 +154,39 @@ def test_over_its_quota_a_client_is_refused_and_others_are_served(alone: Keyed, 
         assert (rule.sessions, rule.claims, rule.requests) == (1, 0, 1_000)
         held.pop().release()
     boss.revoke_key("finn")
+
+
+def test_a_byte_quota_is_set_by_the_client_or_the_command(
+    alone: Keyed, boss: lessor.Client, capfd, monkeypatch
+) -> None:
+    key = known(alone, boss, "kim", "hold")
+    assert boss.allow_key("kim", bytes=10_000)
+    with lessor.connect(alone.connect_to, key=key, request_timeout=60) as kim:
+        held = [kim.acquire("b1", timeout=0, data=bytes(6_000))]
+        with pytest.raises(lessor.ServiceBusy, match="'kim'"):
+            kim.acquire("b2", timeout=0, data=bytes(6_000))
+        monkeypatch.setenv("LESSOR_KEY", str(alone.key("alice")))
+        monkeypatch.setenv("LESSOR_ENDPOINTS", alone.connect_to)
+        assert run_main(capfd, "keys", "allow", "kim", "--bytes", "50000").out == "allowed: kim\n"
+        held.append(kim.acquire("b2", timeout=0, data=bytes(6_000)))
+        rule = {rule.name: rule for rule in boss.keys()}["kim"]  # noqa: SIM118 - it is no dictionary
+        assert rule.bytes == 50_000 > rule.bytes_used > 12_000
+    boss.revoke_key("kim")
+
+
+def test_the_commands_give_and_take_no_more_than_they_say(alone: Keyed, boss, capfd, monkeypatch, caplog) -> None:
+    key = known(alone, boss, "lea", "hold", under="nightly")
+    monkeypatch.setenv("LESSOR_KEY", str(alone.key("alice")))
+    monkeypatch.setenv("LESSOR_ENDPOINTS", alone.connect_to)
+    assert "whole cluster" in run_main(capfd, "keys", "allow", "lea", "--right", "operate", "--namespace", "n").err
+    assert "give --right" in run_main(capfd, "keys", "revoke", "lea", "--namespace", "n").err
+    assert "with --under" in run_main(capfd, "keys", "revoke", "lea", "--right", "hold").err
+    assert boss.allow_key("twice", alone.key("alice").with_suffix(".pub").read_text().split()[0], right="see")
+    until(lambda: "alice.pub may do everything" in caplog.text, "a warning")
+    boss.revoke_key("twice")
+    monkeypatch.setenv("LESSOR_KEY", str(key))
+    assert "nobody holds" in run_main(capfd, "show", "--path", "nightly/a").err
+    boss.revoke_key("lea")
 
 
 def test_the_command_sets_and_shows_quotas(

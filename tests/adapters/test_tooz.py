@@ -17,6 +17,7 @@ from lessor.actors.embedded import Embedded
 from lessor.adapters.tooz import LessorDriver
 from lessor.testing import Cluster
 
+from ..support.patience import unhurried_ends
 from ..support.tidy import ROOT
 from ..support.waiting import until
 
@@ -81,7 +82,10 @@ def test_the_documented_example_runs(node: Embedded, capsys: pytest.CaptureFixtu
         ("lessor://127.0.0.1:7411,x y:1", "the host of an endpoint"),
         ("lessor://127.0.0.1:7411?timeout=soon", "timeout must be a number of seconds, got 'soon'"),
         ("lessor://127.0.0.1:7411?timeout=0", "session timeout must be between"),
-        ("lessor://127.0.0.1:7411?timout=5", "the only option is timeout, got timout"),
+        ("lessor://127.0.0.1:7411?timout=5", "unknown option timout; the options are timeout, membership_timeout"),
+        ("lessor://127.0.0.1:7411?lock_timeout=0", "lock_timeout must be between"),
+        ("lessor://127.0.0.1:7411?leader_timeout=x", "leader_timeout must be a number of seconds"),
+        ("lessor://127.0.0.1:7411/a?namespace=b", "the URL names two namespaces"),
     ],
 )
 def test_an_invalid_url_is_refused(url: str, text: str) -> None:
@@ -162,3 +166,140 @@ def test_member_info_has_the_times_of_joining_and_of_the_last_heartbeat(start: S
     info = one.get_member_info(b"g", b"one").get()
     assert info["capabilities"] == {"role": "primary"}
     assert info["created_at"] <= info["updated_at"]
+
+
+def expire(member: Any, observer: Any, *groups: bytes) -> None:
+    """Join groups, and send no heartbeat until the memberships have ended."""
+    for group in groups:
+        member.join_group_create(group, {"group": group})
+    until(lambda: not any(observer.get_members(group).get() for group in groups), "the memberships end")
+    member._membership_ttl = 600  # so that the next ones survive a stall of the machine
+
+
+SHORT = "?membership_timeout=0.3"
+
+
+def test_a_heartbeat_rejoins_with_the_capabilities(start: Start, caplog: pytest.LogCaptureFixture) -> None:
+    one, other = start("one", SHORT), start("other")
+    expire(one, other, b"g")
+    one.heartbeat()
+    assert other.get_members_with_capabilities(b"g").get() == {b"one": {"group": b"g"}}
+    assert "'one' has rejoined the group 'g'" in caplog.text
+
+
+@pytest.mark.system
+def test_a_member_returns_after_an_outage() -> None:
+    with Cluster(1) as cluster:
+        one = coordination.get_coordinator(f"{url_of(cluster.endpoints)}?membership_timeout=2", b"one")
+        one.start(start_heart=True)
+        one.join_group_create(b"g", {"weight": 1})
+        one.update_capabilities(b"g", {"weight": 2}).get()
+        lease = one._state.members["g"].lease
+        cluster.pause(1)
+        assert lease.lost.wait(60)
+        cluster.resume(1)
+        until(lambda: one._state.members["g"].lease is not lease, "it has rejoined")
+        assert until(lambda: one.get_members_with_capabilities(b"g").get(), "it is seen") == {b"one": {"weight": 2}}
+        one.stop()
+
+
+def test_a_group_that_was_left_is_not_rejoined(start: Start) -> None:
+    one, other = start("one", SHORT), start("other")
+    expire(one, other, b"g")
+    with pytest.raises(coordination.MemberNotJoined):
+        one.leave_group(b"g").get()
+    one.heartbeat()
+    assert other.get_members(b"g").get() == set()
+
+
+def test_a_heartbeat_raises_for_a_deleted_group_and_rejoins_the_others(start: Start) -> None:
+    one, other = start("one", SHORT), start("other")
+    expire(one, other, b"deleted", b"g")
+    other.delete_group(b"deleted").get()
+    with pytest.raises(coordination.GroupNotCreated):
+        one.heartbeat()
+    assert other.get_members(b"g").get() == {b"one"}
+    one.heartbeat()
+
+
+def test_a_heartbeat_raises_while_another_process_has_the_name(start: Start) -> None:
+    one, twin = start("one", SHORT), start("one", "?membership_timeout=600")
+    expire(one, twin, b"g")
+    twin.join_group(b"g").get()
+    with pytest.raises(coordination.MemberAlreadyExist):
+        one.heartbeat()
+    twin.leave_group(b"g").get()
+    one.heartbeat()
+    assert twin.get_members(b"g").get() == {b"one"}
+
+
+def test_a_member_that_was_removed_stays_out(start: Start) -> None:
+    one, twin = start("one", "?timeout=600"), start("one")
+    one.join_group_create(b"g")
+    twin.leave_group(b"g").get()
+    with pytest.raises(coordination.MemberNotJoined):
+        one.heartbeat()
+    one.heartbeat()
+    assert twin.get_members(b"g").get() == set()
+
+
+def test_stop_releases_every_lock_and_locks_work_after_a_restart(node: Embedded) -> None:
+    one = coordination.get_coordinator(f"{url_of(node.endpoints)}/stopped?timeout=600", b"one")
+    early = one.get_lock(b"before the start")
+    assert early.acquire()
+    with lessor.connect(node.endpoints, "stopped") as observer, unhurried_ends():
+        one.start()
+        late = one.get_lock(b"shared")
+        assert late.acquire(shared=True)
+        assert late.acquire(shared=True)
+        assert len(observer.leases()) == 3
+        one.stop()
+        assert observer.leases() == []
+        assert not early.is_still_owner()
+        assert not late.release()
+        one.start()
+        assert early.acquire(blocking=False)
+        one.stop()
+        assert observer.leases() == []
+
+
+@pytest.mark.system
+def test_a_forked_child_uses_groups_and_leaves_those_of_its_parent_alone(node: Embedded) -> None:
+    program = """
+import os, signal, sys
+from tooz import coordination
+one = coordination.get_coordinator(sys.argv[1], b"one", timeout=600)
+one.start(start_heart=True)
+one.join_group_create(b"parents")
+if not os.fork():  # a child whose only call is stop() must not wait for the heartbeat thread of its parent
+    signal.alarm(60)
+    one.stop()
+    os._exit(0)
+assert os.wait()[1] == 0
+if not os.fork():
+    signal.alarm(60)
+    one.join_group_create(b"children")
+    one.heartbeat()
+    print(one.get_members(b"parents").get(), one.get_members(b"children").get(), one.heart.is_alive(), flush=True)
+    one.stop()
+    os._exit(0)
+print(os.wait()[1], one.get_members(b"parents").get())
+one.stop()
+"""
+    command = [sys.executable, "-c", program, f"{url_of(node.endpoints)}/forked"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.stdout.splitlines() == ["{b'one'} {b'one'} True", "0 {b'one'}"], done.stderr
+
+
+def test_the_options_of_other_drivers_set_ttls_and_the_namespace(node: Embedded) -> None:
+    url = f"{url_of(node.endpoints)}?membership_timeout=100&leader_timeout=200&namespace=options"
+    one = coordination.get_coordinator(url, b"one", lock_timeout=300)
+    one.start()
+    one.join_group_create(b"g")
+    one.watch_elected_as_leader(b"g", lambda _: None)
+    one.run_watchers()
+    assert one.get_lock(b"x").acquire()
+    with lessor.connect(node.endpoints, "options") as observer:
+        assert {each.path[1]: each.ttl for each in observer.leases()} == {"groups": 100, "leaders": 200, "locks": 300}
+    assert one.heartbeat() == 100
+    one.stop()

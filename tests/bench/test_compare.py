@@ -29,7 +29,11 @@ def test_services_without_a_program_are_left_out_and_named(tmp_path: Path) -> No
     assert "etcd is left out: there is no program 'etcd' on PATH" in done.stderr
     assert "Redis is left out: there is no program 'redis-server' on PATH" in done.stderr
     found = json.loads(done.stdout)
-    assert list(found) == ["own locks, 3 workers, pairs/s", "one lock, 3 workers, pairs/s"]
+    assert list(found) == [
+        "own locks, 3 workers, pairs/s",
+        "own lock, 1 worker, release(wait=False), pairs/s",
+        "one lock, 3 workers, pairs/s",
+    ]
     assert all(len(rounds["lessor"]) == 2 and min(rounds["lessor"]) > 0 for rounds in found.values())
 
 

@@ -62,4 +62,6 @@ def test_nodes_killed_while_the_members_change_lose_nothing(program: Program, ch
             done = finish(command)
             assert (done.code, done.err) == (0, "")
             assert done.json["epoch"] == epoch
+            # Losing the next disk before the victim knows the change would be the loss of two nodes at once.
+            until(lambda epoch=epoch: [a.epoch for a in cluster.status().answers] == 3 * [epoch], "all know the change")
     assert load.wrong == []

@@ -11,11 +11,11 @@ from ..support.tidy import ROOT
 pytestmark = pytest.mark.system
 
 
-def test_each_role_is_measured() -> None:
+def test_each_node_is_measured() -> None:
     command = [sys.executable, str(ROOT / "bench" / "threads.py"), "--workers", "0", "2", "--seconds", "0.5", "--json"]
     done = subprocess.run(command, check=False, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
     found = json.loads(done.stdout)
     assert set(found) == {"0", "2"}
     for threads in (found["2"]["leader"], found["2"]["follower"]):
-        assert min(threads[role] for role in ("gateway", "proposer", "acceptor", "learner")) > 0
+        assert min(threads["Python"], threads["ZeroMQ"]) > 0

@@ -82,7 +82,12 @@ class Cluster:
     def start(self) -> None:
         self.compose("build", timeout=400)
         self.compose("up", "-d", timeout=120)
+        assert self.init_result() == "0"
         self.speaker = self.client("speaker", "--entrypoint", "sleep", "client", "infinity")
+
+    def init_result(self) -> str:
+        """Wait until the service `init` has ended, and return its exit code."""
+        return run(["docker", "wait", self.compose("ps", "--all", "-q", "init").strip()], timeout=150).stdout.strip()
 
     def remove(self) -> None:
         """Remove everything and print the log, which pytest shows if the test failed."""

@@ -110,6 +110,8 @@ class ComposeNodes:
         self._containers = {node: self._compose("ps", "-q", f"node{node}").strip() for node in self.endpoint_of}
         endpoints = list(self.endpoint_of.values())
         until(lambda: ask_status(endpoints).healthy, "a leader", timeout=120)
+        # A fault must not strike a founder that has yet to copy the first state.
+        assert run(["docker", "wait", self._compose("ps", "--all", "-q", "init").strip()], timeout=120).stdout == "0\n"
 
     def remove(self, log: Path) -> None:
         """Remove everything except the log."""
@@ -127,6 +129,7 @@ class ComposeNodes:
             Kind("the leader's disk hangs", leader, self._freeze, self._thaw, (2.0, 4.0)),
             Kind("the leader's disk is full", leader, self._fill, self._empty, (2.0, 4.0)),
             Kind("the leader's volume is lost", leader, self._lose_volume, self._find_volume, (6.0, 9.0)),
+            Kind("the leader's volume is replaced", leader, self._erase_volume, self._replace, alone=True),
             Kind("kill the leader", leader, self._docker("kill"), self._docker("start")),
             Kind("kill the leader during a grant", leader, self._kill_during_grant, self._start_after_grant),
             Kind("kill a follower", follower, self._docker("kill"), self._docker("start")),
@@ -199,14 +202,24 @@ class ComposeNodes:
 
     def _lose_volume(self, node: int) -> None:
         self._docker("kill")(node)
-        self._change_volume(node, "mkdir kept && find . -maxdepth 1 -type f -exec mv -t kept {} +")
+        # Two levels down: a node refuses to start if it finds its files one level down.
+        self._change_volume(node, "mkdir -p kept/old && find . -maxdepth 1 -type f -exec mv -t kept/old {} +")
         self._docker("start")(node)
 
     def _find_volume(self, node: int) -> None:
-        # the node has stopped itself meanwhile, since its peers know it with another journal
         run(["docker", "stop", "--time", "1", self._containers[node]])
-        self._change_volume(node, "find . -maxdepth 1 -type f -delete && mv kept/* . && rmdir kept")
+        self._change_volume(node, "find . -maxdepth 1 -type f -delete && mv kept/old/* . && rm -r kept")
         self._docker("start")(node)
+
+    def _erase_volume(self, node: int) -> None:
+        self._docker("kill")(node)
+        self._change_volume(node, "find . -maxdepth 1 -type f -delete")
+        self._docker("start")(node)
+
+    def _replace(self, node: int) -> None:
+        until(lambda: ask_status([self.endpoint_of[node]]).answers, f"node {node} waits to be replaced")
+        replace = ["lessor", "member", "replace", str(node), "--request-timeout", "60"]
+        run(["docker", "exec", self._containers[node], *replace], timeout=120)
 
     def _change_volume(self, node: int, script: str) -> None:
         """Run a script in a volume, which is mounted only while a container uses it."""

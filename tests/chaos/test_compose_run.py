@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from lessor.cli.chaos.command import as_text
-from lessor.cli.chaos.history import Acquire, of_kind
+from lessor.cli.chaos.history import Acquire, Fault, of_kind
 
 from ..support.waiting import until
 from .compose_run import chaos, main
@@ -28,6 +28,13 @@ def test_the_next_leader_answers_with_the_grant_that_the_dead_one_made(
         return set(map(int, unanswered)) & {each.token for each in of_kind(outcome.history, Acquire)}
 
     until(answered_later, "a client gets a token that a dead leader has granted")
+
+
+@pytest.mark.deep
+def test_no_promise_is_broken_when_the_leader_loses_its_volume_and_is_replaced(tmp_path: Path) -> None:
+    outcome = chaos(seconds=5, seed=1, size=3, clients=2, directory=tmp_path, faults="volume is replaced")
+    assert outcome.kept, as_text(outcome)
+    assert of_kind(outcome.history, Fault)
 
 
 @pytest.mark.mutants

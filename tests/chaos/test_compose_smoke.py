@@ -53,6 +53,10 @@ def test_a_held_lock_survives_the_death_of_the_leader(cluster: Cluster) -> None:
     until(lambda: cluster.role(leader) in ("leader", "follower"), "the killed node is back among its peers", timeout=60)
     assert cluster.ask("show", NAME)["token"] == before["token"]
 
+    cluster.compose("up", "--detach", timeout=120)
+    assert cluster.init_result() == "0", "a second `up` finds the cluster"
+    assert cluster.ask("show", NAME)["token"] == before["token"]
+
     run(["docker", "kill", holder])
     successor = cluster.client("successor", "client", "lock", NAME, "--timeout", "60", "--", "sleep", "infinity")
     later = until(lambda: held(cluster, other_than=before["token"]), f"{successor} holds the lock", timeout=60)

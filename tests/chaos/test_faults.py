@@ -35,6 +35,29 @@ def test_one_client_always_goes_on(
     assert all(isinstance(fault, Fault) for fault in struck)
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_a_fault_that_needs_the_others_never_overlaps(
+    seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    machine = Machine()
+    monkeypatch.setattr(faults, "now", lambda: machine.truth)
+    monkeypatch.setattr(faults, "time", machine)
+    active: list[str] = []
+    together: set[tuple[str, ...]] = set()
+
+    def kind(name: str, *, alone: bool) -> Kind:
+        def begin(_: int) -> None:
+            active.append(name)
+            together.add(tuple(active))
+
+        return Kind(name, Whom.CLIENT, begin, lambda _: active.remove(name), alone=alone)
+
+    kinds = [kind("replace", alone=True), kind("pause", alone=False)]
+    with closing(Recorder(tmp_path / "run.jsonl")) as recorder:
+        Faults(kinds, {}, 3, Random(seed), recorder, lambda _: None).cause_until(machine.truth + 600)
+    assert together == {("replace",), ("pause",), ("pause", "pause")}
+
+
 def test_an_interruption_ends_all_faults_even_if_one_has_only_half_begun(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

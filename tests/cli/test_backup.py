@@ -233,3 +233,18 @@ def test_a_backup_begins_again_when_its_node_dies(tmp_path: Path, monkeypatch: p
             data = data * (piece.offset > 0) + piece.data
         assert first.total > len(first.data)
         assert LeaseState.restore(data).semaphores.table.records()
+
+
+def test_a_restore_lists_the_keys_that_it_brings_back(
+    run: Run, restore: Callable[..., Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with keyed(tmp_path, 1) as cluster:
+        monkeypatch.setenv("LESSOR_KEY", str(cluster.key("alice")))
+        with lessor.connect(cluster.connect_to, request_timeout=60) as operator:
+            operator.allow_key("eve", "e" * 64, right="hold", namespace="reports", claims=5)
+        assert run("backup", str(tmp_path / "x"), "--endpoints", cluster.connect_to).code == exit_codes.OK
+        listed = run("keys", "list", "--endpoints", cluster.connect_to, "--json").json["keys"]
+    told = restore(tmp_path / "x", "--longest-lease", "0").out
+    assert "repeat each `lessor keys revoke` that came after it:\n  eve (1 key): hold / in reports\n" in told
+    assert "0 registers" in told
+    assert restore(tmp_path / "x", "--longest-lease", "0", "--json", "--into", str(tmp_path)).json["keys"] == listed

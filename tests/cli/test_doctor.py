@@ -11,15 +11,17 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.cli.doctor import machines, working_together
+from lessor.cli.doctor import working_together
 from lessor.cli.doctor.findings import findings
-from lessor.cli.doctor.seen import FAULT, GOOD, WARNING, Finding, Seen
+from lessor.cli.doctor.seen import GOOD, Finding, Seen
 from lessor.cli.local_cluster import LocalCluster
 from lessor.client.status import UNREACHED, NodeStatus
 from lessor.core import limits
 from lessor.core.ballot import Ballot
+from lessor.core.conditions import FAULT, WARNING
+from lessor.core.diagnosis import diagnose_cluster
 from lessor.core.wire.first_release import as_first_release
-from lessor.core.wire.requests import Counter, Member, StatusAnswer
+from lessor.core.wire.requests import Condition, Counter, Member, StatusAnswer
 from lessor.transport.ports import ReservedPorts
 
 from ..support.waiting import until
@@ -174,7 +176,7 @@ def test_closed_ports_between_nodes_are_reported() -> None:
     what = seen(answer(1), answer(2, closed=[3]), answer(3))
     only(what, FAULT, "peers", "node 2 cannot connect to node 3 at tcp://h3:7411, port 7413", "--cluster of node 2")
     what = seen(answer(1), answer(2, closed=[3], epoch=1), answer(3))
-    assert "replace node 3 if it has moved" in only(what, FAULT, "peers", "node 2 cannot connect to node 3").remedy
+    assert "member update 3 ENDPOINT" in only(what, FAULT, "peers", "node 2 cannot connect to node 3").remedy
     only(seen(answer(1, unheard=[2]), answer(2), answer(3)), FAULT, "peers", "node 1 does not hear node 2")
 
 
@@ -222,14 +224,27 @@ def test_problems_of_a_nodes_machine_are_reported(counter: dict[str, int], level
 
 def test_a_descriptor_shortage_and_a_full_state_are_reported() -> None:
     counters = (*answer(2).counters, Counter("descriptors_short", 1))
-    only(seen(answer(1), answer(2, counters=counters), answer(3)), FAULT, "descriptors", "no file descriptors left")
+    only(seen(answer(1), answer(2, counters=counters), answer(3)), FAULT, "descriptors", "no file descriptors for")
     counters = (*answer(2).counters, Counter("state_bytes", limits.STATE_BYTES_MAX - 1))
-    only(seen(answer(1), answer(2, counters=counters), answer(3)), WARNING, "progress", "511 MiB of at most 512 MiB")
+    only(seen(*[answer(node, counters=counters) for node in PLACES]), FAULT, "progress", "511 MiB of at most 512 MiB")
 
 
 def test_a_node_that_is_far_behind_is_reported() -> None:
     what = seen(answer(1, chosen_upto=9_000, applied_upto=9_000), answer(2, applied_upto=8_990), answer(3))
     only(what, WARNING, "progress", "node 3 is 8930 log entries behind")
+
+
+def test_a_replacement_is_told_its_command_and_its_peers_are_not_blamed() -> None:
+    new = answer(2, unheard=[1, 3], joined_as=99, incarnation=99, applied_upto=0, identity=0, leader=0)
+    waits, spare = bad(seen(answer(1, unheard=[2]), new, answer(3, unheard=[2])))
+    assert (waits.level, waits.check, waits.condition) == (FAULT, "members", "waiting_for_admission")
+    assert "`lessor member replace 2`" in waits.text
+    assert spare.condition == "no_spare"
+
+
+def test_a_condition_of_a_later_release_is_shown_in_its_own_words() -> None:
+    later = answer(2, incarnation=5, conditions=(Condition("on_fire", "alarming", 2, "node 2 is on fire", "run"),))
+    only(seen(answer(1), later, answer(3)), WARNING, "nodes", "node 2 is on fire; run")
 
 
 def with_rates(*rates: float, took_ns: int = 1_000_000) -> Seen:
@@ -277,10 +292,10 @@ def test_the_clock_of_a_node_restarted_between_the_queries_is_not_checked() -> N
 def ask(run: Run, monkeypatch: pytest.MonkeyPatch) -> Callable[..., Done]:
     """Run `lessor doctor`, without waiting for nodes to settle, and without judging the disks of this machine."""
     monkeypatch.setattr(working_together, "SETTLED_US", 0)
-    monkeypatch.setattr(machines, "JOURNAL_SLOW_US", 1 << 62)
-    monkeypatch.setattr(machines, "JOURNAL_STUCK_US", 1 << 62)
-    monkeypatch.setattr(machines, "DISK_LOW", 0)
-    monkeypatch.setattr(machines, "DISK_FULL", 0)
+    monkeypatch.setattr(
+        "lessor.cli.doctor.seen.diagnose_cluster",
+        lambda responses: tuple(each for each in diagnose_cluster(responses) if not each.name.startswith("disk_")),
+    )
     return lambda endpoints, *words: run("doctor", "--endpoints", endpoints, *words)
 
 
@@ -322,10 +337,10 @@ def test_json_has_the_findings_and_the_nodes(service: str, ask: Callable[..., Do
     done = until(lambda: found if (found := ask(service, "--json")).code == 0 else None, "it is well")
     assert set(done.json) == {"healthy", "faults", "warnings", "findings", "nodes"}
     assert done.json["healthy"] is True
-    assert set(done.json["findings"][0]) == {"level", "check", "text", "remedy", "node", "endpoint"}
+    assert set(done.json["findings"][0]) == {"level", "check", "text", "remedy", "node", "endpoint", "condition"}
     (node,) = done.json["nodes"]
     member = {"node": 1, "endpoint": service, "heard": True, "unreached": [], "joined_as": 0}
-    assert node["members"] == [member]
+    assert [{key: each[key] for key in member} for each in node["members"]] == [member]
 
 
 def test_doctor_changes_nothing(service: str, client: lessor.Client, ask: Callable[..., Done]) -> None:

@@ -68,7 +68,7 @@ def test_an_impossible_transfer_is_refused_with_the_reason(cluster: Cluster, ser
     for words, endpoints, message in (
         (("--to", "9"), cluster.endpoints, "node 9 does not answer at --endpoints"),
         ((), service, "the cluster has only one node"),
-        ((), NOBODY, "no node answers"),
+        ((), NOBODY, "no node answers; start the nodes, or correct --endpoints"),
     ):
         _, done = transfer(cluster, run, *words, endpoints=endpoints)
         assert (done.code, done.err) == (exit_codes.FAILED, f"lessor leader transfer: {message}\n")

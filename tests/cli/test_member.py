@@ -8,10 +8,12 @@ import pytest
 
 import lessor
 from lessor.actors.node import Node, NodeConfig
-from lessor.cli import exit_codes, member
+from lessor.cli import exit_codes
 from lessor.client.status import ask_status, transfer_leadership
 from lessor.core.ballot import Ballot
+from lessor.core.endpoints import parse
 from lessor.core.wire import versions
+from lessor.core.wire.requests import StatusAnswer
 from lessor.transport.keys import make_key
 
 from ..support.elections import leading_ballot
@@ -23,13 +25,17 @@ from .commands import NOBODY, Done, Run
 pytestmark = pytest.mark.system
 
 
+def status_of(endpoint: str) -> StatusAnswer:
+    return ask_status([endpoint], 60).answers[0]
+
+
 class Members:
     """The nodes of a cluster, and new ones."""
 
-    def __init__(self, root: Path, run: Run, count: int) -> None:
+    def __init__(self, root: Path, run: Run, count: int, running: tuple[int, ...] = ()) -> None:
         self.root = root
         self.endpoints = free_endpoints(count)
-        self.nodes = {node: self.started(node) for node in self.endpoints}
+        self.nodes = {node: self.started(node) for node in running or self.endpoints}
         self._run = run
 
     def started(self, node: int, data: str = "", endpoint: str = "", *, joins: bool = False) -> Node:
@@ -95,14 +101,10 @@ def members(make: Callable[[], Members]) -> Members:
     return make()
 
 
-def test_a_node_with_a_new_disk_replaces_the_one_with_its_number(
-    members: Members, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_node_with_a_new_disk_replaces_the_one_with_its_number(members: Members) -> None:
     """Right after the start, when the leader has not heard yet which releases the members run."""
     node = members.follower()
-    with monkeypatch.context() as patch:
-        patch.setattr(member, "SETTLE_S", 0)
-        refused = members.run("replace", str(node))
+    refused = members.run("replace", str(node))
     assert refused.code == exit_codes.FAILED
     assert f"node {node} at {members.endpoints[node]} was not started with --join on an empty directory" in refused.err
     members.nodes.pop(node).stop()
@@ -113,9 +115,9 @@ def test_a_node_with_a_new_disk_replaces_the_one_with_its_number(
         assert members.run("replace", str(node), "--json").json["epoch"] == 1
         assert lease.release()
     assert "lessor member" not in members.status()
-    again = members.change_as_follower("replace", node, members.endpoints[node])
-    assert f"node {node} is a member with this data directory already" in again.err
-    assert again.code == exit_codes.FAILED
+    again = members.run("replace", str(node), "--json")
+    assert f"nothing to do: node {node} is a member with this data directory already" in again.err
+    assert (again.code, again.json["epoch"]) == (exit_codes.OK, 1)
 
 
 def test_a_leader_that_never_met_a_lost_node_replaces_it(make: Callable[..., Members]) -> None:
@@ -172,16 +174,63 @@ def test_a_node_joins_and_leaves(members: Members, caplog: pytest.LogCaptureFixt
     assert "node 4 is no longer a member, and can be stopped" in members.status()
 
 
-def test_no_change_makes_a_wrong_address_final(members: Members) -> None:
-    """The first change puts the addresses of the leader into the log, for all."""
+def test_a_founder_that_never_started_can_be_replaced_or_removed(tmp_path: Path, run: Run) -> None:
+    for kind in ("replace", "remove"):
+        members = Members(tmp_path / kind, run, 3, running=(1, 2))
+        try:
+            if kind == "replace":
+                members.nodes[3] = members.started(3, joins=True)
+            assert members.run(kind, "3", "--json").json["epoch"] == 1
+            assert members.run(kind, "3").code == exit_codes.OK
+            until(lambda at=members.endpoints[1]: status_of(at).state_version == versions.LATEST, "the upgrade")
+        finally:
+            members.stop()
+
+
+def test_a_cluster_whose_addresses_have_all_changed_comes_back_and_stores_the_new_ones(
+    members: Members, caplog: pytest.LogCaptureFixture
+) -> None:
     node = members.follower()
-    other = next(each for each in members.nodes if each not in (node, members.leader()))
-    (wrong,) = free_endpoints(1).values()
     members.nodes.pop(node).stop()
-    members.nodes[node] = Node(NodeConfig(node, members.endpoints | {other: wrong}, members.root / f"{node}")).start()
-    refused = members.run("remove", str(other))
-    assert refused.code == exit_codes.FAILED
-    assert f"at {wrong} by that of node {node}: restart the one that is wrong" in refused.err
+    members.nodes[node] = members.started(node, "new", joins=True)
+    assert members.run("replace", str(node)).code == exit_codes.OK
+    members.stop()
+    old = members.endpoints
+    members.endpoints = {1: old[2], 2: old[1], 3: free_endpoints(1)[1]}  # two have even swapped
+    members.nodes = {each: members.started(each, "new" if each == node else "") for each in old}
+    for endpoint in members.endpoints.values():
+        with lessor.connect(endpoint, request_timeout=60) as client:
+            assert client.acquire("x", ttl=60, timeout=60).release()
+    assert f"run `lessor member update 3 {members.endpoints[3]}`" in caplog.text
+    for each, endpoint in members.endpoints.items():
+        assert members.run("update", str(each), endpoint).code == exit_codes.OK
+    assert members.run("update", "3", members.endpoints[3], "--json").json == {
+        "epoch": 4,
+        "members": {str(each): endpoint for each, endpoint in members.endpoints.items()},
+    }
+
+
+def test_a_node_is_not_admitted_while_it_cannot_reach_the_address_that_would_be_stored(
+    tmp_path: Path, run: Run
+) -> None:
+    """The founder was started as in a container: its own --cluster names an address that nobody else can use."""
+    real, wrong, new = free_endpoints(3).values()
+    founder = NodeConfig(1, {1: wrong}, tmp_path / "1", bind_port=parse(real)[1])
+    where = ("--endpoints", real, "--request-timeout", "60")
+    with Node(NodeConfig(2, {1: real, 2: new}, tmp_path / "2", joins=True)).start():
+        with Node(founder).start():
+            refused = run("member", "add", "2", new, *where)
+            assert refused.code == exit_codes.FAILED
+            assert f"node 2 cannot reach node 1 at {wrong}" in refused.err
+            assert status_of(real).epoch == 0
+        with Node(NodeConfig(1, {1: real}, tmp_path / "1")).start():
+            assert run("member", "add", "2", new, *where, "--json").json["members"] == {"1": real, "2": new}
+
+
+def test_an_endpoint_that_is_not_valid_is_a_usage_error(run: Run) -> None:
+    done = run("member", "add", "4", "h4:7411", "--endpoints", NOBODY)
+    assert done.code == exit_codes.USAGE
+    assert "must look like tcp://HOST:PORT" in done.err
 
 
 def test_an_impossible_change_is_refused_with_the_reason(make: Callable[[], Members]) -> None:
@@ -203,10 +252,10 @@ def test_an_impossible_change_is_refused_with_the_reason(make: Callable[[], Memb
         if (
             refused(f"node {leader} leads: let another node lead first", "remove", str(leader))
             and refused("node 7 is not a member: the members are 1, 2, 3", "remove", "7")
-            and refused("no node 7 answers: start it with --join", "replace", "7")
+            and refused("node 7 is not a member: the members are 1, 2, 3", "replace", "7")
         ):
             members.nodes.pop(gone).stop()
-            return refused(f"only {leader} would: start node {gone} first, or remove it", "remove", str(kept))
+            return refused(f"only node {leader} would: start node {gone} first", "remove", str(kept))
         return False
 
     until(all_refused, "a cluster that keeps its leader")
@@ -216,7 +265,8 @@ def test_an_impossible_change_is_refused_with_the_reason(make: Callable[[], Memb
 def test_without_a_node_that_answers_the_command_fails(kind: str, run: Run) -> None:
     node = ["1"] if kind == "remove" else []
     done = run("member", kind, *node, "--endpoints", NOBODY, "--request-timeout", "0.1")
-    assert (done.code, done.err) == (exit_codes.FAILED, f"lessor member {kind}: no node answers\n")
+    assert done.code == exit_codes.FAILED
+    assert done.err == f"lessor member {kind}: no node answers; start the nodes, or correct --endpoints\n"
 
 
 def test_with_keys_the_others_must_know_the_key_of_a_new_node(

@@ -93,7 +93,7 @@ def test_a_log_in_json_has_one_object_for_each_event_and_for_the_end(arguments: 
         refusal = run_process(*json_log)
         process.terminate()
         events = [json.loads(line) for line in finish(process).err.splitlines()]
-    assert refusal.code == exit_codes.NODE_UNUSABLE
+    assert refusal.code == exit_codes.NODE_FAILED, "the other process may be about to end"
     (why,) = map(json.loads, refusal.err.splitlines())
     assert (why["level"], why["node"]) == ("error", 1)
     assert "is in use by process" in why["message"]
@@ -126,7 +126,7 @@ def test_a_port_or_directory_in_use_is_reported(arguments: list[str], endpoint: 
         done = refused(*arguments[:-1], str(tmp_path / "other"))
         assert done.code == exit_codes.FAILED
         assert endpoint in done.err
-        assert refused(*arguments).code == exit_codes.NODE_UNUSABLE
+        assert refused(*arguments).code == exit_codes.NODE_FAILED, "the other process may be about to end"
 
 
 def test_health_and_metrics_are_served_at_the_http_port_until_the_node_ends(
@@ -135,9 +135,9 @@ def test_health_and_metrics_are_served_at_the_http_port_until_the_node_ends(
     process = lessor_process(*arguments, "--http-port", "0")
     try:
         (url,) = re.findall(r"metrics are at (http://127\.0\.0\.1:\d+)/metrics\n", read_until(process, " leads "))
-        until(lambda: get(f"{url}/readyz") == (200, b"ready\n"), "the node to be ready")
+        until(lambda: get(f"{url}/readyz")[1].startswith(b"ready\n"), "the node to be ready")
         assert b"\nlessor_leading 1.0\n" in get(f"{url}/metrics")[1]
-        other = ["serve", "--node-id", "1", "--cluster", f"1=tcp://127.0.0.1:{free_port()}", "--data", str(tmp_path)]
+        other = ["serve", "--node-id", "1", "--cluster", f"1=tcp://127.0.0.1:{free_port()}", "--data", f"{tmp_path}/2"]
         port = url.rpartition(":")[2]
         done = refused(*other, env=os.environ | {"LESSOR_HTTP_PORT": port})
         assert done.code == exit_codes.FAILED
@@ -155,10 +155,10 @@ def test_the_directory_of_another_node_is_refused(arguments: list[str], endpoint
     assert refused(*arguments, "--cluster-name", "other").code == exit_codes.NODE_UNUSABLE
 
 
-def test_a_directory_of_a_newer_release_is_refused(arguments: list[str], tmp_path: Path) -> None:
+def test_a_directory_of_a_newer_release_is_refused(arguments: list[str], endpoint: str, tmp_path: Path) -> None:
     newer = LeaseState(StateHeader(version=versions.LATEST + 1))
     (tmp_path / "new").mkdir()
-    made = make_directories(tmp_path / "new", tmp_path, "lessor", [1], newer)
+    made = make_directories(tmp_path / "new", tmp_path, "lessor", {1: endpoint}, newer)
     done = refused(*arguments[:-1], str(made[1]))
     assert done.code == exit_codes.NODE_UNUSABLE
     known = f"this release of lessor knows versions up to {versions.LATEST}: install the newer release on this node"

@@ -12,7 +12,7 @@ from .commands import NOBODY, Run
 KEYS = set(
     "id endpoint error cluster role ballot leader leader_endpoint chosen applied clock_ms held waiting sessions "
     "revision version state_version cluster_id counters namespaces semaphores pins registers lapsed "
-    "short_of_descriptors members".split()
+    "short_of_descriptors members conditions".split()
 )
 
 
@@ -36,7 +36,7 @@ def test_status_of_a_healthy_node_is_complete(service: str, run: Run) -> None:
 
 def test_status_prints_a_line_for_each_endpoint(service: str, run: Run) -> None:
     done = run("status", "--endpoints", f"{service},{NOBODY}")
-    header, answers, silent, kept, version = done.out.splitlines()
+    header, answers, silent, kept, version, *_conditions = done.out.splitlines()
     assert header.split()[:5] == ["NODE", "ENDPOINT", "ROLE", "BALLOT", "LEADER"]
     assert answers.split()[:3] == ["1", service, "leader"]
     assert silent.split()[:2] == ["?", NOBODY]

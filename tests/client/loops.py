@@ -4,6 +4,8 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 
+import uvloop
+
 import lessor
 from lessor.actors.embedded import Embedded
 
@@ -11,6 +13,18 @@ Client = lessor.aio.Client
 Body = Callable[[Client], Coroutine[Any, Any, None]]
 
 TIMEOUT_S = 50.0
+
+
+class LoopWithoutReaders(asyncio.SelectorEventLoop):
+    """Lacks what the Proactor loop of Windows lacks."""
+
+    def add_reader(self, *_: Any) -> Any:
+        raise NotImplementedError
+
+    remove_reader = add_writer = remove_writer = add_reader
+
+
+LOOPS = {"asyncio": asyncio.SelectorEventLoop, "uvloop": uvloop.new_event_loop, "no-readers": LoopWithoutReaders}
 
 
 async def until(ask: Callable[[], Awaitable[Any]], what: str) -> None:

@@ -244,6 +244,7 @@ def test_the_engine_reads_all_answers_when_zmq_signals_only_once(
 
         with monkeypatch.context() as slow:
             slow.setattr(sockets, "receive", lambda socket: at_a_time(socket, 1))
+            slow.setattr("lessor.core.limits.RECEIVE_BURST", 1)
             slow.setattr(pump, "send", send)
             asked = asyncio.gather(*[ask(number) for number in range(100)])
             slow.setattr(pump, "wait_ms", lambda: None)  # no timer helps

@@ -149,9 +149,9 @@ def test_the_asyncio_singleton_refuses_a_plain_function() -> None:
     async def ticks() -> AsyncIterator[int]:
         yield 1
 
-    with pytest.raises(BadRequest, match=r"job is no coroutine function; lessor\.recipes has one"):
+    with pytest.raises(BadRequest, match=r"job is no coroutine function; for plain functions use"):
         recipes.aio.singleton("x")(job)  # type: ignore[arg-type]
-    with pytest.raises(BadRequest, match="is no coroutine function"):
+    with pytest.raises(BadRequest, match="in a generator, use `async with"):
         recipes.aio.singleton("x")(ticks)  # type: ignore[arg-type]
 
 

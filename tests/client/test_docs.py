@@ -16,7 +16,7 @@ def blocks(page: str) -> list[str]:
     return re.findall(r"^```python\n(.*?)^```$", text, re.DOTALL | re.MULTILINE)
 
 
-@pytest.mark.parametrize(("page", "count"), [("README.md", 1), ("docs/client.md", 6), ("docs/leases.md", 2)])
+@pytest.mark.parametrize(("page", "count"), [("README.md", 1), ("docs/client.md", 7), ("docs/leases.md", 2)])
 def test_the_examples_run(page: str, count: int) -> None:
     found = blocks(page)
     assert len(found) == count
@@ -33,6 +33,15 @@ def test_the_register_example_prints_what_the_page_says(capsys: pytest.CaptureFi
     with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
         exec(block, {"client": client})
     assert capsys.readouterr().out == "b'day 6'\n"
+
+
+def test_the_table_of_runtimes_names_existing_test_files() -> None:
+    page = (ROOT / "docs/runtimes.md").read_text(encoding="utf-8")
+    rows = page.split("## Supported runtimes")[1].split("\n\n")[1].splitlines()[2:]
+    named = [re.findall(r"`(tests/(?:client|frameworks)/\S+\.py)`", row) for row in rows]
+    assert rows
+    assert all(named), "each row has a test of the client"
+    assert [path for paths in named for path in paths if not (ROOT / path).is_file()] == []
 
 
 def test_every_state_and_loss_is_documented() -> None:

@@ -3,6 +3,7 @@
 import asyncio
 import gc
 import os
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -580,3 +581,10 @@ def test_a_fork_during_requests_of_other_threads_leaves_a_working_client(
 ) -> None:
     run(BUSY_FORK, node.endpoints, observer.namespace)
     assert observer.leases() == []
+
+
+@pytest.mark.parametrize(("ending", "code"), [("raise KeyboardInterrupt", -signal.SIGINT), ("raise ValueError", 1)])
+def test_an_open_client_does_not_change_the_exit_status(node: Embedded, ending: str, code: int) -> None:
+    program = f"import lessor, sys; client = lessor.connect(sys.argv[1]); client.ping(); {ending}"
+    ended = subprocess.run([sys.executable, "-c", program, node.endpoints], capture_output=True, check=False)
+    assert ended.returncode == code, ended.stderr

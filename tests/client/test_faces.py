@@ -1,6 +1,9 @@
 """The two clients have the same names in the same order, the same parameters and the same first lines of docs."""
 
+import dataclasses
 import inspect
+import typing
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -151,6 +154,32 @@ def test_connect_takes_the_same_options_as_client(face: Any) -> None:
     """The options are repeated in `Options` for type checkers."""
     given = inspect.signature(face.Client).parameters.values()
     assert Options.__annotations__ == {each.name: each.annotation for each in given if each.kind is each.KEYWORD_ONLY}
+
+
+def test_every_type_that_a_public_call_returns_is_exported() -> None:
+    """The types of properties and fields count, too."""
+    modules = (lessor, lessor.aio, lessor.recipes, lessor.recipes.aio)
+    exported = [getattr(module, name) for module in modules for name in module.__all__]
+
+    def returned_by(offered: Any) -> list[Any]:
+        if inspect.isfunction(offered):
+            return [typing.get_type_hints(offered, localns={"Embedded": lessor.Embedded, "Path": Path}).get("return")]
+        if not inspect.isclass(offered):
+            return []
+        public = [member for name, member in inspect.getmembers(offered) if name[0] != "_" or "enter__" in name]
+        functions = [member.fget if isinstance(member, property) else member for member in public]
+        hints = [hint for each in functions if inspect.isfunction(each) for hint in returned_by(each)]
+        return hints + (list(typing.get_type_hints(offered).values()) if dataclasses.is_dataclass(offered) else [])
+
+    def classes_in(hint: Any) -> list[Any]:
+        parts = hint if isinstance(hint, list) else typing.get_args(hint)
+        return [typing.get_origin(hint) or hint, *[found for part in parts for found in classes_in(part)]]
+
+    returned = [each for offered in exported for each in classes_in(returned_by(offered)) if inspect.isclass(each)]
+    ours = {each for each in returned if each.__module__.startswith("lessor.")}
+    assert {lessor.Skipped, lessor.Lapse, lessor.aio.Watch, lessor.Embedded} <= ours
+    internal = {operations.Ask}  # `Transaction.ask` is for the client itself
+    assert {each for each in ours if each not in exported} == {lessor.Embedded, *internal}, "it needs the server"
 
 
 def test_types_that_users_annotate_are_exported() -> None:

@@ -5,7 +5,9 @@ import os
 import signal
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -34,10 +36,9 @@ import ctypes, os, sys, time, lessor
 def hold_the_gil(seconds):
     ctypes.PyDLL(None).usleep(int(seconds * 1e6))
 client = lessor.connect(sys.argv[1], "kept")
-lease = client.acquire("x", ttl={ttl}, keeper="process", {more})
-while not lease._keeper._shared[0] and lease.held:
-    lease.progress()
-if not lease.held:
+try:
+    lease = client.acquire("x", ttl={ttl}, keeper="process", {more})
+except lessor.LeaseLost:
     sys.exit()
 print(lease._keeper.pid, flush=True)
 """
@@ -73,7 +74,7 @@ def test_a_keeper_renews_while_the_parent_holds_the_gil(node: Embedded, observer
 
 
 def test_a_lease_without_a_keeper_expires_while_the_parent_holds_the_gil(node: Embedded) -> None:
-    plain = HOLD.replace(', keeper="process", {more}', "").replace("{ttl}", "1.0").split("while not")[0]
+    plain = HOLD.replace(', keeper="process", {more}', "").replace("{ttl}", "1.0").split("print(")[0]
     program = plain + "hold_the_gil(4)\nprint(lease.held)"
     told = subprocess.run([sys.executable, "-c", program, node.endpoints], capture_output=True, text=True, check=True)
     assert told.stdout.strip() == "False"
@@ -149,3 +150,51 @@ def test_a_keeper_that_cannot_start_leaves_no_lease_behind(
                 pass
 
     asyncio.run(asyncio.wait_for(in_asyncio(), 60))
+
+
+@pytest.fixture
+def keeper_gate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return a FIFO from which each new interpreter reads code, and runs it, before it starts."""
+    gate = tmp_path / "gate"
+    os.mkfifo(gate)
+    (tmp_path / "sitecustomize.py").write_text(f"exec(open({str(gate)!r}).read())")
+    monkeypatch.syspath_prepend(tmp_path)
+    return gate
+
+
+def test_acquire_returns_only_once_the_keeper_renews(node: Embedded, keeper_gate: Path) -> None:
+    """P4: work that holds the GIL begins at once, however slowly Python starts. The loop goes on meanwhile."""
+
+    async def body() -> None:
+        async with lessor.aio.connect(node.endpoints) as client:
+            acquiring = asyncio.create_task(client.acquire("x", ttl=600, keeper="process"))
+            while not await client.describe("x"):
+                pass
+            await client.ping()
+            returned_early = acquiring.done()
+            await asyncio.to_thread(keeper_gate.write_text, "")
+            assert (await acquiring)._keeper.ready
+            assert not returned_early
+
+    asyncio.run(body())
+
+
+def test_progress_timeout_counts_from_when_the_keeper_is_ready(observer: lessor.Client, keeper_gate: Path) -> None:
+    def survives_a_slow_start(ttl: float) -> bool:
+        delay = threading.Thread(target=keeper_gate.write_text, args=(f"import time; time.sleep({3 * ttl})",))
+        delay.start()
+        try:
+            return observer.acquire("x", ttl=ttl, keeper="process", progress_timeout=ttl).release()
+        except lessor.LeaseLost:
+            return False
+        finally:
+            delay.join()
+
+    assert any(survives_a_slow_start(ttl) for ttl in longer(0.5))
+
+
+def test_a_keeper_that_ends_before_it_is_ready_fails_the_acquire(observer: lessor.Client, keeper_gate: Path) -> None:
+    threading.Thread(target=keeper_gate.write_text, args=("import os; os._exit(7)",)).start()
+    with pytest.raises(lessor.Unavailable, match="the keeper of 'x' ended with status 7 before it had renewed"):
+        observer.try_acquire("x", ttl=600, keeper="process")
+    until(lambda: observer.describe("x") == [], "it is released")

@@ -230,3 +230,27 @@ def test_the_asyncio_lock_has_the_same_methods(node: Embedded) -> None:
                 await client.lock("x", cancel_on_loss=True).acquire()
 
     asyncio.run(use())
+
+
+@pytest.mark.parametrize("how", ["lease", "lock", "with"])
+def test_a_release_that_does_not_wait_returns_before_the_response(client: lessor.Client, monkeypatch, how) -> None:
+    lock = client.lock("x", wait_for_release=how != "with")
+    lease = lock.__enter__() if how == "with" else lock.acquire() and lock.lease
+    with monkeypatch.context() as patch:
+        patch.setattr(client._caller.protocol, "receive", lambda *_: None)  # no response arrives
+        patch.setattr(client._caller, "ask", None)
+        if how == "with":
+            lock.__exit__(None, None, None)
+        else:
+            assert {"lease": lease, "lock": lock}[how].release(wait=False) in (True, None)
+        assert (lease.held, lease.state, lock.owned()) == (False, lessor.LeaseState.RELEASED, False)
+    assert client.acquire("x", timeout=60).token > lease.token
+
+
+def test_closing_waits_for_the_releases_of_detached_leases(node, client: lessor.Client, monkeypatch) -> None:
+    with lessor.connect(node.endpoints, client.namespace) as leaving:
+        leases = [leaving.acquire(f"x{number}", ttl=600, detached=True) for number in range(40)]
+        monkeypatch.setattr("lessor.client.sansio.requests.WINDOW", 2)  # the end of the session overtakes the rest
+        for lease in leases:
+            lease.release(wait=False)
+    assert [lease.name for lease in leases if client.describe(lease.name)] == []

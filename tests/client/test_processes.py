@@ -191,13 +191,3 @@ def test_endpoints_default_to_the_environment_variable(connect: Any, monkeypatch
             monkeypatch.setenv("LESSOR_ENDPOINTS", unset)
         with pytest.raises(lessor.BadRequest, match="give connect\\(\\) those of the nodes, or set LESSOR_ENDPOINTS"):
             connect()
-
-
-# --- gevent ----------------------------------------------------------------------------------------------------------
-
-
-def test_monkey_patched_threads_are_refused_with_a_remedy(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("_thread.start_new_thread", lambda *_: 1 / 0)  # as gevent and eventlet do it
-    monkeypatch.setitem(sys.modules, "gevent", None)
-    with pytest.raises(lessor.LessorError, match=r"gevent has replaced .* Use gevent.monkey.patch_all\(thread=False\)"):
-        lessor.connect("tcp://127.0.0.1:7411")

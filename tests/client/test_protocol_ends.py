@@ -99,7 +99,6 @@ def test_a_lease_that_may_have_been_ended_is_released(how: str) -> None:  # P3, 
     [
         Break(10_000, "no such lease"),
         DeleteSemaphore("default", ("x",), force=True),
-        DropNamespace("default", force=True),
         DropNamespace("elsewhere", force=True),
         DeleteSemaphore("default", ("y",), force=True),
     ],

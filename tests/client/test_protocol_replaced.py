@@ -218,6 +218,7 @@ def test_one_answer_shows_that_all_of_a_packet_are_from_an_earlier_state() -> No
         call for call in calls.under_way() if call is not asked and isinstance(call.operation, CreateSemaphore)
     )
     later.clock_ms += 5_000  # other answers had come before it was sent
+    calls._clock_asked_ms = later.clock_ms
     between = later.clock_ms - 1_000
     answers = [Answer(call.number, between, Done(changed=True), IDENTITY) for call in (asked, later)]
     client.protocol.receive(client.protocol.target, encode_packet(answers), client.now_ms)

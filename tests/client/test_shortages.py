@@ -7,7 +7,6 @@ import asyncio
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
-from types import SimpleNamespace
 from typing import Any
 from unittest import mock
 
@@ -17,8 +16,8 @@ import lessor
 import lessor.aio
 from lessor.actors.embedded import Embedded
 from lessor.client.sansio.protocol import Protocol
-from lessor.client.sync import caller, engine
-from lessor.transport import sockets
+from lessor.client.sync import caller
+from lessor.transport import native, sockets
 from lessor.transport.descriptors import NoDescriptors
 
 from ..support.shortages import Panic, refuse_thread
@@ -70,7 +69,7 @@ def test_a_client_whose_thread_cannot_start_works_later_and_closes_quietly(
     with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
         with monkeypatch.context() as patched:
             patched.setattr(threading, START, refuse_thread)
-            patched.setattr(engine, "_thread", SimpleNamespace(start_new_thread=refuse_thread))
+            patched.setattr(native, "start_bare_thread", refuse_thread)
             with pytest.raises(RuntimeError, match="can't start new thread"):
                 client.acquire("job")
             if not again:
@@ -146,10 +145,13 @@ def test_an_asyncio_client_closes_without_a_thread(
 
 
 def test_an_asyncio_client_that_fails_without_a_thread_tells_everybody(
-    node: Embedded, monkeypatch: pytest.MonkeyPatch, no_threads: Callable[[], AbstractContextManager[None]]
+    node: Embedded,
+    monkeypatch: pytest.MonkeyPatch,
+    no_threads: Callable[[], AbstractContextManager[None]],
+    request: pytest.FixtureRequest,
 ) -> None:
     async def body() -> None:
-        async with lessor.aio.connect(node.endpoints, "fails without a thread") as client:
+        async with lessor.aio.connect(node.endpoints, request.node.name) as client:  # its lease stays behind
             lease = await client.acquire("x", ttl=600, timeout=60)
             let_fail(monkeypatch, client._caller.protocol, Panic)
             with no_threads(), pytest.raises(lessor.Unavailable, match="the client's engine failed"):

@@ -414,7 +414,7 @@ def test_a_failing_release_does_not_hide_the_bodys_error(
     for error in (Unavailable("silence", indefinite=True), ServiceBusy("busy"), ClientClosed("closed")):
         lease = make().acquire("x")
         with monkeypatch.context() as patched:
-            patched.setattr(lease, "release", lambda error=error: (_ for _ in ()).throw(error))
+            patched.setattr(lease, "release", lambda wait, error=error: (_ for _ in ()).throw(error))
             with pytest.raises(ZeroDivisionError), lease:
                 _ = 1 / 0
         lease.release()
@@ -491,7 +491,7 @@ def test_an_outcome_can_be_set_by_two_threads_at_once() -> None:
             raise RuntimeError("release unlocked lock")
 
     outcome = Outcome()
-    outcome._undone = Undone()  # type: ignore[assignment]
+    outcome._closed = Undone()  # type: ignore[assignment]
     outcome.set("told")
     assert outcome.value == "told"
 

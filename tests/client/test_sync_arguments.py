@@ -196,16 +196,17 @@ MODULES = [
 EXAMPLES = ["lessor", "lessor.testing", *(f"lessor.client.{name}" for name in MODULES)]
 
 
+async def play(endpoints: str, example: Callable[[Any], Any]) -> None:
+    async with lessor.aio.connect(endpoints) as client:
+        await example(client)
+
+
 @pytest.mark.parametrize("module", EXAMPLES)
 def test_the_docstring_examples_run(module: str) -> None:
     with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
 
         def run(example: Callable[[Any], Any]) -> None:
-            async def play() -> None:
-                async with lessor.aio.connect(node.endpoints) as awaited:
-                    await example(awaited)
-
-            asyncio.run(play())
+            asyncio.run(play(node.endpoints, example))
 
         found = {
             "node": node,

@@ -219,3 +219,9 @@ def test_silent_endpoints_come_last() -> None:
     assert targets.of_leader(3, INSIDE[3], C, none_broken, silent) == B
     targets.answered(B)
     assert targets.of_leader(3, INSIDE[3], A, none_broken, silent) == C
+
+
+def test_the_node_that_has_moved_to_the_address_of_the_leader_is_followed() -> None:
+    targets = Targets([A])
+    assert targets.of_leader(3, INSIDE[3], A, none_broken) == INSIDE[3]
+    assert targets.of_leader(3, INSIDE[2], INSIDE[3], none_broken) == INSIDE[2]

@@ -142,7 +142,10 @@ def accept_expected(promised: Ballot, mine: Vote | None, accept: Accept, waterma
         ),
         rows(
             (kept, Send(MY_LEARNER, Learn(held))),
-            (from_peer, Send(Address(ballot.node, Role.LEARNER), Accepted(ballot, ME, slot))),
+            (
+                from_peer and slot > accept.chosen_upto,
+                Send(Address(ballot.node, Role.LEARNER), Accepted(ballot, ME, slot)),
+            ),
             (from_peer, Send(MY_LEARNER, Watermark(*mark))),
         ),
     )
@@ -153,7 +156,7 @@ def test_an_accept_at_or_above_the_promise_is_written_and_a_lower_one_is_refused
     """P1 and P2. A truncated slot is chosen, so it is acknowledged unread. Only members have an effect (P11)."""
     for ballot, slot, mine, entry in accept_cases(promised):
         acceptor = world(promised, (mine,) if mine else ())
-        accept = Accept(ballot, slot, entry, 2)
+        accept = Accept(ballot, slot, entry, 1)
         assert acceptor.step(accept) == accept_expected(promised, mine, accept, (NO_BALLOT, 0)), (ballot, slot, mine)
         obeyed = ballot.node in MEMBERS and ballot >= promised
         assert acceptor.live.promised == (ballot if obeyed else promised)
@@ -189,14 +192,14 @@ def test_a_repeated_message_is_answered_again_and_writes_nothing(promised: Ballo
 
 
 def test_a_fetch_returns_applied_votes_without_a_gap_or_the_truncation_point() -> None:
-    """P1: only applied votes, up to the first gap; no answer to non-members and for open slots."""
+    """P1: only applied votes, up to the first gap; no answer for open slots."""
     for asking, first, applied, truncated in product(NODES, range(9), (0, 3, 4, 5, 7), (0, 3)):
         journals = subsets(range(4, 8)) if truncated else iter([(1, 2, 3, 4, 5, 6, 7), (1, 2, 4, 5), (2, 3)])
         for slots in journals:
             votes = {slot: vote(slot) for slot in slots}
             acceptor = world(Ballot(5, 1), tuple(votes.values()), truncated_upto=truncated, applied_upto=applied)
             effects = acceptor.step(Fetch(asking, first))
-            if asking in {ME, STRANGER} or first > applied:
+            if asking == ME or first > applied:
                 assert effects == Effects(), (asking, first, applied, slots)
                 continue
             asked = range(max(first, 1), applied + 1)

@@ -13,7 +13,7 @@ from lessor.core.learner import Summary
 from lessor.core.permissions import Need, allows
 from lessor.core.state.lease_state import LeaseState
 from lessor.core.wire import versions
-from lessor.core.wire.access import Allow, Grant, KeyPage, ListKeys, Revoke, Right
+from lessor.core.wire.access import Allow, Grant, KeyPage, ListKeys, Quota, Revoke, Right
 from lessor.core.wire.commands import (
     FOREVER,
     MANAGING,
@@ -28,6 +28,7 @@ from lessor.core.wire.commands import (
     ListRecords,
     OpenSession,
     Operation,
+    Pin,
     Ping,
     PutRegister,
     ReadEvents,
@@ -58,7 +59,7 @@ from ..support.leases import Leases, replayed, sample_history
 from .test_commands import EVERY
 
 KEY, OTHER_KEY = b"k" * 32, b"l" * 32
-OWN_SESSION = {"CloseSession", "Ping", "Cancel", "Amend", "AttachSession", "KeepAlive"}
+OWN_SESSION = {"CloseSession", "Ping", "Cancel", "KeepAlive"}
 LISTINGS = {"ListClaims", "ListRecords", "ReadEvents", "Validate"}
 
 
@@ -348,3 +349,38 @@ def test_a_limited_client_waits_until_all_nodes_know_rights() -> None:
     assert recorder.ask(request(2, operation=Allow("ann", KEY, ())))[0][1] == Busy(2)
     recorder.ask(request(3), connection=Connection(b"2", "boss"))
     assert [command.who for _, command in recorder.submitted] == [""]
+
+
+def test_a_repeated_request_number_does_not_reveal_a_hidden_holder() -> None:
+    service = Service()
+    service.allow("ann", Right.SEE, "m")
+    own = service.limited("ann", OpenSession(b"s" * 16, 9_000, "", "n")).session
+    service.ask(service.boss, replace(claim("a"), holder="secret"))
+    first = service.limited("ann", claim("a", "b"), own)
+    assert not first.holder
+    assert service.limited("ann", claim("q", namespace="m"), own, service.last_number) == first
+
+
+def test_a_pin_needs_the_right_on_all_paths_of_the_leases_that_it_keeps() -> None:
+    service = Service()
+    service.allow("bob", Right.MANAGE, "n", "x")
+    both = service.ask(service.boss, replace(claim("x"), resources=(Resource(("x",)), Resource(("y",)))))
+    assert refused(service.limited("bob", Pin("n", ("x",), "e")))
+    service.ask(service.boss, Release(both.token))
+    assert service.limited("bob", Pin("n", ("x",), "e")) == Done(changed=True)
+
+
+def test_a_key_that_may_only_see_observes_without_data() -> None:
+    service = Service()
+    service.allow("bob", Right.SEE, "n", "x")
+    observing = claim("x", mode=Mode.OBSERVE)
+    assert refused(service.limited("bob", replace(observing, data=b"filler")))
+    assert isinstance(service.limited("bob", observing), ClaimStatus)
+
+
+def test_a_key_with_any_quota_leaves_sessions_for_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "SESSIONS_MAX", 8)
+    service = Service()
+    service.ask(service.boss, Allow("ann", b"", (), Quota(0, 100, 0)))
+    opened = [service.limited("ann", OpenSession(bytes([key]) * 16, 9_000, "", "n")) for key in range(100, 103)]
+    assert [type(result) for result in opened] == [SessionOpened, SessionOpened, Failed]

@@ -43,6 +43,7 @@ from lessor.core.wire.commands import (
     Operation,
     Pin,
     Ping,
+    PurgeRegisters,
     PutRegister,
     ReadEvents,
     RegisterIs,
@@ -75,7 +76,7 @@ EVERY = [
     *(DESCRIBE, LISTING),
     *(AttachSession(1, KEY, 1, 10_000, "again"), Amend(1, 2), Break(1, "it hangs"), Adopt(1), Validate(1)),
     *(CreateSemaphore(*PLACE, 3, b""), UpdateSemaphore(*PLACE, b"x"), DeleteSemaphore(*PLACE, force=True)),
-    ResizeSemaphore(*PLACE, 5),
+    *(ResizeSemaphore(*PLACE, 5), PurgeRegisters(*PLACE, below=True)),
     *(Pin(*PLACE, "machine-1"), Unpin(*PLACE, "machine-1"), PutRegister(*PLACE, 1, 0, b"x"), GetRegister(*PLACE)),
     *(EraseRegister(*PLACE, 1, ANY_VERSION), CreateNamespace("n", CONFIG), AlterNamespace("n", CONFIG)),
     *(DropNamespace("n", force=False), DescribeNamespace("n"), ListRecords("sessions", "", 0, 10)),
@@ -388,6 +389,9 @@ def test_steps_that_change_different_things_can_be_combined() -> None:
         (ReadEvents("n", A, below=False, after=0, limit=0), "page size must be between 1 and 500, got 0"),
         (replace(CLAIM, max_hold_ms=1), "maximum hold must be between 0.1 s"),
         (replace(CLAIM, chain=-1), "the number of a chain must be between 0"),
+        (PurgeRegisters("n", A, below=True, version=3), "a version can be given only for a single register"),
+        (PurgeRegisters("", (), below=True), "a namespace must not be empty"),  # the rules of keys are stored there
+        (Allow("ann", b"", (), bytes_max=limits.STATE_BYTES_MAX + 1), "the quota of bytes must be between 0 and"),
         (KeepAlive((1, 1, 0, 0)), "only a gateway merges pings"),
     ],
 )

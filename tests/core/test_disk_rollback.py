@@ -13,14 +13,15 @@ from lessor.core.disk_rollback import ComparingAcceptor, JournalRolledBack
 from lessor.core.effects import Address, Effects, Role, Send
 from lessor.core.journal_marks import RANDOM_RANGE, UNKNOWN_MARK, PeerJournals, next_life
 from lessor.core.learner import Learner
-from lessor.core.members import Membership
 from lessor.core.proposer import Proposer, Stage
 from lessor.core.wire import versions
 from lessor.core.wire.entries import Voter
 from lessor.core.wire.messages import (
     Accept,
     Compare,
+    Comparison,
     JournalMark,
+    Membership,
     Nudge,
     PeerLost,
     Prepare,
@@ -67,7 +68,9 @@ class Cluster:
         node, members, disk = self.nodes[number], tuple(self.nodes), self.nodes[number].disk
         state = disk.lease_state()
         disk.life = 0
-        node.heard = PeerJournals(disk.heard)
+        node.heard = PeerJournals()
+        for peer, mark in disk.heard:
+            node.heard.hear(peer, mark)
         acceptor = ComparingAcceptor(
             number,
             members,
@@ -126,7 +129,10 @@ class Cluster:
                 node = self.nodes[to.node]
                 if not node.up or (sender != to.node and {sender, to.node} & self.away):
                     continue
-                if sender == to.node or node.heard.hear(sender, mark) or isinstance(message, Compare):
+                current = sender == to.node or node.heard.hear((sender, 0), mark)
+                if isinstance(message, Compare):
+                    node.inboxes[to.role].append(Comparison(sender, 0, message.life))
+                elif current:
                     node.inboxes[to.role].append(message)
             for number, node in self.nodes.items():
                 for role in node.cores:

@@ -14,7 +14,18 @@ from lessor.core.ballot import Ballot
 from lessor.core.errors import Malformed
 from lessor.core.wire import encoding
 from lessor.core.wire.commands import Claim, Command
-from lessor.core.wire.encoding import INT_MAX, MaxBytes, decode, dumps, encode, from_list, loads, to_list, wire
+from lessor.core.wire.encoding import (
+    INT_MAX,
+    MaxBytes,
+    decode,
+    decode_trusted,
+    dumps,
+    encode,
+    from_list,
+    loads,
+    to_list,
+    wire,
+)
 from lessor.core.wire.entries import Batch, NoOp
 from lessor.core.wire.messages import Accept, Prepare
 from lessor.core.wire.requests import Answer, Busy
@@ -46,15 +57,15 @@ from ..support.wire_values import (
 )
 
 PINNED = """
- 1 Prepare ballot from_slot
- 2 Vote slot ballot entry
- 3 Promise ballot node from_slot votes next_page truncated_upto
- 4 Accept ballot slot entry chosen_upto
- 5 Accepted ballot node slot
- 6 Refuse ballot node promised
- 7 PreVote ballot node
- 8 PreVoteAnswer ballot node granted highest
- 9 Heartbeat ballot chosen_upto steps_down successor
+1 Prepare ballot from_slot
+2 Vote slot ballot entry
+3 Promise ballot node from_slot votes next_page truncated_upto
+4 Accept ballot slot entry chosen_upto
+5 Accepted ballot node slot
+6 Refuse ballot node promised
+7 PreVote ballot node
+8 PreVoteAnswer ballot node granted highest
+9 Heartbeat ballot chosen_upto steps_down successor
 10 HeartbeatAnswer ballot node applied_upto
 11 Fetch node from_slot
 12 Fetched node votes truncated_upto
@@ -65,6 +76,12 @@ PINNED = """
 17 JournalMark life position
 18 Compare node life
 19 Remembered node life marks
+20 Greeting cluster_name to_node to_incarnation age_ms incarnation settings obstacle
+21 ChangeCheck node attempt members subject applied_upto
+22 ChangeReport node attempt incarnation joined cluster_name epoch applied_upto probes configured
+23 Probe node attempt role
+24 VersionQuery ballot sent_ms
+25 VersionReport ballot node sent_ms version incarnation
 30 Batch term elapsed_ms commands wall_ms
 31 Lead ballot
 32 NoOp
@@ -101,7 +118,8 @@ PINNED = """
 70 ClaimInfo claim namespace path phase holder session token ttl_ms since_ms expires_at_ms detached data resources \
 hold_until_ms
 71 ClaimPage claims waiting upto revision about
-90 Event revision slot clock_ms kind namespace path claim token session holder expires_at_ms others why wall_ms cause who address
+90 Event revision slot clock_ms kind namespace path claim token session holder expires_at_ms others why wall_ms \
+cause who address
 110 Request session number acked_below operation proof
 111 Answer number clock_ms result cluster
 112 Redirect number leader endpoint indefinite epoch members
@@ -111,18 +129,20 @@ hold_until_ms
 116 StatusRequest number
 117 Counter name value
 118 StatusAnswer number node cluster version role ballot leader leader_endpoint chosen_upto applied_upto clock_ms \
-sessions held waiting revision counters namespaces semaphores pins registers lapsed state_version identity \
-members joined_as epoch refusal
+sessions held waiting revision counters namespaces semaphores pins registers lapsed state_version identity members \
+joined_as epoch refusal incarnation last_token progress conditions
 119 SessionStolen session attach
-120 StateHeader applied_upto clock_ms base_ms term last_token last_claim last_session revision last_item version cluster members
+120 StateHeader applied_upto clock_ms base_ms term last_token last_claim last_session revision last_item version \
+cluster members
 121 KeptReply number result
-122 SessionRecord session key timeout_ms description expires_at_ms acked_below refused_below replies namespace attach owner
+122 SessionRecord session key timeout_ms description expires_at_ms acked_below refused_below replies namespace \
+attach owner
 123 ClaimRecord claim namespace resources holder data session detached ttl_ms since_ms token ends_at_ms max_hold_ms \
 hold_until_ms chain watermark owner
-124 LapsedRecord number claim namespace resources holder token since_ms ended_at_ms closed_until_ms why cause
-125 SemaphoreRecord number namespace path limit data
-126 PinRecord number namespace path entities
-127 RegisterRecord number namespace path version token data
+124 LapsedRecord number claim namespace resources holder token since_ms ended_at_ms closed_until_ms why cause owner
+125 SemaphoreRecord number namespace path limit data owner
+126 PinRecord number namespace path entities owner
+127 RegisterRecord number namespace path version token data owner
 128 NamespaceRecord number name config
 129 Announce version
 131 Lapsed claim holder token since_ms ended_at_ms closed_until_ms why cause
@@ -162,24 +182,28 @@ hold_until_ms chain watermark owner
 165 ListRecords kind namespace after limit
 166 ReadEvents namespace path below after limit
 167 EndSession session
-168 Upgrade version cluster
-169 Member node endpoint heard unreached joined_as
+168 Upgrade version cluster voters
+169 Member node endpoint heard unreached joined_as incarnation
 170 ResizeSemaphore namespace path limit
 171 TransferLeadership number successor
 172 Voter node endpoint incarnation since
 173 Members epoch voters who address
 174 ChangeMember number kind node endpoint incarnation epoch
+175 InitCluster number tokens_above
 185 FetchBackup number slot offset
 186 BackupChunk number slot offset total data
 190 Grant right namespace path
-191 AccessRule keys grants quota
-192 Allow name key grants quota
+191 AccessRule keys grants quota bytes_max
+192 Allow name key grants quota bytes_max
 193 Revoke name key grants
 194 ListKeys after limit
-195 KeyInfo number name rule
+195 KeyInfo number name rule bytes_max bytes_used
 196 KeyPage keys upto
 197 Quota sessions claims requests
-"""  # noqa: E501
+200 PurgeRegisters namespace path below version after
+201 Purged count upto
+220 Condition name level node cause remedy
+"""
 """Codes on disks and in messages: lines may be added, but a released code never changes its meaning."""
 
 RELEASED = {
@@ -228,6 +252,24 @@ def test_a_message_round_trips_and_always_has_the_same_bytes(cls: type) -> None:
         assert to_list(value) == loads(data), f"seed {seed}"
 
 
+@EACH
+def test_trusted_values_are_decoded_like_checked_ones(cls: type) -> None:  # P1
+    encoded = [encode(random_instance(Random(seed), cls)) for seed in range(30)]
+    assert repr(decode_trusted(encoded)) == repr(list(map(decode, encoded)))
+
+
+@pytest.mark.parametrize("items", [7, [], [[]], [60_000], [47], [47, 1, 2], [50, 1, 1, 1, 1, [60_000], False, 0]])
+def test_a_trusted_value_that_this_release_does_not_know_is_refused(items: Any) -> None:
+    with pytest.raises(Malformed):
+        decode_trusted([dumps(items)])
+
+
+@pytest.mark.parametrize("change", [lambda data: data[:-1], lambda data: data + data, lambda data: b""])
+def test_a_trusted_value_of_a_wrong_length_does_not_shift_the_others(change: Callable[[bytes], bytes]) -> None:
+    with pytest.raises(Malformed):
+        decode_trusted([change(encode(Busy(1))), encode(Busy(2))])
+
+
 def test_an_enum_member_is_encoded_as_its_number() -> None:  # P1: restored and original give the same bytes
     assert encode(Cancelled(ClaimPhase.HELD)) == encode(Cancelled(2))
     assert type(decode(encode(Cancelled(ClaimPhase.HELD))).was) is int
@@ -243,10 +285,12 @@ def test_a_code_is_given_only_once() -> None:
 
 
 @pytest.mark.parametrize("hint", [float, dict[str, int], object, None])
-def test_an_unsupported_field_type_is_refused_when_its_class_is_registered(hint: Any) -> None:
-    cls = dataclasses.make_dataclass("Odd", [("field", hint)])
+def test_an_unsupported_field_type_is_refused_when_its_class_is_first_used(hint: Any, monkeypatch) -> None:
+    for registry in ("_by_code", "_by_type", "_code_of"):
+        monkeypatch.setattr(encoding, registry, dict(getattr(encoding, registry)))
+    cls = wire(99_999)(dataclasses.make_dataclass("Odd", [("field", hint)]))
     with pytest.raises(TypeError, match="no encoding"):
-        wire(99_999)(cls)
+        encoding.to_list(cls(None))
 
 
 # --- each field of each message --------------------------------------------------------------------------------------

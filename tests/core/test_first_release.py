@@ -9,6 +9,7 @@ from lessor.core.wire import causes, wording
 from lessor.core.wire.encoding import to_list
 from lessor.core.wire.events import Event
 from lessor.core.wire.first_release import as_first_release
+from lessor.core.wire.older_clients import for_client
 from lessor.core.wire.requests import Answer, Notice, StatusAnswer
 from lessor.core.wire.results import (
     FAILURES,
@@ -30,7 +31,7 @@ FIELDS: Final = {
     131: 7, 132: 7, 133: 1, 134: 1, 135: 4, 136: 2, 137: 3, 138: 1, 139: 1, 140: 6, 141: 8, 142: 7, 143: 4, 144: 5,
     145: 2, 146: 3, 147: 1, 148: 3, 151: 5,
     # answers to what only clients of later releases ask
-    190: 3, 191: 3, 195: 3, 196: 2, 197: 3,
+    190: 3, 191: 3, 195: 3, 196: 2, 197: 3, 201: 2,
 }  # fmt: skip
 """The number of fields in the first release, by code, for everything within an answer, a notice or an event."""
 
@@ -50,7 +51,7 @@ def test_no_message_has_a_field_that_the_first_release_does_not_know(kind: type)
     chance = Random(1)
     for _ in range(3_000):
         message = random_instance(chance, kind)
-        old = as_first_release(message)
+        old = for_client(message, None)
         for code, fields in messages_in(old):
             assert fields <= FIELDS[code], (code, old)
         assert as_first_release(old) == old

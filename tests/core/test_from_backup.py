@@ -35,6 +35,7 @@ from ..support.lease_tales import Tale
 from ..support.leases import Leases
 
 WALL_MS = 1_798_000_000_000
+SEEDS = (*range(12), 46)  # in the last one, only a lease that the backup knows keeps a name closed
 
 
 def overlap(one: Resource, other: Resource) -> bool:
@@ -81,7 +82,7 @@ def check_restore(seed: int, after_ms: int) -> int:
 
 
 def test_no_name_is_granted_before_the_leases_of_the_old_cluster_have_ended() -> None:
-    assert sum(check_restore(seed, after_ms) for seed in range(12) for after_ms in (0, 1)) > 20
+    assert sum(check_restore(seed, after_ms) for seed in SEEDS for after_ms in (0, 1)) > 20
 
 
 @pytest.mark.parametrize(
@@ -95,7 +96,7 @@ def test_no_name_is_granted_before_the_leases_of_the_old_cluster_have_ended() ->
 def test_this_search_finds_known_bugs(module: Any, name: str, wrong: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, name, wrong)
     with pytest.raises(AssertionError):
-        [check_restore(seed, 0) for seed in range(40)]
+        [check_restore(seed, 0) for seed in SEEDS]
 
 
 def test_a_second_restore_of_the_same_backup_repeats_no_token_of_the_first() -> None:

@@ -113,10 +113,17 @@ def test_a_redirect_names_the_members_to_clients_that_can_read_it(leader: Record
     plain = Redirect(3, 1, "tcp://new:1", indefinite=False)
     for version, expected in (
         (2, plain),
-        (3, dataclasses.replace(plain, epoch=1, members=("tcp://new:1", "tcp://h2:7411"))),
+        (3, dataclasses.replace(plain, epoch=1, members=("tcp://new:1", "tcp://h2:7411", "tcp://h1:7411"))),
     ):
         leader.step(FromClient(ALICE, Announce(version)))
         assert leader.ask(request(3)) == [(ALICE, expected)]
+
+
+def test_a_node_that_has_moved_to_the_stored_address_of_the_leader_does_not_redirect_to_itself(leader) -> None:
+    swapped = (Voter(1, "tcp://h2:7411", 5), Voter(2, "tcp://h1:7411", 6))
+    leader.step(Membership(1, (1, 2), votes=True, voters=swapped), Leadership("follower", Ballot(6, 1), 1))
+    assert leader.ask(request(3)) == [(ALICE, Redirect(3, 1, "tcp://h1:7411", indefinite=False))]
+    assert leader.gateway.status(1).leader_endpoint == "tcp://h1:7411"
 
 
 def test_an_outcome_with_an_unknown_tag_is_ignored(leader: Recorder) -> None:

@@ -1,10 +1,11 @@
-"""When a node counts as alive and ready, and the reasons it gives otherwise."""
+"""Which roles of a node count as unresponsive, and when the node counts as behind."""
 
 from dataclasses import replace
 
 import pytest
 
 from lessor.core.ballot import NO_BALLOT, Ballot
+from lessor.core.diagnosis import Vitals
 from lessor.core.effects import Role
 from lessor.core.health import BUSY_AFTER, DEAD_AFTER, ROLES, Health, Standing
 
@@ -28,11 +29,11 @@ def test_a_starting_node_is_alive_but_not_ready() -> None:
         assert Role.GATEWAY not in health.second(None), "one request is enough"
         for role in ROLES[1:]:
             health.answered(role)
-    assert health.why_not_alive() == ""
-    assert health.why_not_ready(FOLLOWS) == "it is starting"
+    assert health.unresponsive(DEAD_AFTER) == ()
+    assert health.vitals(FOLLOWS) == Vitals(starting=True)
     health.answered(Role.GATEWAY)
-    assert health.why_not_ready(None) == "it is starting"
-    assert health.why_not_ready(FOLLOWS) == ""
+    assert health.vitals(None) == Vitals(starting=True)
+    assert health.vitals(FOLLOWS) == Vitals()
 
 
 def test_a_role_that_hangs_makes_the_node_unready_and_later_dead_until_it_answers() -> None:
@@ -42,30 +43,30 @@ def test_a_role_that_hangs_makes_the_node_unready_and_later_dead_until_it_answer
         for role in health.second(FOLLOWS):
             if role != Role.EXPIRY_TIMER:
                 health.answered(role)
-        found.append((health.why_not_ready(FOLLOWS), health.why_not_alive()))
-    assert found[BUSY_AFTER - 1] == ("", "")
-    assert found[BUSY_AFTER] == (f"its expiry timer has not answered for {BUSY_AFTER} s", "")
-    assert found[DEAD_AFTER - 1][1] == ""
-    assert found[DEAD_AFTER][1] == f"its expiry timer has not answered for {DEAD_AFTER} s"
+        found.append((health.vitals(FOLLOWS).unresponsive, health.unresponsive(DEAD_AFTER)))
+    assert found[BUSY_AFTER - 1] == ((), ())
+    assert found[BUSY_AFTER] == (((Role.EXPIRY_TIMER, BUSY_AFTER),), ())
+    assert found[DEAD_AFTER - 1][1] == ()
+    assert found[DEAD_AFTER][1] == ((Role.EXPIRY_TIMER, DEAD_AFTER),)
     health.answered(Role.EXPIRY_TIMER)
-    assert (health.why_not_ready(FOLLOWS), health.why_not_alive()) == ("", "")
+    assert (health.vitals(FOLLOWS).unresponsive, health.unresponsive(DEAD_AFTER)) == ((), ())
 
 
 @pytest.mark.parametrize(
-    ("standing", "why"),
+    ("standing", "vitals"),
     [
-        (replace(FOLLOWS, leader=NO_BALLOT), "no leader is known"),
-        (replace(FOLLOWS, term=OLD), "node 2 has only just begun to lead"),
-        (replace(FOLLOWS, watermark=(OLD, 100)), "node 2 has only just begun to lead"),
-        (replace(FOLLOWS, applied_upto=60), "it is catching up, and has applied 60 of 100 slots"),
+        (replace(FOLLOWS, leader=NO_BALLOT), Vitals()),
+        (replace(FOLLOWS, term=OLD), Vitals(new_leader=True)),
+        (replace(FOLLOWS, watermark=(OLD, 100)), Vitals(new_leader=True)),
+        (replace(FOLLOWS, applied_upto=60), Vitals(behind=True)),
     ],
 )
-def test_a_node_behind_the_log_reports_why_it_is_not_ready(standing: Standing, why: str) -> None:
-    assert started().why_not_ready(standing).startswith(why)
+def test_a_node_behind_the_log_reports_why_it_is_not_ready(standing: Standing, vitals: Vitals) -> None:
+    assert started().vitals(standing) == vitals
 
 
 def test_the_leader_is_ready_without_hearing_itself() -> None:
-    assert started(node=2).why_not_ready(replace(FOLLOWS, watermark=(OLD, 90))) == ""
+    assert started(node=2).vitals(replace(FOLLOWS, watermark=(OLD, 90))) == Vitals()
 
 
 def test_a_busy_node_is_ready_while_it_lags_by_less_than_a_second() -> None:
@@ -75,6 +76,6 @@ def test_a_busy_node_is_ready_while_it_lags_by_less_than_a_second() -> None:
         for role in health.second(busy):
             health.answered(role)
         if chosen > 100:
-            assert health.why_not_ready(busy) == ""
+            assert health.vitals(busy) == Vitals()
     late = Standing(NOW, NOW, (NOW, 1000), applied_upto=799)
-    assert health.why_not_ready(late).startswith("it is catching up, and has applied 799 of 1000 slots")
+    assert health.vitals(late).behind

@@ -6,8 +6,11 @@ from dataclasses import dataclass
 import pytest
 
 from lessor.core import limits
+from lessor.core.ballot import Ballot
+from lessor.core.disk_rollback import restore_heard
 from lessor.core.journal_marks import RANDOM_RANGE, UNKNOWN_MARK, PeerJournals, next_life, was_rolled_back
-from lessor.core.wire.messages import JournalMark
+from lessor.core.wire.entries import Voter
+from lessor.core.wire.messages import JournalMark, Membership
 
 A, B, C = 1 * RANDOM_RANGE + 5, 2 * RANDOM_RANGE + 7, 3 * RANDOM_RANGE
 
@@ -68,30 +71,50 @@ def test_exactly_the_commits_missing_from_a_copy_are_detected(seed: int) -> None
                 heard.append((JournalMark(disk.lives[-1].life, len(disk.commits)), disk.commits[-1]))
 
 
+PEER = (2, 22)
+
+
+def test_a_late_mark_of_a_replaced_node_is_not_held_against_its_successor() -> None:
+    peers, successor = PeerJournals(), (2, 23)
+    peers.hear(PEER, JournalMark(B, 900))
+    assert peers.hear(successor, JournalMark(A, 1))
+    peers.hear(PEER, JournalMark(B, 901))
+    assert peers.answer(successor, A) == (JournalMark(A, 1),)
+
+
+def test_stored_marks_without_an_incarnation_belong_to_the_member_of_that_time() -> None:
+    mark, peers = JournalMark(A, 5), PeerJournals()
+    now = Membership(1, (1, 2, 3, 4), True, (Voter(1, ""), Voter(2, ""), Voter(3, "", 34, 1), Voter(4, "", 44, 1)))
+    stored = (((2, 0), mark), ((3, 0), mark), ((4, 44), mark))
+    restore_heard(peers, stored, now, Ballot(5, 1), {2: 22, 3: 34, 4: 44}.__getitem__)
+    assert peers.all() == (((2, 22), mark), ((4, 44), mark)), "node 3 was replaced after the journal's last commit"
+
+
 def test_marks_of_a_finished_life_are_ignored() -> None:
     peers = PeerJournals()
-    assert peers.hear(2, JournalMark(A, 5))
-    assert peers.hear(2, JournalMark(A, 3)), "packets overtake each other"
-    assert peers.hear(2, JournalMark(B, 4))
-    assert not peers.hear(2, JournalMark(A, 9))
-    assert peers.hear(2, UNKNOWN_MARK)
-    assert peers.hear(3, JournalMark(A, 1)), "each peer has lives of its own"
-    assert peers.of(2) == (JournalMark(A, 5), JournalMark(B, 4))
-    assert PeerJournals(peers.all()).all() == peers.all()
+    assert peers.hear(PEER, JournalMark(A, 5))
+    assert peers.hear(PEER, JournalMark(A, 3)), "packets overtake each other"
+    assert peers.hear(PEER, JournalMark(B, 4))
+    assert not peers.hear(PEER, JournalMark(A, 9))
+    assert peers.hear(PEER, UNKNOWN_MARK)
+    assert peers.hear((3, 33), JournalMark(A, 1)), "each peer has lives of its own"
+    assert peers.of(PEER) == (JournalMark(A, 5), JournalMark(B, 4))
 
 
 def test_after_an_answer_marks_of_earlier_lives_are_ignored() -> None:
     """Otherwise a vote in transit could count that the node has lost with its newer disk."""
     peers = PeerJournals()
-    peers.hear(2, JournalMark(A, 5))
-    assert peers.answer(2, B) == (JournalMark(A, 5),)
-    assert not peers.hear(2, JournalMark(A, 6))
-    assert peers.hear(2, JournalMark(2 * RANDOM_RANGE, 6)), "two lives may begin from one copy"
-    assert peers.answer(2, B) == (JournalMark(A, 5), JournalMark(2 * RANDOM_RANGE, 6))
+    peers.hear(PEER, JournalMark(A, 5))
+    assert peers.answer(PEER, B) == (JournalMark(A, 5),)
+    assert not peers.hear(PEER, JournalMark(A, 6))
+    assert peers.hear(PEER, JournalMark(2 * RANDOM_RANGE, 6)), "two lives may begin from one copy"
+    assert peers.answer(PEER, B) == (JournalMark(A, 5), JournalMark(2 * RANDOM_RANGE, 6))
 
 
 def test_only_the_last_lives_of_a_peer_are_remembered() -> None:  # P10
     peers = PeerJournals()
     for number in range(1, 100):
-        peers.hear(2, JournalMark(number * RANDOM_RANGE, number))
-    assert peers.of(2) == tuple([JournalMark(n * RANDOM_RANGE, n) for n in range(100 - limits.JOURNAL_MARKS_KEPT, 100)])
+        peers.hear(PEER, JournalMark(number * RANDOM_RANGE, number))
+    assert peers.of(PEER) == tuple(
+        [JournalMark(n * RANDOM_RANGE, n) for n in range(100 - limits.JOURNAL_MARKS_KEPT, 100)]
+    )

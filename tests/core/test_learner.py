@@ -345,11 +345,11 @@ def test_the_state_is_saved_regularly_and_then_the_journal_may_be_truncated(monk
                     saved, saved_at = applied, now
                     expected.write(SaveState())
                 progress = Progress(applied, saved, TERM if applied else NO_BALLOT)
+                if expected.writes:
+                    expected.send(Address(ME, Role.ACCEPTOR), progress)
                 if applied != told:
                     told = applied
                     expected.send(Address(ME, Role.PROPOSER), progress)
-                if expected.writes:
-                    expected.send(Address(ME, Role.ACCEPTOR), progress)
                 assert effects == expected, (first, second, elapsed, now)
                 wake = learner.live.wake_at_ms
                 assert applied == saved or (wake is not None and wake <= saved_at + every), "saved too late"

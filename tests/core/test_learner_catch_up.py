@@ -18,6 +18,7 @@ from lessor.core.wire.messages import (
     Installed,
     Leadership,
     Learn,
+    Membership,
     ReplaceState,
     SnapshotChunk,
     SnapshotNeeded,
@@ -55,9 +56,10 @@ def needing(upto: int = 9, now_ms: int = 1000) -> CheckedLearner:
 
 
 def installed(slot: int) -> Effects:
-    """Return the effects of installing a snapshot when no later slots are known."""
-    told = [Send(Address(ME, role), Installed(slot)) for role in (Role.ACCEPTOR, Role.PROPOSER)]
-    return Effects([ReplaceState()], told)
+    """Return the effects of installing a snapshot."""
+    members = Membership(0, (1, 2, 3), votes=True)
+    sends = [Send(Address(ME, role), Installed(slot, members)) for role in (Role.ACCEPTOR, Role.PROPOSER)]
+    return Effects([ReplaceState()], [*sends, Send(Address(ME, Role.GATEWAY), members)])
 
 
 # --- gaps ------------------------------------------------------------------------------------------------------------
@@ -193,11 +195,11 @@ def test_a_peer_that_does_not_answer_is_asked_in_turns_with_the_leader() -> None
 
 
 def test_a_snapshot_is_served_to_peers_in_pieces_that_make_up_its_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
-    """P11: an offset beyond the end restarts the transfer, and non-members get no answer."""
+    """P11: an offset beyond the end restarts the transfer."""
     for size in (1, 7, 100, len(snapshot_after(2)) - 1, len(snapshot_after(2)), 10_000):
         monkeypatch.setattr(limits, "SNAPSHOT_CHUNK_BYTES", size)
         learner, total = CheckedLearner.at(2), len(snapshot_after(2))
-        for asking in (0, ME, 4, 99):
+        for asking in (0, ME):
             assert learner.step(FetchSnapshot(asking, 0, 0)) == []
         for slot, offset in product((0, 1, 2, 3, 10**9), (0, 1, size, total - 1, total, total + 1, 10**9)):
             learner.step(FetchSnapshot(PEER, 0, 0))
@@ -331,7 +333,7 @@ def test_installing_a_snapshot_applies_later_votes_and_drops_earlier_ones() -> N
         assert learner.live.state.snapshot() == snapshot_after(upto)
         assert sorted(learner.live._chosen) == [slot for slot in slots if slot > upto]
         assert learner.effects.writes == [ReplaceState()]
-        assert learner.effects.sends[:2] == installed(3).sends
+        assert learner.effects.sends[:3] == installed(3).sends
 
 
 @pytest.mark.parametrize("fault", ["none", "lost ask", "lost piece", "repeated ask", "repeated piece", "moved on"])

@@ -178,11 +178,13 @@ def nobody_is_told(_: Around, *__: Any) -> None:
 
 def find(bug: Callable[[], AbstractContextManager[Any]]) -> None:
     """Run histories until one shows the bug; fail if none does."""
-    for seed in range(250):
-        entries = Tale(seed).whole(60)
-        with bug():
-            if failure(entries, run_with_model) or failure(entries, run_with_restored_nodes):
-                return
+    for seeds in (range(10), range(10, 250)):
+        for run in (run_with_model, run_with_restored_nodes):  # the second takes five times as long
+            for seed in seeds:
+                entries = Tale(seed).whole(60)
+                with bug():
+                    if failure(entries, run):
+                        return
     pytest.fail("no history finds this bug")
 
 

@@ -65,7 +65,7 @@ def test_a_restored_node_decides_like_the_others_at_every_limit(
     monkeypatch: pytest.MonkeyPatch, version: int
 ) -> None:  # P1
     """An order that depends on history shows where a limit cuts something off: see `Claims.restored`."""
-    for seed in range(HISTORIES // 3) if ONLY is None else [int(ONLY)]:
+    for seed in range(HISTORIES // 5) if ONLY is None else [int(ONLY)]:
         chance = Random(seed)
         with monkeypatch.context() as patch:
             for name in chance.sample(list(SMALL), 3):
@@ -80,7 +80,8 @@ def test_a_restored_node_decides_like_the_others_at_every_limit(
 @pytest.mark.parametrize("run", [run_with_model, run_with_restored_nodes])
 def test_random_histories_match_the_model(run: Run, version: int) -> None:  # P1, P3, P4, P5, P6, P7
     counts: Counter[str] = Counter()
-    for seed in range(HISTORIES) if ONLY is None else [int(ONLY)]:
+    histories = HISTORIES if run is run_with_model else HISTORIES // 5  # restoring before every entry is slow
+    for seed in range(histories) if ONLY is None else [int(ONLY)]:
         tale = Tale(seed, version)
         try:
             run(tale.whole(60), LeaseState, counts)  # type: ignore[call-arg]
@@ -89,18 +90,19 @@ def test_random_histories_match_the_model(run: Run, version: int) -> None:  # P1
             lines = "\n  ".join(map(shown, short))
             message = f"{failure(short, run) or error!r}\nafter\n  {lines}\nrepeat with"
             pytest.fail(f"{message}: LESSOR_SEED={seed} python -m pytest -m '' {__file__}", pytrace=False)
-    if ONLY is None:
-        check_coverage(counts)
+    if ONLY is None and run is run_with_model:
+        check_coverage(counts, version)
 
 
-def check_coverage(counts: Counter[str]) -> None:
+def check_coverage(counts: Counter[str], version: int) -> None:
     # the model has no keys with rights and no members: see test_access.py and test_members.py
     operations = [f"asked {cls.__name__}" for cls in typing.get_args(Operation) if cls not in ACCESS_COMMANDS]
     answers = ("Denied", "DeadlockDetected", "Transacted", "Declined", "VersionDiffers", "KeptAlive", "Register")
     failures = [f"Failed {code}" for code in FAILURES if code != NOT_ALLOWED]
     kinds = [kind for kind in KINDS if not kind.startswith(("key_", "members_"))]
     expected = [*kinds, *failures, *operations, *answers, "notice", "straggler", "a place far back"]
-    rare = {what: counts[what] for what in expected if counts[what] < 5}
+    too_new = ("asked PurgeRegisters", "registers_purged") if version < versions.SPACE_IS_RECOVERABLE else ()
+    rare = {what: counts[what] for what in expected if counts[what] < 5 and what not in too_new}
     assert not rare, f"too rare: {rare}"
 
 

@@ -96,7 +96,7 @@ def test_outdated_deadlines_are_skipped() -> None:
 
 @pytest.mark.deep
 def test_a_hundred_thousand_short_lived_names_leave_nothing_behind(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
-    monkeypatch.setattr(LeaseState, "_read", lambda _, command: command)  # the codec would take long
+    monkeypatch.setattr(LeaseState, "_read", lambda _, commands: commands)  # the codec would take long
     monkeypatch.setattr(leases_support, "encode", lambda command: command)
     leases = Leases()
     anna = leases.session(timeout_ms=60_000)
@@ -284,6 +284,9 @@ def test_every_change_causes_an_event_in_order() -> None:
         "2600 pinned 0",
         "2600 written 0",
         "2600 erased 0",
+        "2600 written 0",
+        "2600 erased 0",
+        "2600 registers_purged 0",
         "2600 unpinned 0",
         "2600 session_opened 4",
         "2600 session_attached 4",

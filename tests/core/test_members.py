@@ -5,13 +5,13 @@ from typing import Any
 
 import pytest
 
+from lessor.core import limits
 from lessor.core.acceptor import Acceptor
 from lessor.core.ballot import EPOCH_STEP, NO_BALLOT, Ballot, first_ballot, next_ballot
-from lessor.core.effects import Connection, Role
+from lessor.core.effects import Role
 from lessor.core.errors import BadRequest, InvariantBroken
-from lessor.core.gateway import Counters, FromClient, Gateway, NodeFacts
-from lessor.core.learner import Learner, Summary
-from lessor.core.members import Membership, is_done, membership, planned, recovered
+from lessor.core.learner import Learner
+from lessor.core.members import membership, planned, recovered
 from lessor.core.proposer import Proposer, Stage
 from lessor.core.state.lease_state import LeaseState
 from lessor.core.wire import versions
@@ -23,8 +23,9 @@ from lessor.core.wire.messages import (
     CatchUpFrom,
     Fetched,
     Heartbeat,
-    Leadership,
+    Installed,
     Learn,
+    Membership,
     Prepare,
     PreVote,
     PreVoteAnswer,
@@ -32,6 +33,8 @@ from lessor.core.wire.messages import (
     Promise,
     Refuse,
     SaveState,
+    SnapshotChunk,
+    SnapshotNeeded,
     Tick,
     Vote,
     WritePromise,
@@ -74,95 +77,103 @@ def test_the_state_applies_changes_in_order_only() -> None:
         state.apply(2, Members(3, REPLACED))
 
 
-def test_the_change_that_the_leader_proposes_says_who_asked_for_it() -> None:
-    gateway = Gateway(NodeFacts(1, "c", "1", ENDPOINTS))
-    gateway.step(Summary(0, 0, 0, 0, 0, 0, 0, version=versions.MEMBERS_CHANGE))
-    gateway.step(Leadership("leader", Ballot(5, 1), 1))
-    gateway.step(Counters((), heard=(2, 3)))
-    ann = Connection(b"1", "ann", address="192.0.2.7")
-    effects = gateway.step(FromClient(ann, ChangeMember(1, Change.REMOVE, 3, "", 0, 0)))
-    (proposed,) = sent(effects, Members)
-    assert (proposed.who, proposed.address) == ("ann", "192.0.2.7")
-
-
 def test_an_event_says_who_the_members_are_and_who_asked_for_them() -> None:
     (event,) = LeaseState().apply(1, replace(CHANGE, who="ann", address="192.0.2.7")).events
     assert (event.kind, event.path) == ("members_changed", tuple(str(voter.node) for voter in REPLACED))
     assert (event.who, event.address) == ("ann", "192.0.2.7")
 
 
+RECORDED = Members(0, (Voter(1, "", 11), Voter(2, "", 22), Voter(3, "", 33)))
+
+
 @pytest.mark.parametrize(
-    ("members", "incarnation", "votes"),
-    [(Members(), 0, True), (Members(), 77, False), (CHANGE, 0, False), (CHANGE, 77, True), (CHANGE, 78, False)],
+    ("members", "incarnation", "joined", "votes"),
+    [
+        (Members(), 22, False, True),
+        (Members(), 77, True, False),
+        (RECORDED, 22, False, True),
+        (RECORDED, 23, False, False),
+        (CHANGE, 22, False, False),
+        (CHANGE, 77, True, True),
+        (CHANGE, 78, True, False),
+    ],
 )
 def test_a_node_votes_only_with_the_data_directory_that_was_admitted(
-    members: Members,
-    incarnation: int,
-    votes: bool,  # noqa: FBT001 - a parameter of the test
+    *, members: Members, incarnation: int, joined: bool, votes: bool
 ) -> None:
-    assert membership(members, FOUNDERS, 2, incarnation).votes is votes
+    assert membership(members, FOUNDERS, 2, incarnation, joined=joined).votes is votes
+
+
+def view(members: Members, node: int, joined_as: int) -> Membership:
+    return membership(members, FOUNDERS, node, joined_as, joined=bool(joined_as))
 
 
 # --- what an operator may ask for ------------------------------------------------------------------------------------
 
-ENDPOINTS = {1: "tcp://a:1", 2: "tcp://b:1", 3: "tcp://c:1"}
+PRESENT = (Voter(1, "tcp://a:1"), Voter(2, "tcp://b:1"), Voter(3, "tcp://c:1"))
 
 
-def asked(
-    kind: Change, node: int, heard: tuple[int, ...] = (2, 3), endpoint: str = "", incarnation: int = 77
-) -> Members:
+def asked(kind: int, node: int, endpoint: str = "", incarnation: int = 77, after: Members | None = None) -> Any:
     """Return the members after a change that node 1, which leads, is asked for."""
-    now = membership(Members(), FOUNDERS, 1, 0)
-    return planned(now, ENDPOINTS, ChangeMember(1, kind, node, endpoint, incarnation, 0), 1, heard)
+    now = after or Members(0, PRESENT)
+    return planned(now.epoch, now.voters, ChangeMember(1, kind, node, endpoint, incarnation, now.epoch), 1)
 
 
-def test_one_member_is_replaced_added_or_removed() -> None:
-    assert asked(Change.REPLACE, 2, heard=(3,)) == CHANGE
+def test_one_member_is_replaced_added_moved_or_removed() -> None:
+    assert asked(Change.REPLACE, 2) == CHANGE
     assert asked(Change.REMOVE, 2).voters == (REPLACED[0], REPLACED[2])
-    assert asked(Change.ADD, 4, endpoint="tcp://d:1").voters[-1] == Voter(4, "tcp://d:1", 77, 1)
+    assert asked(Change.ADD, 4, "tcp://d:1").voters[-1] == Voter(4, "tcp://d:1", 77, 1)
+    assert asked(Change.UPDATE, 2, "tcp://e:1", after=CHANGE).voters[1] == Voter(2, "tcp://e:1", 77, 1)
 
 
 @pytest.mark.parametrize(
-    ("kind", "node", "heard", "reason"),
+    ("kind", "node", "endpoint", "reason"),
     [
-        (Change.REMOVE, 3, (3,), "2 of 2 members would have to answer, and only 1 would: start node 2 first"),
-        (Change.REPLACE, 3, (3,), "start node 2 first, or remove it"),
-        (Change.REMOVE, 1, (2, 3), "node 1 leads"),
-        (Change.REMOVE, 4, (2, 3), "node 4 is not a member"),
-        (Change.ADD, 2, (2, 3), "node 2 is a member already"),
-        (Change.ADD, 4, (2, 3), "cannot join without an endpoint"),
+        (Change.REMOVE, 1, "", "node 1 leads"),
+        (Change.REMOVE, 4, "", "node 4 is not a member"),
+        (Change.UPDATE, 4, "tcp://d:1", "node 4 is not a member"),
+        (Change.UPDATE, 2, "", "must look like tcp://HOST:PORT"),
+        (Change.ADD, 2, "tcp://d:1", "node 2 is a member already"),
+        (Change.ADD, 0, "tcp://d:1", "must be at least 1"),
+        (Change.ADD, 4, "", "cannot join without an endpoint"),
+        (Change.ADD, 4, "d:1", "must look like tcp://HOST:PORT"),
+        (Change.ADD, 4, "tcp://d:65535", "the port of an endpoint"),
+        (Change.ADD, 4, "tcp://*:1", "the host of an endpoint"),
+        (Change.ADD, 4, "tcp://b:3", "nodes 2 and 4 overlap"),
+        (9, 4, "", "no change of kind 9"),
     ],
 )
-def test_a_change_that_costs_the_majority_or_makes_no_sense_is_refused(
-    kind: Change, node: int, heard: tuple[int, ...], reason: str
-) -> None:
+def test_a_change_that_makes_no_sense_is_refused(kind: int, node: int, endpoint: str, reason: str) -> None:
     with pytest.raises(BadRequest, match=reason):
-        asked(kind, node, heard)
+        asked(kind, node, endpoint)
 
 
-def test_a_request_that_is_repeated_or_late_changes_nothing() -> None:
-    replace_2, remove_2 = ChangeMember(1, Change.REPLACE, 2, "", 77, 0), ChangeMember(1, Change.REMOVE, 2, "", 0, 0)
-    now = membership(CHANGE, FOUNDERS, 1, 0)
-    assert is_done(now, replace_2)
-    assert not is_done(now, remove_2)
-    assert not is_done(membership(Members(), FOUNDERS, 1, 0), replace_2)
-    assert not is_done(membership(Members(2, REPLACED), FOUNDERS, 1, 0), replace_2), "more has changed since"
+def test_a_request_that_is_repeated_changes_nothing() -> None:
+    for request in (
+        (Change.REPLACE, 2),
+        (Change.ADD, 4, "tcp://d:1"),
+        (Change.REMOVE, 3),
+        (Change.UPDATE, 1, "tcp://e:1"),
+    ):
+        done = asked(*request)
+        assert asked(*request, after=done) is None
+        assert asked(*request, after=asked(Change.ADD, 5, "tcp://f:1", 55, after=done)) is None, "also much later"
+
+
+def test_a_request_of_somebody_who_missed_a_change_is_refused() -> None:
     with pytest.raises(BadRequest, match="the members have changed meanwhile"):
-        planned(now, ENDPOINTS, remove_2, 1, FOUNDERS)
+        planned(1, REPLACED, ChangeMember(1, Change.REMOVE, 2, "", 0, 0), 1)
 
 
-def test_a_directory_cannot_replace_itself() -> None:
-    again = ChangeMember(1, Change.REPLACE, 2, "", 77, 1)
-    with pytest.raises(BadRequest, match="node 2 is a member with this data directory already"):
-        planned(membership(CHANGE, FOUNDERS, 1, 0), ENDPOINTS, again, 1, FOUNDERS)
+def test_a_directory_cannot_replace_itself_at_another_address() -> None:
+    with pytest.raises(BadRequest, match="lessor member update 2"):
+        asked(Change.REPLACE, 2, "tcp://e:1", after=CHANGE)
 
 
-def test_a_cluster_of_one_can_grow_and_one_of_two_cannot_replace_a_node() -> None:
-    """With one of two nodes there is no majority that could decide."""
-    add, replace = ChangeMember(1, Change.ADD, 2, "tcp://b:1", 77, 0), ChangeMember(1, Change.REPLACE, 2, "", 77, 0)
-    assert len(planned(membership(Members(), (1,), 1, 0), ENDPOINTS, add, 1, ()).voters) == 2
-    with pytest.raises(BadRequest, match="only 1 would: add another node first"):
-        planned(membership(Members(), (1, 2), 1, 0), ENDPOINTS, replace, 1, ())
+def test_no_change_leads_to_ballots_that_nodes_would_refuse() -> None:
+    assert first_ballot(limits.EPOCHS_MAX + 1).counter == limits.BALLOT_COUNTER_MAX
+    with pytest.raises(BadRequest, match="which is the limit"):
+        asked(Change.REMOVE, 2, after=Members(limits.EPOCHS_MAX, PRESENT))
 
 
 # --- a new leader finds a change -------------------------------------------------------------------------------------
@@ -184,7 +195,7 @@ def test_a_change_before_a_vote_with_a_higher_ballot_was_not_chosen() -> None:
 def test_an_acceptor_votes_only_in_the_epoch_of_its_lease_state() -> None:
     acceptor = Acceptor(3, FOUNDERS)
     assert acceptor.step(Prepare(NEW, 1)).sends == [], "a node that does not know the change may still be needed"
-    entered = acceptor.step(membership(CHANGE, FOUNDERS, 3, 0))
+    entered = acceptor.step(view(CHANGE, 3, 0))
     assert entered.writes == [WritePromise(first_ballot(1))]
     assert sent(acceptor.step(Prepare(OLD, 1)), Refuse) == [Refuse(OLD, 3, first_ballot(1))]
     assert sent(acceptor.step(Prepare(NEW, 1)), Promise)
@@ -193,7 +204,7 @@ def test_an_acceptor_votes_only_in_the_epoch_of_its_lease_state() -> None:
 def test_a_replaced_node_and_one_that_is_not_admitted_yet_do_not_vote() -> None:
     for incarnation, members in ((0, CHANGE), (77, Members())):
         acceptor = Acceptor(2, FOUNDERS)
-        acceptor.step(membership(members, FOUNDERS, 2, incarnation))
+        acceptor.step(view(members, 2, incarnation))
         for ballot in (OLD, NEW):
             assert not sent(acceptor.step(Prepare(ballot, 1)), Promise)
             assert not sent(acceptor.step(Accept(ballot, 1, NO_OP, 0)), Accepted)
@@ -209,18 +220,35 @@ def test_an_acceptor_stores_no_fetched_votes_of_an_epoch_that_it_does_not_know()
 # --- learners --------------------------------------------------------------------------------------------------------
 
 
-def test_a_change_is_on_the_disk_before_the_other_roles_hear_of_it() -> None:
+def test_a_change_is_on_the_disk_and_reported_together_with_its_slot() -> None:
+    """A proposer that knew the slot without the change could let the old members choose another value there."""
     learner = Learner(1, FOUNDERS, LeaseState())
     learner.step(Tick(1))
     learner.step(Learn(Vote(1, OLD, encode(CHANGE))))
     learner.step(Accepted(OLD, 3, 1))
-    told = learner.step(Tick(2))
-    assert SaveState() in told.writes
-    assert [send.to.role for send in told.sends if isinstance(send.message, Membership)] == [
-        Role.ACCEPTOR,
-        Role.PROPOSER,
-        Role.GATEWAY,
+    effects = learner.step(Tick(2))
+    assert SaveState() in effects.writes
+    for role in (Role.PROPOSER, Role.ACCEPTOR):
+        (progress,) = [send.message for send in effects.sends if send.to.role is role]
+        assert (progress.applied_upto, progress.membership) == (1, view(CHANGE, 1, 0))
+
+
+def test_a_snapshot_is_reported_together_with_its_members() -> None:
+    state = LeaseState()
+    state.apply(1, CHANGE)
+    learner, data = Learner(1, FOUNDERS, LeaseState()), state.snapshot()
+    learner.step(SnapshotNeeded(3))
+    assert sent(learner.step(SnapshotChunk(3, 1, 0, len(data), data)), Installed) == 2 * [
+        Installed(1, view(CHANGE, 1, 0))
     ]
+
+
+@pytest.mark.parametrize("report", [Progress(1, 1, OLD, 3, view(CHANGE, 1, 0)), Installed(1, view(CHANGE, 1, 0))])
+def test_a_proposer_that_knows_the_slot_of_a_change_stands_only_among_the_new_members(report: Any) -> None:
+    proposer = Proposer(1, FOUNDERS, NO_BALLOT, 0, versions.LATEST)
+    proposer.step(Tick(0))
+    proposer.step(report)
+    assert {call.ballot.epoch for call in sent(proposer.step(Tick(10_000)), PreVote)} == {1}
 
 
 def test_votes_of_former_members_do_not_count_after_a_change() -> None:
@@ -273,7 +301,7 @@ def test_a_leader_that_finds_a_change_proposes_nothing_after_it() -> None:
 
 def test_a_former_leader_stands_again_among_the_new_members() -> None:
     proposer = leader()
-    proposer.step(membership(CHANGE, FOUNDERS, 1, 0))
+    proposer.step(view(CHANGE, 1, 0))
     assert proposer.stage is Stage.FOLLOWER
     proposer.step(Tick(proposer.now_ms + 1))
     assert (proposer.stage, proposer.ballot.epoch) == (Stage.ASKING, 1)
@@ -282,7 +310,7 @@ def test_a_former_leader_stands_again_among_the_new_members() -> None:
 def test_a_removed_node_never_stands_for_election() -> None:
     proposer = Proposer(2, FOUNDERS, NO_BALLOT, 0, versions.LATEST)
     proposer.step(Tick(0))
-    proposer.step(membership(CHANGE, FOUNDERS, 2, 0))
+    proposer.step(view(CHANGE, 2, 0))
     for now_ms in range(1, 60_000, 500):
         proposer.step(Tick(now_ms))
         assert proposer.stage is Stage.FOLLOWER
@@ -299,7 +327,7 @@ def test_a_node_that_knows_only_members_of_long_ago_catches_up_from_whoever_call
     """A new node that restarts while it catches up may know a state in which none of the present members was one."""
     proposer = Proposer(2, FOUNDERS, NO_BALLOT, 0, versions.LATEST)
     proposer.step(Tick(0))
-    proposer.step(membership(CHANGE, FOUNDERS, 2, 78))
+    proposer.step(view(CHANGE, 2, 78))
     effects = proposer.step(call)
     assert [message.node for message in sent(effects, CatchUpFrom)] == [4]
     assert not sent(effects, PreVoteAnswer)

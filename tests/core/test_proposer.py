@@ -436,7 +436,8 @@ def test_after_a_failed_election_the_random_wait_counts_from_the_next_tick(
         watched = Watched()
         stage(watched)
         watched.tick(0, luck)
-        watched.run(Refuse(watched.core.ballot, 1, Ballot(9, 1)))  # came `gap_ms` after the last tick
+        rival = Ballot(watched.core.ballot.counter, 3)
+        watched.run(Refuse(watched.core.ballot, 1, rival))  # came `gap_ms` after the last tick
         watched.tick(gap_ms, luck)
         assert watched.core.stage is Stage.FOLLOWER, f"luck {luck}: competes at once with the node that deposed it"
         assert watched.core.wake_at_ms == watched.now_ms + int((0.5 + luck) * 150), f"luck {luck}"
@@ -538,3 +539,17 @@ def test_each_change_of_role_is_announced_to_gateway_learner_and_timer(size: int
         above = Ballot(10, 2)
         assert watched.run(Heartbeat(above, 0))[:3] == announced("follower", above, node=1)
         assert not [send for send in watched.run(Heartbeat(above, 0)) if send in announced("follower", above, node=1)]
+
+
+@pytest.mark.parametrize(("failed", "spread_ms"), [(0, 150), (1, 300), (3, 1_200), (5, 4_800), (10**6, 4_800)])
+def test_the_wait_after_a_failed_election_doubles_with_each_ballot_that_chose_nothing(
+    failed: int, spread_ms: int
+) -> None:
+    watched = Watched()
+    prepare(watched)
+    rival = Ballot(watched.core.ballot.counter + failed, 3)
+    watched.run(Refuse(watched.core.ballot, 1, rival))
+    watched.tick(0, 0.5)
+    assert watched.core.wake_at_ms == watched.now_ms + spread_ms
+    watched.run(Progress(1, 0, rival))
+    assert watched.core._backoff_factor() == 1

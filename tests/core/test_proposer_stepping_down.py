@@ -192,7 +192,7 @@ def test_with_a_slow_disk_the_wait_after_a_failed_election_is_longer() -> None:
     prepare(watched)
     for _ in range(10):
         watched.tick(100)
-    watched.run(Refuse(watched.core.ballot, NODE, Ballot(9, 3)))
+    watched.run(Refuse(watched.core.ballot, NODE, Ballot(watched.core.ballot.counter, 3)))
     watched.tick(0, 0.5)
     assert watched.core.wake_at_ms == watched.now_ms + 2_000
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from lessor.core.state.queues import Queues
+from lessor.core.state.queues import _UNUSED, Queues
 from lessor.core.wire.resources import Mode, Resource, covers, reduced
 
 from ..support.naive_queues import NaiveQueues, Path, Side, Wish, overlap
@@ -71,7 +71,8 @@ def test_random_histories_with_semaphores_and_amended_claims_match_the_model(see
         for wish in list(side.naive.wishes):
             side.end(wish.number)
         assert side.queues.empty() or side.naive.limits, "nothing is left behind (P10)"
-        assert side.queues._root.empty()
+        root = side.queues._root
+        assert not any((root.children, root.held, root.waiting, root.observers, _UNUSED))
 
 
 def some_set(chance: Random, *, limited: bool) -> tuple[Resource, ...]:

@@ -1,5 +1,6 @@
 """The check of operations from callers: a field of a wrong type is refused by name."""
 
+import re
 import sys
 import unicodedata
 from dataclasses import fields, replace
@@ -131,9 +132,10 @@ def test_the_rule_for_names_does_not_depend_on_the_version_of_python() -> None:
 
     The remaining accepted ones are unassigned in Unicode 14, or are later format characters.
     """
+    unprintable = re.compile(_UNPRINTABLE)
     for code in range(sys.maxunicode + 1):
         letter = chr(code)
-        refused = _UNPRINTABLE.search(letter) is not None
+        refused = unprintable.search(letter) is not None
         assert not (refused and letter.isprintable()), hex(code)
         if not refused and not letter.isprintable():
             category = unicodedata.category(letter)

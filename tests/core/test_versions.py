@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from lessor.core.ballot import Ballot
+from lessor.core.effects import Role
 from lessor.core.errors import ForeignDatabase
 from lessor.core.proposer import Proposer, Stage
 from lessor.core.state.lease_state import LeaseState
@@ -14,8 +15,20 @@ from lessor.core.state.records import StateHeader
 from lessor.core.wire import versions
 from lessor.core.wire.commands import Command, CreateNamespace, NamespaceConfig, Upgrade
 from lessor.core.wire.encoding import decode, encode, loads
-from lessor.core.wire.entries import Batch, Entry, Lead
-from lessor.core.wire.messages import HeartbeatAnswer, KnownVersion, Nudge, Progress, Promise, Tick
+from lessor.core.wire.entries import Batch, Entry, Lead, Members, Voter
+from lessor.core.wire.messages import (
+    Accept,
+    Alive,
+    HeartbeatAnswer,
+    KnownVersion,
+    Nudge,
+    Progress,
+    Promise,
+    RaiseVersion,
+    Tick,
+    VersionQuery,
+    VersionReport,
+)
 
 from ..support.leases import Leases
 
@@ -82,7 +95,7 @@ def test_events_carry_the_time_at_which_their_batch_was_proposed() -> None:
 
 def leader(members: tuple[int, ...] = (1, 2, 3)) -> Proposer:
     """Return a leader with an applied `Lead`, in a state of the first version."""
-    proposer = Proposer(1, members, Ballot(0, 0), 0)
+    proposer = Proposer(1, members, Ballot(0, 0), 0, incarnation=11)
     now_ms = 0
     while proposer.stage is not Stage.LEADER:
         now_ms += 50
@@ -98,39 +111,105 @@ def leader(members: tuple[int, ...] = (1, 2, 3)) -> Proposer:
     return proposer
 
 
-def proposed(proposer: Proposer) -> list[Batch]:
-    """Return the batches that the leader proposes at its next tick."""
-    for peer in proposer.peers:
-        proposer.step(HeartbeatAnswer(proposer.ballot, peer, 0))
-    sends = proposer.step(Tick(proposer.now_ms + 10, 0.5, 1_700_000)).sends
-    entries = {send.message.slot: decode(send.message.entry) for send in sends if hasattr(send.message, "entry")}
-    return [entry for entry in entries.values() if isinstance(entry, Batch)]
+class Peers:
+    """The peers of a leader. Those that run this release respond to its queries."""
+
+    def __init__(self, proposer: Proposer) -> None:
+        self.proposer = proposer
+        self.upgraded: set[int] = set()
+        self.down: set[int] = set()
+
+    def upgrade(self, *nodes: int) -> None:
+        self.upgraded |= set(nodes)
+        for node in nodes:
+            self.proposer.step(KnownVersion(node, versions.LATEST))
+
+    def run(self, ms: int = 1_000) -> list[Batch]:
+        """Return the batches that the leader proposes in this time."""
+        proposer, entries = self.proposer, {}
+        for _ in range(ms // 50):
+            for peer in set(proposer.peers) - self.down:
+                proposer.step(HeartbeatAnswer(proposer.ballot, peer, 0))
+            for role in (Role.GATEWAY, Role.EXPIRY_TIMER):
+                proposer.step(Alive(role))
+            for send in proposer.step(Tick(proposer.now_ms + 50, 0.5, 1_700_000)).sends:
+                message, node = send.message, send.to.node
+                if isinstance(message, Accept):
+                    entries[message.slot] = decode(message.entry)
+                elif isinstance(message, VersionQuery) and node in self.upgraded - self.down:
+                    proposer.step(VersionReport(message.ballot, node, message.sent_ms, versions.LATEST, 11 * node))
+            if entries:
+                break
+        return [entry for entry in entries.values() if isinstance(entry, Batch)]
+
+    def upgrades(self, ms: int = 1_000) -> list[Upgrade]:
+        return [decode(command).operation for batch in self.run(ms) for command in batch.commands]
 
 
 def test_a_leader_proposes_the_newer_version_once_when_the_last_member_knows_it() -> None:
-    proposer = leader()
-    assert proposed(proposer) == []
-    proposer.step(KnownVersion(2, versions.LATEST))
-    assert proposed(proposer) == []
-    proposer.step(KnownVersion(3, versions.LATEST))
-    (batch,) = proposed(proposer)
-    (command,) = batch.commands
-    assert decode(command).operation.version == versions.LATEST
-    assert decode(command).operation.cluster > 0
+    peers = Peers(proposer := leader())
+    peers.upgrade(2)
+    assert peers.run() == []
+    peers.upgrade(3)
+    (batch,) = peers.run()
+    (upgrade,) = (decode(command).operation for command in batch.commands)
+    assert (upgrade.version, upgrade.voters) == (
+        versions.LATEST,
+        (Voter(1, "", 11), Voter(2, "", 22), Voter(3, "", 33)),
+    )
+    assert upgrade.cluster > 0
     assert batch.wall_ms == 0, "the older rules apply until it is chosen"
-    assert proposed(proposer) == []
+    assert peers.run(200) == []
     proposer.step(Progress(2, 0, proposer.ballot, versions.LATEST))
     proposer.step(Nudge())
-    assert [each.wall_ms for each in proposed(proposer)] == [1_700_000]
+    assert [each.wall_ms for each in peers.run()] == [1_700_000]
 
 
 def test_a_member_with_an_older_release_delays_the_upgrade() -> None:
-    proposer = leader()
-    proposer.step(KnownVersion(2, versions.LATEST))
-    proposer.step(KnownVersion(3, versions.FIRST))
-    proposer.step(KnownVersion(9, versions.LATEST))  # not a member
-    assert proposed(proposer) == []
+    peers = Peers(proposer := leader())
+    peers.upgrade(2, 9)  # the latter is not a member
+    proposer.step(KnownVersion(3, versions.LATEST - 1))
+    assert peers.run() == []
+
+
+def test_a_member_that_went_back_to_an_older_release_delays_the_upgrade() -> None:
+    peers = Peers(leader())
+    peers.upgrade(2, 3)
+    peers.upgraded.remove(3)
+    assert peers.run() == []
+    peers.upgraded = {3}  # each has responded lately, but never both at once
+    assert peers.run() == []
+    peers.upgraded = {2, 3}
+    assert peers.upgrades()
+
+
+@pytest.mark.parametrize("responds", [False, True])
+def test_only_an_unresponsive_member_that_is_to_leave_is_not_waited_for(*, responds: bool) -> None:
+    """And only for the version in which members can change: its incarnation cannot be recorded."""
+    peers = Peers(proposer := leader())
+    peers.upgrade(2)
+    peers.down = set() if responds else {3}
+    assert peers.run(2_000) == []
+    proposer.step(RaiseVersion(without=3))
+    expected = [] if responds else [(versions.MEMBERS_CHANGE, ())]
+    assert [(each.version, each.voters) for each in peers.upgrades()] == expected
 
 
 def test_a_single_node_upgrades_at_once() -> None:
-    assert len(proposed(leader((1,)))) == 1
+    assert len(Peers(leader((1,))).run(50)) == 1
+
+
+def test_the_upgrade_records_the_incarnations_also_for_a_change_that_was_planned_before() -> None:
+    recorded = (Voter(1, "", 11), Voter(2, "", 22), Voter(3, "", 33))
+    state = applied(encode(Command(0, 0, 0, 0, Upgrade(versions.INCARNATIONS, 7, recorded))))
+    assert state.header.members == Members(0, recorded)
+    state.apply(3, Members(1, (Voter(1, "tcp://a:1"), Voter(2, "tcp://b:1", 99, 1))))
+    assert state.header.members == Members(1, (Voter(1, "tcp://a:1", 11), Voter(2, "tcp://b:1", 99, 1)))
+
+
+def test_the_upgrade_keeps_the_addresses_of_members_that_have_changed_before() -> None:
+    state = applied(upgrade(3, 7))
+    state.apply(3, Members(1, (Voter(1, "tcp://a:1"), Voter(2, "tcp://b:1", 99, 1))))
+    command = encode(Command(0, 0, 0, 0, Upgrade(4, 8, (Voter(1, "", 11), Voter(2, "", 99)))))
+    state.apply(4, Batch(TERM, 5, (command,)))
+    assert state.header.members == Members(1, (Voter(1, "tcp://a:1", 11), Voter(2, "tcp://b:1", 99, 1)))

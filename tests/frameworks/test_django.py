@@ -1,17 +1,46 @@
 """The recipe for Django runs as its page shows it."""
 
+import subprocess
 from collections.abc import Callable
 
+import pytest
 from django.core.management import call_command
 
+import lessor
+
+from ..support.waiting import until
 from .recipe import SOON_S, Recipe, check_turns
 
 
-def test_hosts_take_turns_when_one_stops_and_when_one_is_killed(recipe: Callable[[str], Recipe]) -> None:
+@pytest.fixture
+def site(recipe: Callable[[str], Recipe]) -> Recipe:
     site = recipe("django")
     call_command("startproject", "site_of_the_shop", site.folder)
     settings = site.folder / "site_of_the_shop/settings.py"
     settings.write_text(settings.read_text() + '\nINSTALLED_APPS += ["shop"]\n')
+    return site
+
+
+def test_hosts_take_turns_when_one_stops_and_when_one_is_killed(site: Recipe) -> None:
     last = check_turns(site, "python manage.py import_orders --wait 60", stopped=143)
     site.let_go()
     assert last.wait(SOON_S) == 0
+
+
+def test_the_command_succeeds_if_another_host_works_and_fails_if_the_cluster_is_lost_while_it_waits(
+    site: Recipe,
+) -> None:
+    def start(wait: int, endpoints: str) -> "subprocess.Popen[str]":
+        site.commands.append(f"python manage.py import_orders --wait {wait}")
+        return site.start(site.commands[-1], {"LESSOR_ENDPOINTS": endpoints})
+
+    with lessor.embedded() as node, lessor.connect(node.endpoints) as other:
+        other.acquire("import-orders", ttl=600, detached=True)
+        assert start(0, node.endpoints).wait(SOON_S) == 0
+        for wait in (2, 10, 40):  # a stalled machine may time out before the command is seen in the queue
+            command = start(wait, node.endpoints)
+            until(lambda c=command: c.poll() is not None or len(other.leases()) == 2, "the command waits")
+            if command.poll() is None:
+                break
+    assert command.wait(SOON_S) == 1, site.said(command)
+    assert "another host" not in site.said(command)

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import yaml
 
-from lessor.transport.endpoints import parse_list
+from lessor.core.endpoints import parse_list
 
 from ..support.waiting import until
 from .recipe import SOON_S, Recipe, check_turns
@@ -47,3 +47,13 @@ def test_no_job_starts_during_maintenance(recipe: Callable[[str], Recipe]) -> No
     site.began(1)
     site.let_go()
     assert (maintenance.wait(SOON_S), job.wait(SOON_S)) == (0, 0)
+
+
+def test_maintenance_is_not_started_again_after_its_hour(recipe: Callable[[str], Recipe]) -> None:
+    site = recipe("kubernetes")
+    manifest = site.folder / "no-imports.yaml"
+    manifest.write_text(manifest.read_text().replace("--max-hold, 1h", "--max-hold, 5s"))
+    maintenance = site.start(command_of(site, manifest.name))
+    assert maintenance.wait(SOON_S) != 0, "so Kubernetes takes the end for a failure"
+    job = yaml.safe_load(manifest.read_text())["spec"]
+    assert (job["backoffLimit"], job["template"]["spec"]["restartPolicy"]) == (0, "Never")

@@ -3,21 +3,25 @@
 import json
 import os
 import re
-import shlex
+import shutil
 import signal
 import subprocess
 from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 import yaml
 
-from ..support.kubernetes import SOON_S, Kubernetes, Process, kubernetes, missing
+from ..support.kubernetes import NODES, SOON_S, Kubernetes, Process, kubernetes, missing
 from ..support.tidy import ROOT
 from ..support.waiting import until
 from .recipe import BLOCK
 
+pytestmark = pytest.mark.timeout(600)  # building images takes longer than any other test may
+
 PAGE = (ROOT / "docs/frameworks/kubernetes.md").read_text(encoding="utf-8")
-DEPLOYMENT = (ROOT / "docs/deployment.md").read_text(encoding="utf-8").partition("\n## Kubernetes\n")[2]
+DEPLOYMENT = (ROOT / "docs/deployment.md").read_text(encoding="utf-8")
 MANIFEST = (ROOT / "deploy/kubernetes/lessor.yaml").read_text(encoding="utf-8")
 
 WORK = ["python", "-m", "shop.orders"]
@@ -80,9 +84,47 @@ class Shop:
         return self._cluster.kubectl("exec", "lessor-0", "--", *command)
 
 
-@pytest.fixture
-def cluster() -> Iterator[Kubernetes]:
-    """Kubernetes with the images that the manifests name."""
+class Pod(NamedTuple):
+    """A pod of the cluster."""
+
+    uid: str
+    node: str
+    revision: str
+    ready: bool
+
+
+def pods_of(cluster: Kubernetes) -> dict[str, Pod]:
+    """Return the pods of the cluster by name, without those that are being deleted."""
+    return {
+        pod["metadata"]["name"]: Pod(
+            pod["metadata"]["uid"],
+            pod["spec"].get("nodeName", ""),
+            pod["metadata"]["labels"]["controller-revision-hash"],
+            any((each["type"], each["status"]) == ("Ready", "True") for each in pod["status"].get("conditions", [])),
+        )
+        for pod in json.loads(cluster.kubectl("get", "pods", "--selector=app=lessor", "--output=json"))["items"]
+        if "deletionTimestamp" not in pod["metadata"]
+    }
+
+
+def ready_pods(cluster: Kubernetes) -> dict[str, Pod]:
+    """Wait until all three pods are ready, and return them."""
+
+    def ready() -> dict[str, Pod] | None:
+        pods = pods_of(cluster)
+        return pods if sum(pod.ready for pod in pods.values()) == 3 else None
+
+    return until(ready, "three pods are ready", timeout=SOON_S, every=0.5)
+
+
+def commands(heading: str) -> list[str]:
+    """Return the first commands under a heading of the page about deployment."""
+    return str(BLOCK.findall(DEPLOYMENT.partition(f"# {heading}\n")[2])[0][1]).splitlines()
+
+
+@pytest.fixture(scope="module")
+def machines() -> Iterator[Kubernetes]:
+    """Kubernetes with the images that the manifests name. The tests share it, and the last one kills a node."""
     if reason := missing():
         pytest.skip(reason)
     lessor, shop = (re.findall(r"image: (.*)", text)[0] for text in (MANIFEST, PAGE))
@@ -94,13 +136,80 @@ def cluster() -> Iterator[Kubernetes]:
         yield cluster
 
 
-@pytest.mark.timeout(600)  # building images takes longer than any other test may
+@pytest.fixture
+def cluster(machines: Kubernetes) -> Iterator[Kubernetes]:
+    """Kubernetes without lessor, and with an empty disk on each node."""
+    machines.kubectl("delete", "statefulsets,pods,persistentvolumeclaims,persistentvolumes", "--all")
+    for node in NODES:
+        machines.offer_disk(node)
+    yield machines
+    machines.print_state()
+
+
+def test_the_manifest_applies_to_a_set_with_rolling_updates(cluster: Kubernetes) -> None:
+    *_, nodes = yaml.safe_load_all(MANIFEST)
+    del nodes["spec"]["updateStrategy"]
+    nodes["spec"]["replicas"] = 0
+    cluster.kubectl("apply", "--filename=-", given=nodes)
+    for source in ("--filename=deploy/kubernetes/lessor.yaml", "--kustomize=deploy/kubernetes"):
+        assert "type: OnDelete" in cluster.shell(f"kubectl apply {source} --dry-run=server --output=yaml", ROOT).stdout
+
+
+def test_neither_a_repair_nor_an_upgrade_takes_the_majority_down(cluster: Kubernetes, tmp_path: Path) -> None:
+    """With keys. Pods that must keep running are known by their uid, which a restart would change."""
+    shutil.copytree(ROOT / "deploy", tmp_path / "deploy")
+    manifest = tmp_path / "deploy/kubernetes/lessor.yaml"
+    *_, apply = with_keys = commands("Kubernetes with keys")
+    (rollout,) = commands("Upgrades")
+    *lose, replace = commands("A lost volume")
+
+    def run(*lines: str, check: bool = True) -> subprocess.CompletedProcess[str]:
+        return cluster.shell("\n".join(lines), tmp_path, check=check)
+
+    def token(pod: str) -> int:
+        lock = ["lessor", "lock", "x", "--timeout", "60", "--", "printenv", "LESSOR_LOCK_TOKEN"]
+        return int(cluster.kubectl("exec", pod, "--", *lock))
+
+    def uids(*names: str) -> list[str]:
+        return [pod.uid for name, pod in pods_of(cluster).items() if name in names]
+
+    run(*with_keys, *commands("Kubernetes")[1:])
+    stranger = run("kubectl exec lessor-0 -- env --unset LESSOR_KEY lessor ls", check=False)
+    assert "accepts only clients with a key" in stranger.stderr
+    first, tokens = ready_pods(cluster), [token("lessor-0")]
+
+    # The lowest pod loses its volume, and the template changes while it is down.
+    healthy = uids("lessor-1", "lessor-2")
+    cluster.offer_disk(first["lessor-0"].node)
+    run(*lose)
+    manifest.write_text(MANIFEST.replace("memory: 256Mi", "memory: 257Mi"))
+    stuck = run(apply, f"TIMEOUT=5 {rollout}", check=False)
+    assert (stuck.returncode, "only 2 of 3 pods are ready" in stuck.stderr) == (1, True), stuck
+    assert uids("lessor-1", "lessor-2") == healthy
+    tokens.append(token("lessor-1"))
+
+    run(lose[-1], replace)
+    ready_pods(cluster)
+    assert uids("lessor-1", "lessor-2") == healthy
+
+    # A template that cannot start costs one pod, and the next rollout repairs that one first.
+    manifest.write_text(MANIFEST.replace("exec lessor serve", "exec lessor serve --no-such-option"))
+    healthy = uids("lessor-0", "lessor-1")
+    stuck = run(apply, f"TIMEOUT=5 {rollout}", check=False)
+    assert (stuck.returncode, stuck.stdout.count("restarting")) == (1, 1), stuck
+    assert uids("lessor-0", "lessor-1") == healthy
+    tokens.append(token("lessor-0"))  # so the replaced node votes
+
+    manifest.write_text(MANIFEST.replace("memory: 256Mi", "memory: 258Mi"))
+    restarted = re.findall(r"restarting (.*)", run(apply, rollout).stdout)
+    assert restarted == ["lessor-2", "lessor-1", "lessor-0"]
+    assert len({pod.revision for pod in ready_pods(cluster).values()}) == 1
+    tokens.append(token("lessor-2"))
+    assert tokens == sorted(set(tokens)), "it is still the same cluster"
+
+
 def test_jobs_take_turns_whatever_ends_them(cluster: Kubernetes) -> None:
-    for command in BLOCK.findall(DEPLOYMENT)[0][1].splitlines():
-        program, *arguments = shlex.split(command)
-        assert program == "kubectl"
-        said = cluster.kubectl(*arguments)
-    assert "leader" in said, "the last command shows the nodes"
+    assert "leader" in cluster.shell("\n".join(commands("Kubernetes")), ROOT).stdout, "the last command shows the nodes"
 
     shop = Shop(cluster)
     shop.start("no-imports")
@@ -125,13 +234,8 @@ def test_jobs_take_turns_whatever_ends_them(cluster: Kubernetes) -> None:
     cluster.kubectl("drain", node := shop.node_of(worker))
     last, worker = worker, shop.next_worker(worker)
     cluster.kubectl("uncordon", node)
-    cluster.kubectl("rollout", "status", "statefulset/lessor", f"--timeout={SOON_S}s")
+    ready_pods(cluster)
     assert shop.ending(last) == "released"
-    endings = shop.endings()
-
-    cluster.kubectl("rollout", "restart", "statefulset/lessor")
-    cluster.kubectl("rollout", "status", "statefulset/lessor", f"--timeout={SOON_S}s")
-    assert endings.items() <= shop.endings().items(), "an upgrade keeps the data"
 
     worker = shop.next_worker()
     cluster.kubectl("exec", worker.pod, "--", "touch", "shop/let-go")

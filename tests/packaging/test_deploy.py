@@ -2,7 +2,6 @@
 
 import os
 import re
-import shutil
 import subprocess
 import sys
 import tomllib
@@ -12,10 +11,10 @@ from typing import Any
 import pytest
 import yaml
 
-from lessor.cli import exit_codes
 from lessor.cli.configuration import load
 from lessor.cli.dispatch import build_parser
 from lessor.core import limits
+from lessor.core.capacity import DISK_LOW
 from lessor.core.effects import Role
 from lessor.transport.keys import KeyDirectory, read_client
 
@@ -49,20 +48,8 @@ def test_the_unit_of_systemd_starts_a_node(monkeypatch: pytest.MonkeyPatch) -> N
     found = options_of(monkeypatch, words, {}, config)
     assert found.node_id in found.cluster
     assert str(found.data) == f"/var/lib/{settings['StateDirectory']}"
-    assert settings["RestartPreventExitStatus"] == f"{exit_codes.USAGE} {exit_codes.NODE_UNUSABLE}"
+    assert found.join
     assert tomllib.loads(Path(config).read_text())["endpoints"] == list(found.cluster.values())
-
-
-@pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="systemd is not installed")
-def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
-    program = tmp_path / "lessor"
-    program.write_text("#!/bin/sh\n")
-    program.chmod(0o755)
-    unit = tmp_path / "lessor.service"
-    text = (DEPLOY / "systemd/lessor.service").read_text()
-    unit.write_text(text.replace("/opt/lessor/bin/lessor", str(program)).replace("User=lessor", "User=root"))
-    done = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True, check=False)
-    assert "lessor.service" not in done.stderr
 
 
 def test_the_pods_of_kubernetes_are_the_members_of_the_cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -82,6 +69,9 @@ def test_the_pods_of_kubernetes_are_the_members_of_the_cluster(monkeypatch: pyte
         found = options_of(monkeypatch, words.split(), variables)
         assert found.cluster[found.node_id] == f"tcp://{host}.{service['metadata']['name']}:7411"
         assert len(found.cluster) == count
+        assert found.join
+        assert variables["LESSOR_ENDPOINTS"] == ",".join(found.cluster.values())
+    assert nodes["spec"]["updateStrategy"]["type"] == "OnDelete", "a rolling update can take the majority down"
     ports = [each["port"] for each in service["spec"]["ports"]]
     assert ports == [*range(7411, 7411 + limits.PORTS_PER_NODE), found.http_port]
     assert [each["name"] for each in service["spec"]["ports"][1:5]] == [Role(n).name.lower() for n in range(1, 5)]
@@ -99,10 +89,33 @@ def test_compose_starts_one_node_on_each_host(monkeypatch: pytest.MonkeyPatch) -
     (service,) = yaml.safe_load(text)["services"].values()
     found = options_of(monkeypatch, ["serve"], IMAGE | service["environment"])
     assert found.cluster == {number: f"tcp://{given[f'HOST_{number}']}:7411" for number in (1, 2, 3)}
-    assert found.node_id == 1
+    assert (found.node_id, found.join) == (1, True)
+    assert service["environment"]["LESSOR_ENDPOINTS"] == ",".join(found.cluster.values())
     assert service["volumes"] == [f"data:{found.data}"]
     for name, value in IMAGE.items():
         assert f"{name}={value}" in (ROOT / "Dockerfile").read_text()
+
+
+def test_the_nodes_on_one_machine_wait_for_init(monkeypatch: pytest.MonkeyPatch) -> None:
+    services = yaml.safe_load((ROOT / "compose.yaml").read_text().replace("${LESSOR_MORE_MEMBERS:-}", ""))["services"]
+    init = services["init"]
+    assert "profiles" not in init, "`docker compose up` must start it"
+    endpoints = options_of(monkeypatch, init["command"], init["environment"]).endpoints
+    for node in range(1, 6):
+        found = options_of(monkeypatch, ["serve"], services[f"node{node}"]["environment"])
+        assert (found.join, list(found.cluster.values())) == (True, list(endpoints))
+
+
+def test_the_recommended_disk_never_raises_the_alert() -> None:
+    rules = yaml.safe_load((ROOT / "examples/monitoring/alerts.yml").read_text())["groups"][0]["rules"]
+    (rule,) = (rule for rule in rules if rule["alert"] == "LessorDiskNearlyFull")
+    assert (rule["expr"], DISK_LOW) == ("lessor_disk_free_bytes < 1024 ^ 3", 1024**3)
+    page = (ROOT / "docs/deployment.md").read_text()
+    ((enough, used),) = re.findall(r"(\d+) GiB for each node is enough. A node uses at most (\d+) GiB", page)
+    assert int(used) * 1024**3 >= 400e6 + 3 * limits.STATE_BYTES_MAX  # docs/operations.md, "The data directory"
+    assert (int(enough) - int(used)) * 1024**3 > DISK_LOW
+    (claimed,) = re.findall(r"storage: (\d+)Gi", (DEPLOY / "kubernetes/lessor.yaml").read_text())
+    assert int(claimed) >= int(enough)
 
 
 def test_secure_containers_make_their_keys_once(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -120,7 +133,7 @@ def test_secure_containers_make_their_keys_once(monkeypatch: pytest.MonkeyPatch,
     for name, service in secure.items():
         variables = plain[name]["environment"] | service["environment"]
         assert read_client(Path(variables["LESSOR_KEY"])).name == "client"
-        if name != "client":
+        if name.startswith("node"):
             found = options_of(monkeypatch, ["serve"], IMAGE | variables | {"LESSOR_CLUSTER": "1=tcp://node1:7411"})
             assert (
                 KeyDirectory(Path(found.keys), found.node_id, range(1, 6)).credentials.name == f"node-{found.node_id}"

@@ -17,6 +17,11 @@ from .test_packages import PYPROJECT
 pytestmark = [pytest.mark.system, pytest.mark.deep, pytest.mark.timeout(900)]
 
 NEEDED = (*PYPROJECT["project"]["dependencies"], *PYPROJECT["project"]["optional-dependencies"]["server"])
+ONE_LEASE = """
+import lessor.testing
+with lessor.testing.Cluster(1, processes=True) as cluster, lessor.connect(cluster.endpoints) as client:
+    print(client.acquire("x", ttl=60).token)
+"""
 
 
 def run(*words: str | Path, **settings: str | Path) -> str:
@@ -116,7 +121,7 @@ def uninstalled(python: Path) -> Iterator[None]:
 
 @pytest.mark.usefixtures("uninstalled")
 @pytest.mark.parametrize("way", WAYS)
-def test_the_demo_runs_after_every_kind_of_installation(
+def test_a_node_serves_after_every_kind_of_installation(
     way: Callable[[Path, Path, Path], tuple[str | Path, ...]], python: Path, checkout: Path, tmp_path: Path
 ) -> None:
     what = way(python, checkout, tmp_path)
@@ -128,7 +133,8 @@ def test_the_demo_runs_after_every_kind_of_installation(
         sources = {str(path.relative_to(checkout)) for path in files}
         assert installed - {"__init__.py", "__main__.py", "aio.py", "recipes.py"} == sources
         assert (site / "lessor" / "py.typed").exists()
-    assert '"overlaps": 0' in run(python.with_name("lessor"), "demo", "--seconds", "4", "--json")
+    assert "lessor" in run(python.with_name("lessor"), "--version")
+    assert run(python, "-c", ONE_LEASE) == "1\n"
 
 
 def as_it_is(wheel: Path, _: Path) -> Path:
@@ -147,17 +153,17 @@ def as_bytecode(wheel: Path, place: Path) -> Path:
 
 
 @pytest.mark.parametrize("kept", [as_it_is, as_bytecode])
-def test_the_demo_runs_from_a_zip_file_or_bytecode_on_the_path(
+def test_a_node_serves_from_a_zip_file_or_bytecode_on_the_path(
     kept: Callable[[Path, Path], Path], python: Path, checkout: Path, tmp_path: Path
 ) -> None:
     (wheel,) = from_wheel(python, checkout, tmp_path)
-    program = "import sys; sys.path.insert(0, sys.argv.pop(1)); from lessor.cli.main import main; sys.exit(main())"
+    program = f"import sys; sys.path.insert(0, sys.argv[1]){ONE_LEASE}"
     place = kept(Path(wheel), tmp_path / "kept")
-    assert '"overlaps": 0' in run(python, "-c", program, place, "demo", "--seconds", "4", "--json")
+    assert run(python, "-c", program, place) == "1\n"
 
 
 def test_make_run_works_in_an_unpacked_zip_file_without_links(checkout: Path, tmp_path: Path) -> None:
     place = without_links(checkout, tmp_path)
-    output = run("make", "run", f"PYTHON={sys.executable}", "ARGS=--seconds 4 --json", cwd=place)
+    output = run("make", "run", f"PYTHON={sys.executable}", "ARGS=--json", cwd=place)
     assert '"overlaps": 0' in output
     assert (place / "src" / "lessor" / "core").is_symlink()

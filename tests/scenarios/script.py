@@ -28,6 +28,7 @@ A FILTER is some words of a message's line (`n1->n2`, `->n2`, `Accept`, `slot=3`
     NAME dies                   it ends without closing its session
 """
 
+import re
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
@@ -320,7 +321,8 @@ def _outcome(client: Client, outcome: Any) -> str:
                 f"denied, {outcome.holder} has token={outcome.token}" if outcome.token else f"denied, {show(outcome)}"
             )
         case LessorError():
-            return f"{type(outcome).__name__}, {'indefinite' if outcome.indefinite else 'definite'}: {outcome}"
+            text = re.sub(r" If it is lost.*`", "", str(outcome))  # the advice would not fit into a line
+            return f"{type(outcome).__name__}, {'indefinite' if outcome.indefinite else 'definite'}: {text}"
         case None:
             return "done"
         case _:

@@ -6,12 +6,14 @@ Nothing is random: node n of a cluster always draws 0.3 × (n − 1).
 """
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
+from lessor.actors.headers import Headers
 from lessor.actors.links import Links, NodeCounters
 from lessor.client.sansio.protocol import Protocol
 from lessor.client.sansio.requests import Packet
+from lessor.core.admission import Admission, Verdict
 from lessor.core.effects import Address, Connection, Role, Send
 from lessor.core.expiry_timer import ExpiryTimer
 from lessor.core.gateway import FromClient, Gateway, NodeFacts
@@ -19,7 +21,7 @@ from lessor.core.learner import Events
 from lessor.core.proposer import Proposer, Stage
 from lessor.core.wire.encoding import decode
 from lessor.core.wire.entries import Batch
-from lessor.core.wire.messages import LivenessCheck, LostJournal, PeerLost, ReplaceState, Tick, Vote
+from lessor.core.wire.messages import LivenessCheck, PeerLost, ReplaceState, Tick, Vote
 from lessor.core.wire.versions import LATEST
 from lessor.transport.headers import Header
 from lessor.transport.packets import Sender, decode_packet, decode_peer_packet, encode_packet, encode_peer_packet
@@ -58,32 +60,21 @@ class Flight:
 class Met(dict[int, int]):
     """The known peers of a node with their incarnations, as in its data directory."""
 
-    def check_peer(self, node: int, incarnation: int) -> bool:
-        return self.setdefault(node, incarnation) == incarnation
-
-    def known_incarnation(self, node: int) -> int | None:
-        return self.get(node)
+    def record(self, node: int, incarnation: int) -> None:
+        self.setdefault(node, incarnation)
 
 
 class Door(Links):
     """The production check of messages from other nodes, without sockets."""
 
-    def __init__(self, node: "Node") -> None:
-        members = dict.fromkeys(node.world.members, "")
-        super().__init__(node.identity, members, node.met, NodeCounters(), None, {}, node.hear_of_itself)  # type: ignore[arg-type]
+    def __init__(self, node: "Node", facts: NodeFacts) -> None:
+        headers = Headers(Admission(facts, node.met))
+        super().__init__(node.identity, headers, node.met, NodeCounters(), None, {}, node.disowned)  # type: ignore[arg-type]
         self.node = node
 
-    def remote(self, address: Address) -> Any:
-        door = self
-
-        class Ref:
-            def tell(self, message: Any) -> None:
-                door.node.world.send(Flight(door.node.name, f"n{address.node}", message, address.role, door.sender))
-
-        return Ref()
-
-    def flush(self) -> None:
-        """Do nothing: each message is sent separately."""
+    def send_all(self, sends: list[Send]) -> None:
+        for send in sends:
+            self.node.world.send(Flight(self.node.name, f"n{send.to.node}", send.message, send.to.role, self.sender))
 
     def enter(self, flight: Flight) -> list[Any]:
         """Return the messages of a packet that the role receives."""
@@ -91,7 +82,7 @@ class Door(Links):
         sender, messages = decode_peer_packet(encode_peer_packet(flight.identity, [flight.message]))
         batch: list[Any] = []
         self._told_lost_journal.clear()  # as if a second had passed since the last answer
-        if self._known(sender, Header(), flight.role):
+        if self._judge(sender, Header(), flight.role) is Verdict.MEMBER:
             for message in messages:
                 self._take(message, sender, (type(flight.message),), batch)
         else:
@@ -108,7 +99,7 @@ class Node:
         self.world, self.number, self.name = world, number, f"n{number}"
         self.incarnation = number
         self.luck = 0.3 * (number - 1)
-        self.up = self.fresh = False
+        self.up = False
         self.stalled_until = 0
         self.wipe()
 
@@ -116,7 +107,6 @@ class Node:
         """Give it an empty directory."""
         self.disk, self.met = Disk(), Met()
         self.incarnation += 10
-        self.fresh = True
 
     @property
     def identity(self) -> Sender:
@@ -145,7 +135,7 @@ class Node:
         cores = (self.learner, Gateway(facts), ExpiryTimer(self.number), acceptor, self.proposer)
         self.cores: dict[Role, Any] = dict(zip(ROLES, cores, strict=True))
         self.inboxes: dict[Role, list[Any]] = {role: [] for role in ROLES}
-        self.door = Door(self)
+        self.door = Door(self, replace(facts, incarnation=self.incarnation))
         self.up = True
         self.speak(acceptor.recover().sends)
         for role in ROLES:
@@ -153,7 +143,7 @@ class Node:
 
     def stop(self) -> None:
         """Stop it: unfinished writes are lost, and all connections break."""
-        self.up = self.fresh = False
+        self.up = False
         world = self.world
         world.flights = [flight for flight in world.flights if flight.to != self.name]
         for peer in world.nodes.values():
@@ -162,9 +152,9 @@ class Node:
         for client in world.clients.values():
             client.protocol.disconnected(self.name, world.now)
 
-    def hear_of_itself(self, stranger: LostJournal) -> None:
-        """Do the same as actors/node.py: end if the directory was empty and peers know another incarnation."""
-        if self.fresh and stranger.incarnation != self.incarnation:
+    def disowned(self, peer: int, age_ms: int) -> None:
+        """Do the same as actors/node.py when a peer knows this node with another incarnation."""
+        if self.door.admission.gives_way(age_ms):
             self.world.tell(OUTCOMES, f"{self.name} stops for good: the cluster knows it with another journal")
             self.stop()
 

@@ -11,7 +11,16 @@ from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT
 from lessor.core.effects import Role
 from lessor.core.proposer import Stage
-from lessor.core.wire.messages import Heartbeat, HeartbeatAnswer, Nudge, PeerLost, Prepare, PreVoteAnswer, Promise
+from lessor.core.wire.messages import (
+    Accept,
+    Heartbeat,
+    HeartbeatAnswer,
+    Nudge,
+    PeerLost,
+    Prepare,
+    PreVoteAnswer,
+    Promise,
+)
 
 from .clock import MS
 from .network import Waiting
@@ -60,6 +69,7 @@ class AnyOrder:
             for node in world.nodes.values():
                 node.clock.slew(max(world.now_us, node.paused_until_us), int(SLOWEST_PPM * world.random()))
         world.network.waiting = self.waiting
+        self._outrun_leader()
         for _ in range(STEPS):
             self._step()
             world.run_until(world.now_us + STEP_US)
@@ -67,6 +77,37 @@ class AnyOrder:
         for message in self.waiting:
             world.at(world.now_us + int(500 * MS * world.random()), world.network.arrive, *message)
         world.options = options
+
+    def _outrun_leader(self) -> None:
+        """Let a leader apply a successor's values unawares, while one follower still has its own. Chance rarely does.
+
+        That takes five nodes: three elect the successor, and only the old leader's acceptor hears of it.
+        """
+        world = self.world
+        if len(world.members) != 5 or not (leaders := world.leaders()):
+            return
+        old = leaders[0]
+        loyal, *others = (number for number in world.members if number != old.number)
+
+        def deliver_for(duration_ms: int) -> None:
+            for _ in range(duration_ms):
+                world.run_until(world.now_us + MS)
+                messages, self.waiting[:] = self.waiting[:], []
+                for message in messages:
+                    sender, receiver = message[0]
+                    to_old = receiver == old.number and isinstance(_first(message), Accept)
+                    if (sender, receiver) == (old.number, loyal) or (
+                        sender in others and (receiver in others or to_old)
+                    ):
+                        world.network.arrive(*message)
+
+        old.arrive(Role.PROPOSER, [Nudge()])
+        successor = world.nodes[others[0]]
+        self._start_election(successor)
+        for _ in range(10):
+            deliver_for(20)
+            if successor.up:
+                successor.arrive(Role.PROPOSER, [Nudge()])
 
     def _step(self) -> None:
         world, rng = self.world, self.world.rng
@@ -117,10 +158,10 @@ class AnyOrder:
 
 
 def _role(waiting: Waiting) -> Role:
-    """Return the role that a packet is for; see `Node._speak`."""
+    """Return the role that a packet is for; see `SimLinks.send`."""
     role: Role = waiting[-2]
     return role
 
 
 def _first(waiting: Waiting) -> Any:
-    return waiting[-1][0]
+    return next(iter(waiting[-1]), None)  # a greeting has no messages

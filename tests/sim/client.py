@@ -9,10 +9,10 @@ from lessor.client.shared.sockets import SUSPEND_MS
 from lessor.core.effects import Connection
 
 from .clock import MS, Clock
-from .node import endpoint
 from .slewing import SLEW_PPM
 
 if TYPE_CHECKING:
+    from .node import Node
     from .world import World
 
 RECONNECT_MS = 100
@@ -23,13 +23,12 @@ SPIN_TURNS = 200
 class Link:
     """A connection from a client to a node."""
 
-    __slots__ = ("connection", "life", "node", "up")
+    __slots__ = ("connection", "life", "node")
 
-    def __init__(self, node: int, connection: Connection) -> None:
-        self.node = node
+    def __init__(self, connection: Connection) -> None:
+        self.node: Node | None = None  # once it is connected
         self.connection = connection
         self.life = 0  # of the node
-        self.up = False
 
 
 class SimClient:
@@ -58,7 +57,7 @@ class SimClient:
     def _new_protocol(self) -> Protocol:
         world = self.world
         protocol = Protocol(
-            [endpoint(node) for node in self._known_nodes()],
+            [world.nodes[node].endpoint for node in self._known_nodes()],
             lambda: world.rng.randbytes(16),
             world.options.session_timeout_ms,
             f"c{self.number}",
@@ -201,31 +200,31 @@ class SimClient:
         if link is None:
             self._dial(packet.endpoint)
             return False
-        if not link.up:
+        world, node = self.world, link.node
+        if node is None:
             return False
-        world = self.world
-        node = world.member_changes.at(link.node)[0]
         if world.trace is not None:
             world.trace_client(self, packet)
-        world.network.send(self.number, link.node, node.arrive_from_client, link.life, link.connection, packet.frame)
+        world.network.send(self.number, node.number, node.arrive_from_client, link.life, link.connection, packet.frame)
         if world.damages():
-            world.network.send(self.number, link.node, world.damage.from_client, node, link.life, packet.frame)
+            world.network.send(self.number, node.number, world.damage.from_client, node, link.life, packet.frame)
         return True
 
     def _dial(self, target: str) -> None:
         world = self.world
         world.last_connection += 1
-        link = Link(world.node_at[target], Connection(b"%d" % world.last_connection))
+        link = Link(Connection(b"%d" % world.last_connection))
         self.links[target] = link
         world.at(world.now_us + 2 * world.options.latency_us, self._connect, target, link)
 
     def _connect(self, target: str, link: Link) -> None:
-        if self.links.get(target) is not link or link.up:
+        if self.links.get(target) is not link or link.node is not None:
             return
         world = self.world
-        node = next(iter(world.member_changes.at(link.node)), None)  # nobody may listen at that endpoint yet
-        if node is not None and node.up and world.network.reachable(self.number, link.node):
-            link.up, link.life = True, node.life
+        node = world.hosts.get(target)
+        # a second cluster may grant until it is contacted, so no promise holds for its clients
+        if node is not None and node.up and not node.stray and world.network.reachable(self.number, node.number):
+            link.node, link.life = node, node.life
             world.connections[link.connection.identity] = (self, target)
             self._change(target, up=True)
         else:

@@ -11,7 +11,7 @@ from typing import Any
 from lessor.core.acceptor import Acceptor
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.disk_rollback import ComparingAcceptor
-from lessor.core.journal_marks import PeerJournals, next_life
+from lessor.core.journal_marks import Heard, PeerJournals, next_life
 from lessor.core.state.lease_state import LeaseState
 from lessor.core.wire import versions
 from lessor.core.wire.encoding import dumps
@@ -45,7 +45,7 @@ class Disk:
     life: int = 0  # number of starts so far
     position: int = 0  # number of commits so far
     lives: tuple[JournalMark, ...] = ()
-    heard: tuple[tuple[int, JournalMark], ...] = ()
+    heard: Heard = ()
     tables: list[Any] | None = None  # the last saved lease state; encoded when it is read
     events: list[Event] = field(default_factory=list)  # the latest ones, saved with the tables
     saved_upto: int = 0

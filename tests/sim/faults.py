@@ -14,6 +14,9 @@ if TYPE_CHECKING:
 PAUSES_MS = (30, 200, 450, 900, 2500)
 """Shorter and longer than a stall that a leader notices, the election timeout, and most leases."""
 
+HELD_UP_MS = (1, 10, 100, 400)
+"""How long a role may be held up between two sends."""
+
 SLOW_MS = 20
 """The longest single stall of a slow node."""
 
@@ -194,6 +197,25 @@ class Faults:
             node.pause(int(SLOW_MS * MS * world.random()))
             runs_us = int(world.random() * MS)
             world.at(max(world.now_us, node.paused_until_us) + runs_us, self._falter, node, until_us)
+
+    def hold_up(self, node: "Node", *, rare: bool) -> int:
+        """Return for how many microseconds a role is held up between two sends of a batch; usually 0.
+
+        A `rare` batch would hardly ever be hit by chance. It often is, and then an election may begin meanwhile.
+        """
+        world = self.world
+        if world.random() >= (0.5 if rare else world.options.held_up):
+            return 0
+        world.count_fault("a role held up between two sends")
+        if rare and world.random() < 0.5:
+            world.at(world.now_us, self._stand_again, node)
+        return 1 + int(world.rng.choice(HELD_UP_MS) * MS * world.random())
+
+    def _stand_again(self, node: "Node") -> None:
+        if node.up:
+            node.hand_over(node.number)
+        if node.up:
+            node.arrive(Role.PROPOSER, [PeerLost(node.proposer.leader.node)])
 
     def _depose(self) -> None:
         """Make followers start elections although the leader is healthy: safety must not depend on timeouts."""

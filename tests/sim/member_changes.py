@@ -1,21 +1,56 @@
 """Members that change while everything else fails: nodes are added, removed, and replaced by ones with empty disks.
 
-Nodes that are no longer members run on, and reach the others as before: nobody may count what they say.
+The operator starts a new node with `--join`, and repeats `ChangeMember` at the leader's gateway, like `lessor member`.
+Most new nodes have their own machine. Nodes that are no longer members run on then, and nobody may count what they say.
+Some new nodes take over the endpoint of the one that they replace, which returns if the operator gives up.
 """
 
-from typing import TYPE_CHECKING
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final
 
 from lessor.core import limits
-from lessor.core.effects import Role
-from lessor.core.wire.entries import Members, Voter
+from lessor.core.effects import Connection
+from lessor.core.wire import versions
+from lessor.core.wire.entries import Members
+from lessor.core.wire.requests import Announce, Change, ChangeMember, StatusAnswer
+from lessor.transport.packets import decode_packet, encode_packet
 
 from .clock import MS
-from .node import Node, endpoint
+from .node import Node
 
 if TYPE_CHECKING:
     from .world import World
 
-NODES_MOST = 5
+NODES_MOST: Final = 5
+
+HURRIED: Final = {
+    "CHANGE_CHECK_EVERY_MS": 20,
+    "CHANGE_SILENT_MS": 200,
+    "CHANGE_BLOCKED_MS": 800,
+    "CHANGE_CATCH_UP_MS": 200,
+    "CHANGE_ABANDONED_MS": 300,
+    "VERSION_QUERY_EVERY_MS": 60,
+    "VERSION_QUERY_VALID_MS": 400,
+    "TELL_VERSION_EVERY_MS": 200,
+    "FOUNDING_LISTEN_MS": 250,
+    "FETCH_RETRY_MS": 60,
+}
+"""The limits of most worlds with an operator: with the real ones, a short world would see one change at most."""
+
+POLL_MS: Final = 50
+PATIENCE_MS: Final = (100, 1_500, 1_500, 4_000)
+"""After how long the operator interrupts a command."""
+
+
+@dataclass(slots=True, eq=False)
+class Command:
+    """One run of `lessor member`."""
+
+    request: ChangeMember
+    until_us: int
+    new: Node | None = None
+    displaced: Node | None = None  # it was stopped, so that the new node can have its endpoint
+    refusal: str = ""
 
 
 class MemberChanges:
@@ -24,9 +59,17 @@ class MemberChanges:
     def __init__(self, world: "World") -> None:
         """Start with the founders."""
         self.world = world
-        self.epochs: dict[int, dict[tuple[int, int], None]] = {0: {(number, 0): None for number in world.members}}
+        self.epochs: dict[int, list[Node]] = {0: list(world.nodes.values())}
         self.former: list[Node] = []
-        self._made = 0  # data directories of nodes that joined
+        self.running: dict[Connection, Command] = {}
+        self.requested: list[ChangeMember] = []
+
+    @property
+    def epoch(self) -> int:
+        """The latest epoch that any node has reached."""
+        return self.world.referee.state.header.members.epoch
+
+    # --- what the operator wants -------------------------------------------------------------------------------------
 
     def begin(self) -> None:
         """Plan the first change."""
@@ -38,73 +81,125 @@ class MemberChanges:
         world.at(world.now_us + int(world.options.members * MS * 2 * world.random()), self._happen)
 
     def _happen(self) -> None:
-        if self.world.faulty:
-            for leader in self.world.leaders():
-                for _ in range(self.world.rng.choice((1, 1, 2))):  # sometimes two at once
-                    self._ask(leader)
+        world = self.world
+        if world.faulty:
+            if len(self.running) < world.rng.choice((1, 1, 1, 2)):  # sometimes two at once
+                for leader in world.leaders()[:1]:
+                    self._change_something(leader)
             self._plan()
 
-    def _ask(self, leader: Node) -> None:
-        """Ask a leader for a change. As operators are told to, wait until the members know of the last one."""
+    def _change_something(self, leader: Node) -> None:
+        """As operators are told to, wait until the members know of the last change."""
         world, rng = self.world, self.world.rng
-        members = leader.learner.membership
-        voters = members.voters or tuple(Voter(number, endpoint(number)) for number in members.nodes)
-        others = [voter for voter in voters if voter.node != leader.number]
-        epoch = members.epoch + 1
-        self._made += 1
-        kinds = ["replace", "replace"] * bool(others) + ["remove"] * bool(others) + ["add"] * (len(voters) < NODES_MOST)
-        kind = rng.choice(kinds)
-        gone = rng.choice(others) if kind != "add" else None
-        if any(self._epoch(voter) != members.epoch for voter in others if voter is not gone):
+        others = [node for node in world.nodes.values() if node is not leader]
+        kinds = [Change.REPLACE, Change.REPLACE, Change.REMOVE] * bool(others)
+        kind = rng.choice(kinds + [Change.ADD] * (len(world.nodes) < NODES_MOST))
+        gone = rng.choice(others) if kind is not Change.ADD else None
+        if any(not node.up or node.acceptor.epoch != self.epoch for node in world.nodes.values() if node is not gone):
             return
-        kept = [voter for voter in voters if voter is not gone]
-        if kind != "remove":
-            free = [number for number in range(1, limits.NODES_MAX + 1) if number not in [v.node for v in voters]]
-            number = gone.node if gone else rng.choice(free)
-            kept.append(self.prepare(number, epoch, kept))
-        world.count_fault(f"asked to {kind} a node")
-        kept.sort(key=lambda voter: voter.node)
-        self.tell(leader, Members(epoch, tuple(kept)))
+        world.count_fault(f"asked to {kind.name.lower()} a node")
+        patience_ms = rng.choice(PATIENCE_MS)
+        if gone is None:
+            self.admit(kind, self.new_node(self.free_number()), patience_ms)
+        elif kind is Change.REMOVE:
+            self.run(ChangeMember(1, kind, gone.number, "", 0, self.epoch), patience_ms)
+        else:
+            same_place = world.random() < 0.4 and world.hosts.get(gone.endpoint) is gone
+            self.admit(kind, self.new_node(gone.number, gone.endpoint if same_place else ""), patience_ms)
 
-    def prepare(self, number: int, epoch: int, _: list[Voter]) -> Voter:
-        """Return a new node that can join the others."""
-        return Voter(number, endpoint(number), self._made, epoch)
+    def free_number(self) -> int:
+        """Return a number that no member has."""
+        world = self.world
+        return world.rng.choice([number for number in range(1, limits.NODES_MAX + 1) if number not in world.nodes])
 
-    def tell(self, leader: Node, members: Members) -> None:
-        """Tell the proposer of a leader what to propose."""
-        leader.arrive(Role.PROPOSER, [members])
+    def new_node(self, number: int, at: str = "", *, joined: bool = True) -> Node:
+        """Return a node with an empty directory and a correct `--cluster`; by default on a new machine."""
+        world = self.world
+        return world.new_node(number, world.endpoints() | {number: at or world.new_endpoint(number)}, joined=joined)
 
-    def node_of(self, voter: Voter) -> Node:
-        """Return the node that joins."""
-        return Node(self.world, voter.node, voter.incarnation)
+    # --- commands ----------------------------------------------------------------------------------------------------
 
-    def _epoch(self, voter: Voter) -> int:
-        node = self.world.nodes.get(voter.node)
-        return node.acceptor.epoch if node is not None and node.up else -1
+    def admit(self, kind: Change, new: Node, patience_ms: int, told: str = "") -> Command:
+        """Start a new node, and ask to admit it at its endpoint, or at the one that is `told`."""
+        request = ChangeMember(1, kind, new.number, told or new.endpoint, new.incarnation, self.epoch)
+        command = self.run(request, patience_ms)
+        command.new, command.displaced = new, self.world.hosts.get(new.endpoint)
+        self.world.seat(new)
+        return command
+
+    def run(self, request: ChangeMember, patience_ms: int) -> Command:
+        """Repeat a request until the members have changed, it is refused, or the operator has lost patience."""
+        world = self.world
+        self.requested.append(request)
+        connection = Connection(b"operator %d" % len(self.requested))
+        command = self.running[connection] = Command(request, world.now_us + patience_ms * MS)
+        world.at(world.now_us, self._poll, connection)
+        return command
+
+    def _poll(self, connection: Connection) -> None:
+        world, command = self.world, self.running[connection]
+        if command.refusal or self.epoch != command.request.epoch or world.now_us >= command.until_us:
+            del self.running[connection]
+            self._clean_up(command)
+            return
+        for leader in world.leaders():
+            self.send(leader, connection, command.request)
+        world.at(world.now_us + POLL_MS * MS, self._poll, connection)
+
+    def send(self, node: Node, connection: Connection, request: Any) -> None:
+        """Give a request to the gateway of a node."""
+        node.arrive_from_client(node.life, connection, encode_packet([Announce(versions.LATEST), request]))
+
+    def answered(self, connection: Connection, frame: bytes) -> None:
+        """Read what a gateway has answered."""
+        for answer in decode_packet(frame):
+            if isinstance(answer, StatusAnswer) and answer.refusal and answer.leader == answer.node:
+                self.running[connection].refusal = answer.refusal
+                self.world.mark("a change of members refused")
+
+    def _clean_up(self, command: Command) -> None:
+        """Stop a new node that was not admitted. If the change still follows, it is started again."""
+        world, new, displaced = self.world, command.new, command.displaced
+        if new is None or world.hosts.get(new.endpoint) is not new:
+            return
+        if new not in (*world.nodes.values(), *self.former):
+            world.unseat(new)
+            if displaced is not None and displaced in world.nodes.values() and displaced.endpoint == new.endpoint:
+                world.seat(displaced)
+        elif displaced is not None:
+            world.mark("an endpoint taken over by a new node")
+
+    def finish(self) -> None:
+        """Interrupt all commands."""
+        for command in self.running.values():
+            command.until_us = 0
+        self.world.demand("every command has ended", lambda: not self.running, 2 * POLL_MS)
+        self.tell_clients()
+
+    # --- what the cluster has decided --------------------------------------------------------------------------------
 
     def changed(self, members: Members) -> None:
-        """Let former members go, and start new ones with empty disks."""
+        """Follow the log: former members run on, and new ones must run."""
         world = self.world
         world.mark("a change of members")
-        self.epochs[members.epoch] = {(voter.node, voter.incarnation): None for voter in members.voters}
-        world.members = tuple(voter.node for voter in members.voters)
-        for node in list(world.nodes.values()):
-            if (node.number, node.incarnation) not in self.epochs[members.epoch]:
-                self.former.append(world.nodes.pop(node.number))
-        for voter in members.voters:
-            if voter.node not in world.nodes:
-                node = world.nodes[voter.node] = self.node_of(voter)
+        made = {(node.number, node.incarnation): node for node in world.made}
+        before = world.nodes
+        now = [made[each.node, each.incarnation] if each.incarnation else before[each.node] for each in members.voters]
+        self.epochs[members.epoch] = now
+        self.former += [node for node in before.values() if node not in now]
+        world.nodes = {node.number: node for node in now}
+        world.members = tuple(world.nodes)
+        for node in now:
+            if node not in before.values():
                 world.older_copy.joined(node)
-                world.at(world.now_us, world._start_if_down, node, node.life)
+                world.at(world.now_us, world.seat, node)
+        if not world.faulty:
+            self.tell_clients()
 
     def tell_clients(self) -> None:
         """Give a new endpoint to clients that were away while all nodes they knew were removed."""
+        present = self.world.endpoints().values()
         for client in self.world.clients:
             endpoints = client.protocol.endpoints
-            if not any(self.world.node_at[known] in self.world.nodes for known in endpoints):
-                endpoints.append(endpoint(self.world.members[0]))
-
-    def at(self, number: int) -> list[Node]:
-        """Return all nodes that are, or were, this member."""
-        now = self.world.nodes.get(number)
-        return [*([now] if now else []), *(node for node in self.former if node.number == number)]
+            if not any(known in present for known in endpoints):
+                endpoints.append(next(iter(present)))

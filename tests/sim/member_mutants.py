@@ -1,18 +1,23 @@
 """Known bugs around changes of members."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Any, Final
 from unittest import mock
 
+from lessor.core.admission import Admission, Origin, Verdict
 from lessor.core.ballot import quorum
+from lessor.core.effects import Effects, Send
 from lessor.core.learner import Learner
-from lessor.core.members import Membership, membership
+from lessor.core.members import membership
 from lessor.core.wire.entries import Members
+from lessor.core.wire.messages import Membership, Progress
 
 from .checkers.p1_agreement import Agreement
 from .mutants import _mutant, _replacing
 
-MANY: Final = {"members": 60, "nodes": 3, "fault_every_ms": 100, "kill": 4, "rotate": 6, "depose": 4, "loss": 0.05}
+CHANGING: Final = {"members": 60, "hurried": 1, "nodes": 3, "duration_ms": 2000, "one_faulty": 0}
+MANY: Final = CHANGING | {"fault_every_ms": 200, "kill": 4, "rotate": 6, "depose": 4, "loss": 0.05}
 """Worlds whose members and leaders change all the time."""
 
 
@@ -31,9 +36,41 @@ def _former_majority() -> Iterator[None]:
 
 @_mutant("a new member takes part at once, in the name of the one that it replaced", Agreement, 300, changes=MANY)
 def _new_member_counts_early() -> Iterator[None]:
-    def by_number(members: Members, founders: tuple[int, ...], node: int, _: int) -> Membership:
-        found = membership(members, founders, node, 0)
-        return Membership(found.epoch, found.nodes, node in found.nodes, found.voters)
+    def by_number(members: Members, founders: tuple[int, ...], node: int, _: int, *, joined: bool) -> Membership:
+        found = membership(members, founders, node, 0, joined=joined)
+        return replace(found, votes=node in found.nodes)
 
-    with mock.patch("lessor.core.learner.membership", by_number):
+    with mock.patch("lessor.core.learner.membership", by_number), _replacing(Admission, "judge", judging_by_number):
+        yield
+
+
+def judging_by_number(original: Any) -> Any:
+    """Return a `judge` that takes any node with the number of a member for that member."""
+
+    def judge(self: Admission, origin: Origin) -> Verdict:
+        verdict: Verdict = original(self, origin)
+        known = origin.node in self.membership.nodes
+        return Verdict.MEMBER if known and verdict in (Verdict.STRANGER, Verdict.CANDIDATE) else verdict
+
+    return judge
+
+
+@_mutant(
+    "the learner sends the applied slot and the new members in two messages",
+    Agreement,
+    100,
+    changes=CHANGING | {"held_up": 0.002, "fault_every_ms": 0},
+)
+def _slot_and_members_apart() -> Iterator[None]:
+    def make(original: Any) -> Any:
+        def report(self: Learner, changed: Membership | None, effects: Effects) -> None:
+            original(self, changed, effects)
+            for place, send in enumerate(list(effects.sends)):
+                if isinstance(send.message, Progress) and send.message.membership is not None:
+                    effects.sends[place] = Send(send.to, replace(send.message, membership=None))
+                    effects.send(send.to, send.message.membership)
+
+        return report
+
+    with _replacing(Learner, "_report", make):
         yield

@@ -352,9 +352,15 @@ def _deadline_from_receipt() -> Iterator[None]:
         yield
 
 
-@_mutant(
-    "a retry uses the time of its last sending as its anchor", Exclusion, 3000, changes={"slow": 0.2, "slow_ms": 800}
+LATE_ANSWERS: Final[dict[str, Any]] = (
+    {"nodes": 1, "clients": 3, "names": 1, "duration_ms": 6000, "limits": ()}
+    | {"slow": 0.6, "slow_ms": 1500, "loss": 0, "fault_every_ms": 0, "one_faulty": 0, "older_copy": 0}
+    | {"ttls_ms": (1500,), "renew_share": 0, "hold_ms": 3000, "session_timeout_ms": 6000, "request_timeout_ms": 4000}
 )
+"""Worlds in which requests are repeated before their answers come, and leases are held until they expire."""
+
+
+@_mutant("a retry uses the time of its last sending as its anchor", Exclusion, 100, changes=LATE_ANSWERS)
 def _anchor_at_the_retry() -> Iterator[None]:
     def make(original: Any) -> Any:
         def request(self: Calls, call: Any) -> Any:

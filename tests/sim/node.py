@@ -1,7 +1,7 @@
 """A simulated node: the production cores in shells that do what actors/shell.py does, on a simulated disk and clock.
 
 Each role steps all arrived messages, then a Tick, then commits once and sends when the commit is done. In between,
-a node may crash or stall, as a real process may.
+a node may crash or stall, as a real process may, and a role may be held up between any two of its sends.
 """
 
 from collections.abc import Callable, Sequence
@@ -10,33 +10,24 @@ from typing import TYPE_CHECKING, Any
 
 from lessor.actors.inbox import DEFERRED_MAX
 from lessor.core import limits
-from lessor.core.acceptor import Acceptor
-from lessor.core.effects import Address, Connection, Role, Send
+from lessor.core.admission import Admission, NodeFacts
+from lessor.core.disk_rollback import ComparingAcceptor, restore_heard
+from lessor.core.effects import Address, Connection, Direct, Role, Send
 from lessor.core.errors import Malformed
 from lessor.core.expiry_timer import ExpiryTimer
-from lessor.core.gateway import FromClient, Gateway, NodeFacts
-from lessor.core.journal_marks import UNKNOWN_MARK, PeerJournals
+from lessor.core.gateway import FromClient, Gateway
 from lessor.core.learner import Events, Learner
 from lessor.core.proposer import Proposer, Stage
-from lessor.core.wire.messages import (
-    Alive,
-    Compare,
-    Fetch,
-    FetchSnapshot,
-    HandOver,
-    JournalMark,
-    LivenessCheck,
-    PeerLost,
-    ReplaceState,
-    Tick,
-)
-from lessor.core.wire.requests import Announce, Redirect, Request, StatusRequest
+from lessor.core.wire.messages import Alive, HandOver, LivenessCheck, Membership, PeerLost, ReplaceState, Tick
+from lessor.core.wire.requests import Announce, ChangeMember, InitCluster, Redirect, Request, StatusRequest
 from lessor.transport.packets import decode_packet, encode_packet
 
+from .checkers.base import Hooks
 from .clock import Clock
 from .damage import Door
 from .disk import Disk, DiskFailed
 from .learner import WatchedLearner
+from .links import Header, SimLinks
 
 if TYPE_CHECKING:
     from .world import World
@@ -48,9 +39,17 @@ WATCHED = (Role.ACCEPTOR, Role.LEARNER, Role.PROPOSER)
 """The roles whose messages the checkers see."""
 
 
-def endpoint(node: int) -> str:
-    """Return the endpoint of a node for clients."""
-    return f"tcp://n{node}:7411"
+CLUSTER_NAME = "sim"
+
+HOSTS = 100
+"""Node n is founded on host n. Later hosts have the number of their first node plus a multiple of this."""
+
+UNWATCHED = Hooks(())
+
+
+def endpoint(host: int) -> str:
+    """Return the endpoint for clients of the node on a host."""
+    return f"tcp://n{host}:7411"
 
 
 class RunningRole:
@@ -72,18 +71,27 @@ class RunningRole:
 
 
 class Node:
-    """One node. Its disk and its place in the world survive a crash."""
+    """One data directory, and the process that runs on it."""
 
-    def __init__(self, world: "World", number: int, incarnation: int = 0) -> None:
-        """Start stopped, with an empty disk. `incarnation` is 0 for a founder of the cluster."""
+    links: SimLinks  # since its first start
+
+    def __init__(self, world: "World", number: int, endpoints: dict[int, str], *, joined: bool) -> None:
+        """Start stopped, with an empty disk. `endpoints` and `joined` are `--cluster` and `--join`."""
         self.world = world
         self.number = number
-        self.incarnation = incarnation
-        self.started_with = world.members
+        self.name = len(world.made) + 1  # no other node ever has it
+        self.incarnation = self.name
+        self.endpoints = dict(sorted(endpoints.items()))
+        self.joined = joined
+        self.roster: dict[int, int] = {}
+        self.stray = False  # it has, or would found, another log than the one that the checkers follow
+        self.has_listened_at: dict[str, None] = {}
+        self.older_since_us: int | None = None  # since when it runs a release that does not know the latest version
+        self.ended = False  # it has given way to an older cluster, and refuses to start
         self.limits = world.options.limits_of(number)
         self.disk = Disk()
         self.up = False
-        self.life = 1000 * incarnation  # so that no two nodes with this number share a life
+        self.life = 1000 * self.name  # so that no two nodes share a life
         self.clock = Clock(0, 0.0, 0.0)
         self.paused_until_us = 0
         self.slow_disk_until_us = 0
@@ -93,9 +101,22 @@ class Node:
         self.hung: dict[Role, list[Callable[[], None]]] = {}  # hanging roles with their pending commits
         self.shut: tuple[Role, ...] = ()  # ports that receive nothing
         self.barred: tuple[Role, ...] = ()  # ports of other nodes that receive nothing from here
-        self.door = Door(number, world.members)
-        self.journals = PeerJournals()  # what it knows about the journals of its peers
-        self.facts = NodeFacts(number, "sim", "0", {member: endpoint(member) for member in world.members})
+        self.door = Door(number, tuple(endpoints))
+
+    @property
+    def endpoint(self) -> str:
+        """Where it listens."""
+        return self.endpoints[self.number]
+
+    @property
+    def hooks(self) -> Hooks:
+        """The checkers that watch it."""
+        return UNWATCHED if self.stray else self.world.hooks
+
+    @property
+    def admission(self) -> Admission:
+        """Its view of its peers, while it is up."""
+        return self.links.admission
 
     @property
     def proposer(self) -> Proposer:
@@ -110,9 +131,9 @@ class Node:
         return core
 
     @property
-    def acceptor(self) -> Acceptor:
+    def acceptor(self) -> ComparingAcceptor:
         """Its acceptor, while it is up."""
-        core: Acceptor = self.running_roles[Role.ACCEPTOR].core
+        core: ComparingAcceptor = self.running_roles[Role.ACCEPTOR].core
         return core
 
     @property
@@ -128,6 +149,7 @@ class Node:
         self._set_limits()
         self.up = True
         self.life += 1
+        self.has_listened_at[self.endpoint] = None
         self.disk.failing = world.now_us < self.full_until_us
         self.paused_until_us = 0
         self.clock = Clock.draw(world.rng, world.now_us, world.drift_ppm)
@@ -137,16 +159,23 @@ class Node:
         except Malformed as error:
             world.stopped_itself(self, Role.LEARNER, error)
             return
-        learner = WatchedLearner(self.number, self.started_with, state, self.incarnation)
+        members = tuple(self.endpoints)
+        learner = WatchedLearner(self.number, members, state, self.incarnation, joined=self.joined)
         learner.watch = partial(world.applied, self)
-        self.journals = PeerJournals(self.disk.heard)
-        acceptor = self.disk.acceptor(self.number, self.started_with, state, self.journals, world.random())
-        proposer = Proposer(self.number, self.started_with, acceptor.promised, state.applied_upto, state.header.version)
-        gateway = Gateway(self.facts)
+        facts = NodeFacts(self.number, CLUSTER_NAME, "0", self.endpoints, False, self.incarnation, self.joined)
+        self.links = links = SimLinks(self, Admission(facts, self.roster))
+        self._publish(learner)
+        restore_heard(
+            links.journals, self.disk.heard, learner.membership, self.disk.promised, links.admission.incarnation_of
+        )
+        acceptor = self.disk.acceptor(self.number, members, state, links.journals, world.random())
+        version = state.header.version
+        proposer = Proposer(self.number, members, acceptor.promised, state.applied_upto, version, self.incarnation)
+        gateway = Gateway(facts, links.admission, links.founding)
         gateway.step(learner.membership)
         cores = (learner, gateway, ExpiryTimer(self.number), acceptor, proposer)
         self.running_roles = {role: RunningRole(role, core) for role, core in zip(ROLES, cores, strict=True)}
-        for checker in world.hooks.started:
+        for checker in self.hooks.started:
             checker.started(self)
         joined = acceptor.step(learner.membership)
         proposer.step(learner.membership)
@@ -157,15 +186,22 @@ class Node:
             self._plan(running, world.now_us)
         world.node_up(self)
 
+    def _publish(self, learner: Learner) -> None:
+        """Let all roles go by the members and the cluster in the lease state; see `actors/learner.py`."""
+        admission = self.links.admission
+        admission.follow(learner.state.header)
+        if learner.membership is not admission.membership:
+            admission.change_members(learner.membership)
+
     def crash(self) -> None:
         """Lose everything that is not on the disk."""
         self.up = False
         self.running_roles = {}
         self.world.node_down(self)
 
-    def hand_over(self) -> None:
+    def hand_over(self, successor: int = 0) -> None:
         """Let another node lead, if this one does."""
-        self.arrive(Role.PROPOSER, [HandOver()])
+        self.arrive(Role.PROPOSER, [HandOver(successor)])
 
     def stop(self) -> None:
         """Stop cleanly: hand the leadership over, and let the learner's shell save the rest."""
@@ -215,31 +251,15 @@ class Node:
             running.inbox += messages
             self._wake_now(running)
 
-    def knows(self, sender: int, incarnation: int) -> bool:
-        """Return whether it reads packets of this node. One that does not vote yet reads all, to catch up."""
-        return not self.acceptor.votes_here or self._is_voter(sender, incarnation)
-
-    def _is_voter(self, node: int, incarnation: int) -> bool:
-        voters = [(voter.node, voter.incarnation) for voter in self.acceptor.voters]
-        return (node, incarnation) in (voters or [(node, 0)])
-
-    def hear(self, sender: int, incarnation: int, mark: JournalMark, role: Role, messages: Sequence[Any]) -> None:
-        """Receive a packet from another node, with the position of that node's journal."""
-        if self.up and self.knows(sender, incarnation):
-            current = self.journals.hear(sender, mark)
-            heard = messages if current else [message for message in messages if type(message) is Compare]
-            if not self.acceptor.votes_here and not self._is_voter(sender, incarnation):
-                heard = [message for message in heard if type(message) not in (Fetch, FetchSnapshot)]
-            if heard:
-                self.arrive(role, heard)
-
-    def _mark(self) -> JournalMark:
-        """Return the position of its journal, as in each packet; see `actors/acceptor.py`."""
-        return (
-            JournalMark(self.disk.life, self.disk.position)
-            if self.disk.life and self.acceptor.is_remembered
-            else UNKNOWN_MARK
-        )
+    def hear(self, at: str, header: Header, role: Role, messages: Sequence[Any]) -> None:
+        """Receive a packet that another node has sent to the endpoint `at`."""
+        if not self.up or at != self.endpoint or role in self.shut:
+            return
+        heard = self.links.read(header, messages)
+        if header.greeting is not None and self.links.must_give_way(header.origin.node, header.greeting):
+            self.world.gave_way(self)
+        elif heard:
+            self.arrive(role, heard)
 
     def arrive_from_client(self, life: int, connection: Connection, frame: bytes) -> None:
         """Receive a packet from a client."""
@@ -252,7 +272,7 @@ class Node:
             raise self.world.violated("P11", f"a client sent what cannot be read: {error}") from error
         running = self.running_roles[Role.GATEWAY]
         for message in messages:
-            if not isinstance(message, Announce | Request | StatusRequest):
+            if not isinstance(message, Announce | Request | StatusRequest | ChangeMember | InitCluster):
                 raise self.world.violated("P11", f"a client sent a {type(message).__name__}")
             running.inbox.append(FromClient(connection, message))
         self._wake_now(running)
@@ -338,9 +358,7 @@ class Node:
             if world.speaks_early:
                 self._speak(running, sends)
         else:
-            if sends:
-                self._speak(running, sends)
-            self._rest(running)
+            self._end_turn(running, sends)
 
     def _commit(self, running: RunningRole, writes: list[Any], sends: list[Send]) -> None:
         world = self.world
@@ -380,8 +398,33 @@ class Node:
             self._die()
             return
         running.busy = False
-        if not world.speaks_early:
+        self._end_turn(running, [] if world.speaks_early else sends)
+
+    def _end_turn(self, running: RunningRole, sends: list[Send]) -> None:
+        """Send, and perhaps be held up on the way."""
+        world = self.world
+        if running.role is Role.LEARNER:
+            self._publish(running.core)
+        if len(sends) > 1 and world.options.held_up and world.faulty:
+            rare = running.role is Role.LEARNER and any(type(send.message) is Membership for send in sends)
+            if held_us := world.faults.hold_up(self, rare=rare):
+                sent = world.rng.randrange(1, len(sends))
+                running.busy = True
+                self._speak(running, sends, sent)
+                world.at(world.now_us + held_us, self._go_on_sending, running, sends[sent:])
+                return
+        if sends:
             self._speak(running, sends)
+        self._rest(running)
+
+    def _go_on_sending(self, running: RunningRole, sends: list[Send]) -> None:
+        if self.running_roles.get(running.role) is not running:
+            return
+        if self.world.now_us < self.paused_until_us:
+            self.world.at(self.paused_until_us, self._go_on_sending, running, sends)
+            return
+        running.busy = False
+        self._send(sends)
         self._rest(running)
 
     def _fail_to_write(self, running: RunningRole, writes: list[Any]) -> None:
@@ -396,11 +439,13 @@ class Node:
     def _write(self, running: RunningRole, writes: list[Any]) -> None:
         if running.role is Role.ACCEPTOR:
             self.disk.commit(writes)
-            for checker in self.world.hooks.committed:
+            for checker in self.hooks.committed:
                 checker.committed(self, writes)
         else:
             replaced = any(isinstance(write, ReplaceState) for write in writes)
-            if replaced:
+            if replaced and not self.stray and not self.world.referee.state.applied_upto:
+                self.world.careless.founded(running.core.state)
+            elif replaced:
                 self.world.mark("catch-up by a snapshot")
             self.disk.write(running.core.state, writes)
 
@@ -409,42 +454,47 @@ class Node:
         if running.asked:
             running.asked = False
             self._tell(Role.PROPOSER, Alive(running.role))
+        greets = running.role is Role.PROPOSER
+        if greets and (now_ms := running.core.now_ms) >= self.links.greet_at_ms:
+            self.links.greet(now_ms)
         if running.inbox:
             self._plan(running, max(world.now_us + world.options.hop_us, self.paused_until_us))
             return
         if running.waits:
             running.deferrable = running.core.deferrable
         if running.wakes and (wake_at_ms := running.core.wake_at_ms) is not None:
+            if greets and self.links.founding.waits:
+                wake_at_ms = min(wake_at_ms, self.links.greet_at_ms)
             self._plan(running, max(self.clock.when_us(wake_at_ms), world.now_us + 100))
 
     # --- sending -----------------------------------------------------------------------------------------------------
 
-    def _speak(self, running: RunningRole, sends: list[Send]) -> None:
+    def _speak(self, running: RunningRole, sends: list[Send], count: int | None = None) -> None:
+        """Show the messages to the checkers, and send them, or only the first `count`."""
+        if running.role in WATCHED and not self.stray:
+            self.world.see_sends(self, running.role, sends)
+        self._send(sends[:count])
+
+    def _send(self, sends: list[Send]) -> None:
         world = self.world
-        if running.role in WATCHED:
-            world.see_sends(self, running.role, sends)
-        packets: dict[tuple[int, Role], list[Any]] = {}
+        packets: dict[tuple[str, Role], list[Any]] = {}
         answers: dict[Connection, list[Any]] = {}
         for send in sends:
             to = send.to
             if type(to) is Address:
                 if to.node == self.number:
                     self._tell(to.role, send.message)
-                elif to.role not in self.barred:
-                    packets.setdefault((to.node, to.role), []).append(send.message)
+                else:
+                    for at in self.links.routes.get(to.node, ()):
+                        packets.setdefault((at, to.role), []).append(send.message)
+            elif type(to) is Direct:
+                packets.setdefault((to.endpoint, to.role), []).append(send.message)
             elif type(to) is Connection:
                 answers.setdefault(to, []).append(send.message)
                 if type(send.message) is Redirect and not send.message.number:
                     world.mark("a client told that its node leads no more")
-        for (number, role), messages in packets.items():
-            others = world.member_changes.at(number)
-            if type(messages[0]) in (Fetch, FetchSnapshot):  # answers of several nodes would not fit together
-                others = [other for other in others if self.knows(number, other.incarnation)][:1]
-            for other in others:
-                packet = (self.number, self.incarnation, self._mark(), role, messages)
-                world.network.send(self.number, number, other.hear, *packet)
-                if world.damages():
-                    world.network.send(self.number, number, world.damage.from_node, self, other, role, messages)
+        for (at, role), messages in packets.items():
+            self.links.send(at, role, messages)
         for connection, messages in answers.items():
             world.answer(self, connection, encode_packet(messages))
 
@@ -452,7 +502,7 @@ class Node:
         world = self.world
         if role is Role.FEED:
             if isinstance(message, Events):
-                for checker in world.hooks.events:
+                for checker in self.hooks.events:
                     checker.events(self, message.events)
             return
         running = self.running_roles.get(role)

@@ -63,16 +63,20 @@ class OlderCopy:
         if node is None or copy is None or world.nodes.get(self.number) is not node:
             return
         members = copy.lease_state().header.members
-        if membership(members, node.started_with, self.number, node.incarnation).nodes == (self.number,):
+        then = membership(members, tuple(node.endpoints), self.number, node.incarnation, joined=node.joined)
+        if then.nodes == (self.number,):
             return  # it would lead alone, and ask nobody
         world.run_until(world.now_us + SETTLE_MS * MS)
         lives = (*copy.lives, JournalMark(next_life(copy.lives, 0.5), copy.position))
         awake = [other for other in world.nodes.values() if other.up and world.now_us >= other.paused_until_us]
-        others = [other for other in awake if other is not node and other.knows(node.number, node.incarnation)]
-        if not node.up or not any(was_rolled_back(lives, other.journals.of(self.number)) for other in others):
+        peer = (node.number, node.incarnation)
+        others = [other for other in awake if other.admission.incarnation_of(node.number) == node.incarnation]
+        marks = [other.links.journals.of(peer) for other in others if other is not node]
+        if not node.up or not any(was_rolled_back(lives, heard) for heard in marks):
             return
         world.count_fault("a disk put back to an older copy")
-        for gone in (node, *world.member_changes.former):  # the copy may name former members: they would answer
+        former = [gone for gone in world.member_changes.former if gone.up]
+        for gone in (node, *former):  # the copy may name former members: they would answer
             gone.crash()
         newest, node.disk = node.disk, copy
         passing, world.passing = world.passing, (*world.passing, JournalRolledBack)
@@ -90,6 +94,5 @@ class OlderCopy:
         if node.up:
             node.crash()
         node.disk = newest
-        for back in (node, *world.member_changes.former):
-            if not back.up:
-                back.start()
+        for back in (node, *former):
+            world._start_if_down(back, back.life)

@@ -7,7 +7,7 @@ from unittest import mock
 from lessor.core import disk_rollback
 from lessor.core.disk_rollback import ComparingAcceptor
 from lessor.core.effects import Effects
-from lessor.core.members import Membership
+from lessor.core.wire.messages import Membership
 
 from .checkers.p1_older_copy import VotesRemembered
 from .mutants import _mutant, _replacing
@@ -23,18 +23,25 @@ def _nothing_compared() -> Iterator[None]:
     "a node that is admitted votes without asking the other members",
     VotesRemembered,
     100,
-    changes={"members": 150, "older_copy": 7, "nodes": 3, "one_faulty": 0, "replaced": 0},
+    changes={
+        "members": 150,
+        "hurried": 1,
+        "longer_ms": 1000,
+        "older_copy": 7,
+        "nodes": 3,
+        "one_faulty": 0,
+        "replaced": 0,
+    },
 )
 def _admitted_unasked() -> Iterator[None]:
     def make(original: Any) -> Any:
-        def follow(self: ComparingAcceptor, changed: Membership) -> Effects:
-            effects: Effects = original(self, changed)
+        def follow(self: ComparingAcceptor, changed: Membership, effects: Effects) -> None:
+            original(self, changed, effects)
             if self.comparing:
                 self._unanswered = ()
                 self._start_voting(effects)
-            return effects
 
         return follow
 
-    with _replacing(ComparingAcceptor, "_follow_members", make):
+    with _replacing(ComparingAcceptor, "_change_members", make):
         yield

@@ -99,6 +99,18 @@ class Asker(Application):
             self.world.at(self.world.now_us + ASK_EVERY_MS * MS, self.ask)
 
 
+def is_settled(world: "World") -> bool:
+    """Return whether there is one leader, and all others follow it closely."""
+    nodes = list(world.nodes.values())
+    if any(world.now_us < max(node.paused_until_us, node.slow_commit_until_us) for node in nodes):
+        return False  # a stalled leader, and those who have not missed it yet, look like a healthy cluster
+    leaders = [node.proposer.ballot for node in nodes if node.up and node.leads]
+    if len(leaders) != 1 or not all(node.up and node.proposer.leader == leaders[0] for node in nodes):
+        return False
+    applied = [node.learner.applied_upto for node in nodes]
+    return max(applied) - min(applied) <= 2
+
+
 class OneFaulty:
     """Makes one machine of a healed world faulty and tells the checkers how long nothing was granted."""
 
@@ -108,7 +120,7 @@ class OneFaulty:
         world.mend()
         for client in world.clients:
             client.app.wind_down()
-        world.demand("there is one leader and all logs are equal", self._settled, PATIENCE_MS)
+        world.demand("there is one leader and all logs are equal", lambda: is_settled(world), PATIENCE_MS)
         program, world.program = world.program, Asker
         self.client = AskingClient(world, world.clients[-1].number + 1)
         world.program = program
@@ -117,16 +129,6 @@ class OneFaulty:
         self.asker = self.client.app
         self.asker.ask()
         world.demand("a lease is granted", lambda: self.asker.granted_us > 0, PATIENCE_MS)
-
-    def _settled(self) -> bool:
-        nodes = list(self.world.nodes.values())
-        if any(self.world.now_us < max(node.paused_until_us, node.slow_commit_until_us) for node in nodes):
-            return False  # a stalled leader, and those who have not missed it yet, look like a healthy cluster
-        leaders = [node.proposer.ballot for node in nodes if node.up and node.leads]
-        if len(leaders) != 1 or not all(node.up and node.proposer.leader == leaders[0] for node in nodes):
-            return False
-        applied = [node.learner.applied_upto for node in nodes]
-        return max(applied) - min(applied) <= 2
 
     def run(self, what: MachineFault | None = None) -> int:
         """Break one machine, as given or at random; return the longest time without a grant."""

@@ -43,7 +43,16 @@ OF_A_NODE = (
 """Limits that affect how a node works, not what the log means; each node may have its own."""
 
 
-BOUNDS: dict[str, tuple[int, int]] = {"nodes": (1, 5), "clients": (1, 50), "names": (1, 3), "duration_ms": (1, 10**7)}
+NOT_WITH_CARELESS = ("members", "one_faulty", "older_copy", "replaced", "slewed", "any_order", "damage")
+"""Options that are off in the worlds of a careless operator."""
+
+BOUNDS: dict[str, tuple[int, int]] = {
+    "founding": (0, 2),
+    "nodes": (1, 5),
+    "clients": (1, 50),
+    "names": (1, 3),
+    "duration_ms": (1, 10**7),
+}
 """The ranges of `--set`; a probability is from 0 to 1, everything else starts at 0."""
 
 MOST = 10**9
@@ -116,6 +125,11 @@ class Options:
     uneven: int = 0  # not 0: nodes differ in their limits, and this number selects how
     any_order: int = 0  # 1: at the end, messages arrive in any order, and any node may start an election
     members: int = 0  # not 0: members change, about every so many milliseconds
+    careless: int = 0  # not 0: an operator makes a mistake about every so many milliseconds
+    founding: int = 0  # by a careless operator: 0 implicitly, 1 with `lessor init`, 2 by a restore
+    hurried: int = 0  # 1: changes of members and upgrades have a tenth of their timeouts
+    longer_ms: int = 0  # added to the fault phase: a change of members takes its time
+    held_up: float = 0  # batches in which a role is held up between two sends
     snapshot_every: int = 8  # number of slots between two comparisons of the states
 
     @classmethod
@@ -208,22 +222,35 @@ class Options:
         any_order = int(rng.random() < 0.15)
         replaced = 4 if replaced == 1 and rng.random() < 0.5 else replaced
         members = rng.choice((60, 150, 400)) if rng.random() < 0.25 else 0
-        later = {"replaced": replaced, "slewed": slewed, "uneven": uneven, "any_order": any_order, "members": members}
+        later: dict[str, Any] = {
+            "replaced": replaced,
+            "slewed": slewed,
+            "uneven": uneven,
+            "any_order": any_order,
+            "members": members,
+        }
         if self.limits and rng.random() < 0.2:  # worlds with one faulty machine have none: this may delay an election
             later["limits"] = tuple(sorted((*self.limits, ("ELECTION_BEHIND_SLOTS", rng.choice((1, 6))))))
+        later["held_up"] = rng.choice((0, 0, 0.002, 0.02))
+        if not (members or replaced or self.one_faulty or self.older_copy) and rng.random() < 0.5:
+            later |= {"careless": rng.choice((60, 150, 400)), "founding": rng.choice((0, 0, 1, 2))}
+        if members or "careless" in later:
+            later |= {"hurried": int(rng.random() < 0.8), "longer_ms": max(0, 1500 - self.duration_ms)}
         return self.changed(**later).consistent()
 
     def consistent(self) -> "Options":
         """Return the options without incompatible ones: a world has one last phase, and some only if it is narrow."""
+        if self.careless:
+            return self.changed(**dict.fromkeys(NOT_WITH_CARELESS, 0))
         alone = not (self.wide or self.one_faulty or self.older_copy)
         replaced, uneven = self.replaced * alone, self.uneven * (not self.one_faulty)
         slewed = self.slewed * (alone and not replaced)
         any_order = self.any_order * (not (self.one_faulty or self.older_copy or replaced or slewed))
         members = self.members * (not (self.one_faulty or replaced))
         damage = self.damage * (not members)
-        return self.changed(
-            replaced=replaced, slewed=slewed, uneven=uneven, any_order=any_order, members=members, damage=damage
-        )
+        phases = {"replaced": replaced, "slewed": slewed, "uneven": uneven, "any_order": any_order}
+        calm = {"held_up": 0, "hurried": 0} if self.one_faulty else {}
+        return self.changed(**phases, **calm, members=members, damage=damage, founding=0)
 
     def limits_of(self, node: int) -> dict[str, int]:
         """Return the limits of one node."""

@@ -24,7 +24,7 @@ ANY_ORDER: Final = {"any_order": 1, "one_faulty": 0, "older_copy": 0}
     "a leader that learns of values chosen under a higher ballot continues and announces them as chosen",
     Agreement,
     300,
-    changes=ANY_ORDER,
+    changes=ANY_ORDER | {"nodes": 5},
 )
 def _outrun_leader_leads_on() -> Iterator[None]:
     def make(original: Any) -> Any:

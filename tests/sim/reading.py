@@ -1,16 +1,16 @@
 """Decodes each log entry of a simulated world only once, since decoded entries are immutable."""
 
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from typing import Any
 from unittest import mock
 
 from lessor.core import learner
 from lessor.core.state import lease_state
-from lessor.core.wire.encoding import decode
+from lessor.core.wire.encoding import decode, decode_trusted
 
-_read: dict[bytes, Any] = {}
-"""The entries decoded in this world."""
+_read: dict[bytes | tuple[bytes, ...], Any] = {}
+"""The entries and the commands of batches that were decoded in this world."""
 
 
 def read(data: bytes) -> Any:
@@ -21,11 +21,18 @@ def read(data: bytes) -> Any:
     return found
 
 
+def read_commands(encoded: tuple[bytes, ...]) -> Any:
+    """Decode the commands of a batch. Nodes do not check their fields again, so this does."""
+    found = _read.get(encoded)
+    if found is None:
+        found = _read[encoded] = decode_trusted(encoded)
+        assert found == list(map(read, encoded))
+    return found
+
+
 @contextmanager
 def reading_once() -> Iterator[None]:
     """Let all learners and lease states of this process share decoded entries."""
     _read.clear()
-    with ExitStack() as stack:
-        for module in (learner, lease_state):
-            stack.enter_context(mock.patch.object(module, "decode", read))
+    with mock.patch.object(learner, "decode", read), mock.patch.object(lease_state, "decode_trusted", read_commands):
         yield

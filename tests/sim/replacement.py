@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from lessor.client.sansio.records import LeaseRecord
 from lessor.core.ballot import Ballot
+from lessor.core.founding import founders
 from lessor.core.state.from_backup import new_cluster
 from lessor.core.state.lease_state import LeaseState
 from lessor.core.wire.entries import Batch, Lead
@@ -22,7 +23,6 @@ from .checkers.p5_fenced import Fenced
 from .checkers.p5_tokens_grow import TokensGrow
 from .clock import MS
 from .disk import Disk
-from .node import Node
 
 if TYPE_CHECKING:
     from .client import SimClient
@@ -117,17 +117,26 @@ class Replacement:
             world.referee.applied_us += [world.now_us] * state.applied_upto
         if kind == RESTORED:
             _go_on_with_tokens(former_judges, world.judges)
-        for number, former in world.nodes.items():
-            # a new node, since messages in transit to the former one must not reach it
-            node = world.nodes[number] = Node(world, number)
-            node.life = former.life
-            node.disk = (
-                disks[number] if kind == OLD_COPIES else Disk() if kind == NEW else _disk_of(world.referee.state)
-            )
+        self._make_nodes(disks)
         for node in world.nodes.values():
-            node.start()
+            world.seat(node)
         world.run_until(world.now_us + AFTERWARDS_MS * MS)
         world.demand("names are open", lambda: world.referee.state.clock_ms >= self.closed_until_ms, PATIENCE_MS)
+
+    def _make_nodes(self, copies: dict[int, Disk]) -> None:
+        """Make new nodes, since messages in transit to the former ones must not reach them."""
+        world, kind, state = self.world, self.world.options.replaced, self.world.referee.state
+        before, endpoints = world.nodes, world.endpoints()
+        world.nodes = {number: world.new_node(number, endpoints, joined=kind == RESTORED) for number in before}
+        if kind == RESTORED:
+            state.header.members = founders(endpoints, {node.number: node.incarnation for node in world.nodes.values()})
+        world.member_changes.epochs = {int(kind == RESTORED): list(world.nodes.values())}
+        for number, node in world.nodes.items():
+            if kind == OLD_COPIES:
+                former = before[number]
+                node.disk, node.incarnation, node.roster = copies[number], former.incarnation, former.roster
+            elif kind != NEW:
+                node.disk = disk_of(state)
 
     def _restored(self, backup: bytes) -> LeaseState:
         """Return the first state of a cluster restored from this backup."""
@@ -196,7 +205,8 @@ def _state_of_another(clock_ms: int) -> LeaseState:
     return state
 
 
-def _disk_of(state: LeaseState) -> Disk:
+def disk_of(state: LeaseState) -> Disk:
+    """Return a disk with this state, and an empty journal."""
     return Disk(
         promised=state.header.term,
         tables=state.plain(),

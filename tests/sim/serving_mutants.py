@@ -1,9 +1,10 @@
-"""Known bugs of elections that let one faulty machine stop the service, put in for a test."""
+"""Known bugs that let one faulty machine stop the service, put in for a test."""
 
 from collections.abc import Iterator
 from typing import Any
 from unittest import mock
 
+from lessor.client.sansio.session_keepalive import Pings
 from lessor.core.ballot import NO_BALLOT
 from lessor.core.effects import Role
 from lessor.core.proposer import Proposer
@@ -43,4 +44,13 @@ def _deaf_node_let_try_first() -> Iterator[None]:
         return pre_vote
 
     with _replacing(Proposer, "_pre_vote", make):
+        yield
+
+
+QUEUES: dict[str, Any] = ONE_FAULTY | {"nodes": 3, "careless": 0, "duration_ms": 1, "commit_us": 2000}
+
+
+@_mutant("a stored response that says that a claim waits is trusted", Serves, 20, changes=QUEUES)
+def _stale_waiting_trusted() -> Iterator[None]:
+    with mock.patch.object(Pings, "doubt"):
         yield

@@ -18,16 +18,18 @@ import pykka
 import zmq
 from pykka.messages import ProxyCall
 
+from lessor.actors.inbox import NEVER
 from lessor.actors.node import Node as ProductionNode
 from lessor.actors.node import NodeConfig
 from lessor.actors.shell import Shell
-from lessor.core.acceptor import Acceptor
-from lessor.core.effects import Address, Connection, Role, Send
+from lessor.core.admission import Admission
+from lessor.core.disk_rollback import ComparingAcceptor
+from lessor.core.effects import Address, Connection, Direct, Role, Send
 from lessor.core.errors import ForeignDatabase, Malformed
 from lessor.core.gateway import FromClient
 from lessor.core.learner import Learner
 from lessor.core.proposer import Proposer
-from lessor.core.wire.messages import Alive, HandOver, LivenessCheck, LostJournal, PeerLost, Tick
+from lessor.core.wire.messages import Alive, HandOver, LivenessCheck, LostJournal, Membership, PeerLost, Tick
 from lessor.core.wire.requests import Redirect
 from lessor.storage.directory import DataDirectory, Identity
 from lessor.storage.failures import StorageFailed
@@ -37,11 +39,11 @@ from lessor.transport.packets import decode_packet, decode_peer_packet
 from .checkers.base import Checker, Violated
 from .checkers.catalogue import ALL
 from .clock import Clock
-from .node import WATCHED, Node, endpoint
+from .node import HOSTS, WATCHED, Node, endpoint
 from .shells_disk import WatchedDirectory
 from .shells_law import ShellLaw, Turn
-from .shells_members import HOSTS, Reading, ShellMemberChanges
-from .shells_seams import Asleep, SimInbox, SimSocket, simulated
+from .shells_members import Reading
+from .shells_seams import SimInbox, SimSocket, simulated
 from .world import World
 
 CHECKERS: tuple[type[Checker], ...] = (*ALL, ShellLaw)
@@ -52,7 +54,7 @@ ROOT_NAME = "lessor-sim"
 """Prefix of the directory of a world, followed by the number of its process."""
 
 
-LEFT_OUT = ("older_copy", "replaced", "slewed", "uneven", "any_order")
+LEFT_OUT = ("older_copy", "replaced", "slewed", "uneven", "any_order", "careless")
 """Options of worlds that need more than real nodes can do."""
 
 
@@ -61,16 +63,9 @@ class ShellNode(Node):
 
     world: "ShellWorld"
 
-    def __init__(self, world: "ShellWorld", name: int, endpoints: dict[int, str], host: int) -> None:
-        """Start stopped, without a data directory. `endpoints` are the members, as in `--cluster`."""
-        super().__init__(world, name % HOSTS)
-        self.name = name  # no other node ever has it
-        self.host = host
-        self.since = 0  # the first epoch in which it is a member
-        self.ended = False  # for good: it was replaced, and was told so
-        self.endpoints = endpoints
-        self.joins = name >= HOSTS
-        self.life = 1000 * (name // HOSTS)  # so that no two nodes with this number share a life
+    def __init__(self, world: "ShellWorld", number: int, endpoints: dict[int, str], *, joined: bool) -> None:
+        """Start stopped, without a data directory."""
+        super().__init__(world, number, endpoints, joined=joined)
         self.reading = Reading(self)
         self.production: ProductionNode | None = None
         self.shells: dict[Role, Shell] = {}
@@ -89,6 +84,11 @@ class ShellNode(Node):
         return self.clock.now_ms(self.world.now_us)
 
     @property
+    def admission(self) -> Admission:
+        """Its view of its peers, while it is up."""
+        return self.shells[Role.LEARNER].links.admission
+
+    @property
     def proposer(self) -> Proposer:
         """Its proposer, while it is up."""
         core: Proposer = self.shells[Role.PROPOSER].core
@@ -101,9 +101,9 @@ class ShellNode(Node):
         return core
 
     @property
-    def acceptor(self) -> Acceptor:
+    def acceptor(self) -> ComparingAcceptor:
         """Its acceptor, while it is up."""
-        core: Acceptor = self.shells[Role.ACCEPTOR].core
+        core: ComparingAcceptor = self.shells[Role.ACCEPTOR].core
         return core
 
     # --- start and stop ----------------------------------------------------------------------------------------------
@@ -111,9 +111,8 @@ class ShellNode(Node):
     def start(self) -> None:
         """Start the production node from its directory, with a new clock."""
         world = self.world
-        if self.ended or not world.member_changes.has_host(self):
-            return
         self.life += 1
+        self.has_listened_at[self.endpoint] = None
         self.up = True
         self.dying = self.stopping = False
         self.disk.failing = world.now_us < self.full_until_us
@@ -135,13 +134,13 @@ class ShellNode(Node):
     @property
     def config(self) -> NodeConfig:
         """Its configuration, which never changes."""
-        return NodeConfig(self.number, self.endpoints, self.world.root / f"n{self.name}", joins=self.joins)
+        return NodeConfig(self.number, self.endpoints, self.world.root / f"n{self.name}", joins=self.joined)
 
     def make_directory(self) -> None:
-        """Make the data directory of a node that joins."""
+        """Make its data directory, which draws its incarnation."""
         config = self.config
         identity = Identity(config.cluster, self.number, tuple(self.endpoints))
-        with WatchedDirectory(config.data, identity, self, joins=True) as directory:
+        with WatchedDirectory(config.data, identity, self, joins=self.joined) as directory:
             self.incarnation = directory.incarnation
 
     def launch(self, actor: Shell) -> None:
@@ -149,7 +148,7 @@ class ShellNode(Node):
         role = Role[_key(actor.role_name)]
         self.shells[role] = actor
         inbox = _inbox(actor)
-        inbox.role, inbox.actor = role, actor
+        inbox.role, inbox.scheduler = role, inbox
         self.reading.watch(role, actor.links)
         self.turn = turn = Turn(role, starting=True)
         try:
@@ -190,19 +189,10 @@ class ShellNode(Node):
         self._unwind()
         super().crash()
 
-    def hand_over(self) -> None:
+    def hand_over(self, successor: int = 0) -> None:
         """Let another node lead, if this one does."""
-        self.tell_proposer(HandOver())
-
-    def tell_proposer(self, message: Any) -> None:
-        """Tell the proposer what another role or the node itself would."""
         assert self.production is not None
-        self.production._recipients[Role.PROPOSER].tell(message)
-
-    def crash_if_up(self) -> None:
-        """End the process, if there is one."""
-        if self.up:
-            self.crash()
+        self.production._recipients[Role.PROPOSER].tell(HandOver(successor))
 
     def stop(self) -> None:
         """Stop cleanly with the production node's own `stop`."""
@@ -268,13 +258,9 @@ class ShellNode(Node):
         inbox = _inbox(actor)
         world.running = self
         self.turn = turn = Turn(role)
-        inbox.has_turn = True
-        sleeps: int | None = None
+        inbox.begin_turn(self.now_ms)
         try:
-            actor._actor_loop_running()
-            actor._actor_loop_teardown()
-        except Asleep as asleep:
-            sleeps = asleep.wait_ms
+            actor.take_turn()
         finally:
             self.turn = None
         world.raise_found()
@@ -288,10 +274,10 @@ class ShellNode(Node):
         self._send_outputs(turn)
         if not self.up or actor.actor_stopped.is_set():
             return
-        if sleeps == 0:
+        if inbox.woken or inbox.due_ms <= self.now_ms:
             self.plan_turn(role, world.now_us + world.options.hop_us)
-        elif sleeps is not None:
-            self.plan_turn(role, max(self.clock.when_us(self.now_ms + sleeps), world.now_us + 100))
+        elif inbox.due_ms != NEVER:
+            self.plan_turn(role, max(self.clock.when_us(inbox.due_ms), world.now_us + 100))
 
     def _after_turn(self) -> bool:
         """Clean up if the process died in this turn; return whether it did."""
@@ -304,8 +290,7 @@ class ShellNode(Node):
             self.crash()
             world.restart_later(self)
         elif isinstance(error, ForeignDatabase) and self in world.member_changes.former:
-            self.ended = True
-            self.crash()
+            world.gave_way(self)
         else:
             assert isinstance(error, Exception)
             world.stopped_itself(self, role, error)
@@ -323,10 +308,22 @@ class ShellNode(Node):
             self._release(self.life, turn.outputs[:kept])
             self.crash()
             world.restart_later(self)
+        elif held_us := self._held_up_us(turn):
+            sent, at_us = world.rng.randrange(1, len(turn.outputs)), world.now_us + turn.commit_us
+            self.busy_until_us[turn.role] = at_us + held_us
+            world.at(at_us, self._release, self.life, turn.outputs[:sent])
+            world.at(at_us + held_us, self._release, self.life, turn.outputs[sent:])
         elif turn.outputs and turn.commit_us and not self.stopping:
             world.at(world.now_us + turn.commit_us, self._release, self.life, turn.outputs)
         else:
             self._release(self.life, turn.outputs)
+
+    def _held_up_us(self, turn: Turn) -> int:
+        """Draw for how long a role is held up between two of its sends."""
+        world = self.world
+        if len(turn.outputs) < 2 or self.stopping or not (world.options.held_up and world.faulty):
+            return 0
+        return world.faults.hold_up(self, rare=any(type(send.message) is Membership for send in turn.said))
 
     def _release(self, life: int, outputs: Sequence[Callable[[], None]]) -> None:
         if not self.up or life != self.life:
@@ -421,32 +418,27 @@ class ShellNode(Node):
         else:
             assert socket.place is not None
             host, role = socket.place
-            to = Address(host % HOSTS, role)
-            if self.turn is not None and not self.turn.starting:
-                self.reading.calls(host)
             _, messages = decode_peer_packet(frames[-1])
             # no core asks for these, and none gets them: links tell each other
             messages = [message for message in messages if not isinstance(message, LostJournal)]
-            others = world.member_changes.listening(host, role)
-
-            def arrive() -> None:
-                for other in others:
-                    other.arrive_packet(to.role, self, frames, messages)
-
-            leave = partial(world.network.send, self.number, to.node, arrive)
-            self._said([Send(to, message) for message in messages], leave if to.role not in self.barred else _nothing)
-            if not any(other.up for other in others):
+            other, leave = world.hosts.get(endpoint(host)), _nothing
+            if other is not None and role not in self.barred:
+                packet = (role, self, frames, messages)
+                leave = partial(world.network.send, self.number, other.number, other.arrive_packet, *packet)
+            to = Address(host % HOSTS, role)
+            self._said([Send(to, message) for message in messages], leave, Direct(endpoint(host), role))
+            if other is None or not other.up:
                 raise zmq.Again  # no peer is connected
 
-    def _said(self, sends: list[Send], output: Callable[[], None]) -> None:
-        """Show messages to the checkers when they are sent, and deliver them later."""
+    def _said(self, sends: list[Send], output: Callable[[], None], at: Direct | None = None) -> None:
+        """Show messages to the checkers when they are sent, and deliver them later. `at`: where a packet goes."""
         turn, world = self.turn, self.world
         if self.dying:
             return
         if turn is None:
             output()
             return
-        turn.said += sends
+        turn.said += sends if at is None else [Send(at, send.message) for send in sends]
         if turn.role in WATCHED:
             world.see_sends(self, turn.role, sends)
         turn.outputs.append(output)
@@ -519,6 +511,8 @@ class ShellWorld(World):
     """A world of production nodes."""
 
     nodes: dict[int, ShellNode]  # type: ignore[assignment]
+    hosts: dict[str, ShellNode]  # type: ignore[assignment]
+    made: list[ShellNode]  # type: ignore[assignment]
     running: ShellNode
     root: Path
 
@@ -540,12 +534,6 @@ class ShellWorld(World):
             changes=dict.fromkeys(LEFT_OUT, 0) | (changes or {}),
         )
         self.law = next((checker for checker in self.judges if isinstance(checker, ShellLaw)), None)
-        self.hosts: dict[int, ShellNode] = {}
-        self.made: list[ShellNode] = []
-        founders = {member: endpoint(member) for member in self.members}
-        self.member_changes: ShellMemberChanges
-        self.nodes = {member: self.add_node(member, founders, member) for member in self.members}
-        self.member_changes = ShellMemberChanges(self)
 
     def run(self) -> None:
         """Run both phases in a temporary directory."""
@@ -553,6 +541,8 @@ class ShellWorld(World):
         try:
             with simulated(self):
                 try:
+                    for node in self.made:
+                        node.make_directory()
                     super().run()
                 finally:
                     for node in self.made:
@@ -560,12 +550,12 @@ class ShellWorld(World):
         finally:
             shutil.rmtree(self.root)
 
-    def add_node(self, name: int, endpoints: dict[int, str], host: int) -> ShellNode:
-        """Return a new node. `endpoints` are the members, as in `--cluster`."""
-        node = ShellNode(self, name, endpoints, host)
+    def new_node(self, number: int, endpoints: dict[int, str], *, joined: bool) -> ShellNode:
+        """Return a node with an empty directory; founders get theirs when the world runs."""
+        node = ShellNode(self, number, endpoints, joined=joined)
         self.made.append(node)
-        self.hosts.setdefault(host, node)
-        self.node_at[endpoint(host)] = node.number
+        if joined:
+            node.make_directory()
         return node
 
     def damages(self) -> bool:

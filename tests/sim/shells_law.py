@@ -5,9 +5,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from lessor.core.effects import Address, Connection, Effects, Role, Send
+from lessor.core.effects import Address, Connection, Direct, Effects, Role, Send
+from lessor.core.gateway import Counters
 from lessor.core.learner import Events
-from lessor.core.wire.messages import PeerLost, Tick
+from lessor.core.wire.messages import Compare, Comparison, PeerLost, Tick
 
 from .checkers.base import Checker
 
@@ -113,8 +114,12 @@ class ShellLaw(Checker):
             if message.now_ms != node.now_ms:
                 raise self._of(node, turn, f"ticks {message.now_ms}, but the clock shows {node.now_ms}")
             return
+        if type(message) is Counters:
+            return  # from the shell itself
         if type(message) is PeerLost:
             return  # ZeroMQ may merge several such hints
+        if type(message) is Comparison:
+            message = Compare(message.node, message.life)
         arrivals = self.arrivals.get((node.name, turn.role))
         if arrivals is None or not arrivals.take(message):
             raise self._of(node, turn, f"steps what has not arrived, is out of order, or was stepped: {message}")
@@ -144,9 +149,7 @@ class ShellLaw(Checker):
                 self._count_idle(node, turn)
             return
         sends = [send for send in turn.sends if not _has_stopped(node, send.to)] if node.stopping else turn.sends
-        asked, said = _by_receiver(sends), _by_receiver(turn.said)
-        for to in [to for to in asked if to not in said and _is_former(node, turn.role, to)]:
-            del asked[to]
+        asked, said = _by_receiver(_routed(node, turn.role, sends)), _by_receiver(turn.said)
         if asked != said:
             differing = next(to for to in asked | said if asked.get(to) != said.get(to))
             raise self._of(
@@ -164,25 +167,28 @@ class ShellLaw(Checker):
         return self.fail(f"the {turn.role.name.lower()} of node {node.number} {what}")
 
 
-def _has_stopped(node: "ShellNode", to: Address | Connection) -> bool:
+def _has_stopped(node: "ShellNode", to: Address | Direct | Connection) -> bool:
     """Return whether this is a role of the same node that a clean stop has already ended."""
     shell = node.shells.get(to.role) if type(to) is Address and to.node == node.number else None
     return shell is not None and shell.actor_stopped.is_set()
 
 
-def _is_former(node: "ShellNode", role: Role, to: Address | Connection) -> bool:
-    """Return whether this is a node to which nothing is sent, because it is not a member, as far as this one knows.
+def _routed(node: "ShellNode", role: Role, sends: Sequence[Send]) -> list[Send]:
+    """Return a message for each address of a peer: those that are valid now, and former ones that are still tried."""
+    present, tried = node.admission.routes, node.shells[role].links.routes
+    routed = []
+    for send in sends:
+        to = send.to
+        if type(to) is Address and to.node != node.number:
+            endpoints = dict.fromkeys((*present.get(to.node, ()), *tried.get(to.node, ())))
+            routed += [Send(Direct(endpoint, to.role), send.message) for endpoint in endpoints]
+        else:
+            routed.append(send)
+    return routed
 
-    One that joins keeps to its `--cluster` until it has applied the change that admits it.
-    """
-    known = node.learner.membership
-    if type(to) is not Address or to.node in node.shells[role].links.endpoints:
-        return False
-    return to.node not in known.nodes or not known.votes
 
-
-def _by_receiver(sends: Sequence[Send]) -> dict[Address | Connection, list[Any]]:
-    found: dict[Address | Connection, list[Any]] = {}
+def _by_receiver(sends: Sequence[Send]) -> dict[Address | Direct | Connection, list[Any]]:
+    found: dict[Address | Direct | Connection, list[Any]] = {}
     for send in sends:
         told = found.setdefault(send.to, [])
         if isinstance(send.message, Events):

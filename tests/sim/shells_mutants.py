@@ -11,22 +11,22 @@ from lessor.actors.learner import LearnerShell
 from lessor.actors.links import Links
 from lessor.actors.proposer import ProposerShell
 from lessor.actors.shell import Shell
+from lessor.core.admission import Admission
 from lessor.core.ballot import NO_BALLOT
 from lessor.core.effects import Effects, Send
 from lessor.core.wire.messages import Tick
-from lessor.transport.headers import Header
-from lessor.transport.packets import Sender
 
 from .checkers.base import Checker
 from .checkers.p1_agreement import Agreement
 from .checkers.p2_durable import Durable
 from .checkers.stops import Stops
-from .mutants import Mutant
+from .member_mutants import judging_by_number
+from .mutants import Mutant, _replacing
 from .shells_law import ShellLaw
 
 MUTANTS: dict[str, Mutant] = {}
 
-CHANGING_MEMBERS = {"members": 60, "one_faulty": 0, "older_copy": 0, "replaced": 0}
+CHANGING_MEMBERS = {"members": 60, "hurried": 1, "longer_ms": 800, "one_faulty": 0, "older_copy": 0, "replaced": 0}
 
 
 def _mutant(
@@ -191,16 +191,19 @@ def _snapshot_not_handed_on() -> Iterator[None]:
         yield
 
 
-@_mutant("links keep to the members with which the node was started", ShellLaw, 60)
+@_mutant("links keep to the members with which the node was started", ShellLaw, 60, CHANGING_MEMBERS)
 def _members_not_followed() -> Iterator[None]:
-    with mock.patch.object(Links, "change_members", return_value=None):
+    update = Links._update_routes
+
+    def once(self: Links) -> None:
+        if self._current is None:
+            update(self)
+
+    with mock.patch.object(Links, "_update_routes", once):
         yield
 
 
-@_mutant("a node that waits to be admitted is taken for a member that was never met", ShellLaw, 100, CHANGING_MEMBERS)
+@_mutant("a node that waits to be admitted is taken for the member with its number", ShellLaw, 100, CHANGING_MEMBERS)
 def _new_node_taken_for_member() -> Iterator[None]:
-    def first_met(self: Links, sender: Sender, _: Header) -> bool:
-        return self.roster.check_peer(sender.node, sender.incarnation)
-
-    with mock.patch.object(Links, "_is_member", first_met):
+    with _replacing(Admission, "judge", judging_by_number):
         yield

@@ -1,8 +1,8 @@
-"""Simulated replacements below the production shells: ZeroMQ, Pykka's threads, the clock and random numbers.
+"""Simulated replacements below the production shells: ZeroMQ, the node's loop, the clock and random numbers.
 
-The shells, their inbox, the links, the socket options and the codec are the product's own. Five unpredictable things
-below them are replaced: `zmq.Socket`, `zmq.Poller`, the waker, the thread of an actor (through the methods that Pykka
-documents for new types of actors), and the modules `time`, `random` and `secrets`.
+The shells, their inbox, the links, the socket options and the codec are the product's own. The unpredictable things
+below them are replaced: `zmq.Socket`, the loop that gives actors their turns (through the methods that Pykka documents
+for new types of actors), and the modules `time`, `random` and `secrets`.
 """
 
 import logging
@@ -21,17 +21,15 @@ from unittest import mock
 import pykka
 import zmq
 
-from lessor.actors import inbox as inbox_module
 from lessor.actors import learner as learner_module
 from lessor.actors import node as node_module
-from lessor.actors import shell as shell_module
-from lessor.actors.inbox import Envelope, Inbox
+from lessor.actors.inbox import Envelope, Inbox, Reader
 from lessor.actors.shell import Shell
 from lessor.core.effects import Role
+from lessor.core.endpoints import parse
 from lessor.storage import directory as directory_module
 from lessor.transport import clock as clock_module
 from lessor.transport import sockets as sockets_module
-from lessor.transport.endpoints import parse
 
 if TYPE_CHECKING:
     from .shells import ShellNode, ShellWorld
@@ -40,15 +38,6 @@ BASE_PORT = 7411
 OUT, IN = int(zmq.POLLOUT), int(zmq.POLLIN | zmq.POLLOUT)
 STOP_TURNS = 10_000
 """Turns within which an actor must stop when asked to."""
-
-
-class Asleep(BaseException):
-    """Not an error: an actor would sleep for this many milliseconds or until woken; 0 only lets others run."""
-
-    def __init__(self, wait_ms: int | None) -> None:
-        """Store the duration."""
-        super().__init__(wait_ms)
-        self.wait_ms = wait_ms
 
 
 # --- ZeroMQ ----------------------------------------------------------------------------------------------------------
@@ -72,7 +61,7 @@ class SimSocket:
         self.arrived: deque[list[bytes]] = deque()
         self.frames: list[bytes] = []  # of the message being sent
         self.place: tuple[int, Role] | None = None  # its own address, or that of its peer
-        self.poller: SimPoller | None = None
+        self.inbox: SimInbox | None = None
         self.monitor: SimSocket | None = None
         self.closed = False
         self.listeners = ()
@@ -151,8 +140,9 @@ class SimSocket:
     def arrive(self, frames: list[bytes]) -> None:
         """Add a message to read."""
         self.arrived.append(frames)
-        if self.poller is not None:
-            self.poller.inbox.wake(0)
+        if self.inbox is not None:
+            self.inbox.signal(cast(Any, self))
+            self.inbox.wake(0)
 
     def close(self, linger: int | None = None) -> None:
         """Stop sending and receiving."""
@@ -180,117 +170,32 @@ class SimContext:
         """Do nothing."""
 
 
-class SimWaker:
-    """A waker without a file descriptor: it plans the actor's next turn."""
-
-    def __init__(self, inbox: "SimInbox") -> None:
-        """Wake the actor of `inbox`."""
-        self.inbox = inbox
-        self.rung = False
-        self.closed = False
-
-    def fileno(self) -> int:
-        """Return a number that no socket has."""
-        return id(self)
-
-    def ring(self) -> None:
-        """Wake the actor after the time of a hop between threads."""
-        assert not self.closed, "ring on a closed waker"
-        self.rung = True
-        self.inbox.wake(self.inbox.node.world.options.hop_us)
-
-    def clear(self) -> None:
-        """Do nothing."""
-        self.rung = False
-
-    def close(self) -> None:
-        """Close it."""
-        self.closed = True
-
-
-class SimPoller:
-    """A poller that never waits: where it would, the actor's turn ends."""
-
-    def __init__(self, inbox: "SimInbox") -> None:
-        """Belong to `inbox`."""
-        self.inbox = inbox
-        self.sockets: list[SimSocket] = []
-
-    def register(self, what: Any, flags: int = 0) -> None:
-        """Poll a socket from now on; the waker is known already."""
-        if isinstance(what, SimSocket):
-            self.sockets.append(what)
-            what.poller = self
-
-    def unregister(self, what: SimSocket) -> None:
-        """Poll a socket no more."""
-        self.sockets.remove(what)
-        what.poller = None
-
-    def poll(self, timeout: int | None = None) -> list[tuple[Any, int]]:
-        """Return what is ready, or end the turn."""
-        waker = self.inbox.waker
-        ready: list[tuple[Any, int]] = [(waker.fileno(), zmq.POLLIN)] if waker.rung else []
-        ready += [(socket, zmq.POLLIN) for socket in self.sockets if socket.arrived]
-        if not ready and timeout != 0:
-            self.inbox.sleeps = True
-            raise Asleep(timeout)
-        return ready
-
-
-# --- Pykka -----------------------------------------------------------------------------------------------------------
+# --- the loop --------------------------------------------------------------------------------------------------------
 
 
 class SimInbox(Inbox):
-    """The production inbox, limited to one batch per turn; the world carries its messages."""
+    """The production inbox with a scheduler of its own: roles run in any order, as they may beside a slow one."""
 
-    waker: SimWaker
-    poller: SimPoller
+    asleep = True
 
     def __init__(self, node: "ShellNode") -> None:
         """Belong to an actor of `node` that is about to start."""
+        super().__init__()
         self.node = node
         self.role = Role.GATEWAY  # until it is known
-        self.actor: Shell | None = None
-        self.has_turn = False
-        self.sleeps = False
-        with (
-            mock.patch.object(inbox_module, "make_waker", self._make_waker),
-            mock.patch.object(zmq, "Poller", self._make_poller),
-        ):
-            super().__init__()
 
-    def _make_waker(self) -> SimWaker:
-        self.waker = SimWaker(self)
-        return self.waker
+    def read_from(self, socket: Any, reader: Reader) -> None:
+        """Let the socket signal this inbox."""
+        super().read_from(socket, reader)
+        socket.inbox = self
 
-    def _make_poller(self) -> SimPoller:
-        self.poller = SimPoller(self)
-        return self.poller
+    def stop_reading(self, socket: Any) -> None:
+        """Let it do so no more."""
+        super().stop_reading(socket)
+        socket.inbox = None
 
-    def get(self) -> Envelope:
-        """Return the batch of this turn; the next call ends the turn."""
-        if self.actor is not None and self.actor.actor_stopped.is_set():
-            return super().get()
-        if not self.has_turn and self._has_more():
-            raise Asleep(0)
-        if self.sleeps:
-            self.sleeps = self._asleep = False  # as the inbox itself does after sleeping
-        envelope = super().get()
-        cause = getattr(getattr(envelope, "error", None), "__cause__", None)
-        if isinstance(cause, Asleep):
-            raise cause
-        self.has_turn = False
-        return envelope
-
-    def call_regularly(self, look: Callable[[], int]) -> None:
+    def call_regularly(self, function: Callable[[], int]) -> None:
         """Ignore the callback: these connections have no kernel to ask."""
-
-    def _has_more(self) -> bool:
-        """Return whether the actor has work, and so would not sleep."""
-        if not self.empty() or self.waker.rung or any(socket.arrived for socket in self.poller.sockets):
-            return True
-        return self.wake_at_ms is not None and self.wake_at_ms <= self.node.now_ms
 
     def put(self, envelope: Envelope, /) -> None:
         """Let the world deliver a message between actors; a stop request arrives at once."""
@@ -304,9 +209,13 @@ class SimInbox(Inbox):
         """Do what the production inbox does."""
         super().put(envelope)
 
-    def wake(self, after_us: int) -> None:
+    def wake(self, after_us: int | None = None) -> None:
         """Plan the actor's next turn."""
-        self.node.plan_turn(self.role, self.node.world.now_us + after_us)
+        world = self.node.world
+        self.node.plan_turn(self.role, world.now_us + (world.options.hop_us if after_us is None else after_us))
+
+    def sockets_changed(self) -> None:
+        """Do nothing: each socket knows its inbox."""
 
 
 class SimFuture(pykka.ThreadingFuture[Any]):
@@ -373,7 +282,6 @@ def simulated(world: "ShellWorld") -> Iterator[None]:
         patch(clock_module, "awake_ns", clock.monotonic_ns)
         patch(directory_module, "secrets", SimpleNamespace(randbelow=world.rng.randrange))
         patch(node_module, "threading", threads)
-        patch(shell_module, "mark_own_thread", lambda: None)  # all roles run in the thread of the test
         patch(learner_module, "FeedGuard", mock.Mock())  # it would start a thread
         patch(sockets_module, "look_up", lambda endpoint: [])
         patch(node_module, "make_context", lambda credentials=None: SimContext(world.running))

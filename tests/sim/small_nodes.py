@@ -96,8 +96,11 @@ class Fire:
 
 # --- keys ------------------------------------------------------------------------------------------------------------
 
-COUNTED = frozenset({"batches", "batched_commands", "_abstention", "_unsaved_bytes", "_reports"})
-"""What decides nothing here: figures for operators, or far below their limit, and answers that are not delivered."""
+COUNTED = frozenset({"batches", "batched_commands", "_abstention", "_unsaved_bytes", "_reports", "_voters", "_fan_out"})
+"""What decides nothing here: figures for operators, or far below their limit, and answers that are not delivered.
+
+No learner hears that its node leads, so leaders send each `Accept` to all at once. The network may delay any of
+them."""
 
 
 def freeze(value: Any) -> Hashable:

@@ -59,6 +59,11 @@ SOMETIMES: Final = (
     "a lease lost with its cluster",
     "a lease believed in too long by a slewed clock",
     "a change of members",
+    "a change of members refused",
+    "an endpoint taken over by a new node",
+    "a second cluster that gave way",
+    "an address repaired",
+    "a lost directory repaired",
 )
 """All of them; a large swarm that misses one fails."""
 
@@ -97,10 +102,6 @@ RARE: Final = (
     "an older holder kept out by its token",
 )
 """Reached by only 2 to 7 of 2,000 worlds, so no swarm must reach them; `lessor sim --json` counts them, too."""
-
-
-IN_SHELLS: Final = ("an endpoint taken over by a new node",)
-"""Reached only by worlds of production nodes, where a test requires it."""
 
 
 def never(marks: Counter[str]) -> list[str]:

@@ -11,6 +11,7 @@ from multiprocessing.pool import AsyncResult
 from typing import Any
 
 from . import (  # noqa: F401 - they register their mutants
+    careless_mutants,
     clock_mutants,
     event_mutants,
     hostile_mutants,
@@ -31,7 +32,7 @@ from .world import World
 COLLECT_EVERY = 20
 """Worlds between two garbage collections: a world is full of reference cycles and is discarded as a whole."""
 
-PLAIN = {"replaced": 0, "slewed": 0, "uneven": 0, "any_order": 0}
+PLAIN = dict.fromkeys("replaced slewed uneven any_order members careless hurried longer_ms held_up".split(), 0)
 """Options that are off while looking for a known bug, unless the bug needs them."""
 
 

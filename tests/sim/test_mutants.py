@@ -1,5 +1,7 @@
 """Each mutant is caught by its own checker, and without it by no other checker of the same promise."""
 
+import os
+
 import pytest
 
 from .checkers.base import Checker
@@ -13,6 +15,9 @@ pytestmark = pytest.mark.mutants
 
 FIRST_SEED = 1
 
+EVERY = int(os.environ.get("LESSOR_MUTANTS_EVERY", "1"))
+"""Search for only one mutant in so many: all of them take more time than CI has."""
+
 
 def first_caught(mutant: Mutant) -> Verdict | None:
     """Return the first world in which the mutant's own checker, alone, reports it."""
@@ -23,8 +28,13 @@ def first_caught(mutant: Mutant) -> Verdict | None:
     return None
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", list(MUTANTS))
+def test_a_mutant_fits_the_present_code(name: str) -> None:
+    assert run_seed(FIRST_SEED, (), name).seed == FIRST_SEED
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("name", list(MUTANTS)[::EVERY])
 def test_only_its_own_checker_catches_a_mutant_under_its_promise(name: str) -> None:
     mutant = MUTANTS[name]
     caught = first_caught(mutant)
@@ -55,7 +65,7 @@ def test_checks_without_a_promise_can_fail(name: str, checkers: tuple[type[Check
 
 
 def test_every_checker_has_a_mutant_or_fails_above() -> None:
-    assert {*ALL} - {mutant.checker for mutant in MUTANTS.values()} == {Linearizable, Stops}
+    assert {*ALL} - {mutant.checker for mutant in MUTANTS.values()} == {Linearizable}
 
 
 def test_additional_checkers_of_a_mutant_belong_to_the_same_promise() -> None:

@@ -3,6 +3,7 @@
 from pathlib import Path
 
 from . import (  # noqa: F401 - they register their mutants
+    careless_mutants,
     clock_mutants,
     event_mutants,
     hostile_mutants,

@@ -21,7 +21,7 @@ def log(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The logs of a few wide worlds, one file each."""
     directory = tmp_path_factory.mktemp("logs")
     for seed in (3, 4, 5):
-        world = World(seed, changes=BUSY | {"wide": seed})
+        world = World(seed, changes=BUSY | {"wide": seed, "careless": 0})
         world.run()
         chosen = world.referee.chosen
         entries = [chosen[slot] for slot in range(1, world.referee.state.applied_upto + 1)]

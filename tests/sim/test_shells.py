@@ -80,12 +80,13 @@ def test_crashes_around_commits_lose_nothing() -> None:  # P1, P2
 
 def test_nodes_join_and_go_while_everything_else_fails() -> None:  # P1
     figures = Figures()
-    changes = CHANGING_MEMBERS | {"duration_ms": 700}
     for seed in range(1, 40):
+        # after ten worlds of any kind, those in which a replacement has the time to finish
+        changes = CHANGING_MEMBERS | {"duration_ms": 700} | ({"nodes": 3, "longer_ms": 2500} if seed > 10 else {})
         verdict = shells_swarm.run_seed(seed, changes=changes)
         assert not verdict.failure, f"{verdict.failure}\nreproduce: {shells_swarm.command(seed, changes)}"
         figures.add(verdict)
-        if figures.marks["an endpoint taken over by a new node"] and figures.worlds >= 5:
+        if figures.marks["an endpoint taken over by a new node"] and figures.worlds >= 10:
             return
     raise AssertionError("no world has replaced a node by one at the same endpoint")
 

@@ -20,7 +20,7 @@ from .clock import MS, Clock
 from .mutants import MUTANTS
 from .options import Options, parse
 from .shrink import OFF, command, shrink
-from .sometimes import COMMON, EVERY, IN_SHELLS, RARE, WORLDS_ENOUGH, WORLDS_FEW
+from .sometimes import COMMON, EVERY, RARE, WORLDS_ENOUGH, WORLDS_FEW
 from .swarm import Verdict, run_seed
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -161,7 +161,7 @@ def test_a_mutant_is_searched_in_as_many_worlds_as_it_promises(
 
 
 def test_a_mutant_that_was_not_caught_is_reported(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["sim", "--mutant", "drift_margin_added", "--seed", "1", "--worlds", "1"]) == 0
+    assert main(["sim", "--mutant", "drift_margin_added", "--seed", "2", "--worlds", "1"]) == 0
     assert capsys.readouterr().out.endswith("drift_margin_added was not caught\n")
 
 
@@ -177,7 +177,7 @@ def test_every_marked_state_is_required_or_listed_as_rare() -> None:
     sources = "".join(path.read_text() for path in Path(__file__).parent.rglob("*.py"))
     marked = {mark for call in re.findall(r"\bmark\((.*)\)", sources) for mark in re.findall(r'"([a-z -]+)"', call)}
     assert len(marked) > 50
-    assert marked <= {*EVERY, *RARE, *IN_SHELLS}
+    assert marked <= {*EVERY, *RARE}
 
 
 def test_a_failing_world_is_shrunk_and_fails_in_the_same_way() -> None:

@@ -36,13 +36,10 @@ def intrude(client: "SimClient", session: int) -> None:
     request = Request(session, number, acked_below, _operation(client), proof)
     # over a separate connection without a reader, so that the answer does not reach the client
     world.last_connection += 1
-    node, stranger = (
-        world.member_changes.at(world.node_at[client.protocol.target])[0],
-        Connection(b"%d" % world.last_connection),
-    )
-    world.network.send(
-        client.number, node.number, node.arrive_from_client, node.life, stranger, encode_packet([request])
-    )
+    node, stranger = world.hosts.get(client.protocol.target), Connection(b"%d" % world.last_connection)
+    if node is not None and not node.stray:
+        frame = encode_packet([request])
+        world.network.send(client.number, node.number, node.arrive_from_client, node.life, stranger, frame)
 
 
 def come_too_late(world: "World", before: SessionTicket) -> AttachSession | None:

@@ -53,14 +53,21 @@ from .wide_application import WideApplication
 LIVELY: Final[dict[str, Any]] = {"duration_ms": 4000, "think_ms": 60, "clients": 4}
 """Busy worlds: these bugs need several things at the same time."""
 
+WRITING: Final[dict[str, Any]] = (
+    LIVELY
+    | {"wide": 429, "nodes": 1, "clients": 2, "duration_ms": 3000, "hold_ms": 800, "limits": ()}
+    | {"fault_every_ms": 0, "loss": 0, "slow": 0, "one_faulty": 0, "older_copy": 0}
+)
+"""Calm worlds whose programs write and erase registers more often than any others."""
+
 
 def _mutant(
-    what: str, checker: type[Checker], worlds: int, *also: type[Checker]
+    what: str, checker: type[Checker], worlds: int, *also: type[Checker], changes: dict[str, Any] = LIVELY
 ) -> Callable[[Callable[[], Iterator[None]]], Callable[[], Iterator[None]]]:
     def register(patch: Callable[[], Iterator[None]]) -> Callable[[], Iterator[None]]:
         name = patch.__name__.strip("_")
         patched = contextmanager(patch)
-        MUTANTS[name] = Mutant(name, what, checker, worlds, patched, wide=True, changes=LIVELY, also=also)
+        MUTANTS[name] = Mutant(name, what, checker, worlds, patched, wide=True, changes=changes, also=also)
         return patch
 
     return register
@@ -380,7 +387,7 @@ def _written_by_a_reader() -> Iterator[None]:
         yield
 
 
-@_mutant("the versions of a register start again after it was erased", WideRegisters, 600)
+@_mutant("the versions of a register start again after it was erased", WideRegisters, 40, changes=WRITING)
 def _version_begins_anew() -> Iterator[None]:
     def make(original: Any) -> Any:
         def put(self: Registers, operation: Any) -> Any:

@@ -20,20 +20,23 @@ from lessor.core.wire.messages import Accept, Vote, WriteVote
 
 from .any_order import AnyOrder
 from .application import Application
+from .careless import CarelessOperator
 from .checkers.base import Checker, Hooks, Violated
 from .client import SimClient
 from .clock import MS
 from .damage import Damage
+from .failover import kill_leader_with_waiters
 from .faults import Faults
 from .history import History
 from .ledger import Ledger
-from .member_changes import MemberChanges
+from .member_changes import HURRIED, MemberChanges
 from .network import Network
-from .node import Node, endpoint
+from .node import HOSTS, Node, endpoint
 from .older_copy import OlderCopy
 from .one_faulty import PATIENCE_MS, MachineFault, OneFaulty
 from .options import OF_A_NODE, Options
 from .reading import read, reading_once
+from .repair import Repair
 from .replacement import ANOTHER, Replacement
 from .slewing import run_with_slewed_clocks
 from .sometimes import Observer
@@ -68,7 +71,7 @@ class Referee(Checker):
                 vote = write.vote
                 voters = self.voters.setdefault((vote.slot, vote.ballot), {})
                 members = self.world.member_changes.epochs[vote.ballot.epoch]
-                if (node.number, node.incarnation) not in members:
+                if node not in members:
                     continue  # nobody may count it
                 voters[node.number] = None
                 if len(voters) >= quorum(len(members)):
@@ -128,12 +131,18 @@ class World:
         observers = (Observer, WideObserver) if self.options.wide else (Observer,)
         looking = [kind for kind in checkers if kind.wide in (None, bool(self.options.wide))]
         self.judge_by([kind(self) for kind in (Referee, Ledger, *observers, *looking)])
-        self.node_at = {endpoint(number): number for number in range(1, limits.NODES_MAX + 1)}
-        self.nodes = {member: Node(self, member) for member in self.members}
+        self.made: list[Node] = []
+        self.last_host = 0
+        founders, joined = {member: endpoint(member) for member in self.members}, bool(self.options.founding)
+        self.nodes = {member: self.new_node(member, founders, joined=joined) for member in self.members}
+        """The members, according to the latest slot that any node has applied."""
+        self.hosts = {node.endpoint: node for node in self.nodes.values()}
+        """Which node runs at each endpoint, or is restarted there if it is down."""
         self.clients: list[SimClient] = []
         self.faults = Faults(self)
         self.older_copy = OlderCopy(self)
         self.member_changes = MemberChanges(self)
+        self.careless = CarelessOperator(self)
 
     def judge_by(self, judges: "list[Checker]") -> None:
         """Let these follow the log from now on: the referee, the ledger, then the checkers that use them."""
@@ -155,25 +164,32 @@ class World:
             small.pop("SESSIONS_MAX", None)  # the operator needs one when the world heals
         if self.options.replaced == ANOTHER:
             small.pop("CONNECTIONS_TRACKED_MAX", None)  # each client must have learned the identity of its cluster
+        if self.options.hurried:
+            small |= HURRIED
         with small_limits(small), reading_once():
+            self.careless.begin()
             for node in self.nodes.values():
                 if self.random() < 0.9:
-                    node.start()
+                    self._start_if_down(node, node.life)
                 else:
-                    self.at(int(self.random() * 1000 * MS), self._start_if_down, node, 0)
+                    self.at(int(self.random() * 1000 * MS), self._start_if_down, node, node.life)
             self.clients = [SimClient(self, FIRST_CLIENT + place) for place in range(self.options.clients)]
             self.faults.begin()
             self.older_copy.begin()
             self.member_changes.begin()
-            self.run_until(self.options.duration_ms * MS)
+            self.run_until((self.options.duration_ms + self.options.longer_ms) * MS)
             if self.options.one_faulty:
                 OneFaulty(self).run(self.machine_fault)
+                self.mend()
+                kill_leader_with_waiters(self)
             if self.options.replaced:
                 self.replacement.run()
             if self.options.slewed:
                 run_with_slewed_clocks(self)
             if self.options.any_order:
                 AnyOrder(self).run()
+            if self.options.careless:
+                Repair(self).run()
             self._heal()
             for checker in self.hooks.finished:
                 checker.finished()
@@ -213,11 +229,10 @@ class World:
         if self.trace is not None:
             self.trace.append(f"{self.now_us / 1000:10.3f} -- healed")
         self.network.heal()
-        for node in (*self.nodes.values(), *self.member_changes.former):
+        for node in self.made:
             node.slow_disk_until_us = node.full_until_us = 0
             node.disk.failing = False
-            if not node.up:
-                node.start()
+            self._start_if_down(node, node.life)
         for client in self.clients:
             if not client.alive:
                 client.start_again()
@@ -225,7 +240,7 @@ class World:
     def _heal(self) -> None:
         """End the faults, close every client, and check that the world converges."""
         self.mend()
-        self.member_changes.tell_clients()
+        self.member_changes.finish()
         self.older_copy.put_back()
         for client in self.clients:
             client.app.wind_down()
@@ -276,6 +291,44 @@ class World:
 
     # --- nodes -------------------------------------------------------------------------------------------------------
 
+    def new_node(self, number: int, endpoints: dict[int, str], *, joined: bool) -> Node:
+        """Return a node with an empty directory. It runs once it has a seat."""
+        self.made.append(Node(self, number, endpoints, joined=joined))
+        return self.made[-1]
+
+    def new_endpoint(self, number: int) -> str:
+        """Return the endpoint of a new machine for the node with this number."""
+        self.last_host += HOSTS
+        return endpoint(self.last_host + number)
+
+    def endpoints(self) -> dict[int, str]:
+        """Return where the members listen: the correct `--cluster`."""
+        return {number: node.endpoint for number, node in self.nodes.items()}
+
+    def seat(self, node: Node) -> None:
+        """Start a node at its endpoint, in place of any other."""
+        there = self.hosts.get(node.endpoint)
+        if there is not None and there is not node:
+            self.unseat(there)
+        self.hosts[node.endpoint] = node
+        self._start_if_down(node, node.life)
+
+    def unseat(self, node: Node) -> None:
+        """Kill a node, and do not restart it."""
+        if self.hosts.get(node.endpoint) is node:
+            del self.hosts[node.endpoint]
+        if node.up:
+            node.crash()
+
+    def gave_way(self, node: Node) -> None:
+        """A node has heard from an older cluster that knows its number with another directory."""
+        for checker in self.hooks.gave_way:
+            checker.gave_way(node)
+        if node.stray:
+            self.mark("a second cluster that gave way")
+        node.ended = True
+        node.crash()
+
     def commit_us(self) -> int:
         """Return the duration of a commit."""
         options = self.options
@@ -298,7 +351,7 @@ class World:
                 self.at(self.now_us + self.options.latency_us, other.lose_peer, node.number)
         for client, target in list(self.connections.values()):
             link = client.links.get(target)
-            if link is not None and link.node == node.number and self.network.reachable(client.number, node.number):
+            if link is not None and link.node is node and self.network.reachable(client.number, node.number):
                 self.at(self.now_us + self.options.latency_us, client.broken, link.connection)
 
     def restart_later(self, node: Node) -> None:
@@ -307,7 +360,7 @@ class World:
         self.at(self.now_us + after_us, self._start_if_down, node, node.life)
 
     def _start_if_down(self, node: Node, life: int) -> None:
-        if not node.up and node.life == life and node in self.member_changes.at(node.number):
+        if not node.up and node.life == life and not node.ended and self.hosts.get(node.endpoint) is node:
             node.start()
 
     def stopped_itself(self, node: Node, role: Role, error: Exception) -> None:
@@ -331,6 +384,8 @@ class World:
 
     def applied(self, node: Node, vote: Vote) -> None:
         """A node has applied a slot; the first time, so does the referee."""
+        if node.stray:
+            return
         referee, slot = self.referee, vote.slot
         for checker in self.hooks.applied:
             checker.applied(node, slot, vote.entry)
@@ -339,7 +394,7 @@ class World:
         entry = read(vote.entry)
         referee.applied_us.append(self.now_us)
         outcome = referee.state.apply(slot, entry)
-        if isinstance(entry, Members):
+        if isinstance(entry, Members) and entry.epoch == referee.state.header.members.epoch:
             self.member_changes.changed(entry)
         if isinstance(entry, Batch) and entry.term != referee.state.header.term:
             self.mark("a straggler found and discarded")
@@ -368,6 +423,8 @@ class World:
             self.network.send(node.number, client.number, client.arrive, connection, target, frame)
             if self.damages():
                 self.network.send(node.number, client.number, self.damage.to_client, client, connection, target, frame)
+        elif connection in self.member_changes.running:
+            self.member_changes.answered(connection, frame)
 
     def refuse_connection(self, connection: Connection) -> None:
         """Reset a connection that the node does not know."""

@@ -39,7 +39,7 @@ class ModelJournal:
     votes: dict[int, Vote] = field(default_factory=dict)
     truncated_upto: int = 0
     watermark: tuple[Ballot, int] = (NO_BALLOT, 0)
-    heard: tuple[tuple[int, JournalMark], ...] = ()
+    heard: tuple[tuple[tuple[int, int], JournalMark], ...] = ()
 
     def commit(self, writes: Sequence[JournalWrite]) -> None:
         for write in writes:
@@ -77,7 +77,10 @@ def journal_writes(chance: random.Random) -> Iterator[list[JournalWrite]]:
                 truncated = chance.randint(truncated, slot)
                 writes.append(Truncate(truncated))
             elif what < 0.27:
-                marks = [(node, JournalMark(chance.randint(1, 9), chance.getrandbits(40))) for node in (2, 3)]
+                marks = [
+                    ((node, 11 * (node - 2)), JournalMark(chance.randint(1, 9), chance.getrandbits(40)))
+                    for node in (2, 3)
+                ]
                 writes.append(WriteHeard(tuple(marks)))
             elif what < 0.35 and slot > truncated:
                 writes.append(vote(chance.randint(truncated + 1, slot), ballot, some_bytes(chance)))

@@ -157,12 +157,12 @@ def test_damaged_lease_tables_are_detected(tmp_path: Path, chance: random.Random
 def test_a_damaged_roster_is_detected(tmp_path: Path, chance: random.Random, damage: Damage) -> None:
     with DataDirectory(tmp_path / "data", ALICE) as directory:
         incarnation = directory.incarnation
-        directory.check_peer(2, 5)
+        directory.record(2, 5)
     noticed: list[str] = []
     for path, what in damaged_copies(tmp_path / "data", tmp_path / "copy", "node.db", chance, damage, noticed):
         try:
             with DataDirectory(path, ALICE) as directory:
-                assert (directory.incarnation, directory.known_incarnation(2)) == (incarnation, 5), what
+                assert (directory.incarnation, directory.roster.get(2)) == (incarnation, 5), what
         except Corrupt:
             noticed.append(what)
 

@@ -10,17 +10,18 @@ import stat
 import threading
 from dataclasses import replace
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 from lessor.core.errors import Corrupt, ForeignDatabase
 from lessor.core.wire.encoding import INT_MAX
-from lessor.core.wire.entries import Voter
 from lessor.storage.database import Schema
 from lessor.storage.directory import SCHEMA as NODE
 from lessor.storage.directory import DataDirectory, Identity
 from lessor.storage.failures import StorageFailed, StorageForbidden, unusable
 from lessor.storage.journal import SCHEMA as JOURNAL
+from lessor.storage.journal import Journal
 from lessor.storage.lease_tables import SCHEMA as LEASES
 from lessor.storage.migrations import expected_shape
 
@@ -56,11 +57,9 @@ def made(path: Path, identity: Identity = ALICE) -> Path:
 def test_a_directory_is_created_once_and_keeps_its_incarnation(tmp_path: Path) -> None:
     path = tmp_path / "some" / "new" / "place"
     with DataDirectory(path, ALICE) as directory:
-        assert directory.fresh
         incarnation = directory.incarnation
         assert 0 < incarnation <= INT_MAX
     with DataDirectory(str(path), ALICE) as directory:
-        assert not directory.fresh
         assert directory.incarnation == incarnation
     with DataDirectory(tmp_path / "other", ALICE) as directory:
         assert directory.incarnation != incarnation
@@ -80,8 +79,11 @@ def test_a_first_opening_killed_at_any_line_can_be_repeated(tmp_path: Path, seed
     assert outcomes[-1][1] == "0", err
     taken_up = 0
     for lines, _ in outcomes:
-        with DataDirectory(tmp_path / lines, ALICE) as directory:
-            taken_up += directory.fresh
+        with (
+            mock.patch.object(Journal, "create", wraps=Journal.create) as create,
+            DataDirectory(tmp_path / lines, ALICE) as directory,
+        ):
+            taken_up += create.called
             with directory.open_journal() as journal, directory.open_lease_tables() as tables:
                 journal.commit([vote(1)])
                 assert len(journal.load().votes) == 1
@@ -159,7 +161,7 @@ def test_a_directory_with_another_identity_is_refused(tmp_path: Path, identity: 
     with pytest.raises(ForeignDatabase, match=rf"node\.db {said}:.* give --data another directory"):
         DataDirectory(path, identity)
     with DataDirectory(path, ALICE) as directory:  # the refusal changed nothing
-        assert not directory.fresh
+        assert directory.identity == ALICE
 
 
 def test_the_order_of_the_members_does_not_matter(tmp_path: Path) -> None:
@@ -284,45 +286,29 @@ def test_unknown_tables_are_refused(tmp_path: Path, name: str) -> None:
 # --- the roster ------------------------------------------------------------------------------------------------------
 
 
-def test_a_peer_keeps_its_first_known_incarnation(tmp_path: Path) -> None:
-    """A peer that lost its directory comes back with a new incarnation, and is refused."""
+def test_a_peer_keeps_its_first_recorded_incarnation(tmp_path: Path) -> None:
     with DataDirectory(tmp_path / "data", ALICE) as directory:
-        assert directory.known_incarnation(2) is None
-        assert directory.check_peer(2, 77)
-        assert directory.check_peer(2, 77)
-        assert not directory.check_peer(2, 78)
-        assert directory.known_incarnation(2) == 77
+        assert directory.roster == {1: directory.incarnation}
+        directory.record(2, 77)
+        directory.record(2, 78)
+        assert directory.roster[2] == 77
     with DataDirectory(tmp_path / "data", ALICE) as directory:
-        assert directory.known_incarnation(2) == 77
-        assert not directory.check_peer(2, 78)
-        assert directory.check_peer(2, 77)
-        assert directory.check_peer(3, INT_MAX)
-
-
-def test_a_node_knows_its_own_incarnation(directory: DataDirectory) -> None:
-    assert directory.known_incarnation(1) == directory.incarnation
-    assert directory.check_peer(1, directory.incarnation)
-    assert not directory.check_peer(1, directory.incarnation ^ 1)
-
-
-@pytest.mark.parametrize(("node", "incarnation"), [(4, 1), (0, 1), (-1, 1), (2**70, 1), (2, 0), (2, -1), (2, 2**63)])
-def test_a_node_that_is_not_a_member_is_refused(directory: DataDirectory, node: int, incarnation: int) -> None:
-    """P11: data from the network can neither fill the roster nor stop the node."""
-    assert not directory.check_peer(node, incarnation)
-    assert directory.known_incarnation(node) is None
+        directory.record(2, 78)
+        directory.record(3, INT_MAX)
+        assert directory.roster == {1: directory.incarnation, 2: 77, 3: INT_MAX}
 
 
 def test_the_incarnation_of_a_new_peer_is_durable_before_it_is_accepted(directory: DataDirectory) -> None:
     """P2."""
     statements: list[str] = []
     directory._database.connection.set_trace_callback(statements.append)
-    assert directory.check_peer(2, 5)
+    directory.record(2, 5)
     words = [re.split(r"\W", statement)[0] for statement in statements]
     assert words == ["BEGIN", "INSERT", "SELECT", "INSERT", "COMMIT"]
     assert directory._database.connection.execute("PRAGMA synchronous").fetchone() == (2,)
     statements.clear()
-    assert directory.check_peer(2, 5)
-    assert statements == []  # this runs for each packet
+    directory.record(2, 5)
+    assert statements == []
 
 
 def test_threads_that_check_a_new_peer_at_the_same_time_agree_on_its_incarnation(
@@ -334,7 +320,8 @@ def test_threads_that_check_a_new_peer_at_the_same_time_agree_on_its_incarnation
 
     def meet(incarnation: int) -> None:
         barrier.wait()
-        if directory.check_peer(2, incarnation):
+        directory.record(2, incarnation)
+        if directory.roster[2] == incarnation:
             believed.append(incarnation)
 
     threads = [threading.Thread(target=meet, args=(incarnation,)) for incarnation in incarnations]
@@ -342,7 +329,7 @@ def test_threads_that_check_a_new_peer_at_the_same_time_agree_on_its_incarnation
         thread.start()
     for thread in threads:
         thread.join()
-    assert believed == [directory.known_incarnation(2)]
+    assert believed == [directory.roster[2]]
 
 
 def test_databases_can_be_used_by_other_threads_than_the_directory(
@@ -382,39 +369,32 @@ def test_p2_a_directory_removed_while_its_node_runs_is_detected(tmp_path: Path) 
 # --- members that change ---------------------------------------------------------------------------------------------
 
 
-def test_after_a_change_only_the_incarnation_in_the_log_is_accepted(tmp_path: Path) -> None:
-    """The disk that was lost never speaks again, also after a restart."""
-    others = [node for node in ALICE.members if node != ALICE.node]
-    replaced, kept = others[0], others[1]
-    voters = [Voter(ALICE.node, "tcp://a:1"), Voter(replaced, "tcp://b:1", 77, 1), Voter(kept, "tcp://c:1")]
-    with DataDirectory(tmp_path, ALICE) as directory:
-        assert directory.check_peer(replaced, 55)
-        assert directory.check_peer(kept, 66)
-        directory.admit(voters)
-        assert not directory.check_peer(replaced, 55)
-    with DataDirectory(tmp_path, ALICE) as directory:
-        assert [directory.check_peer(replaced, met) for met in (55, 77)] == [False, True]
-        assert directory.check_peer(kept, 66), "a founder keeps its incarnation"
-        assert not directory.joined_as
-
-
 def test_after_a_change_the_command_line_may_name_other_members(tmp_path: Path) -> None:
     fewer = replace(ALICE, members=ALICE.members[:2])
     made(tmp_path)
     with pytest.raises(ForeignDatabase, match="start the node with its original members"):
         DataDirectory(tmp_path, fewer)
     with DataDirectory(tmp_path, ALICE) as directory:
-        directory.admit([Voter(node, "tcp://a:1") for node in fewer.members])
+        directory.release_members()
     with DataDirectory(tmp_path, fewer) as directory:
-        assert not directory.fresh
+        assert not directory.joined
 
 
 def test_a_directory_that_joined_a_cluster_remembers_it(tmp_path: Path) -> None:
     with DataDirectory(tmp_path, ALICE, joins=True) as directory:
-        joined_as = directory.joined_as
-        assert joined_as == directory.incarnation
-        directory.admit([Voter(ALICE.node, "tcp://a:1", joined_as, 1)])
+        directory.release_members()
     with DataDirectory(tmp_path, replace(ALICE, members=(ALICE.node,))) as directory:
-        assert directory.joined_as == joined_as
+        assert directory.joined
     with DataDirectory(made(tmp_path / "founder"), ALICE, joins=True) as directory:
-        assert not directory.joined_as, "--join counts only for an empty directory"
+        assert not directory.joined, "--join counts only for an empty directory"
+
+
+@pytest.mark.parametrize("joins", [False, True])
+@pytest.mark.parametrize("below", ["node1", "new/node1"])
+def test_no_new_directory_is_made_above_the_files_of_a_node(tmp_path: Path, below: str, *, joins: bool) -> None:
+    """As after `cp -r new/node1 DATA`. The node would grant tokens from 1 beside the restored state (P5)."""
+    made(tmp_path / below)
+    before = sorted(tmp_path.iterdir())
+    with pytest.raises(ForeignDatabase, match=f"{below} has the files of a node: give --data that directory"):
+        DataDirectory(tmp_path, ALICE, joins=joins)
+    assert sorted(tmp_path.iterdir()) == before

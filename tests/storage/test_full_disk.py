@@ -64,11 +64,11 @@ def test_lease_tables_on_a_full_disk_keep_the_last_save(directory: DataDirectory
 def test_a_new_peer_that_cannot_be_stored_is_not_accepted(directory: DataDirectory) -> None:
     directory._database.connection.execute("PRAGMA query_only = ON").fetchone()
     with pytest.raises(StorageFailed, match=r"cannot write to .*node\.db: .* \(SQLITE_READONLY\); let the node's user"):
-        directory.check_peer(2, 5)
+        directory.record(2, 5)
     directory._database.connection.execute("PRAGMA query_only = OFF").fetchone()
-    assert directory.known_incarnation(2) is None
+    assert directory.roster.get(2) is None
     with pytest.raises(StorageFailed, match=r"node\.db"):
-        directory.check_peer(3, 5)
+        directory.record(3, 5)
 
 
 def test_a_journal_that_cannot_grow_keeps_its_acknowledged_writes(tmp_path: Path) -> None:

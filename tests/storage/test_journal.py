@@ -49,7 +49,7 @@ def test_a_journal_counts_its_commits_after_its_first_life_is_recorded(directory
         assert journal._database.upgraded
         assert journal.mark == JournalMark(7, 1)
         journal.commit([vote(3, Ballot(1, 1))])
-        heard = ((2, JournalMark(5, 6)), (3, JournalMark(LARGEST, LARGEST)))
+        heard = (((2, 0), JournalMark(5, 6)), ((3, LARGEST), JournalMark(LARGEST, LARGEST)))
         journal.commit([WriteHeard(heard)])
         assert journal.mark == JournalMark(7, 3)
     with directory.open_journal() as journal:

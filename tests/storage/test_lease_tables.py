@@ -17,7 +17,7 @@ from lessor.core.state.records import RECORD_KINDS, StateHeader
 from lessor.core.wire.commands import Claim, Command, OpenSession, Release
 from lessor.core.wire.encoding import encode
 from lessor.core.wire.entries import Batch, Entry, Lead, Members, Voter
-from lessor.core.wire.resources import Resource
+from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimStatus
 from lessor.storage import lease_tables
 from lessor.storage.directory import DataDirectory
@@ -70,6 +70,22 @@ def test_a_snapshot_of_a_newer_state_version_upgrades_the_tables(directory: Data
         members = Members(2, (Voter(1, "tcp://a:1"), Voter(3, "tcp://c:1", 99, 2)))
         state = LeaseState(StateHeader(version=3, cluster=5, members=members))
         tables.replace(state)
+    assert load(directory).snapshot() == state.snapshot()
+
+
+@on_each_store
+def test_tables_of_version_3_stay_as_they_are_until_byte_quotas_are_in_force(directory: DataDirectory) -> None:
+    with directory.open_lease_tables() as tables:
+        state = tables.load()
+        replay(state, Tale(3).whole(40))
+        state.header.version, state.header.cluster = 3, 5
+        tables.save(state)
+    with directory.open_lease_tables() as tables:
+        state = tables.load()
+        assert tables._database.waiting == "m006_byte_quotas"
+        state.header.version = 4
+        tables.save(state)
+        assert tables._database.waiting is None
     assert load(directory).snapshot() == state.snapshot()
 
 
@@ -159,6 +175,22 @@ def test_a_state_saved_in_slices_is_consistent(directory: DataDirectory, chance:
                     assert load(directory).snapshot() == saved
         assert load(directory).snapshot() == saved
     assert changed_again, "some changed after they were written"
+
+
+@on_each_store
+def test_a_row_whose_deletion_was_rolled_back_is_deleted_again(directory: DataDirectory) -> None:
+    claim = Claim("default", (Resource(("job",)),), "alice", b"", 9_000, 0, detached=False)
+    opening = Command(1, 0, 0, 0, OpenSession(bytes(16), 60_000, ""))
+    term = Ballot(1, 2)
+    with directory.open_lease_tables() as tables:
+        state = tables.load()
+        replay(state, [Lead(term), Batch(term, 0, (encode(opening), encode(Command(2, 1, 1, 0, claim))))])
+        tables.save(state)
+        replay(state, [Batch(term, 0, (encode(Command(3, 1, 2, 0, Release(1))),))])
+        tables.save_some(state, 10)
+        state.header.version, state.header.cluster = 2, 2**60  # adds columns, outside the transaction
+        tables.save(state)
+        assert (state.held, load(directory).snapshot()) == (0, state.snapshot())
 
 
 @pytest.mark.parametrize("then", ["save", "replace", "load"])
@@ -278,6 +310,13 @@ def test_only_the_state_of_these_tables_can_be_saved_into_them(directory: DataDi
 
 
 # --- operators -------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("path", [(), ("job",), ('"\\', "\n", "größe", "名")])
+def test_resources_are_stored_as_json(path: tuple[str, ...]) -> None:
+    resources = (Resource(path, Mode.COUNT, 2, 5), Resource(("other",)))
+    expected = [[list(path), int(Mode.COUNT), 2, 5], [["other"], int(Mode.WRITE), 0, 0]]
+    assert lease_tables._resources_to_text(resources) == json.dumps(expected, ensure_ascii=False)
 
 
 def test_an_operator_can_read_who_holds_what_while_the_node_runs(directory: DataDirectory) -> None:

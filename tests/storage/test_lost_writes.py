@@ -163,8 +163,7 @@ def test_p2_a_lost_page_write_in_the_roster_stops_the_node(tmp_path: Path, monke
     former = [file.read_bytes()]
     for node in (1, 2, 3):
         with DataDirectory(path, ALICE) as directory:
-            assert directory.fresh == (node == 1)
-            assert directory.check_peer(node, directory.incarnation)
+            directory.record(node, directory.incarnation)
         former.append(file.read_bytes())
     shutil.copytree(path, tmp_path / "original")
     for before in former[:-1]:

@@ -231,7 +231,7 @@ def test_an_interrupted_first_opening_can_be_repeated(
         with pytest.raises(KeyboardInterrupt):
             opened(path, url)
     with opened(path, url) as directory:
-        assert directory.fresh
+        assert directory.roster == {directory.identity.node: directory.incarnation}
     assert slots(path, url) == []
 
 

@@ -2,9 +2,12 @@
 
 import json
 import os
+import shlex
 import shutil
 import signal
 import subprocess
+import sys
+import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -133,6 +136,31 @@ class Kubernetes:
         assert not check or done.returncode == 0, f"kubectl {' '.join(arguments)}\n{done.stdout}\n{done.stderr}"
         return done.stdout
 
+    def shell(self, script: str, folder: Path, *, check: bool = True) -> subprocess.CompletedProcess[str]:
+        """Run commands in a folder as an operator does, with `kubectl` and `lessor`. The first failure ends them."""
+        prepare = f"export KUBECONFIG={self._home}/access PATH={shlex.quote(str(Path(sys.executable).parent))}:$PATH"
+        command = [*self._enter[:3], "--net", "sh", "-ec", f"{prepare}\n{script}"]
+        done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=3 * SOON_S, check=False)
+        assert not check or done.returncode == 0, f"{script}\n{done.stdout}\n{done.stderr}"
+        return done
+
+    def offer_disk(self, node: str) -> None:
+        """Offer an empty disk of a node to the pods."""
+        folder = Path(tempfile.mkdtemp(prefix="disk", dir=self._home / node))
+        here = {"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}
+        disk = {
+            "apiVersion": "v1",
+            "kind": "PersistentVolume",
+            "metadata": {"generateName": f"{node}-"},
+            "spec": {
+                "capacity": {"storage": "8Gi"},
+                "accessModes": ["ReadWriteOnce"],
+                "local": {"path": f"/run/{node}/{folder.name}"},
+                "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [here]}]}},
+            },
+        }
+        self.kubectl("create", "--filename=-", given=disk)
+
     def processes(self, command: Sequence[str]) -> list[Process]:
         """Return the processes in pods that run a command. All of them exist between the first look and the second."""
         first = self._running(command)
@@ -212,7 +240,7 @@ class Kubernetes:
         assert done.returncode == 0, done.stderr
 
     def _start_node(self, number: int, node: str) -> None:
-        """Start a kubelet and its containerd, and offer a disk to the pods."""
+        """Start a kubelet and its containerd."""
         home = f"/run/{node}"
         group = f"{self._name}-{node}"
         for top in control_groups():
@@ -251,20 +279,6 @@ class Kubernetes:
             f"--hostname-override={node}",
             f"--node-ip={GATEWAY}",
         )
-        (self._home / node / "disk").mkdir()
-        here = {"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}
-        disk = {
-            "apiVersion": "v1",
-            "kind": "PersistentVolume",
-            "metadata": {"name": node},
-            "spec": {
-                "capacity": {"storage": "8Gi"},
-                "accessModes": ["ReadWriteOnce"],
-                "local": {"path": f"{home}/disk"},
-                "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [here]}]}},
-            },
-        }
-        self.kubectl("apply", "--filename=-", given=disk)
 
     def _running(self, command: Sequence[str]) -> list[Process]:
         found = []
@@ -326,8 +340,11 @@ def kubernetes(images: Sequence[str]) -> Iterator[Kubernetes]:
         cluster = Kubernetes(f"lessor-tests-{space.pid}", int(process))
         try:
             cluster.start(images)
+        except BaseException:
+            cluster.print_state()
+            raise
+        else:
             yield cluster
         finally:
-            cluster.print_state()
             space.stdin.close()
             cluster.wait()

@@ -36,6 +36,7 @@ from lessor.core.wire.commands import (
     Operation,
     Pin,
     Ping,
+    PurgeRegisters,
     PutRegister,
     RegisterIs,
     Release,
@@ -63,6 +64,7 @@ from lessor.core.wire.results import (
     KeptAlive,
     NotHeld,
     Pong,
+    Purged,
     Register,
     Released,
     Result,
@@ -260,6 +262,8 @@ class LeaseModel(ClaimsModel):
                 if held is not None:
                     self.end(held, "broken", notify=True, why=reason)
                 return NotHeld() if held is None else Released()
+            case PurgeRegisters():
+                return self.purge(operation)
             case Transact():
                 return self.transact(operation, party)
             case CreateNamespace() | AlterNamespace() | DropNamespace():
@@ -375,6 +379,21 @@ class LeaseModel(ClaimsModel):
         self.registers[place] = (self.revision, operation.token, operation.data)
         return Register(self.revision, operation.token, b"")
 
+    def purge(self, operation: PurgeRegisters) -> Result:
+        """The histories have so few registers that one command reaches all."""
+        top = (operation.namespace, operation.path)
+        version, _, _ = self.registers.get(top, (0, 0, b""))
+        if operation.version not in (ANY_VERSION, version):
+            return VersionDiffers(version)
+        under = [place for place in self.registers if (place[0], place[1][: len(top[1])]) == top]
+        erased = [place for place in under if operation.below or place == top]
+        for place in erased:
+            del self.registers[place]
+            self.done("erased", place)
+        if erased:
+            self.done("registers_purged", top)
+        return Purged(len(erased), 0)
+
     # --- transactions ------------------------------------------------------------------------------------------------
 
     def transact(self, operation: Transact, party: Party) -> Result:
@@ -427,7 +446,10 @@ class LeaseModel(ClaimsModel):
             self.configs[name] = changed(NamespaceConfig(), operation.config)
             self.tell("namespace_created", namespace=name)
             return Done(changed=True)
-        if name not in self.configs:
+        shelves: list[dict[tuple[str, Path], Any]] = [self.pins, self.semaphores, self.registers]
+        used = any(wish.namespace == name for wish in self.wishes)
+        used |= any(place[0] == name for shelf in shelves for place in shelf)
+        if name not in self.configs and not (isinstance(operation, DropNamespace) and used and self.version > 3):
             return failed("no_such_namespace")
         if isinstance(operation, AlterNamespace):
             config = changed(self.configs[name], operation.config)
@@ -438,9 +460,6 @@ class LeaseModel(ClaimsModel):
             self.configs[name] = config
             self.tell("namespace_altered", namespace=name)
             return Done(changed=True)
-        shelves: list[dict[tuple[str, Path], Any]] = [self.pins, self.semaphores, self.registers]
-        used = any(wish.namespace == name for wish in self.wishes)
-        used |= any(place[0] == name for shelf in shelves for place in shelf)
         used |= any(other.namespace == name and other is not party for other in self.parties)
         if used and not operation.force:
             return failed("namespace_in_use")
@@ -451,7 +470,7 @@ class LeaseModel(ClaimsModel):
         for shelf in shelves:
             for place in [place for place in shelf if place[0] == name]:
                 del shelf[place]
-        del self.configs[name]
+        self.configs.pop(name, None)
         self.tell("namespace_dropped", namespace=name)
         return Done(changed=True)
 

@@ -39,6 +39,7 @@ from lessor.core.wire.commands import (
     Operation,
     Pin,
     Ping,
+    PurgeRegisters,
     PutRegister,
     ReadEvents,
     RegisterIs,
@@ -251,6 +252,9 @@ class Tale:
             if dice < 0.6:
                 return ResizeSemaphore(*place, pick((1, 2, 3, 4, 5)))
             return DeleteSemaphore(*place, force=self.chance.random() < 0.5)
+        stored = list(self.state.registers.table.records())
+        if stored and self.can_purge() and self.chance.random() < 0.3:
+            return self.purge(stored[0].namespace, stored[0].path)
         if dice < 0.4:
             return Pin(*place, pick(("e", "f")))
         if dice < 0.6:
@@ -268,9 +272,19 @@ class Tale:
         place = (claim.namespace, claim.resources[0].path) if claim else ("n", ("x",))
         token = claim.token if claim and self.chance.random() < 0.9 else self.token()
         written = [one for one in self.state.registers.table.records() if (one.namespace, one.path) == place]
+        if self.can_purge() and self.chance.random() < 0.1:
+            return self.purge(*place)
         if self.chance.random() < (0.8 if written else 0.2):
             return EraseRegister(*place, token, version)
         return PutRegister(*place, token, version, b"r")
+
+    def can_purge(self) -> bool:
+        return self.state.header.version >= versions.SPACE_IS_RECOVERABLE
+
+    def purge(self, namespace: str, path: tuple[str, ...]) -> Operation:
+        if self.chance.random() < 0.5:
+            return PurgeRegisters(namespace, path[:-1], below=True)
+        return PurgeRegisters(namespace, path, below=False, version=self.chance.choice((1, 2, ANY_VERSION)))
 
     def held_place(self) -> tuple[str, tuple[str, ...]]:
         claims = [claim for claim in self.state.claims.records() if claim.token]

@@ -36,6 +36,7 @@ from lessor.core.wire.commands import (
     Operation,
     Pin,
     Ping,
+    PurgeRegisters,
     PutRegister,
     Release,
     Renew,
@@ -239,6 +240,8 @@ def _tell_the_rest(leases: Leases, ben: int) -> None:
     leases.ask(ben, Pin("n", ("a",), "e"))
     written: Any = leases.ask(ben, PutRegister(*place, held.token, 0, b"kept"))
     leases.ask(ben, EraseRegister(*place, held.token, written.version))
+    leases.ask(ben, PutRegister(*place, held.token, 0, b"again"))
+    leases.ask(ben, PurgeRegisters(*place, below=True))
     leases.ask(ben, Unpin("n", ("a",), "e"))
     carl = leases.session(timeout_ms=60_000)
     leases.ask(0, AttachSession(carl, leases.last_number.to_bytes(16, "big"), 1, 60_000, "again"))
@@ -309,7 +312,7 @@ def check_consistent(state: LeaseState) -> None:
             key: list(numbers) for key, numbers in other._by_key.items()
         }
         assert (mine._by_claim, list(mine._records)) == (other._by_claim, list(other._records))
-        assert (mine._open, mine._closed) == (other._open, other._closed)
+        assert (mine._open, mine.closed_by_namespace) == (other._open, other.closed_by_namespace)
     taken = state.context.size.total_bytes
     assert taken == anew.context.size.total_bytes, "the counted size follows from the records (P1)"
     assert taken + 200 >= len(state.snapshot()), "no snapshot is larger than counted, except for its header (P10)"

@@ -80,12 +80,18 @@ class Watched:
 
     def step(self, message: Any) -> Effects:
         self._note(message)
-        highest, stage = self.core.highest, self.core.stage
+        highest, stage, led_under = self.core.highest, self.core.stage, self.core.ballot
         effects = self.core.step(message)
         assert effects.writes == [], "a proposer has no disk: its own acceptor writes"
         assert self.core.highest >= highest, "the highest ballot decreased"
+        resigns = self.core.stage is not Stage.LEADER and any(isinstance(s.message, Heartbeat) for s in effects.sends)
         for send in effects.sends:
-            self._check(send)
+            if resigns and isinstance(accept := send.message, Accept):  # flushed with its last heartbeat
+                assert (stage, accept.ballot) == (Stage.LEADER, led_under)
+                assert accept.chosen_upto <= self.applied
+                assert self.values[accept.ballot, accept.slot] == accept.entry
+            else:
+                self._check(send)
         if self.core.stage is Stage.LEADER:
             ballot = self.core.ballot
             assert len(self.whole.get(ballot, ())) >= quorum(len(self.members)), f"{ballot} leads without its phase 1"

@@ -12,8 +12,8 @@ from typing import Any
 import lessor
 from lessor.cli.local_cluster import LocalCluster
 from lessor.core.effects import Role
+from lessor.core.endpoints import of_role, parse
 from lessor.core.wire.requests import StatusAnswer
-from lessor.transport.endpoints import of_role, parse
 from lessor.transport.feed import FeedSubscriber
 from lessor.transport.sockets import Context
 

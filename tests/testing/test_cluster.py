@@ -19,10 +19,10 @@ from lessor.actors.learner import LearnerShell
 from lessor.client.status import ask_status
 from lessor.core.acceptor import Acceptor
 from lessor.core.effects import Effects
+from lessor.core.endpoints import parse
 from lessor.core.wire.messages import Accept
 from lessor.testing import Cluster, ClusterFailed
 from lessor.testing.nodes import ProcessNode, ThreadNode
-from lessor.transport.endpoints import parse
 
 from ..support.processes import state_of
 from ..support.waiting import until

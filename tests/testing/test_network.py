@@ -7,8 +7,8 @@ from dataclasses import dataclass
 import pytest
 
 from lessor.core.effects import Role
+from lessor.core.endpoints import of_role, parse
 from lessor.testing.network import CLIENTS, Network
-from lessor.transport.endpoints import of_role, parse
 
 from ..support.sockets import free_port
 

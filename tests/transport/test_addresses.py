@@ -370,7 +370,7 @@ def test_a_lookup_without_a_thread_is_tried_again(hosts: Hosts, monkeypatch: pyt
     monkeypatch.setattr(lookups, "EVERY_S", 0.0)
     host = lookups.host("node1.invalid")
     with monkeypatch.context() as short:
-        short.setattr(lookups.Thread, "start", refuse_thread)
+        short.setattr(lookups.native, "start_thread", refuse_thread)
         for _ in range(lookups.AT_ONCE_MAX + 1):
             assert host.addresses() == []
     assert until(host.addresses, "the addresses") == ["127.0.0.2"]

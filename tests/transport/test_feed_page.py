@@ -15,9 +15,9 @@ import lessor
 from lessor.actors.embedded import Embedded
 from lessor.core import limits
 from lessor.core.effects import Role
+from lessor.core.endpoints import of_role
 from lessor.core.wire import causes
 from lessor.core.wire.events import KINDS, Event
-from lessor.transport.endpoints import of_role
 
 from ..support.tidy import ROOT
 from ..support.waiting import until

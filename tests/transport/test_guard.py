@@ -205,7 +205,10 @@ def test_a_reader_of_the_feed_may_send_only_a_limited_number_of_bytes(
     port = GuardedPort(context, endpoint, feed_bytes=100_000)
     with port.peer(b"SUB") as peer, port.peer(b"SUB") as other:
         other.send(zmtp_frame(b"\x01topic"))
-        port.cut_off(peer, b"".join(zmtp_frame(b"\x01%d" % turn + bytes(1_000)) for turn in range(100)))
+        # One portion per turn. ZeroMQ does not return from a read while subscriptions come faster than it stores them;
+        # in a node, a `FeedGuard` on a thread of its own ends such a flood.
+        portion = b"".join(zmtp_frame(b"\x01%d" % turn + bytes(1_000)) for turn in range(10))
+        until(lambda: port.turn() is not None and not peer.send(portion), "the connection to be ended", every=0.001)
         assert port.counts["subscriptions_endless"] == 1
         port.socket.send_multipart([b"topic", b"news"])
         news = zmtp_frame(b"topic", more=True) + zmtp_frame(b"news")
@@ -406,7 +409,11 @@ def test_a_connection_that_sends_much_more_than_is_read_is_closed(
 ) -> None:  # P10, P11
     monkeypatch.setattr(limits, "UNREAD_MEMORY_MAX", 16 * 1024 * 1024)
     with port.peer() as peer, port.peer() as other:
-        sent = port.cut_off(peer, zmtp_frame(body) * 10_000)
+        data, sent = zmtp_frame(body) * 10_000, 0
+        while peer.send(data):  # in step with the turns: a free sender gets millions ahead while this thread stalls
+            sent += len(data)
+            assert sent < 4 * limits.UNREAD_MEMORY_MAX, "the connection is not closed"
+            port.turn()
         assert port.counts["connections_flooding"] == 1
         assert "still to be read" in port.counts.texts[0]
         assert sent > guard_module.AHEAD_BYTES

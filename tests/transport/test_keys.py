@@ -1,7 +1,10 @@
 """Files with keys: who can read them, what is refused, and that no error shows a key."""
 
+import errno
 import logging
 import os
+import shutil
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -121,3 +124,139 @@ def test_a_zeromq_without_curve_is_named_as_the_cause(keys: Path, monkeypatch: p
     monkeypatch.setattr(zmq, "has", lambda what: what != "curve")
     with pytest.raises(BadRequest, match="keys need CURVE, which this ZeroMQ was built without; install a wheel"):
         read_client(keys / "alice.key")
+
+
+def accepted(directory: KeyDirectory, *public: str) -> list[bool]:
+    directory.refresh()
+    return [directory.identify(key, client=True) is not None for key in public]
+
+
+def public_of(private: Path) -> str:
+    return read_private(private).public.decode()
+
+
+@pytest.mark.parametrize(
+    ("make", "why"),
+    [
+        (lambda path: path.symlink_to("gone"), "a link to a file that does not exist"),
+        (lambda path: path.symlink_to(path.name), "cannot read the key"),
+        (os.mkfifo, "is not a regular file"),
+        (Path.mkdir, "is not a regular file"),
+        (lambda path: path.write_bytes(b"\xff"), "is not a key of lessor"),
+    ],
+)
+def test_a_bad_file_is_logged_once_and_affects_no_other(
+    make: Callable[[Path], object], why: str, keys: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    alice = public_of(keys / "alice.key")
+    make(keys / "bad.pub")
+    directory = KeyDirectory(keys, 1, [1])
+    assert accepted(directory, alice) == [True]
+    (keys / "alice.pub").unlink()
+    bob = public_of(make_key(keys, "bob")[0])
+    assert accepted(directory, alice, bob) == [False, True]
+    assert (caplog.text.count(why), caplog.text.count("bad.pub")) == (1, 1)
+
+
+@pytest.mark.parametrize("name", ["a" * 65, "é" * 33, "latin\udce9"])
+def test_a_key_whose_name_no_node_could_read_from_the_log_is_refused(name: str, keys: Path, caplog) -> None:
+    alice = public_of(keys / "alice.key")
+    (keys / "alice.pub").rename(keys / f"{name}.pub")
+    assert accepted(KeyDirectory(keys, 1), alice) == [False]
+    assert "rename the file" in caplog.text
+
+
+def test_a_key_is_valid_only_while_the_file_behind_its_link_exists(keys: Path) -> None:
+    alice, target = public_of(keys / "alice.key"), keys / "target"
+    (keys / "alice.pub").rename(target)
+    (keys / "alice.pub").symlink_to(target)
+    directory = KeyDirectory(keys, 1)
+    target.rename(keys / "away")
+    assert (accepted(directory, alice), directory.removals) == ([False], 1)
+    (keys / "away").rename(target)
+    assert accepted(directory, alice) == [True]
+
+
+def test_a_shortage_of_descriptors_neither_ends_nor_prolongs_a_key(keys: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*_: object) -> None:
+        raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
+
+    alice, bob = public_of(keys / "alice.key"), public_of(make_key(keys, "bob")[0])
+    directory = KeyDirectory(keys, 1)
+    carl = public_of(make_key(keys, "carl")[0])
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "open", fail)
+        assert accepted(directory, alice, bob, carl) == [True, True, False]
+        patch.setattr(Path, "iterdir", fail)
+        (keys / "bob.pub").unlink()
+        assert accepted(directory, alice, bob, carl) == [True, False, False]
+    assert accepted(directory, alice, bob, carl) == [True, False, True]
+
+
+def test_a_directory_that_disappears_is_logged(keys: Path, caplog: pytest.LogCaptureFixture) -> None:
+    alice, directory = public_of(keys / "alice.key"), KeyDirectory(keys, 1)
+    shutil.rmtree(keys)
+    assert accepted(directory, alice) == [False]
+    assert f"cannot look for new keys in {keys}" in caplog.text
+
+
+def test_a_key_that_is_overwritten_with_its_old_time_stamp_is_noticed(keys: Path) -> None:
+    """As `cp -p` and `rsync --inplace` may do it; all public files have the same size."""
+    alice, directory, file = public_of(keys / "alice.key"), KeyDirectory(keys, 1), keys / "alice.pub"
+    before = file.stat()
+    file.write_text("0" * 64 + "\n")
+    os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
+    assert accepted(directory, alice) == [False]
+
+
+@pytest.mark.parametrize("copy", ["a-copy.pub", "z-copy.pub"])
+def test_a_key_in_two_files_is_logged(copy: str, keys: Path, caplog: pytest.LogCaptureFixture) -> None:
+    shutil.copy(keys / "node-1.pub", keys / copy)
+    assert KeyDirectory(keys, 1).identify(public_of(keys / "node-1.key"), client=False) == Identity("node-1")
+    assert "it stays valid until both are deleted" in caplog.text
+
+
+def test_only_a_node_without_state_needs_the_keys_of_all_members(keys: Path, caplog: pytest.LogCaptureFixture) -> None:
+    directory = KeyDirectory(keys, 1)
+    directory.require([1])
+    assert not caplog.text
+    with pytest.raises(BadRequest, match="no public key of node 2"):
+        directory.require([1, 2])
+    directory.require([1, 2], has_state=True)
+    assert "node-2.pub: copy it there, unless that node was removed" in caplog.text
+
+
+def test_a_new_key_trusts_the_present_key_of_the_service_and_not_a_retired_one(
+    keys: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    make_key(keys / "next", "service")[0].replace(keys / "service.key")
+    assert read_client(make_key(keys, "carl")[0]).services == (read_private(keys / "service.key").public,)
+    KeyDirectory(keys, 1)
+    assert "service.pub does not match" in caplog.text
+    assert "node-1.key lacks the line `service " in caplog.text
+
+
+def test_a_key_made_during_a_rotation_trusts_both_keys_of_the_service(keys: Path) -> None:
+    old = read_private(keys / "service.key").public
+    new = read_private(make_key(keys, "service", replace=True)[0]).public
+    assert read_client(make_key(keys, "carl")[0]).services == (new, old)
+
+
+def test_a_node_whose_own_public_file_is_outdated_says_so(keys: Path, caplog: pytest.LogCaptureFixture) -> None:
+    old = (keys / "node-1.pub").read_text()
+    make_key(keys, "node-1", replace=True)
+    (keys / "node-1.pub").write_text(old)
+    KeyDirectory(keys, 1)
+    assert "node-1.pub does not match" in caplog.text
+
+
+def test_a_new_key_replaces_no_link_or_pipe(keys: Path) -> None:
+    (keys / "bob.pub").symlink_to("target")
+    with pytest.raises(BadRequest, match="has a key 'bob'"):
+        make_key(keys, "bob")
+    _, public = make_key(keys, "bob", replace=True)
+    assert ((keys / "bob.pub").is_symlink(), (keys / "target").read_text()) == (True, f"{public}\n")
+    os.mkfifo(keys / "carl.key")
+    with pytest.raises(BadRequest, match="is not a regular file"):
+        make_key(keys, "carl", replace=True)
+    assert (keys / "carl.key").is_fifo()

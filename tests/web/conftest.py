@@ -5,6 +5,7 @@ import json
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
+from functools import partial
 from typing import Any
 
 import pytest
@@ -62,12 +63,14 @@ class Server(uvicorn.Server):
 
 
 @contextmanager
-def serving(endpoints: str, **settings: Any) -> Iterator[Web]:
+def serving(endpoints: str, loop: str = "auto", **settings: Any) -> Iterator[Web]:
     """Run the application in a thread of this process."""
     port = free_port()
     app = make_app(endpoints, **settings)
     server = Server(
-        uvicorn.Config(app, HOST, port, log_config=None, ws_max_size=limits.WEB_MESSAGE_BYTES_MAX, lifespan="on")
+        uvicorn.Config(
+            app, HOST, port, log_config=None, ws_max_size=limits.WEB_MESSAGE_BYTES_MAX, lifespan="on", loop=loop
+        )
     )
     thread = threading.Thread(target=server.run)
     thread.start()
@@ -79,15 +82,21 @@ def serving(endpoints: str, **settings: Any) -> Iterator[Web]:
         thread.join()
 
 
+@pytest.fixture(scope="module", params=["asyncio", "uvloop"])
+def loop(request: pytest.FixtureRequest) -> str:
+    """The event loop of the server: uvicorn picks uvloop wherever it is installed."""
+    return str(request.param)
+
+
 @pytest.fixture(scope="module")
-def web(service: str) -> Iterator[Web]:
-    with serving(service) as found:
+def web(service: str, loop: str) -> Iterator[Web]:
+    with serving(service, loop) as found:
         yield found
 
 
 @pytest.fixture
-def serve() -> Callable[..., "AbstractContextManager[Web]"]:
-    return serving
+def serve(loop: str) -> Callable[..., "AbstractContextManager[Web]"]:
+    return partial(serving, loop=loop)
 
 
 @pytest.fixture(autouse=True)

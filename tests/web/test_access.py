@@ -86,7 +86,7 @@ def test_a_browser_logs_in_once_and_its_scripts_cannot_read_the_cookie(closed: W
         assert (status, headers["Set-Cookie"]) == (expected, None)
     told = closed.ask("POST", "/login", {"token": TOKEN})[1]["Set-Cookie"]
     (cookie,) = SimpleCookie(told).values()
-    assert (cookie["httponly"], cookie["samesite"].lower(), cookie["path"]) == (True, "strict", "/")
+    assert (cookie["httponly"], cookie["samesite"].lower(), cookie["path"]) == (True, "strict", "")
     assert TOKEN not in told
     given = {"Cookie": cookie_of(closed)}
     assert closed.ask("GET", "/api/overview", headers=given)[0] == 200
@@ -104,7 +104,7 @@ def test_logging_out_removes_the_cookie_and_shows_the_overview(closed: Web) -> N
         cookie.partition("=")[0],
         "",
         "0",
-        "/",
+        "",
     )
     assert closed.ask("GET", "/logout", headers={"Cookie": cookie})[0] == 404  # no link can log anybody out
     assert closed.ask("POST", "/logout", headers={"Origin": "https://other.example"})[0] == 403

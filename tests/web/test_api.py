@@ -4,6 +4,7 @@ import http.client
 import json
 import threading
 from collections.abc import Iterator
+from contextlib import closing
 from typing import Any
 
 import pytest
@@ -133,6 +134,46 @@ def test_event_streams_resume_after_the_last_received_event(web: Web, client: le
     assert again == released
 
 
+def test_a_stream_that_breaks_before_its_first_event_misses_nothing(web: Web, client: lessor.Client) -> None:
+    with closing(http.client.HTTPConnection(HOST, web.port, timeout=60)) as connection:
+        connection.request("GET", "/api/events?name=x")
+        with connection.getresponse() as stream:
+            assert stream.headers["X-Accel-Buffering"] == "no"
+            last = next(line for line in stream if line.startswith(b"id: ")).split()[1].decode()
+    with client.lock("x") as lease:
+        (event,) = events(web, "/api/events?name=x", 1, {"Last-Event-ID": last})
+    assert (event["kind"], event["token"]) == ("granted", lease.token)
+
+
+def test_streams_are_limited_and_free_their_slots(serve: Any, service: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "WEB_STREAMS_MAX", 1)
+    with serve(service) as web:
+        with closing(http.client.HTTPConnection(HOST, web.port, timeout=60)) as connection:
+            connection.request("HEAD", "/api/events")
+            connection.getresponse().read()
+            until(lambda: web.ask("HEAD", "/api/events")[0] == 200, "HEAD leaves no stream open")
+
+            def opens() -> bool:
+                connection.close()
+                connection.request("GET", "/api/events")
+                return connection.getresponse().status == 200
+
+            until(opens, "the stream is open")
+            ask(web, "GET", "/api/events", expect=503)
+        until(lambda: web.ask("HEAD", "/api/events")[0] == 200, "the slot is free")
+
+
+def test_unknown_paths_and_methods_are_errors_in_json(web: Web) -> None:
+    assert ask(web, "GET", "/api/leases/-1", expect=404) == {"error": "Not Found", "indefinite": False}
+    status, headers, _ = web.ask("PUT", "/api/leases")
+    assert (status, sorted(headers["Allow"].split(", "))) == (405, ["GET", "HEAD", "POST"])
+
+
+def test_a_mode_that_agrees_with_the_resources_is_accepted(web: Web, client: lessor.Client) -> None:
+    lease = ask(web, "POST", "/api/leases", {"resources": [{"path": ["x"]}], "mode": "write", "ttl": 30}, 201)
+    assert client.release(lease["token"])
+
+
 @pytest.mark.parametrize(
     ("method", "path", "body", "why"),
     [
@@ -152,6 +193,15 @@ def test_event_streams_resume_after_the_last_received_event(web: Web, client: le
         ("GET", "/api/leases?limit=0", None, "limit must be between 1 and"),
         ("GET", "/api/name?name=x&path=y", None, "a name is ?name=x, and a path is ?path=users&path=42"),
         ("GET", "/api/events?since=x", None, "a revision must be a whole number, got 'x'"),
+        ("GET", "/api/events?name=", None, ""),
+        ("GET", "/api/events?namespace=", None, ""),
+        ("GET", "/api/events?since=1&since=2", None, "'since' has different values"),
+        ("GET", "/api/name?name=x&namespace=a&namespace=b", None, "'namespace' has different values"),
+        ("POST", "/api/leases", {"resources": [{"path": ["x"]}], "mode": "read", "ttl": 3}, '"mode" contradicts'),
+        ("POST", "/api/leases", {"resources": [{"path": ["x"], "type": "read"}], "ttl": 3}, "unknown field 'type'"),
+        ("POST", "/api/leases", b'{"name": "x", "name": "y", "ttl": 3}', "the field 'name' has different values"),
+        ("POST", "/api/leases?namespace=a", {"name": "x", "ttl": 3}, "'namespace' belongs in the JSON body"),
+        ("POST", "/api/leases/1/renew?ttl=600", None, "'ttl' belongs in the JSON body"),
     ],
 )
 def test_invalid_requests_are_refused_with_the_reason(web: Web, method: str, path: str, body: Any, why: str) -> None:

@@ -158,6 +158,7 @@ def test_open_event_streams_do_not_delay_the_end_of_the_server(service: str) -> 
         reader.request("GET", "/api/events")
         answer = reader.getresponse()
         assert answer.readline() == b": watching\n"
+        assert answer.readline().startswith(b"id: ")
         process.send_signal(signal.SIGTERM)
         assert answer.read() == b"\n"
         done = finish(process)

@@ -124,3 +124,10 @@ def test_navigation_leaves_no_open_connections(web: Web, page: Page, client: les
         for path in ("", "lock?path=x") * 4:
             page.open(f"http://{web.address}/{path}")
             page.wait_for("main", "first")
+
+
+@needs_browser
+def test_a_condition_is_shown_with_its_remedy(web: Web, page: Page, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("lessor.core.capacity.DISK_FULL", 1 << 62)
+    page.open(f"http://{web.address}/")
+    page.wait_for("#conditions", "fault", "the disk of node 1 has", "free some space")

@@ -265,7 +265,12 @@ def test_locks_outlive_the_web_server_for_their_abandon_timeout(
         client.release(token)
 
 
-@pytest.mark.parametrize("connections", [100, pytest.param(1_000, marks=pytest.mark.deep)])
+@pytest.mark.parametrize(
+    ("loop", "connections"),
+    [("asyncio", 100), ("uvloop", 100), pytest.param("uvloop", 1_000, marks=pytest.mark.deep)],
+    indirect=["loop"],
+    scope="module",
+)
 def test_many_connections_get_a_lock_in_the_order_of_their_ids(web: Web, connections: int) -> None:
     with ExitStack() as stack:
         clients = [stack.enter_context(web.socket(AT_ONCE)) for _ in range(connections)]

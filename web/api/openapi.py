@@ -3,6 +3,8 @@
 from typing import Any, Final
 
 from ...core import limits
+from ...core.wire.encoding import INT_MAX
+from .idempotency import KEY_PATTERN
 
 Schema = dict[str, Any]
 
@@ -11,6 +13,21 @@ WHOLE: Final[Schema] = {"type": "integer"}
 NUMBER: Final[Schema] = {"type": "number"}
 YES: Final[Schema] = {"type": "boolean"}
 PATH: Final[Schema] = {"type": "array", "items": TEXT, "maxItems": limits.PATH_SEGMENTS_MAX}
+TTL: Final[Schema] = NUMBER | {"minimum": limits.TTL_MS_MIN / 1000, "maximum": limits.TTL_MS_MAX / 1000}
+UNITS: Final[Schema] = WHOLE | {"minimum": 1, "maximum": limits.SEMAPHORE_LIMIT_MAX}
+
+
+def _name(bytes_max: int) -> Schema:
+    return TEXT | {
+        "minLength": 1,
+        "maxLength": bytes_max,
+        "description": f"Printable; at most {bytes_max} bytes of UTF-8.",
+    }
+
+
+SEGMENT: Final = _name(limits.NAME_BYTES_MAX)
+GIVEN_PATH: Final[Schema] = PATH | {"items": SEGMENT}
+GIVEN_NAMESPACE: Final = _name(limits.NAMESPACE_BYTES_MAX)
 
 
 def _or_null(schema: Schema) -> Schema:
@@ -33,7 +50,7 @@ MODE: Final[Schema] = {
     "description": "`write`: alone. `read`: with other readers. Or units of a semaphore; `limit` creates it.",
     "oneOf": [
         {"enum": ["write", "read"]},
-        {"type": "object", "properties": {"units": WHOLE, "limit": WHOLE}, "additionalProperties": False},
+        {"type": "object", "properties": {"units": UNITS, "limit": UNITS}, "additionalProperties": False},
     ],
     "default": "write",
 }
@@ -76,7 +93,10 @@ SCHEMAS: Final[dict[str, Schema]] = {
         waiting=_or_null(WHOLE),
         sessions=_or_null(WHOLE),
     ),
-    "Nodes": _object(healthy=YES, leader=_or_null(WHOLE), nodes=_array(_named("Node"))),
+    "Condition": _object(name=TEXT, level=TEXT, node=_or_null(WHOLE), cause=TEXT, remedy=TEXT),
+    "Nodes": _object(
+        healthy=YES, leader=_or_null(WHOLE), nodes=_array(_named("Node")), conditions=_array(_named("Condition"))
+    ),
     "Overview": _object(
         held=WHOLE,
         waiting=WHOLE,
@@ -103,39 +123,63 @@ SCHEMAS: Final[dict[str, Schema]] = {
 
 ACQUIRE: Final[Schema] = {
     "type": "object",
-    "description": "What to hold is said by one of `name`, `path` and `resources`.",
+    "description": "What to hold is said by one of `name`, `path` and `resources`. Each of `resources` has its own "
+    "`mode`.",
+    "oneOf": [{"required": [name]} for name in ("name", "path", "resources")],
     "required": ["ttl"],
     "additionalProperties": False,
     "properties": {
-        "name": TEXT,
-        "path": PATH,
+        "name": SEGMENT,
+        "path": GIVEN_PATH,
         "mode": MODE,
         "resources": {
             "type": "array",
+            "minItems": 1,
             "maxItems": limits.RESOURCES_PER_CLAIM_MAX,
-            "items": {"type": "object", "properties": {"path": PATH, "mode": MODE}, "required": ["path"]},
+            "items": {
+                "type": "object",
+                "properties": {"path": GIVEN_PATH, "mode": MODE},
+                "required": ["path"],
+                "additionalProperties": False,
+            },
         },
-        "namespace": TEXT | {"default": "default"},
-        "ttl": NUMBER | {"minimum": limits.TTL_MS_MIN / 1000, "maximum": limits.TTL_MS_MAX / 1000},
+        "namespace": GIVEN_NAMESPACE | {"default": "default"},
+        "ttl": TTL,
         "timeout": NUMBER | {"minimum": 0, "maximum": limits.WEB_WAIT_MS_MAX / 1000, "default": 0},
-        "holder": TEXT,
+        "holder": _name(limits.HOLDER_BYTES_MAX),
         "data": TEXT,
     },
 }
 
-NAMESPACE: Final = ("namespace", TEXT, "where names are looked up; where all are listed, the default is all of them")
-NAME: Final = ("name", TEXT, "a name of one segment")
-SEGMENTS: Final = ("path", PATH, "instead of `name`: once for each segment, `?path=users&path=42`")
+NAMESPACE: Final = (
+    "namespace",
+    GIVEN_NAMESPACE,
+    "where names are looked up; where all are listed, the default is all of them",
+)
+NAME: Final = ("name", SEGMENT, "a name of one segment")
+SEGMENTS: Final = ("path", GIVEN_PATH, "instead of `name`: once for each segment, `?path=users&path=42`")
+REVISION: Final[Schema] = WHOLE | {"minimum": 0, "maximum": 10**18 - 1}
+KEY: Final = (
+    "Idempotency-Key",
+    TEXT | {"pattern": f'^({KEY_PATTERN}|"{KEY_PATTERN}")$'},
+    "a repeated request with this key returns the original grant. 410: it has ended. 422: the request differs",
+)
 
 
-def description(server: str) -> Schema:
-    """Return the description of the API at this address."""
-    token = {"name": "token", "in": "path", "required": True, "schema": WHOLE, "description": "the fencing token"}
+def description() -> Schema:
+    """Return the description of the API."""
+    token = {
+        "name": "token",
+        "in": "path",
+        "required": True,
+        "schema": WHOLE | {"minimum": 0, "maximum": INT_MAX},
+        "description": "the fencing token",
+    }
     about = "/api/leases/{token}"
     return {
         "openapi": "3.1.0",
         "info": {"title": "lessor", "version": "1", "description": "Leases over HTTP. Times are in seconds."},
-        "servers": [{"url": server}],
+        "servers": [{"url": ".."}],  # relative to this document, so that it is right behind any proxy
         "paths": {
             "/api/leases": {
                 "get": _call(
@@ -144,10 +188,16 @@ def description(server: str) -> Schema:
                     query=(
                         NAMESPACE,
                         ("search", TEXT, "only those with this text in a name or holder"),
-                        ("limit", WHOLE | {"maximum": limits.WEB_LEASES_MAX}, "how many are told"),
+                        ("limit", WHOLE | {"minimum": 1, "maximum": limits.WEB_LEASES_MAX}, "how many are told"),
                     ),
                 ),
-                "post": _call("Acquire a lease. 409: it was not granted in time.", "Lease", body=ACQUIRE, status=201),
+                "post": _call(
+                    "Acquire a lease. 409: it was not granted in time.",
+                    "Lease",
+                    headers=(KEY,),
+                    body=ACQUIRE,
+                    status=201,
+                ),
             },
             about: {
                 "parameters": [token],
@@ -159,12 +209,16 @@ def description(server: str) -> Schema:
                 "post": _call(
                     "Extend a lease to its ttl, or to another one, from now on.",
                     "Lease",
-                    body={"type": "object", "properties": {"ttl": NUMBER}, "additionalProperties": False},
+                    body={"type": "object", "properties": {"ttl": TTL}, "additionalProperties": False},
                 ),
             },
             f"{about}/break": {
                 "parameters": [token],
-                "post": _call("End somebody's lease, and tell its holder why.", "Broken", body=_object(reason=TEXT)),
+                "post": _call(
+                    "End somebody's lease, and tell its holder why.",
+                    "Broken",
+                    body=_object(reason=TEXT | {"minLength": 1}) | {"additionalProperties": False},
+                ),
             },
             "/api/name": {
                 "get": _call("Describe a name, and why it is not free.", "Name", query=(NAMESPACE, NAME, SEGMENTS))
@@ -183,8 +237,9 @@ def description(server: str) -> Schema:
                         NAME,
                         SEGMENTS,
                         ("below", TEXT, "if it is there: also what happens to the names under it"),
-                        ("since", WHOLE, "begin after this revision"),
+                        ("since", REVISION, "begin after this revision"),
                     ),
+                    headers=(("Last-Event-ID", REVISION, "instead of `since`"),),
                     media="text/event-stream",
                 )
             },
@@ -200,6 +255,7 @@ def _call(
     answer: str,
     *,
     query: tuple[tuple[str, Schema, str], ...] = (),
+    headers: tuple[tuple[str, Schema, str], ...] = (),
     body: Schema | None = None,
     status: int = 200,
     media: str = "application/json",
@@ -207,11 +263,15 @@ def _call(
     found: Schema = {
         "summary": summary,
         "parameters": [
-            {"name": name, "in": "query", "schema": schema, "description": text} for name, schema, text in query
+            {"name": name, "in": location, "schema": schema, "description": text}
+            for location, parameters in (("query", query), ("header", headers))
+            for name, schema, text in parameters
         ],
         "responses": {
             str(status): {"description": "done", "content": {media: {"schema": _named(answer) if answer else {}}}},
             "default": {"description": "an error", "content": {"application/json": {"schema": _named("Error")}}},
         },
     }
-    return found | ({"requestBody": {"content": {"application/json": {"schema": body}}}} if body else {})
+    if body:
+        found["requestBody"] = {"required": "required" in body, "content": {"application/json": {"schema": body}}}
+    return found

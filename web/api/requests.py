@@ -6,6 +6,7 @@ from typing import Any
 
 from starlette.requests import Request
 
+from ...client.aio.client import Client, Lease
 from ...client.resources import read, units, write
 from ...core import limits
 from ...core.errors import BadRequest
@@ -28,6 +29,18 @@ class Acquire:
     holder: str | None
     data: bytes
 
+    async def send(self, client: Client) -> Lease:
+        """Acquire it as a lease that is renewed and released by its token, by whoever knows that."""
+        return await client.acquire(
+            self.resources,
+            self.ttl,
+            timeout=self.timeout,
+            data=self.data,
+            holder=self.holder,
+            detached=True,
+            auto_renew=False,
+        )
+
 
 async def body_of(request: Request, *allowed: str) -> dict[str, Any]:
     """Return the object in a body, which may have these fields.
@@ -35,20 +48,23 @@ async def body_of(request: Request, *allowed: str) -> dict[str, Any]:
     Raises:
         BadRequest: it is none, or has others.
     """
+    for name in allowed:
+        if name in request.query_params:
+            raise BadRequest(f"{name!r} belongs in the JSON body, not in the query")
     body = b""
     async for part in request.stream():
         body += part
         if len(body) > limits.WEB_MESSAGE_BYTES_MAX:
             raise TooLarge(f"a body has at most {limits.WEB_MESSAGE_BYTES_MAX} bytes")
     try:
-        said = json.loads(body or b"{}")
+        said = json.loads(body or b"{}", object_pairs_hook=_without_duplicates)
+    except BadRequest:
+        raise
     except (ValueError, RecursionError) as error:
         raise BadRequest(f"the body is no JSON: {error}") from None
     if not isinstance(said, dict):
         raise BadRequest("the body must be an object")
-    for name in said:
-        if name not in allowed:
-            raise BadRequest(f"unknown field {name!r:.80}; there are {', '.join(allowed)}")
+    _check_fields(said, *allowed)
     return said
 
 
@@ -66,7 +82,7 @@ async def acquire_of(request: Request) -> Acquire:
         listed = said["resources"]
         if not isinstance(listed, list) or not all(isinstance(each, dict) for each in listed):
             raise BadRequest('"resources" is a list of objects such as {"path": ["a", "b"], "mode": "read"}')
-        resources = [_resource(each.get("path"), each) for each in listed]
+        resources = [_listed_resource(each, said) for each in listed]
     else:
         path = [text_of(said, "name")] if given == ["name"] else said["path"]
         resources = [_resource(path, said)]
@@ -93,7 +109,19 @@ def place_of(request: Request) -> tuple[str, tuple[str, ...] | None]:
     names, path = query.getlist("name"), query.getlist("path")
     if len(names) > 1 or (names and path):
         raise BadRequest("a name is ?name=x, and a path is ?path=users&path=42")
-    return query.get("namespace", DEFAULT_NAMESPACE), tuple(names or path) or None
+    return parameter_of(request, "namespace", DEFAULT_NAMESPACE), tuple(names or path) or None
+
+
+def parameter_of(request: Request, name: str, default: str) -> str:
+    """Return a query parameter that takes one value.
+
+    Raises:
+        BadRequest: it has several.
+    """
+    values = request.query_params.getlist(name) or [default]
+    if len(set(values)) > 1:
+        raise BadRequest(f"{name!r} has different values in the query; give it once")
+    return values[0]
 
 
 def token_of(request: Request) -> int:
@@ -136,6 +164,29 @@ def whole_of(text: str, name: str) -> int:
     if not text.isascii() or not text.isdigit() or len(text) > 18:
         raise BadRequest(f"{name} must be a whole number, got {text!r:.80}")
     return int(text)
+
+
+def _without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    fields: dict[str, Any] = {}
+    for name, value in pairs:
+        if name in fields and fields[name] != value:
+            raise BadRequest(f"the field {name!r:.80} has different values; give it once")
+        fields[name] = value
+    return fields
+
+
+def _check_fields(fields: dict[str, Any], *allowed: str) -> None:
+    for name in fields:
+        if name not in allowed:
+            raise BadRequest(f"unknown field {name!r:.80}; there are {', '.join(allowed)}")
+
+
+def _listed_resource(fields: dict[str, Any], body: dict[str, Any]) -> Resource:
+    """Return one of the `resources` of a body."""
+    _check_fields(fields, "path", "mode")
+    if "mode" in body and body["mode"] != fields.get("mode", "write"):
+        raise BadRequest('"mode" contradicts "resources"; give each resource its own "mode" instead')
+    return _resource(fields.get("path"), fields)
 
 
 def _resource(path: Any, said: dict[str, Any]) -> Resource:

@@ -1,7 +1,8 @@
 """The API for scripts: leases by their tokens, names, events and nodes, as JSON over HTTP."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
+from functools import partial
 from typing import Any, Final
 
 from starlette.requests import Request
@@ -18,14 +19,19 @@ from ...core import limits
 from ...core.errors import BadRequest
 from ...core.wire.commands import DEFAULT_NAMESPACE
 from ..clients import Clients
+from ..errors import error_response
 from .events import Streams
 from .fresh import Fresh
+from .idempotency import GrantEnded, KeyReused, KeyStore, key_of
 from .openapi import description
-from .requests import TooLarge, acquire_of, body_of, number_of, place_of, text_of, token_of, whole_of
+from .requests import TooLarge, acquire_of, body_of, number_of, parameter_of, place_of, text_of, token_of, whole_of
 from .views import acquired_json, lease_json, name_json, node_json, overview_json
 
 STATUS_S: Final = 1.0
 """How long a node may take to say how it is."""
+
+REPLAYED: Final = "Idempotent-Replayed"
+"""The header of a response that repeats an earlier grant."""
 
 Handler = Callable[[Request], Awaitable[Response]]
 
@@ -38,58 +44,52 @@ class Api:
         self._clients = clients
         self._endpoints = endpoints
         self.streams = Streams(clients)
+        self.keys = KeyStore(clients)
         self._nodes = Fresh(self._ask_nodes)
         self._overview = Fresh(self._ask_overview)
 
     @property
     def routes(self) -> list[BaseRoute]:
         """The addresses that it answers at."""
-        calls: tuple[tuple[str, str, Handler], ...] = (
-            ("GET", "/api/leases", self.leases),
-            ("POST", "/api/leases", self.acquire),
-            ("GET", "/api/leases/{token:int}", self.lease),
-            ("DELETE", "/api/leases/{token:int}", self.release),
-            ("POST", "/api/leases/{token:int}/renew", self.renew),
-            ("POST", "/api/leases/{token:int}/break", self.break_lease),
-            ("GET", "/api/name", self.name),
-            ("GET", "/api/nodes", self.nodes),
-            ("GET", "/api/overview", self.overview),
-            ("GET", "/api/events", self.streams.events),
-            ("GET", "/api/openapi.json", self.openapi),
-        )
-        return [Route(path, _told(call), methods=[method]) for method, path, call in calls]
+        calls: dict[str, dict[str, Handler]] = {
+            "/api/leases": {"GET": self.leases, "POST": self.acquire},
+            "/api/leases/{token:int}": {"GET": self.lease, "DELETE": self.release},
+            "/api/leases/{token:int}/renew": {"POST": self.renew},
+            "/api/leases/{token:int}/break": {"POST": self.break_lease},
+            "/api/name": {"GET": self.name},
+            "/api/nodes": {"GET": self.nodes},
+            "/api/overview": {"GET": self.overview},
+            "/api/events": {"GET": self.streams.events},
+            "/api/openapi.json": {"GET": self.openapi},
+        }
+        # One route for each path, so that a 405 lists all of its methods.
+        return [Route(path, _endpoint(handlers), methods=list(handlers)) for path, handlers in calls.items()]
 
     async def leases(self, request: Request) -> Response:
         """List what is held and waited for, the oldest first."""
         namespace, path = place_of(request)
         if path is not None:
             raise BadRequest("this lists a whole namespace; /api/name describes one name")
-        limit = whole_of(request.query_params.get("limit", str(limits.WEB_LEASES_MAX)), "limit")
+        limit = whole_of(parameter_of(request, "limit", str(limits.WEB_LEASES_MAX)), "limit")
         if not 1 <= limit <= limits.WEB_LEASES_MAX:
             raise BadRequest(f"limit must be between 1 and {limits.WEB_LEASES_MAX}, got {limit}")
         async with self._clients.use(namespace) as client:
             found = await client.leases(all_namespaces="namespace" not in request.query_params)
-        text = request.query_params.get("search", "").lower()
+        text = parameter_of(request, "search", "").lower()
         if text:
             found = [lease for lease in found if _has(lease, text)]
         return JSONResponse({"leases": [lease_json(lease) for lease in found[:limit]], "total": len(found)})
 
     async def acquire(self, request: Request) -> Response:
         """Acquire a lease, which is renewed and released by its token, by whoever knows it."""
-        asked = await acquire_of(request)
+        asked, key = await acquire_of(request), key_of(request)
+        wait_for = partial(_unless_gone, request)
         async with self._clients.use(asked.namespace) as client:
-            acquiring = asyncio.create_task(
-                client.acquire(
-                    asked.resources,
-                    asked.ttl,
-                    timeout=asked.timeout,
-                    data=asked.data,
-                    holder=asked.holder,
-                    detached=True,
-                    auto_renew=False,
-                )
+            lease = await (
+                wait_for(asked.send(client)) if key is None else self.keys.acquire(key, asked, client, wait_for)
             )
-            lease = await _unless_gone(request, acquiring)
+        if isinstance(lease, LeaseView):
+            return JSONResponse(lease_json(lease), 201, {REPLAYED: "true"})
         return JSONResponse(acquired_json(lease, asked.ttl), 201)
 
     async def lease(self, request: Request) -> Response:
@@ -134,14 +134,15 @@ class Api:
         """Tell how much is held, by whom for the longest, and where the queues are longest."""
         return JSONResponse(await self._overview.get())
 
-    async def openapi(self, request: Request) -> Response:
+    async def openapi(self, _: Request) -> Response:
         """Describe all this for programs."""
-        return JSONResponse(description(str(request.base_url).rstrip("/")))
+        return JSONResponse(description())
 
     async def _ask_nodes(self) -> dict[str, Any]:
         cluster = await asyncio.to_thread(ask_status, self._endpoints, STATUS_S)
         nodes = [node_json(node, cluster.leader) for node in cluster.nodes]
-        return {"healthy": cluster.healthy, "leader": cluster.leader or None, "nodes": nodes}
+        conditions = [condition.as_json() for condition in cluster.conditions]
+        return {"healthy": cluster.healthy, "leader": cluster.leader or None, "nodes": nodes, "conditions": conditions}
 
     async def _ask_overview(self) -> dict[str, Any]:
         async with self._clients.use(DEFAULT_NAMESPACE) as client:
@@ -164,6 +165,10 @@ def status_of(error: LessorError) -> int:
             return 400
         case NotHeldError():
             return 404
+        case GrantEnded():
+            return 410
+        case KeyReused():
+            return 422
         case AcquireTimeout(indefinite=False) | Refused():
             return 409
         case ServiceBusy():
@@ -174,16 +179,19 @@ def status_of(error: LessorError) -> int:
             return 500
 
 
-def _told(call: Handler) -> Handler:
-    """Return a call whose errors are answered as JSON; `indefinite`: it may have had its effect, or may yet."""
+def _endpoint(handlers: dict[str, Handler]) -> Handler:
+    """Return an endpoint that calls the handler of the method, and responds to its errors in JSON."""
 
-    async def answer(request: Request) -> Response:
+    async def respond(request: Request) -> Response:
         try:
-            return await call(request)
+            return await handlers["GET" if request.method == "HEAD" else request.method](request)
         except LessorError as error:
-            return JSONResponse({"error": str(error), "indefinite": error.indefinite}, status_of(error))
+            status = status_of(error)
+            if status == 500:
+                raise  # `ErrorLog` logs it
+            return error_response(str(error), status, indefinite=error.indefinite)
 
-    return answer
+    return respond
 
 
 def _has(lease: LeaseView, text: str) -> bool:
@@ -196,8 +204,9 @@ def _not_held(token: int) -> NotHeldError:
     return NotHeldError(f"no lease of token {token} is held")
 
 
-async def _unless_gone(request: Request, acquiring: "asyncio.Task[Lease]") -> Lease:
+async def _unless_gone(request: Request, acquire: Coroutine[Any, Any, Lease]) -> Lease:
     """Return the lease. If whoever asked has gone meanwhile, withdraw it: nobody would know its token."""
+    acquiring = asyncio.create_task(acquire)
     gone = asyncio.ensure_future(request.receive())  # the body is read: only the end can come
     try:
         await asyncio.wait({acquiring, gone}, return_when=asyncio.FIRST_COMPLETED)
@@ -207,7 +216,7 @@ async def _unless_gone(request: Request, acquiring: "asyncio.Task[Lease]") -> Le
         (outcome,) = await asyncio.gather(acquiring, return_exceptions=True)
         if isinstance(outcome, Lease):
             await outcome.release()
-        raise AcquireTimeout("whoever asked has gone")
+        raise AcquireTimeout("whoever asked has gone", indefinite=True)  # the withdrawal may still be under way
     finally:
         gone.cancel()
         acquiring.cancel()

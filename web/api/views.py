@@ -12,6 +12,7 @@ from ...client.views import Description, Lapse, LeaseView
 from ...core.wire.events import Event
 from ...core.wire.resources import Mode, Resource
 from ...core.wire.wording import in_words
+from .idempotency import is_marker
 
 
 def lease_json(lease: LeaseView) -> dict[str, Any]:
@@ -34,7 +35,7 @@ def _lease_json(lease: LeaseView | Lease, **times: float) -> dict[str, Any]:
         "namespace": lease.namespace,
         "holder": lease.holder,
         **times,
-        "resources": [_resource_json(resource) for resource in lease.resources],
+        "resources": [_resource_json(resource) for resource in lease.resources if not is_marker(resource.path)],
         **data_fields(lease.data),
     }
 
@@ -84,7 +85,7 @@ def event_json(event: Event) -> dict[str, Any]:
         "namespace": event.namespace,
         "name": "/".join(event.path),
         "path": list(event.path),
-        "others": [list(path) for path in event.others],
+        "others": [list(path) for path in event.others if not is_marker(path)],
         "holder": event.holder,
         "token": event.token or None,
         "session": event.session or None,

@@ -33,6 +33,17 @@ function showNodes({ nodes, leader, healthy }) {
   return healthy ? `node ${leader} leads` : leader ? "a majority of the nodes does not answer" : "no leader is known";
 }
 
+function showConditions({ conditions }) {
+  const level = (condition) => element("span", { className: condition.level === "fault" ? "bad" : "" }, condition.level);
+  const columns = [
+    ["level", level],
+    ["cause", (condition) => condition.cause, "words"],
+    ["remedy", (condition) => condition.remedy, "words"],
+  ];
+  fill("conditions", columns, conditions, "None.");
+  document.getElementById("conditions").hidden = !conditions.length;
+}
+
 function showLosses() {
   const columns = [
     ["time", when],
@@ -61,6 +72,7 @@ async function showFound() {
 async function look() {
   const nodes = await ask("nodes");
   const state = showNodes(nodes);
+  showConditions(nodes);
   if (!nodes.healthy) {
     tell(state, "bad");
     return;
@@ -74,7 +86,8 @@ async function look() {
   ];
   fill("queues", columns, queues, "Nobody waits.");
   await showFound();
-  tell(`${state} · ${held} held · ${waiting} waiting`, "good");
+  const faulty = nodes.conditions.some((condition) => condition.level === "fault");
+  tell(`${state} · ${held} held · ${waiting} waiting`, faulty ? "bad" : "good");
 }
 
 function take(event) {

@@ -2,6 +2,7 @@
 
 from ...durations import Duration
 from ...errors import AcquireTimeout
+from ...plain import plain
 from ...refusals import NoSuchSemaphore, SemaphoreExists, SemaphoreInUse
 from ...resources import Name, units, write
 from ...shared.recipes import (
@@ -83,6 +84,7 @@ class Group:
             MemberExists: there is a member of this name. That of a process that has died stays for up to a ttl.
             AcquireTimeout: somebody holds the name of the group, such as by a lock.
         """
+        member = plain(member)
         wanted = [units(self._members), write(*self._names, member)]
         try:
             return await self._client.acquire(

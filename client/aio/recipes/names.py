@@ -1,6 +1,15 @@
 """The recipes that users import from `lessor.recipes.aio`."""
 
-from ...shared.recipes import SKIPPED, GroupNotEmpty, Leader, LeadershipChanged, Member, MemberExists, NoSuchGroup
+from ...shared.recipes import (
+    SKIPPED,
+    GroupNotEmpty,
+    Leader,
+    LeadershipChanged,
+    Member,
+    MemberExists,
+    NoSuchGroup,
+    Skipped,
+)
 from .barrier import Barrier, DoubleBarrier
 from .election import Election, Leadership
 from .gate import Gate
@@ -31,6 +40,7 @@ __all__ = [
     "Party",
     "ReentrantLock",
     "Semaphore",
+    "Skipped",
     "StableLeadership",
     "Workers",
     "job_lease",

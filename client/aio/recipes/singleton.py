@@ -11,7 +11,8 @@ from typing import Final, ParamSpec, TypeVar
 from ...durations import Duration, milliseconds
 from ...errors import AcquireTimeout, LockMisused
 from ...resources import Name
-from ...shared.recipes import ENDPOINTS, SKIPPED, Deadline, Skipped, check_function, check_job, started, under
+from ...shared.functions import check_decorated, finished
+from ...shared.recipes import ENDPOINTS, SKIPPED, Deadline, Skipped, check_job, started, under
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 
@@ -58,7 +59,7 @@ def singleton(
         name: of the job, and of its lease while it runs. A second lease, of the name with ".started", marks the start.
         client: None: one for each call, to the endpoints in LESSOR_ENDPOINTS.
         timeout: how long to wait if it runs elsewhere, or has just run. After that it is skipped, and SKIPPED is
-            returned.
+            returned. If the service is lost meanwhile, the call raises AcquireTimeout or Unavailable instead.
         min_hold: the least time between two starts, however soon the job ends or dies. Choose more than the difference
             between the clocks of the hosts, and less than the time between two runs.
         ttl: of the lease, which is renewed while the function runs.
@@ -74,14 +75,14 @@ def singleton(
     >>> run(example)
     done SKIPPED
     """
-    check_job(name, ttl, timeout, min_hold, on_lost)
+    check_job(name, ttl, timeout, min_hold, on_lost, awaited=True)
 
     def decorate(function: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R | Skipped]]:
-        check_function(function, awaited=True)
+        check_decorated(function, awaited=True)
 
         @functools.wraps(function)
         async def run(*arguments: P.args, **options: P.kwargs) -> R | Skipped:
-            return await alone(lambda: function(*arguments, **options))
+            return finished(function, await alone(lambda: function(*arguments, **options)))
 
         return run
 
@@ -108,7 +109,9 @@ def singleton(
                     await using.acquire(
                         started(name), min_hold, timeout=deadline.left(), detached=True, auto_renew=False
                     )
-            except AcquireTimeout:
+            except AcquireTimeout as error:
+                if error.indefinite:  # the service is lost, so nothing says that another host runs the job
+                    raise
                 return SKIPPED
             stack.callback(_job_lease.reset, _job_lease.set(lease))
             return await job()

@@ -1,7 +1,16 @@
 # Generated from client/aio/recipes/names.py by tools/make_blocking.py: edit that file, then run `make format`.
 """The recipes that users import from `lessor.recipes`."""
 
-from ...shared.recipes import SKIPPED, GroupNotEmpty, Leader, LeadershipChanged, Member, MemberExists, NoSuchGroup
+from ...shared.recipes import (
+    SKIPPED,
+    GroupNotEmpty,
+    Leader,
+    LeadershipChanged,
+    Member,
+    MemberExists,
+    NoSuchGroup,
+    Skipped,
+)
 from .barrier import Barrier, DoubleBarrier
 from .election import Election, Leadership
 from .gate import Gate
@@ -32,6 +41,7 @@ __all__ = [
     "Party",
     "ReentrantLock",
     "Semaphore",
+    "Skipped",
     "StableLeadership",
     "Workers",
     "job_lease",

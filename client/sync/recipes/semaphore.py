@@ -6,14 +6,15 @@ from typing import Any
 
 from ....core.wire.resources import ALL_FREE
 from ...durations import Duration
+from ...errors import LockMisused
+from ...plain import plain
 from ...resources import Name, units
 from ...shared.lease import gone
-from ...shared.recipes import Kept, checked, under
+from ...shared.recipes import Entry, Kept, checked, under
 from ...shared.with_statement import With, entering, for_each_with
 from ..flow import flow_number
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
-from .kept import release_last
 
 
 class Semaphore:
@@ -36,7 +37,7 @@ class Semaphore:
         checked(name, ttl)
         units(name, 1, limit)  # refuses invalid units
         self._client = client
-        self._name, self._limit, self._ttl = name, limit, ttl
+        self._name, self._limit, self._ttl = name, plain(limit), ttl
         self._kept: Kept[Lease] = Kept(gone)
         self._one = client.lock(units(name, 1, limit), ttl)
 
@@ -86,10 +87,38 @@ class Semaphore:
     def release(self) -> bool:
         """Release what this thread has acquired last through this object; False if it was not held any more.
 
+        If this thread has acquired nothing, release what another one has.
+
         Raises:
-            BadRequest: it has acquired nothing.
+            LockMisused: nothing is acquired; or only others have acquired, and different numbers of units.
         """
-        return release_last(self._kept)
+        entry: Entry[Lease] | None = None
+        releaser = object()
+        try:
+            entry = self._to_release()
+            while not entry.take_release(releaser):  # another thread was faster
+                entry = self._to_release()
+            return entry.lease.release()
+        except BaseException:  # it may come from a signal handler, before anything was done
+            if entry is not None and entry.take_release(releaser):
+                entry.lease._give_back()  # noqa: SLF001 - a part of the client
+            raise
+
+    def _to_release(self) -> Entry[Lease]:
+        entries = self._kept.releasable()
+        if mine := [entry for entry in entries if entry.flow == flow_number()]:
+            return mine[-1]
+        if not entries:
+            raise LockMisused("nothing was acquired here that could be released")
+        # It is unknown whose work has ended, so never free more units than that work may have held.
+        if lost := [entry for entry in entries if not entry.lease.held]:
+            return lost[-1]
+        if len({entry.lease.resources[0].count for entry in entries}) > 1:
+            raise LockMisused(
+                f"others hold different numbers of units of {self!r}, so it is unclear which to release; "
+                "call release() of the lease that acquire() returned"
+            )
+        return entries[-1]
 
     def __enter__(self) -> Lease:
         """Wait in the queue for one unit."""

@@ -12,7 +12,8 @@ from typing import Final, ParamSpec, TypeVar
 from ...durations import Duration, milliseconds
 from ...errors import AcquireTimeout, LockMisused
 from ...resources import Name
-from ...shared.recipes import ENDPOINTS, SKIPPED, Deadline, Skipped, check_function, check_job, started, under
+from ...shared.functions import check_decorated, finished
+from ...shared.recipes import ENDPOINTS, SKIPPED, Deadline, Skipped, check_job, started, under
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 
@@ -57,7 +58,7 @@ def singleton(
         name: of the job, and of its lease while it runs. A second lease, of the name with ".started", marks the start.
         client: None: one for each call, to the endpoints in LESSOR_ENDPOINTS.
         timeout: how long to wait if it runs elsewhere, or has just run. After that it is skipped, and SKIPPED is
-            returned.
+            returned. If the service is lost meanwhile, the call raises AcquireTimeout or Unavailable instead.
         min_hold: the least time between two starts, however soon the job ends or dies. Choose more than the difference
             between the clocks of the hosts, and less than the time between two runs.
         ttl: of the lease, which is renewed while the function runs.
@@ -69,14 +70,14 @@ def singleton(
     >>> print(report(), report())
     done SKIPPED
     """
-    check_job(name, ttl, timeout, min_hold, on_lost)
+    check_job(name, ttl, timeout, min_hold, on_lost, awaited=False)
 
     def decorate(function: Callable[P, R]) -> Callable[P, R | Skipped]:
-        check_function(function, awaited=False)
+        check_decorated(function, awaited=False)
 
         @functools.wraps(function)
         def run(*arguments: P.args, **options: P.kwargs) -> R | Skipped:
-            return alone(lambda: function(*arguments, **options))
+            return finished(function, alone(lambda: function(*arguments, **options)))
 
         return run
 
@@ -95,7 +96,9 @@ def singleton(
                 if milliseconds(min_hold):
                     # only its ttl ends it: it outlives the job, this client and this process
                     using.acquire(started(name), min_hold, timeout=deadline.left(), detached=True, auto_renew=False)
-            except AcquireTimeout:
+            except AcquireTimeout as error:
+                if error.indefinite:  # the service is lost, so nothing says that another host runs the job
+                    raise
                 return SKIPPED
             stack.callback(_job_lease.reset, _job_lease.set(lease))
             return job()

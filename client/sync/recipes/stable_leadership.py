@@ -1,10 +1,13 @@
 """A scope that ends when the leadership changes."""
 
 import threading
+from functools import partial
 from types import TracebackType
 from typing import Protocol, Self
 
+from ....transport import native
 from ...errors import ServiceBusy, Unavailable
+from ...shared import green
 from ...shared.recipes import Leader, LeadershipChanged, changed, same_leader, untold
 from .observation import Observation
 
@@ -35,7 +38,7 @@ class StableLeadership:
         self._election = election
         self._observation: Observation[Leader | None] | None = None
         self._why: LeadershipChanged | None = None
-        self.changed = threading.Event()
+        self.changed: threading.Event = green.Event()
         self.leader: Leader | None = None
 
     def check(self) -> None:
@@ -50,14 +53,14 @@ class StableLeadership:
     def __enter__(self) -> Self:
         """Find out who leads now."""
         observation = self._election.observe()
-        self._why, self.changed = None, threading.Event()
+        self._why, self.changed = None, green.Event()
         try:
             self.leader = next(observation)
         except BaseException:
             observation.close()
             raise
         self._observation = observation
-        threading.Thread(target=self._follow, args=(observation,), name="lessor-stable", daemon=True).start()
+        native.start_thread(partial(self._follow, observation), "lessor-stable")
         return self
 
     def __exit__(

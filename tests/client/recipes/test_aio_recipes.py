@@ -471,11 +471,11 @@ def test_a_singleton_runs_once_at_a_time_and_is_cancelled_on_loss(run: Callable[
 
 
 def test_a_short_job_is_not_repeated_and_needs_no_client(
-    run: Callable[[Body], None], node: Embedded, monkeypatch: pytest.MonkeyPatch
+    run: Callable[[Body], None], node: Embedded, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:
     monkeypatch.setenv("LESSOR_ENDPOINTS", node.endpoints)
 
-    @aio.singleton("a job of the asyncio face", min_hold=3600)
+    @aio.singleton(request.node.name, min_hold=3600)
     async def job() -> str:
         return "ran"
 

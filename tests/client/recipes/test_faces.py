@@ -18,7 +18,7 @@ from lessor.client.sync import watch as watching
 
 from ...support.tidy import ROOT
 
-SHARED = {"SKIPPED", "GroupNotEmpty", "Leader", "LeadershipChanged", "Member", "MemberExists", "NoSuchGroup"}
+SHARED = {"SKIPPED", "Skipped", "GroupNotEmpty", "Leader", "LeadershipChanged", "Member", "MemberExists", "NoSuchGroup"}
 """The same objects in both."""
 
 NOT_COROUTINES = {"__init__", "__iter__", "check", "observe", "stable", "held", "token", "lost", "singleton"}
@@ -122,16 +122,17 @@ def test_every_recipe_has_an_example() -> None:
     assert {found.__name__ for found in recipes} - set(shown) == made_by_others
 
 
+async def play(endpoints: str, example: Callable[[Any], Any]) -> None:
+    async with lessor.aio.connect(endpoints) as client:
+        await example(client)
+
+
 @pytest.mark.parametrize("module", EXAMPLES)
 def test_the_docstring_examples_run(module: str) -> None:
     with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
 
         def run(example: Callable[[Any], Any]) -> None:
-            async def play() -> None:
-                async with lessor.aio.connect(node.endpoints) as awaited:
-                    await example(awaited)
-
-            asyncio.run(play())
+            asyncio.run(play(node.endpoints, example))
 
         found = {"client": client, "run": run, "threading": threading, "asyncio": asyncio}
         result = doctest.testmod(importlib.import_module(module), extraglobs=found)

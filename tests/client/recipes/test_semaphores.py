@@ -1,5 +1,7 @@
 """The limit of a semaphore can change while it is in use, and one call takes all units that are free."""
 
+import asyncio
+import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any
@@ -7,8 +9,10 @@ from typing import Any
 import pytest
 
 import lessor
+from lessor.actors.embedded import Embedded
 
 from ...support.waiting import until
+from ..loops import Client, play
 
 
 def test_the_limit_of_a_semaphore_can_change_while_it_is_in_use(
@@ -54,3 +58,48 @@ def test_all_free_units_are_taken_in_one_step(one: lessor.Client) -> None:
         assert one.semaphore("t", 5).try_acquire_free() is None
     with pytest.raises(lessor.NoSuchSemaphore):
         one.semaphore("u").try_acquire_free()
+
+
+def test_any_thread_may_release_and_each_release_frees_one_lease(
+    one: lessor.Client, background: Callable[..., "Future[Any]"]
+) -> None:
+    pool, together = one.semaphore("s", 8), threading.Barrier(8)
+    for _ in range(8):
+        pool.acquire()
+
+    def release() -> bool:
+        together.wait(60)
+        return pool.release()
+
+    assert [each.result(60) for each in [background(release) for _ in range(8)]] == [True] * 8
+    assert one.describe("s") == []
+    with pytest.raises(lessor.LockMisused, match="nothing was acquired"):
+        pool.release()
+
+
+def test_a_task_releases_what_another_one_acquired_for_it(node: Embedded) -> None:
+    async def body(client: Client) -> None:
+        pool = client.semaphore("s", 2)
+        await asyncio.create_task(pool.acquire())  # as `asyncio.wait_for` does in Python 3.11
+        assert await pool.release()
+        assert await client.describe("s") == []
+
+    play(node, "released by another task", body)
+
+
+def test_a_release_for_another_thread_never_frees_units_that_may_be_in_use(
+    one: lessor.Client, background: Callable[..., "Future[Any]"]
+) -> None:  # P3
+    pool = one.semaphore("s", 9)
+    own = pool.acquire()
+    lost, small, large = [background(pool.acquire, count).result(60) for count in (1, 1, 3)]
+    with pool as scoped:
+        assert pool.release()
+        assert not own.held, "its own comes first"
+        one.break_lease(lost.token, "for a test")
+        assert not pool.release(), "then one that is lost"
+        with pytest.raises(lessor.LockMisused, match="different numbers of units"):
+            pool.release()
+        assert large.release()
+        assert pool.release()
+        assert (small.held, scoped.held) == (False, True)

@@ -48,6 +48,9 @@ class Checker:
         """Return the failure, to be raised."""
         return self.world.violated(self.promise, what)
 
+    def founded(self) -> None:
+        """The log starts from a state that an operator has made, not from the empty one."""
+
     def started(self, node: "Node") -> None:
         """A node has started from its disk."""
 
@@ -87,6 +90,15 @@ class Checker:
     def role_failed(self, node: "Node", role: Role, error: Exception) -> None:
         """A core has raised an error, so the node ends."""
 
+    def took_for_member(self, node: "Node", sender: "Node") -> None:
+        """A node reads a packet as that of a member."""
+
+    def gave_way(self, node: "Node") -> None:
+        """A node stops for good, since a cluster knows its number with another directory."""
+
+    def second_cluster_runs(self, node: "Node") -> None:
+        """A cluster that was founded by accident still runs, long after the members could reach it."""
+
     def unserved(self, for_us: int, fault: str) -> None:
         """One machine is faulty, a majority is healthy, and nothing was granted for this long."""
 
@@ -100,6 +112,7 @@ HOOKS = tuple(name for name in vars(Checker) if not name.startswith("_") and nam
 class Hooks:
     """The checkers that define each hook."""
 
+    founded: list[Checker]
     started: list[Checker]
     committed: list[Checker]
     acceptor_sends: list[Checker]
@@ -113,6 +126,9 @@ class Hooks:
     ended: list[Checker]
     hostile: list[Checker]
     role_failed: list[Checker]
+    took_for_member: list[Checker]
+    gave_way: list[Checker]
+    second_cluster_runs: list[Checker]
     unserved: list[Checker]
     finished: list[Checker]
 

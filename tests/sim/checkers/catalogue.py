@@ -2,6 +2,7 @@
 
 from .base import Checker
 from .linearizable import Linearizable
+from .operated import Operated
 from .p1_agreement import Agreement
 from .p1_older_copy import VotesRemembered
 from .p2_durable import Durable
@@ -63,6 +64,7 @@ ALL: tuple[type[Checker], ...] = (
     Linearizable,
     Stops,
     Serves,
+    Operated,
     *WIDE,
 )
 """In the order of the promises. The world itself checks liveness."""

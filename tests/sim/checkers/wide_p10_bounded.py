@@ -42,7 +42,7 @@ class WideBounded(Checker):
                 case "namespace_created":
                     self.namespaces[event.namespace] = None
                 case "namespace_dropped":
-                    del self.namespaces[event.namespace]
+                    self.namespaces.pop(event.namespace, None)  # one that was never created can be dropped, too
                     self.semaphores = {place: None for place in self.semaphores if place[0] != event.namespace}
                 case kind if kind in ENDINGS:
                     self.alive.pop(event.claim, None)

@@ -42,6 +42,10 @@ class WideRestored(Checker):
         super().__init__(world)
         self.twin = LeaseState()
 
+    def founded(self) -> None:
+        """Start with the state that an operator has made."""
+        self.twin = LeaseState.restore(self.world.referee.state.snapshot())
+
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         """Apply the slot to the twin, too, and compare all effects."""
         state = self.world.referee.state

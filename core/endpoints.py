@@ -4,10 +4,10 @@ import itertools
 import re
 from typing import Final
 
-from ..core import limits
-from ..core.effects import Role
-from ..core.errors import BadRequest
-from ..core.wire.encoding import INT_MAX
+from . import limits
+from .effects import Role
+from .errors import BadRequest
+from .wire.encoding import INT_MAX
 
 _HOST: Final = re.compile(r"[0-9A-Za-z][0-9A-Za-z._-]*|\[?[0-9A-Fa-f:.]+(%[0-9A-Za-z]+)?\]?")
 """A host name, or an IPv4 or IPv6 address. ZeroMQ would refuse most other texts only when it connects."""
@@ -32,7 +32,18 @@ def parse(endpoint: str) -> tuple[str, int]:
             f"the port of an endpoint must be between 1 and {highest} (a node also uses the ports above it), "
             f"got {_shown(port)}"
         )
+    if len(endpoint) > limits.ENDPOINT_BYTES_MAX:
+        raise BadRequest(f"an endpoint must have at most {limits.ENDPOINT_BYTES_MAX} characters, got {len(endpoint)}")
     return host, number
+
+
+def is_valid(endpoint: str) -> bool:
+    """Return whether `parse` accepts an endpoint."""
+    try:
+        parse(endpoint)
+    except BadRequest:
+        return False
+    return True
 
 
 def parse_list(endpoints: str) -> list[str]:
@@ -67,7 +78,7 @@ def parse_cluster(cluster: str) -> dict[int, str]:
         members[number] = endpoint.strip()
     if len(members) > limits.NODES_MAX:
         raise BadRequest(f"a cluster must have at most {limits.NODES_MAX} nodes, got {len(members)}")
-    _check_overlap(members)
+    check_overlap(members)
     return dict(sorted(members.items()))
 
 
@@ -89,7 +100,12 @@ def _shown(text: str) -> str:
     return repr(text if len(text) <= 80 else text[:80] + "…")
 
 
-def _check_overlap(members: dict[int, str]) -> None:
+def check_overlap(members: dict[int, str]) -> None:
+    """Check that no two of these nodes would use the same port.
+
+    Raises:
+        BadRequest: two would, or an endpoint is not valid.
+    """
     places = sorted((parse(endpoint), node) for node, endpoint in members.items())
     for ((host, port), node), ((other_host, other_port), other) in itertools.pairwise(places):
         if host == other_host and other_port - port < limits.PORTS_PER_NODE:

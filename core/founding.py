@@ -1,0 +1,139 @@
+"""Founds a cluster explicitly, from nodes that were started with `--join` on empty directories (`lessor init`).
+
+The node with the lowest number writes the first state, which names every member's directory. That one write is the
+whole founding, so it cannot be interrupted or happen twice. The others copy the state like any node that is behind.
+"""
+
+import hashlib
+from collections.abc import Mapping
+
+from . import limits
+from .admission import Admission
+from .errors import BadRequest
+from .state.lease_state import LeaseState
+from .state.records import StateHeader
+from .wire import versions
+from .wire.entries import Members, Voter
+from .wire.messages import Found, Greeting
+from .wire.results import shortened
+
+
+def founders(endpoints: Mapping[int, str], incarnations: Mapping[int, int]) -> Members:
+    """Return the first members of a cluster that an operator founds or restores."""
+    return Members(1, tuple([Voter(node, endpoints[node], incarnations[node], 1) for node in sorted(endpoints)]))
+
+
+def first_state(found: Found) -> LeaseState:
+    """Return the first state of a new cluster. It stands for slot 1, so that empty nodes are behind it."""
+    return LeaseState(
+        StateHeader(
+            applied_upto=1,
+            last_token=found.tokens_above,
+            version=versions.LATEST,
+            cluster=found.cluster,
+            members=found.members,
+        )
+    )
+
+
+class Founding:
+    """The greetings of one node: what it tells its peers, and what it knows of those that wait to be founded."""
+
+    def __init__(self, admission: Admission) -> None:
+        """Start without having heard a peer."""
+        self._admission = admission
+        self._facts = facts = admission.facts
+        members = ",".join(f"{node}={endpoint}" for node, endpoint in sorted(facts.endpoints.items()))
+        self._settings = f"--cluster-name {facts.cluster} --cluster {members}" + " --strict-namespaces" * facts.strict
+        self._peers = [node for node in sorted(facts.endpoints) if node != facts.node]
+        self._greetings: dict[int, tuple[Greeting, int]] = {}  # the last one of each peer, and when it arrived
+
+    @property
+    def waits(self) -> bool:
+        """Whether this node can still become a founder."""
+        return self._admission.waits and not self._admission.called_by
+
+    def greeting(self, peer: int, now_ms: int) -> Greeting:
+        """Return the greeting for a peer."""
+        facts, admission = self._facts, self._admission
+        if self.waits:
+            obstacle = shortened(self._unheard(now_ms) or self._conflict(now_ms))
+            return Greeting(facts.cluster, peer, 0, 0, facts.incarnation, self._settings, obstacle)
+        incarnation = admission.incarnation_of(peer) if admission.membership.votes else 0
+        return Greeting(facts.cluster, peer, incarnation, admission.age_ms)
+
+    def hear(self, peer: int, greeting: Greeting, now_ms: int) -> None:
+        """Note the greeting of a peer."""
+        if peer in self._peers and self.waits:
+            self._greetings[peer] = greeting, now_ms
+
+    def found(self, tokens_above: int, now_ms: int, uptime_ms: int) -> Found | str:
+        """Return what the learner needs to found the cluster, or what must happen first.
+
+        Raises:
+            BadRequest: an operator must change something first.
+        """
+        facts = self._facts
+        if tokens_above > limits.TOKENS_ABOVE_MAX:
+            raise BadRequest(f"--tokens-above must be at most {limits.TOKENS_ABOVE_MAX}, got {tokens_above}")
+        if not facts.joined:
+            raise BadRequest(_not_waiting(facts.node))
+        if facts.node != min(facts.endpoints):
+            raise BadRequest(f"only node {min(facts.endpoints)}, which has the lowest number, founds the cluster")
+        if not self.waits:
+            raise BadRequest(self._called())
+        if conflict := self._conflict(now_ms):
+            raise BadRequest(conflict)
+        greetings = self._current(now_ms)
+        obstacles = [self._unheard(now_ms), *[greeting.obstacle for greeting in greetings.values()]]
+        if uptime_ms < limits.FOUNDING_LISTEN_MS:
+            obstacles.append(f"node {facts.node} has just started, and listens for an existing cluster")
+        if any(obstacles):
+            return next(filter(None, obstacles))
+        incarnations = {node: greeting.incarnation for node, greeting in greetings.items()}
+        members = founders(facts.endpoints, incarnations | {facts.node: facts.incarnation})
+        # As random as the incarnations. At most 53 bits, which JSON numbers carry exactly.
+        digest = hashlib.sha256(str([voter.incarnation for voter in members.voters]).encode()).digest()
+        cluster = 1 + int.from_bytes(digest[:7], "big") % (2**53 - 1)
+        if not self._admission.bind(cluster):
+            raise BadRequest(self._called())
+        return Found(cluster, members, tokens_above)
+
+    def _called(self) -> str:
+        node = self._facts.node
+        return (
+            f"an existing cluster has contacted node {node} as one of its members: run `lessor member replace {node}` "
+            "there. If that cluster is gone for good, start the node again on an empty directory"
+        )
+
+    def _current(self, now_ms: int) -> dict[int, Greeting]:
+        last = {peer: self._greetings.get(peer) for peer in self._peers}
+        return {peer: got[0] for peer, got in last.items() if got and now_ms - got[1] < limits.GREETING_VALID_MS}
+
+    def _unheard(self, now_ms: int) -> str:
+        current, facts = self._current(now_ms), self._facts
+        for peer in self._peers:
+            if peer not in current:
+                return (
+                    f"node {facts.node} has not heard from node {peer}: is it running, and can it reach "
+                    f"{facts.endpoints[facts.node]} and the three ports above it?"
+                )
+        return ""
+
+    def _conflict(self, now_ms: int) -> str:
+        for peer, greeting in self._current(now_ms).items():
+            if not greeting.incarnation:
+                return _not_waiting(peer)
+            if greeting.settings != self._settings:
+                return (
+                    f"node {self._facts.node} runs with `{self._settings}`, and node {peer} with "
+                    f"`{greeting.settings}`: start all nodes with the same options"
+                )
+        return ""
+
+
+def _not_waiting(node: int) -> str:
+    return (
+        f"node {node} does not wait to be initialized: it was started without --join, or belongs to a cluster already. "
+        "Start every node with --join on an empty directory"
+    )

@@ -1,0 +1,25 @@
+# The cluster of lessor.yaml with keys, which are in the secret `lessor-keys`: `kubectl apply -k deploy/kubernetes`.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources: [lessor.yaml]
+patches:
+  - patch: |-
+      apiVersion: apps/v1
+      kind: StatefulSet
+      metadata:
+        name: lessor
+      spec:
+        template:
+          spec:
+            containers:
+              - name: lessor
+                env:
+                  - {name: LESSOR_KEYS, value: /keys}
+                  - {name: LESSOR_KEY, value: /keys/operator.key} # for `kubectl exec`
+                volumeMounts:
+                  - {name: keys, mountPath: /keys, readOnly: true}
+            volumes:
+              - name: keys
+                secret:
+                  secretName: lessor-keys
+                  defaultMode: 0400 # a private key that everybody can read is refused

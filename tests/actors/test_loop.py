@@ -1,0 +1,170 @@
+"""The loop gives actors their turns on one thread, misses no wake-up, and leaves behind a turn that hangs."""
+
+import queue
+import threading
+
+import pytest
+from pykka._envelope import Envelope
+
+from lessor.actors import loop as loop_module
+from lessor.actors.inbox import Inbox, TurnEnded
+from lessor.actors.loop import Loop
+from lessor.transport.clock import now_ms
+from lessor.transport.sockets import dealer, receive, router, send
+
+from ..support.sockets import HOST, free_port, make_context
+from ..support.waiting import until
+
+STOP = object()
+
+
+class Actor:
+    """Calls the functions that it is told, and records all other messages."""
+
+    turn_order = 0
+
+    def __init__(self, loop):
+        self.inbox = Inbox()
+        self.inbox.scheduler, self.inbox.wake_at_ms = loop, None
+        self.received = queue.Queue()
+        self.turns = 0
+        self.stopped = threading.Event()
+
+    def begin(self):
+        return True
+
+    def take_turn(self):
+        self.turns += 1
+        try:
+            while True:
+                for message in self.inbox.get().messages or ["tick"]:
+                    if message is STOP:
+                        self.stopped.set()
+                        return False
+                    if message == "tick":
+                        self.inbox.wake_at_ms = None
+                    message() if callable(message) else self.received.put(message)
+        except TurnEnded:
+            return True
+
+    def tell(self, message):
+        self.inbox.put(Envelope(message))
+
+    def next(self):
+        return self.received.get(timeout=60)
+
+    def call(self, function):
+        self.tell(lambda: self.received.put(function()))
+        return self.next()
+
+
+@pytest.fixture
+def errors():
+    return queue.Queue()
+
+
+@pytest.fixture
+def actors(errors):
+    before = set(threading.enumerate())
+    loop = Loop(errors.put)
+    made = [Actor(loop) for _ in range(3)]
+    for actor in made:
+        loop.add(actor)
+    yield made
+    for actor in made:
+        actor.tell(STOP)
+    until(lambda: set(threading.enumerate()) <= before, "the threads of the loop to end")
+    assert errors.empty()
+
+
+def test_all_actors_share_a_thread(actors):
+    until(lambda: len({actor.call(threading.current_thread) for actor in actors}) == 1, "a round without a stall")
+
+
+def test_messages_of_several_threads_are_neither_lost_nor_reordered(actors):
+    def run(sender):
+        for number in range(2_000):
+            actors[0].tell((sender, number))
+
+    for sender in range(4):
+        threading.Thread(target=run, args=(sender,)).start()
+    received = [actors[0].next() for _ in range(8_000)]
+    for sender in range(4):
+        assert [number for who, number in received if who == sender] == list(range(2_000))
+
+
+def test_no_wake_up_is_missed_while_the_loop_keeps_moving(actors, monkeypatch):
+    monkeypatch.setattr(loop_module, "WATCH_S", 0.0001)
+    stall = threading.Event().wait
+    for number in range(600):
+        one, other = actors[number % 3], actors[(number + 1) % 3]
+        one.inbox.slow = number % 7 == 0
+        one.tell(lambda other=other, number=number: (stall(0.001 * (number % 5 == 0)), other.tell(number)))
+        assert other.next() == number
+
+
+def test_an_actor_gets_a_turn_at_its_requested_time_and_none_while_idle(actors):
+    actor, at_ms = actors[0], now_ms() + 100
+    actor.tell(lambda: setattr(actor.inbox, "wake_at_ms", at_ms))
+    assert actor.next() == "tick"
+    assert now_ms() >= at_ms
+    assert actor.turns <= 3
+
+
+def test_turns_that_hang_stop_only_their_own_actors(actors):
+    repaired = threading.Event()
+    for actor in actors[:2]:
+        actor.tell(repaired.wait)
+        until(actor.inbox.empty, "the turn to begin")
+        actor.tell("afterwards")
+    assert actors[2].call(lambda: "served") == "served"
+    assert actors[0].received.empty(), "no second thread takes a turn of an actor that is in one"
+    repaired.set()
+    assert [actor.next() for actor in actors[:2]] == ["afterwards"] * 2
+
+
+def test_a_slow_actor_takes_its_turns_beside_the_loop(actors):
+    actors[0].inbox.slow = True
+    assert actors[0].call(threading.current_thread) is not actors[1].call(threading.current_thread)
+
+
+def test_packets_that_arrive_while_a_turn_hangs_are_read_afterwards(actors):
+    actor, repaired, endpoint = actors[0], threading.Event(), f"tcp://{HOST}:{free_port()}"
+    with make_context() as context:
+        port, far = router(context, endpoint), dealer(context, endpoint)
+        actor.call(lambda: actor.inbox.read_from(port, lambda batch: batch.extend(each[-1] for each in receive(port))))
+        until(lambda: send(far, [b"first"]), "the connection")
+        assert actor.next() == b"first"
+        actor.tell(repaired.wait)
+        until(actor.inbox.empty, "the turn to begin")
+        assert send(far, [b"second"])
+        actors[1].call(lambda: None)
+        repaired.set()
+        assert actor.next() == b"second"
+        actor.call(lambda: actor.inbox.stop_reading(port))
+
+
+def test_without_new_threads_the_loop_goes_on_after_a_long_turn(actors, monkeypatch):
+    for actor in actors:
+        actor.call(lambda: None)
+    refused = threading.Event()
+
+    def refuse(*_, **__):
+        refused.set()
+        raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr(loop_module, "_start", refuse)
+    actors[1].inbox.slow = True
+    assert actors[0].call(lambda: refused.wait(60))
+    assert actors[1].call(lambda: "served") == "served"
+
+
+def test_an_error_of_the_loop_is_reported_and_actors_can_still_stop(actors, errors, monkeypatch):
+    def fail():
+        monkeypatch.undo()
+        raise MemoryError
+
+    monkeypatch.setattr(loop_module, "now_ms", fail)
+    actors[0].tell("wake up")
+    assert isinstance(errors.get(timeout=60), MemoryError)
+    assert actors[1].call(lambda: "served") == "served"

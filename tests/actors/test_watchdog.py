@@ -1,0 +1,98 @@
+"""What the watchdog logs and tells systemd, and when it ends a node."""
+
+import logging
+import socket
+import tempfile
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import closing
+
+import pytest
+
+from lessor.actors import watchdog as module
+from lessor.actors.monitor import Monitor
+from lessor.actors.systemd import Notifier
+from lessor.actors.watchdog import LOG_AFTER, ConditionLog, NodeHung, Watchdog
+from lessor.core.conditions import Kind
+from lessor.core.diagnosis import END_AFTER
+from lessor.core.effects import Role
+from lessor.core.health import DEAD_AFTER, START_WITHIN
+
+from ..support.waiting import until
+from .conftest import Nodes
+
+
+class Recorder(Notifier):
+    def __init__(self) -> None:
+        super().__init__("")
+        self.last: dict[str, object] = {}
+
+    def notify(self, **fields: object) -> None:
+        self.last = fields
+
+
+@pytest.fixture
+def path() -> Iterator[str]:
+    with tempfile.TemporaryDirectory() as directory:  # `tmp_path` can be too long for a socket
+        yield f"{directory}/notify"
+
+
+def test_a_node_that_opens_its_data_is_alive_until_the_deadline() -> None:
+    systemd = Recorder()
+    watchdog = Watchdog(1, systemd, lambda *_: None)
+    for _ in range(START_WITHIN):
+        watchdog.check()
+        assert systemd.last.keys() == {"WATCHDOG", "EXTEND_TIMEOUT_USEC", "STATUS"}
+    with pytest.raises(NodeHung, match="has not opened its data"):
+        watchdog.check()
+
+
+def test_a_hung_role_stops_the_pings_and_then_ends_the_node(nodes: Callable[[int], Nodes]) -> None:
+    node, systemd, repaired = nodes(1).start(), Recorder(), threading.Event()
+    monitor, watchdog = Monitor(node), Watchdog(1, systemd, lambda *_: None)
+    watchdog.watch(monitor)
+    watchdog.started()
+    until(lambda: monitor.ready().status == 200, "the node to be ready")
+
+    def hang(_: object) -> None:
+        repaired.wait()
+
+    node.ask_for_report(Role.ACCEPTOR, hang)
+    try:
+        for _ in range(END_AFTER):
+            watchdog.check()
+            assert ("WATCHDOG" in systemd.last) == (not monitor.hung_roles(DEAD_AFTER))
+            until(lambda: len(monitor.hung_roles(1)) <= 1, "the other roles to answer", every=0.001)
+        assert "WATCHDOG" not in systemd.last
+        with pytest.raises(NodeHung, match=f"the acceptor of node 1 has not answered for {END_AFTER} s"):
+            watchdog.check()
+    finally:
+        repaired.set()
+
+
+def test_the_thread_reports_a_hang_as_fatal(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "START_WITHIN", 0)
+    errors: list[BaseException] = []
+    with Watchdog(1, Recorder(), lambda _, error: errors.append(error)):
+        assert isinstance(until(lambda: errors, "the end")[0], NodeHung)
+
+
+def test_only_lasting_conditions_are_logged_once_with_their_end(caplog: pytest.LogCaptureFixture) -> None:
+    log = ConditionLog()
+    with caplog.at_level(logging.INFO, module.log.name):
+        for check in range(3 * LOG_AFTER):
+            brief = [Kind.NO_LEADER.of(0, "an election", "wait")] if check % LOG_AFTER else []
+            log.update([Kind.DISK_LOW.of(2, f"{check} left", "make room"), *brief])
+        log.update([])
+    logged = [record.getMessage() for record in caplog.records if record.name == module.log.name]
+    assert logged == [f"disk_low: {LOG_AFTER - 1} left; make room", "disk_low: no longer holds for node 2"]
+
+
+def test_a_missing_or_full_socket_costs_one_warning(path: str, caplog: pytest.LogCaptureFixture) -> None:
+    with closing(Notifier(path)) as notifier, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        notifier.notify(WATCHDOG=1)
+        systemd.bind(path)
+        for _ in range(2_000):
+            notifier.notify(STATUS="two\nREADY=1", WATCHDOG=1)
+        assert systemd.recv(100) == b"STATUS=two READY=1\nWATCHDOG=1"
+    assert caplog.text.count("cannot notify systemd") == 1

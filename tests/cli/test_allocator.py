@@ -1,0 +1,36 @@
+"""P10: the memory that one thread of a node has freed serves the next."""
+
+import platform
+import subprocess
+import sys
+
+import pytest
+
+PROGRAM = """
+import resource, sys, threading
+from lessor.cli.allocator import share_one_arena
+
+def long_turn():
+    garbage = [bytes([1]) * 1000 for _ in range(30_000)]
+    kept.append(garbage[-1])  # at the top of the arena, which therefore cannot shrink
+    del garbage
+    freed.release()
+    threading.Event().wait()
+
+if sys.argv[1] == "shared":
+    share_one_arena()
+kept, freed = [], threading.Semaphore(0)
+for _ in range(8):
+    threading.Thread(target=long_turn, daemon=True).start()
+    freed.acquire()
+with open("/proc/self/statm") as file:
+    print(int(file.read().split()[1]) * resource.getpagesize() // 2**20)
+"""
+
+
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="arenas are a feature of glibc")
+def test_the_memory_of_long_turns_on_different_threads_does_not_add_up() -> None:
+    def megabytes(mode: str) -> int:
+        return int(subprocess.check_output([sys.executable, "-c", PROGRAM, mode], timeout=120))
+
+    assert megabytes("shared") < 100 < megabytes("default")

@@ -1,0 +1,185 @@
+"""The `lessor` command in a Python without what macOS lacks, and its refusal on Windows."""
+
+import errno
+import fcntl
+import json
+import os
+import pty
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import Any
+from urllib.request import urlopen
+
+import pytest
+
+import lessor
+from lessor.cli import exit_codes
+from lessor.storage.fsync import sync_directory
+from lessor.storage.journal import SCHEMA
+from lessor.storage.sqlite import SqliteDatabase
+
+from ..support.children import as_from_a_terminal
+from ..support.processes import gone
+from ..support.waiting import until
+from .commands import finish, lessor_process, read_until, run_process, written
+
+pytestmark = pytest.mark.system
+
+MACOS = Path(__file__).with_name("macos")
+
+Start = Callable[..., "subprocess.Popen[str]"]
+
+
+@pytest.fixture
+def start(monkeypatch: pytest.MonkeyPatch) -> Iterator[Start]:
+    """Starts a command as on macOS, and kills it at the end of the test."""
+    monkeypatch.setenv("PYTHONPATH", str(MACOS))
+    with ExitStack() as stack:
+
+        def started(*arguments: str, **settings: Any) -> "subprocess.Popen[str]":
+            process = stack.enter_context(lessor_process(*arguments, **settings))
+            stack.callback(process.kill)
+            return process
+
+        yield started
+
+
+def test_the_help_loads_every_command(start: Start) -> None:
+    done = finish(start("--help"))
+    assert (done.code, done.err) == (0, "")
+    assert "hold a lease until Ctrl-C" in done.out
+
+
+@pytest.mark.deep
+def test_a_node_and_the_commands_that_use_it(start: Start, arguments: list[str], endpoint: str, tmp_path: Path) -> None:
+    node = start(*arguments)
+    with lessor.connect(endpoint, request_timeout=60) as client, client.lock("x"):
+        backup = str(tmp_path / "backup")
+        for command in ("status", "ping", "ls", "show x", "sessions", "pin x upgrade", f"backup {backup}"):
+            done = run_process(*command.split(), "--endpoints", endpoint)
+            assert done.code == 0, (command, done.err)
+        web = start("web", "--port", "0", "--endpoints", endpoint)
+        address = read_until(web, "listening at").split()[-1]
+        with urlopen(f"{address}/api/leases", timeout=60) as response:
+            assert json.load(response)["total"] == 1
+    for process in (web, node):
+        process.terminate()
+        assert finish(process).code == 0
+
+
+@pytest.mark.deep
+def test_bench_measures_without_proc(start: Start) -> None:
+    done = finish(start("bench", "--nodes", "1", "--workers", "1", "--seconds", "0.3"))
+    assert (done.code, done.err) == (0, "")
+
+
+def test_a_backup_is_synced_fully(start: Start, service: str, tmp_path: Path) -> None:
+    environment = os.environ | {"SYNC_LOG": str(tmp_path / "syncs")}
+    assert finish(start("backup", str(tmp_path / "backup"), "--endpoints", service, env=environment)).code == 0
+    assert [line.split()[0] for line in (tmp_path / "syncs").read_text().splitlines()] == ["F_FULLFSYNC"] * 2
+
+
+def test_lock_waits_for_the_lease_and_returns_the_exit_code(start: Start, service: str, client: lessor.Client) -> None:
+    with client.lock("x") as first:
+        process = start("lock", "x", "--endpoints", service, "--", "sh", "-c", "echo $LESSOR_LOCK_TOKEN; exit 7")
+        until(lambda: len(client.describe("x")) == 2, "it waits")
+    done = finish(process)
+    assert (done.code, int(done.out), client.describe("x")) == (7, first.token + 1, [])
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+def test_lock_forwards_signals(start: Start, service: str, tmp_path: Path, number: int) -> None:
+    script = "echo > running; exec sleep 120"
+    process = start("lock", "x", "--endpoints", service, "--", "sh", "-c", script, cwd=tmp_path, start_new_session=True)
+    written(tmp_path / "running")
+    process.send_signal(number)
+    assert finish(process).code == exit_codes.SIGNALLED + number
+
+
+def test_lock_does_not_forward_ctrl_c(start: Start) -> None:
+    program = """
+import fcntl, termios
+from lessor.cli.lock.signals import FORWARDED, Signals
+fcntl.ioctl(0, termios.TIOCSCTTY, 0)
+signals = Signals(FORWARDED)
+print("ready", flush=True)
+print(signals.next(120).reached_command)
+"""
+    ours, theirs = pty.openpty()
+    with os.fdopen(ours, "wb", 0) as keyboard, os.fdopen(theirs) as terminal, as_from_a_terminal():
+        process = subprocess.Popen(
+            [sys.executable, "-c", program], stdin=terminal, stdout=subprocess.PIPE, text=True, start_new_session=True
+        )
+        assert process.stdout is not None
+        assert process.stdout.readline() == "ready\n"
+        keyboard.write(b"\x03")
+        assert finish(process).out == "True\n"
+
+
+@pytest.mark.skipif(not Path("/bin/ps").exists(), reason="ps is not installed")
+def test_lock_kills_a_child_that_outlives_the_command(
+    start: Start, service: str, client: lessor.Client, tmp_path: Path
+) -> None:
+    script = """sh -c 'trap "" TERM; echo $$ > child; exec sleep 120' >/dev/null 2>&1 & wait"""
+    process = start("lock", "x", "--endpoints", service, "--", "sh", "-c", script, cwd=tmp_path)
+    child = int(written(tmp_path / "child"))
+    client.break_lease(client.describe("x")[0].token, "the test is over")
+    assert finish(process).code == exit_codes.LEASE_LOST
+    until(lambda: gone(child), "the child was killed")
+
+
+def test_hold_releases_on_a_signal(start: Start, service: str, client: lessor.Client) -> None:
+    process = start("hold", "x", "--endpoints", service)
+    assert process.stdout is not None
+    assert process.stdout.readline().startswith("holding 'x'")
+    process.terminate()
+    assert finish(process).code == 0
+    until(lambda: not client.describe("x"), "it is released")
+
+
+def test_commit_marks_are_synced_fully(tmp_path: Path) -> None:
+    program = (
+        "import pathlib, lessor.storage.commit_marks as m; m.CommitMarks(pathlib.Path('marks'), 1).create('journal')"
+    )
+    environment = os.environ | {"PYTHONPATH": str(MACOS), "SYNC_LOG": "syncs"}
+    subprocess.run([sys.executable, "-c", program], env=environment, cwd=tmp_path, check=True)
+    assert (tmp_path / "syncs").read_text() == f"F_FULLFSYNC {tmp_path / 'marks'}\n"
+
+
+def test_sqlite_syncs_fully(tmp_path: Path) -> None:
+    with closing(SqliteDatabase(tmp_path / "journal.db", SCHEMA, 1, create=True)) as database:
+        for pragma in ("fullfsync", "checkpoint_fullfsync"):
+            assert database.connection.execute(f"PRAGMA {pragma}").fetchone() == (1,)
+
+
+def test_a_full_sync_falls_back_only_where_it_is_unsupported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    errors, plain_syncs = [errno.ENOTSUP, errno.EIO], list[int]()
+
+    def fail(*_: object) -> None:
+        raise OSError(errors.pop(0), "the sync failed")
+
+    monkeypatch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
+    monkeypatch.setattr(fcntl, "fcntl", fail)
+    monkeypatch.setattr(os, "fsync", plain_syncs.append)
+    sync_directory(tmp_path)
+    with pytest.raises(OSError, match="the sync failed"):
+        sync_directory(tmp_path)
+    assert len(plain_syncs) == 1
+
+
+def test_on_windows_the_command_says_that_it_needs_posix() -> None:
+    program = """
+import signal, sys
+from lessor.cli.main import main
+del signal.SIGCHLD, signal.SIGKILL, signal.pthread_sigmask
+sys.platform = "win32"
+sys.exit(main())
+"""
+    done = subprocess.run([sys.executable, "-c", program, "status"], capture_output=True, text=True, check=False)
+    assert done.returncode == exit_codes.USAGE
+    (line,) = done.stderr.splitlines()
+    assert line.startswith("lessor: the command needs POSIX")

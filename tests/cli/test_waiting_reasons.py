@@ -1,0 +1,43 @@
+"""What `lessor lock` says while names are closed, and `lessor restore` when its disk is full."""
+
+import errno
+import os
+from pathlib import Path
+from typing import NoReturn
+
+import pytest
+
+from lessor.actors.node import Node, NodeConfig
+from lessor.cli import exit_codes
+
+from .commands import Run, run_process
+
+
+@pytest.fixture
+def restore(service: str, endpoint: str, run: Run, tmp_path: Path) -> list[str]:
+    """The arguments that restore a backup into `tmp_path`."""
+    backup = str(tmp_path / "backup")
+    assert run("backup", backup, "--endpoints", service).code == exit_codes.OK
+    return ["restore", backup, "--cluster", f"1={endpoint}", "--into", str(tmp_path), "--longest-lease", "1h"]
+
+
+@pytest.mark.system
+def test_lock_says_that_the_cluster_was_restored(restore: list[str], endpoint: str, run: Run, tmp_path: Path) -> None:
+    assert run(*restore).code == exit_codes.OK
+    with Node(NodeConfig(1, {1: endpoint}, tmp_path / "node1")).start():
+        done = run_process("lock", "x", "--timeout", "0", "--endpoints", endpoint, "--", "true")
+    assert done.code == exit_codes.NOT_ACQUIRED
+    assert "'x' is not free: closed for " in done.err
+    assert "restored from a backup" in done.err
+
+
+def test_restore_onto_a_full_disk_speaks_of_no_node_and_no_request(
+    restore: list[str], run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def full(*_: object) -> NoReturn:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    monkeypatch.setattr("lessor.storage.directory._take_lock", full)
+    done = run(*restore)
+    assert done.code == exit_codes.FAILED
+    assert done.err.endswith("No space left on device; nothing was kept. Fix that, or choose another --into\n")

@@ -1,0 +1,59 @@
+"""Threads that get their responses together wake each other, and none depends on another one to do so."""
+
+import weakref
+
+from lessor.client.sansio.protocol import Protocol
+from lessor.client.shared.relay import WAKE_TIMEOUT_MS, Relay, Waiter
+from lessor.client.sync.engine import Engine
+
+
+def woken(waiters):
+    return [not waiter._closed.locked() for waiter in waiters]
+
+
+def wake_up(waiter):
+    waiter.awake = True
+    waiter.wake_next()
+
+
+def started(count):
+    finished = []
+    relay, waiters = Relay(lambda: finished.append(True)), [Waiter() for _ in range(count)]
+    relay.ready += waiters
+    return relay, waiters, relay.start(0), finished
+
+
+def test_a_lone_thread_is_woken_at_once_and_wakes_nobody():
+    _, waiters, running, _ = started(1)
+    assert (woken(waiters), running, waiters[0].wake_next) == ([True], False, None)
+
+
+def test_each_thread_wakes_the_next_and_the_last_one_wakes_the_client():
+    relay, waiters, running, finished = started(3)
+    for count, waiter in enumerate(waiters, start=1):
+        assert (woken(waiters), running, finished) == ([True] * count + [False] * (3 - count), True, [])
+        wake_up(waiter)
+        running = relay.start(1)
+    assert (running, finished) == (False, [True])
+
+
+def test_a_thread_that_never_wakes_up_delays_the_others_for_a_bounded_time():
+    relay, waiters, _, _ = started(3)
+    assert relay.start(WAKE_TIMEOUT_MS)
+    assert woken(waiters) == [True, False, False]
+    assert not relay.start(WAKE_TIMEOUT_MS + len(waiters))
+    assert woken(waiters) == [True] * 3
+
+
+def test_at_the_end_of_the_client_everybody_is_woken():
+    relay, waiters, _, _ = started(3)
+    relay.ready.append(late := Waiter())
+    relay.wake_all()
+    assert woken([*waiters, late]) == [True] * 4
+
+
+def test_an_engine_is_freed_without_the_cycle_collector():  # and with it the descriptor of its waker
+    engine = Engine(Protocol(["tcp://127.0.0.1:1"], bytes, 10_000, "", float))
+    reference = weakref.ref(engine)
+    del engine
+    assert reference() is None

@@ -1,0 +1,127 @@
+"""Whose packets a node reads, where it sends its own, and when it gives way to an older cluster (P1, P11)."""
+
+from itertools import product
+
+import pytest
+
+from lessor.core import limits
+from lessor.core.admission import ESTABLISHED, JOINING, Admission, NodeFacts, Origin, Verdict
+from lessor.core.ballot import Ballot
+from lessor.core.members import membership
+from lessor.core.state.records import StateHeader
+from lessor.core.wire.entries import Members, Voter
+from lessor.core.wire.messages import Accepted, Fetch, FetchSnapshot, HeartbeatAnswer, Promise
+
+ENDPOINTS = {1: "tcp://a:1", 2: "tcp://b:1", 3: "tcp://c:1"}
+RECORDED = Members(0, tuple(Voter(node, "", 11 * node) for node in ENDPOINTS))
+OURS = 5
+
+
+def node1(members=None, *, roster=None, joined=False, cluster=OURS, endpoints=ENDPOINTS):
+    admission = Admission(NodeFacts(1, "test", "0", endpoints, incarnation=11, joined=joined), roster)
+    admission.cluster = cluster
+    admission.change_members(membership(members or Members(), tuple(endpoints), 1, 11, joined=joined))
+    return admission
+
+
+def test_only_the_recorded_directory_of_a_member_is_a_member_whoever_was_met_first():
+    admission = node1(RECORDED, roster={2: 23})
+    for node, incarnation, cluster, joined, alike in product(
+        range(5), (0, 11, 22, 23), (0, OURS, 6), *[(False, True)] * 2
+    ):
+        verdict = admission.judge(Origin(node, incarnation, cluster, joined, alike))
+        assert (verdict is Verdict.MEMBER) == ((node, incarnation) == (2, 22) and cluster != 6)
+        assert verdict in (Verdict.MEMBER, Verdict.STRANGER, Verdict.FOREIGN)
+
+
+def test_first_contact_counts_only_for_a_founder_that_is_not_on_record():
+    roster = {}
+    admission = node1(roster=roster, cluster=0)
+    assert admission.judge(Origin(2, 22, joined=True)) is Verdict.STRANGER, "it waits to be admitted"
+    assert admission.judge(Origin(2, 22, alike=False)) is Verdict.FOREIGN
+    assert admission.judge(Origin(2, 0)) is Verdict.STRANGER
+    assert admission.judge(Origin(2, 22)) is Verdict.FIRST_CONTACT
+    roster[2] = 22
+    assert [admission.judge(Origin(2, each)) for each in (22, 23)] == [Verdict.MEMBER, Verdict.STRANGER]
+
+
+def test_the_new_node_of_a_planned_change_may_copy_the_log_but_not_vote():
+    admission, new = node1(RECORDED), Origin(2, 77, joined=True)
+    admission.plan(Members(1, (Voter(1, "tcp://a:1", 11), Voter(2, "tcp://d:1", 77, 1))))
+    assert admission.judge(new) is Verdict.CANDIDATE
+    assert admission.judge(Origin(2, 22)) is Verdict.MEMBER
+    assert admission.judge(Origin(2, 77, cluster=6, joined=True)) is Verdict.FOREIGN
+    ballot = Ballot(1, 1)
+    votes = (Accepted(ballot, 2, 1), Promise(ballot, 2, 1, (), 0, 0), HeartbeatAnswer(ballot, 2, 0))
+    assert not any(map(Verdict.CANDIDATE.allows, votes))
+    assert all(map(Verdict.CANDIDATE.allows, (Fetch(2, 1), FetchSnapshot(2, 0, 0))))
+    admission.plan(Members())
+    assert admission.judge(new) is Verdict.STRANGER
+
+
+def test_a_waiting_node_listens_to_the_first_cluster_only_also_after_a_restart():
+    admission = node1(joined=True, cluster=0)
+    assert admission.judge(Origin(2, 22)) is Verdict.UNFOUNDED
+    assert admission.judge(Origin(7, 77, OURS, alike=False)) is Verdict.SOURCE
+    assert admission.judge(Origin(2, 22, 6)) is Verdict.FOREIGN
+    assert node1(joined=True, cluster=0, roster={JOINING: OURS}).judge(Origin(2, 22, 6)) is Verdict.FOREIGN
+
+
+def test_packets_go_to_the_stored_and_the_configured_address_of_members_only():
+    stored = Members(1, (Voter(1, "tcp://a:1", 11), Voter(2, "tcp://x:1", 22), Voter(4, "tcp://d:1", 44, 1)))
+    admission = node1(stored)
+    assert admission.routes == {2: ("tcp://x:1", "tcp://b:1"), 4: ("tcp://d:1",)}
+    (line,) = admission.differences()
+    assert "lessor member update 2 tcp://b:1" in line
+
+
+def test_an_invalid_address_that_an_earlier_release_has_stored_is_skipped():
+    assert node1(Members(1, (Voter(1, "tcp://a:1"), Voter(2, "b:1", 22, 1)))).routes == {2: ("tcp://b:1",)}
+
+
+def test_a_cluster_that_was_just_founded_gives_way_to_an_older_one_only():
+    admission = node1(Members(0, (Voter(1, "", 11),)), endpoints={1: "tcp://a:1"})
+    admission.clock_ms = 900
+    assert [admission.gives_way(age_ms) for age_ms in (899, 901, ESTABLISHED)] == [False, True, True]
+
+
+@pytest.mark.parametrize(
+    ("members", "joined", "clock_ms"),
+    [
+        pytest.param(Members(0, (Voter(1, "", 11),)), False, limits.PROVISIONAL_MS, id="old enough"),
+        pytest.param(RECORDED, False, 0, id="three founders have met"),
+        pytest.param(Members(1, (Voter(1, "tcp://a:1", 11),)), False, 0, id="changed by an operator"),
+        pytest.param(Members(), True, 0, id="waits"),
+    ],
+)
+def test_nothing_that_a_stranger_says_stops_an_established_cluster(members, joined, clock_ms):
+    admission = node1(members, joined=joined)
+    admission.clock_ms = clock_ms
+    assert not admission.gives_way(ESTABLISHED)
+
+
+def test_a_removed_node_may_still_copy_the_change_that_removed_it():
+    admission = node1(RECORDED)
+    admission.change_members(membership(Members(1, RECORDED.voters[:2]), (), 1, 11, joined=False))
+    assert [admission.judge(Origin(3, each, OURS)) for each in (33, 34)] == [Verdict.CANDIDATE, Verdict.FOREIGN]
+
+
+@pytest.mark.parametrize(
+    ("header", "gives_way"),
+    [
+        pytest.param(StateHeader(version=4, last_token=2**60), True, id="lessor init"),
+        pytest.param(StateHeader(version=4, last_session=limits.NUMBERS_SKIPPED), False, id="restored"),
+        pytest.param(StateHeader(version=3), False, id="of an earlier release"),
+    ],
+)
+def test_a_single_node_that_was_just_initialized_gives_way_too(header, gives_way):
+    admission = node1(Members(1, (Voter(1, "tcp://a:1", 11, 1),)), joined=True)
+    admission.follow(header)
+    assert admission.gives_way(ESTABLISHED) is gives_way
+
+
+def test_a_founder_without_an_identity_hears_a_known_peer_whose_members_have_changed():
+    admission = node1(roster={2: 22}, cluster=0)
+    assert admission.judge(Origin(2, 22, OURS, alike=False)) is Verdict.MEMBER
+    for other in (Origin(2, 22, alike=False), Origin(2, 23, OURS, alike=False), Origin(3, 33, OURS, alike=False)):
+        assert admission.judge(other) is Verdict.FOREIGN

@@ -1,0 +1,155 @@
+"""The conditions that follow from the status of one node, and of several."""
+
+import re
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from lessor.core import limits
+from lessor.core.ballot import Ballot
+from lessor.core.conditions import Kind, prevents_readiness, why_unavailable
+from lessor.core.diagnosis import Observations, Vitals, diagnose_cluster, diagnose_node
+from lessor.core.effects import Role
+from lessor.core.wire import versions
+from lessor.core.wire.encoding import decode, encode, to_list
+from lessor.core.wire.first_release import as_first_release
+from lessor.core.wire.requests import Counter, Member, StatusAnswer
+
+from ..support.tidy import ROOT
+
+MIB = 1024 * 1024
+HUNG = Vitals(unresponsive=((Role.ACCEPTOR, 7),))
+EMPTY: dict[str, Any] = {"joined_as": 99, "incarnation": 99, "applied_upto": 0, "identity": 0, "epoch": 0, "leader": 0}
+
+
+def status(node: int = 1, *, size: int = 3, unheard: tuple[int, ...] = (), **changes: Any) -> StatusAnswer:
+    """Return what a healthy member sends, with changed fields, observations and counters."""
+    members = tuple(Member(n, f"tcp://h{n}:1", n not in unheard, (), 10 + n, 10 + n) for n in range(1, size + 1))
+    fields = {name: changes.pop(name) for name in list(changes) if hasattr(StatusAnswer, name)}
+    observed = Observations(**{name: changes.pop(name) for name in list(changes) if hasattr(Observations, name)})
+    counters = tuple(Counter(*item) for item in ({"uptime_us": 60_000_000} | changes).items())
+    healthy = StatusAnswer(
+        1, node, "lessor", "0", "follower", Ballot(3, 1), 1, "", 70, 70, 1_000, 0, 0, 0, 0, counters,
+        identity=77, members=members, joined_as=10 + node, incarnation=10 + node, epoch=1,
+    )  # fmt: skip
+    changed = replace(healthy, **fields)
+    return replace(changed, conditions=diagnose_node(changed, observed))
+
+
+def together(*statuses: StatusAnswer | None) -> list[tuple[str, int]]:
+    responses = {f"tcp://h{number}:1": each for number, each in enumerate(statuses, 1)}
+    return [(condition.name, condition.node) for condition in diagnose_cluster(responses)]
+
+
+OF_A_NODE = [
+    ({"vitals": Vitals(starting=True), "leader": 0}, "starting", "node 1 is starting"),
+    ({"vitals": HUNG, "size": 5}, "role_unresponsive", "for 7 s: the disk or database with its journal hangs"),
+    ({"vitals": Vitals(new_leader=True)}, "new_leader", "node 1 has only just begun to lead"),
+    ({"vitals": Vitals(behind=True), "applied_upto": 60}, "catching_up", "60 of 70 slots"),
+    (EMPTY, "waiting_for_init", "`lessor init`"),
+    (EMPTY | {"contacted": True}, "waiting_for_admission", "`lessor member replace 1`"),
+    ({"node": 4}, "removed", "`lessor member add 4 ENDPOINT`"),
+    ({"disowned_by": 2}, "disowned", "node 2 knows node 1 with another data directory"),
+    ({"configured": ((2, "tcp://new:1"),)}, "address_differs", "`lessor member update 2 tcp://new:1`"),
+    ({"leader": 0}, "no_leader", "though 3 of 3 nodes answer"),
+    ({"unheard": (5,), "size": 5}, "member_down", "node 5, a member, is not heard at tcp://h5:1"),
+    ({"closed_until_ms": 3_500}, "closed_after_restore", "at most 3 s more"),
+    ({"state_bytes": limits.STATE_BYTES_MAX - 1_000}, "state_full", "511 MiB of at most 512 MiB"),
+    ({"state_bytes": 450 * MIB}, "state_nearly_full", "450 MiB"),
+    ({"disk_free_bytes": 0}, "disk_full", "0 MiB left"),
+    ({"disk_free_inodes": 0}, "disk_full", "0 inodes left"),
+    ({"disk_free_bytes": 500 * MIB}, "disk_low", "500 MiB left"),
+    ({"journal_commit_us": 900_000}, "disk_too_slow", "900ms"),
+    ({"journal_commit_us": 80_000}, "disk_slow", "80ms"),
+    ({"leases_wal_bytes": 25 * MIB, "state_bytes": 2 * MIB}, "wal_growing", "leases.db-wal of node 1 has 25 MiB"),
+    ({"descriptors_short": 1}, "no_descriptors", "LimitNOFILE"),
+    ({"descriptors_max": 100, "connections_open": 90}, "few_descriptors", "90 connections"),
+]
+
+
+@pytest.mark.parametrize(("changes", "name", "words"), OF_A_NODE)
+def test_a_node_reports_exactly_its_condition(changes: dict[str, Any], name: str, words: str) -> None:
+    reported = status(**changes)
+    (condition,) = reported.conditions
+    assert condition.name == name
+    assert words in str(condition)
+    assert decode(encode(reported)) == reported
+
+
+def test_healthy_nodes_have_no_conditions() -> None:
+    assert status(leases_wal_bytes=300 * MIB, state_bytes=200 * MIB).conditions == ()
+    assert together(status(1), status(2), status(3)) == []
+    assert together(status(size=1)) == []
+
+
+def test_peers_are_not_missed_before_they_had_the_time_to_greet() -> None:
+    new = status(unheard=(2, 3), uptime_us=500_000)
+    assert together(new) == []
+    assert together(new, None) == [("member_down", 2), ("no_spare", 0)]
+
+
+def test_a_lost_majority_names_the_way_out() -> None:
+    alone = status(leader=0, unheard=(2, 3))
+    assert together(alone, None, None) == [("no_majority", 0), ("member_down", 2), ("member_down", 3)]
+    assert "`lessor backup FILE --from-data DIR`" in alone.conditions[0].remedy
+
+
+def test_nodes_that_hang_or_have_no_vote_are_no_spares() -> None:
+    assert together(status(1), status(2), status(3, vitals=HUNG)) == [("role_unresponsive", 3), ("no_spare", 0)]
+    waits = status(3, **EMPTY)
+    members = [status(node, unheard=(3,)) for node in (1, 2)]
+    assert together(*members, waits) == [("waiting_for_admission", 3), ("no_spare", 0)]
+    assert together(status(leader=0, unheard=(2, 3)), None, waits)[:2] == [
+        ("waiting_for_admission", 3),
+        ("no_majority", 0),
+    ]
+
+
+def test_a_node_that_missed_its_removal_is_not_taken_for_a_lost_majority() -> None:
+    stale = status(4, size=4, leader=0, unheard=(1, 2, 3))
+    assert stale.conditions[0].name == "no_majority"
+    assert together(*[status(node, epoch=2) for node in (1, 2, 3)], stale) == [("removed", 4)]
+
+
+def test_empty_nodes_are_not_told_to_found_a_cluster_if_one_has_contacted_them() -> None:
+    assert together(status(1, **EMPTY), status(2, **EMPTY)) == [("waiting_for_init", 0)]
+    assert together(status(1, **EMPTY), status(2, **EMPTY, contacted=True)) == [("waiting_for_admission", 2)]
+
+
+def test_a_condition_of_the_cluster_is_taken_once_from_the_most_advanced_member() -> None:
+    closed = [status(node, closed_until_ms=9_000, clock_ms=1_000 * node) for node in (1, 2, 3)]
+    assert together(*closed) == [("closed_after_restore", 0)]
+    assert together(status(1, applied_upto=71), *closed[1:]) == []
+
+
+def test_what_only_several_nodes_show() -> None:
+    assert together(None, None) == [("no_response", 0)]
+    assert together(status(1), status(2, identity=78)) == [("two_clusters", 0)]
+    assert together(status(1), status(2), status(3, leader=0)) == [("leader_differs", 3)]
+
+
+def test_a_waiting_node_explains_an_outage_only_if_no_member_answers() -> None:
+    waits = status(2, **EMPTY, contacted=True)
+    assert why_unavailable(diagnose_cluster({"a": waits}), leader=0) == waits.conditions[0]
+    assert why_unavailable(diagnose_cluster({"a": waits, "b": status(unheard=(2,))}), leader=1) is None
+
+
+def test_older_clients_get_no_conditions() -> None:
+    full = status(disk_free_bytes=0)
+    bare = replace(full, conditions=())
+    assert full.for_version(versions.LATEST) == full
+    assert to_list(full.for_version(versions.INCARNATIONS - 1)) == to_list(bare.for_version(versions.INCARNATIONS - 1))
+    assert len(to_list(as_first_release(full))) == 22
+
+
+def test_a_node_of_an_older_release_is_diagnosed_from_its_counters() -> None:
+    old = status(2, disk_free_bytes=0).for_version(versions.INCARNATIONS - 1)
+    assert together(status(1), old, status(3)) == [("disk_full", 2)]
+
+
+def test_every_condition_is_documented_with_its_level_and_readiness() -> None:
+    text = (ROOT / "docs/conditions.md").read_text(encoding="utf-8")
+    rows = re.findall(r"^\| `(\w+)` \| (fault|warning) \| (\w*) ?\|", text, re.MULTILINE)
+    documented = {name: (level, ready == "no") for name, level, ready in rows}
+    assert documented == {kind: (kind.level, prevents_readiness(kind.of(1, "", ""))) for kind in Kind}

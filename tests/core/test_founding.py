@@ -1,0 +1,79 @@
+"""`lessor init`, as the nodes decide it: once, and only from members that are reachable, empty and configured alike."""
+
+import pytest
+
+from lessor.core import limits
+from lessor.core.admission import Admission, NodeFacts
+from lessor.core.errors import BadRequest
+from lessor.core.founding import Founding, first_state
+from lessor.core.learner import Learner
+from lessor.core.state.lease_state import LeaseState
+from lessor.core.wire.entries import Voter
+from lessor.core.wire.messages import ReplaceState
+
+ENDPOINTS = {1: "tcp://a:1", 2: "tcp://b:1", 3: "tcp://c:1"}
+LONG = limits.FOUNDING_LISTEN_MS
+
+
+def nodes(*, cut=(), **third):
+    """Return three nodes after two rounds of greetings. `third` are other options of node 3."""
+    found = {}
+    for node in ENDPOINTS:
+        facts = {"cluster": "test", "endpoints": ENDPOINTS, "joined": True} | (third if node == 3 else {})
+        found[node] = Founding(Admission(NodeFacts(node, version="0", incarnation=11 * node, **facts)))
+    for _ in range(2):
+        for sender, founding in found.items():
+            for receiver in set(found) - {sender}:
+                if (sender, receiver) not in cut:
+                    found[receiver].hear(sender, founding.greeting(receiver, 0), 0)
+    return found
+
+
+def test_the_first_state_names_every_directory_and_is_written_once():
+    found = nodes()[1].found(500, 0, LONG)
+    assert found.members.voters == tuple(Voter(node, at, 11 * node, 1) for node, at in ENDPOINTS.items())
+    assert LeaseState.restore(first_state(found).snapshot()).header.last_token == 500
+    learner = Learner(1, (1, 2, 3), LeaseState(), 11, joined=True)
+    assert not learner.membership.votes
+    assert learner.step(found).writes == [ReplaceState()]
+    assert learner.membership.votes
+    assert learner.step(nodes()[1].found(0, 0, LONG)).writes == []
+    assert learner.state.header.last_token == 500
+
+
+@pytest.mark.parametrize("link", [(a, b) for a in ENDPOINTS for b in ENDPOINTS if a != b])
+def test_nothing_is_founded_while_any_node_does_not_hear_another(link):
+    assert f"node {link[1]} has not heard from node {link[0]}" in nodes(cut=[link])[1].found(0, 0, LONG)
+
+
+def test_nothing_is_founded_on_old_greetings_or_right_after_the_start():
+    assert "has not heard" in nodes()[1].found(0, limits.GREETING_VALID_MS, LONG)
+    assert "listens for an existing cluster" in nodes()[1].found(0, 0, LONG - 1)
+
+
+@pytest.mark.parametrize(
+    ("third", "reason"),
+    [
+        ({"joined": False}, "node 3 does not wait to be initialized"),
+        ({"cluster": "other"}, "--cluster-name other"),
+        ({"strict": True}, "--strict-namespaces"),
+        ({"endpoints": ENDPOINTS | {2: "tcp://x:1"}}, "2=tcp://x:1"),
+    ],
+)
+def test_members_that_are_not_alike_are_refused(third, reason):
+    with pytest.raises(BadRequest, match=reason):
+        nodes(**third)[1].found(0, 0, LONG)
+
+
+def test_only_the_lowest_node_founds_and_only_within_the_limit():
+    with pytest.raises(BadRequest, match="only node 1"):
+        nodes()[2].found(0, 0, LONG)
+    with pytest.raises(BadRequest, match="--tokens-above must be at most"):
+        nodes()[1].found(limits.TOKENS_ABOVE_MAX + 1, 0, LONG)
+
+
+def test_a_node_that_an_existing_cluster_has_contacted_founds_no_other():
+    admission = Admission(NodeFacts(1, "test", "0", {1: "tcp://a:1"}, incarnation=11, joined=True))
+    admission.bind(5)
+    with pytest.raises(BadRequest, match="lessor member replace 1"):
+        Founding(admission).found(0, 0, LONG)

@@ -1,0 +1,172 @@
+"""One client, made and used before the fork, serves every worker of gunicorn, uWSGI and Celery (P3)."""
+
+import json
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import urllib.request
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import lessor
+
+from ..support.waiting import until
+from .recipe import SOON_S
+
+APPLICATION = """
+import json, os, lessor
+
+client = lessor.connect(request_timeout=60)
+masters = client.acquire("master", ttl=600)
+async_client = lessor.aio.connect(request_timeout=60)
+
+def report(lease):
+    return json.dumps({"token": lease.token, "holder": lease.holder, "pid": os.getpid(), "masters": masters.held})
+
+@client.lock("outer")
+def work():
+    with client.lock("inner") as lease:
+        return report(lease)
+
+def wsgi(environ, start_response):
+    start_response("200 OK", [])
+    return [work().encode()]
+
+async def asgi(scope, receive, send):
+    if scope["type"] == "http":
+        async with async_client.lock("outer") as lease:
+            body = report(lease).encode()
+        await send({"type": "http.response.start", "status": 200})
+        await send({"type": "http.response.body", "body": body})
+"""
+
+TASKS = """
+from pathlib import Path
+from celery import Celery
+import application
+
+folder = str(Path("broker").absolute())
+options = {"data_folder_in": folder, "data_folder_out": folder, "control_folder": folder}
+app = Celery(broker="filesystem://", broker_transport_options=options)
+app.conf.worker_prefetch_multiplier = 1
+
+@app.task
+def work():
+    result = application.work()
+    with open("results", "a") as results:
+        results.write(result + "\\n")
+
+for _ in range(2):
+    work.delay()
+"""
+
+
+class Site:
+    """A server with the application, and a client that makes its workers wait."""
+
+    def __init__(self, folder: Path, endpoints: str, client: lessor.Client, listener: socket.socket) -> None:
+        self.folder, self.client, self.listener = folder, client, listener
+        # for a uWSGI of the system, which knows nothing of the virtual environment
+        self._environment = os.environ | {"LESSOR_ENDPOINTS": endpoints, "PYTHONPATH": os.pathsep.join(sys.path)}
+        self._environment["PYTHONPATH"] += f"{os.pathsep}{folder}{os.pathsep}{Path(lessor.__file__).parents[1]}"
+        self.process: subprocess.Popen[bytes] | None = None
+        (folder / "application.py").write_text(APPLICATION)
+
+    def start(self, *command: str) -> None:
+        with (self.folder / "log").open("w") as log:
+            self.process = subprocess.Popen(
+                command,
+                cwd=self.folder,
+                env=self._environment,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                pass_fds=[self.listener.fileno()],
+                start_new_session=True,
+            )
+
+    def get(self) -> Any:
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with opener.open(f"http://127.0.0.1:{self.listener.getsockname()[1]}/", timeout=SOON_S) as response:
+            return json.load(response)
+
+    def wait_for(self, condition: Callable[[], object], what: str) -> None:
+        try:
+            until(condition, what)
+        except AssertionError as error:
+            raise AssertionError(f"{error}\n{(self.folder / 'log').read_text()}") from None
+
+    def wait_for_two_waiters(self) -> None:
+        self.wait_for(lambda: len(self.client.describe("outer")) == 3, "two requests wait at the same time")
+
+    def serve_two_requests(self) -> list[Any]:
+        with ThreadPoolExecutor(2) as pool:
+            with self.client.lock("outer"):
+                responses = [pool.submit(self.get) for _ in range(2)]
+                self.wait_for_two_waiters()
+            return [response.result() for response in responses]
+
+    def check(self, results: list[Any], workers: int, *, forked: bool = True) -> None:
+        assert len({result["token"] for result in results}) == 2
+        assert len({result["pid"] for result in results}) == workers
+        assert all(result["holder"].endswith(f":{result['pid']}") for result in results)
+        assert [result["masters"] for result in results] == [not forked] * 2, "the master's lease is not theirs"
+        assert [lease.name for lease in self.client.leases()] == ["master"]
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> Iterator[Site]:
+    with (
+        lessor.embedded() as node,
+        lessor.connect(node.endpoints, request_timeout=SOON_S) as client,
+        socket.create_server(("127.0.0.1", 0)) as listener,
+    ):
+        site = Site(tmp_path, node.endpoints, client, listener)
+        yield site
+        if site.process is not None:
+            with suppress(ProcessLookupError):
+                os.killpg(site.process.pid, signal.SIGKILL)
+            site.process.wait(SOON_S)
+
+
+@pytest.mark.parametrize(
+    ("kind", "workers", "application"),
+    [("sync", 2, "wsgi"), ("gthread", 1, "wsgi"), ("gevent", 1, "wsgi"), ("uvicorn.workers.UvicornWorker", 1, "asgi")],
+)
+def test_gunicorn(site: Site, kind: str, workers: int, application: str) -> None:
+    options = ["--preload", f"--bind=fd://{site.listener.fileno()}", f"--worker-class={kind}", f"--workers={workers}"]
+    options += ["--timeout=0", f"--threads={2 if kind == 'gthread' else 1}"]
+    site.start(sys.executable, "-m", "gunicorn", *options, f"application:{application}")
+    site.check(site.serve_two_requests(), workers)
+
+
+@pytest.mark.parametrize(("workers", "threads"), [(2, 1), (1, 2)])
+def test_uwsgi(site: Site, workers: int, threads: int) -> None:
+    from_pip = shutil.which("uwsgi", path=Path(sys.executable).parent)
+    program = from_pip or shutil.which(f"uwsgi_python{sys.version_info.major}{sys.version_info.minor}")
+    if program is None:
+        pytest.skip("uWSGI is not installed for this version of Python")
+    options = [f"--http-socket=fd://{site.listener.fileno()}", f"--processes={workers}", f"--threads={threads}"]
+    site.start(program, "--master", "--enable-threads", *options, "--module=application:wsgi")
+    site.check(site.serve_two_requests(), workers)
+
+
+@pytest.mark.parametrize(("pool", "workers"), [("prefork", 2), ("gevent", 1)])
+def test_celery(site: Site, pool: str, workers: int) -> None:
+    (site.folder / "broker").mkdir()
+    (site.folder / "tasks.py").write_text(TASKS)
+    results = site.folder / "results"
+    results.touch()
+    with site.client.lock("outer"):
+        site.start(sys.executable, "-m", "celery", "-A", "tasks", "worker", "-P", pool, "--concurrency=2")
+        site.wait_for_two_waiters()
+    site.wait_for(lambda: results.read_text().count("\n") == 2, "both tasks have run")
+    site.check([json.loads(line) for line in results.read_text().splitlines()], workers, forked=pool == "prefork")

@@ -1,0 +1,219 @@
+"""The files in deploy/systemd run a cluster. The tests do what systemd would, with the paths below a directory."""
+
+import os
+import pwd
+import re
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pytest
+
+import lessor
+from lessor.cli import exit_codes
+from lessor.testing import Cluster
+
+from ..cli.commands import run_process
+from ..support import postgres
+from ..support.http_client import get
+from ..support.sockets import free_endpoints, free_ports
+from ..support.tidy import ROOT
+from ..support.waiting import until
+
+FILES = ROOT / "deploy/systemd"
+PAGE = (ROOT / "docs/deployment.md").read_text(encoding="utf-8")
+
+
+def settings_of(text: str) -> dict[str, str]:
+    return dict(re.findall(r"^(\w+)=(.*)$", text, re.MULTILINE))
+
+
+UNIT = settings_of((FILES / "lessor.service").read_text())
+
+
+def test_the_unit_keeps_the_data_private_and_ends_a_node_that_hangs() -> None:
+    assert UNIT["StateDirectoryMode"] == "0700"
+    assert (UNIT["WatchdogSec"], UNIT["NotifyAccess"], UNIT["Restart"]) == ("60", "main", "always")
+    assert "AF_UNIX" in UNIT["RestrictAddressFamilies"], "the node reaches systemd through such a socket"
+    assert UNIT["RestartPreventExitStatus"] == f"{exit_codes.USAGE} {exit_codes.NODE_UNUSABLE}"
+
+
+@pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="systemd is not installed")
+def test_systemd_accepts_the_unit_with_keys(tmp_path: Path) -> None:
+    unit = tmp_path / "lessor.service"
+    text = (FILES / "lessor.service").read_text() + (FILES / "keys.conf").read_text()
+    unit.write_text(text.replace("/opt/lessor/bin/lessor", sys.executable).replace("User=lessor", "User=root"))
+    done = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True, check=False)
+    assert "lessor.service" not in done.stderr
+
+
+class Host:
+    """A machine with one node."""
+
+    def __init__(self, root: Path, node: int, endpoints: dict[int, str], http_port: int) -> None:
+        self.root, self._http_port = root, http_port
+        self.config = root / "etc/lessor.toml"
+        self.data = root / "var/lib" / UNIT["StateDirectory"]
+        text = self._local((FILES / "lessor.toml").read_text()).replace("node-id = 1", f"node-id = {node}")
+        text = re.sub(r"tcp://h(\d):7411", lambda found: endpoints[int(found[1])], text)
+        self.config.parent.mkdir(parents=True)
+        self.config.write_text(text.replace("http-port = 7416", f"http-port = {http_port}"))
+        self._process: subprocess.Popen[bytes] | None = None
+
+    def install_keys(self, files: list[Path]) -> None:
+        """Run the documented commands."""
+        (self.root / "keys").mkdir()
+        for file in files:
+            shutil.copy(file, self.root / "keys")
+        (self.root / "deploy").symlink_to(ROOT / "deploy")
+        commands = self._local(PAGE.partition("### systemd with keys")[2].split("```")[1])
+        subprocess.run(["sh", "-ec", commands.replace("-o lessor", f"-o {os.geteuid()}")], cwd=self.root, check=True)
+
+    def start(self) -> None:
+        self.data.mkdir(int(UNIT["StateDirectoryMode"], 8), parents=True, exist_ok=True)
+        drop_ins = [settings_of(file.read_text()) for file in self.root.glob("etc/systemd/system/lessor.service.d/*")]
+        variables = dict(self._local(each["Environment"]).split("=") for each in (UNIT, *drop_ins))
+        program, *words = self._local(UNIT["ExecStart"]).split()
+        assert program == "/opt/lessor/bin/lessor"
+        command = [sys.executable, "-m", "lessor", *words, "--parent", str(os.getpid())]
+        self._process = subprocess.Popen(command, env=os.environ | variables)
+        until(lambda: self.probe("livez"), "the node is alive")
+
+    def probe(self, page: str) -> bool:
+        try:
+            return get(f"http://127.0.0.1:{self._http_port}/{page}")[0] == 200
+        except ConnectionError:
+            return False
+
+    def close(self) -> None:
+        if self._process is not None:
+            self._process.send_signal(signal.SIGKILL)
+            self._process.wait()
+
+    def _local(self, text: str) -> str:
+        return re.sub(r"/(etc|var)\b", lambda found: f"{self.root}{found[0]}", text)
+
+
+@pytest.fixture
+def endpoints() -> dict[int, str]:
+    return free_endpoints(3)
+
+
+@pytest.fixture
+def hosts(tmp_path: Path, endpoints: dict[int, str]) -> Iterator[list[Host]]:
+    with ExitStack() as stack:
+        yield [
+            stack.enter_context(closing(Host(tmp_path / f"h{node}", node, endpoints, port)))
+            for node, port in zip(endpoints, free_ports(3), strict=True)
+        ]
+
+
+@pytest.mark.deep
+@pytest.mark.system
+@pytest.mark.parametrize("secure", [False, True], ids=["plain", "keys"])
+def test_a_node_that_lost_its_disk_waits_to_be_replaced(
+    hosts: list[Host], endpoints: dict[int, str], tmp_path: Path, *, secure: bool
+) -> None:
+    keys = tmp_path / "keys"
+    key = keys / "operator.key" if secure else None
+    if secure:
+        assert run_process(*re.findall(r"`lessor (keys new .*?)`", PAGE)[0].split(), cwd=tmp_path).code == 0
+        for node, host in enumerate(hosts, start=1):
+            host.install_keys([keys / "service.key", keys / f"node-{node}.key", *keys.glob("*.pub")])
+
+    def succeed(*words: str) -> str:
+        done = run_process(*words, "--config", str(hosts[0].config), *(["--key", str(key)] if key else []))
+        assert done.code == 0, done
+        return done.out
+
+    for host in hosts:
+        host.start()
+    assert "is founded" in succeed("init")
+    with lessor.connect(list(endpoints.values()), key=key) as client:
+        token = client.acquire("x", ttl=600, detached=True, timeout=60).token
+
+    lost = hosts[0]
+    lost.close()
+    shutil.rmtree(lost.data)
+    lost.start()
+    assert "exists already" in succeed("init")
+    with lessor.connect(list(endpoints.values()), key=key) as client:
+        assert client.acquire("y", ttl=60, timeout=60).token > token
+    assert not lost.probe("readyz"), "a supervisor must not count a node without a vote towards the majority"
+
+    succeed("member", "replace", "1")
+    until(lambda: lost.probe("readyz"), "the replaced node is ready")
+    hosts[1].close()
+    with lessor.connect(list(endpoints.values()), key=key) as client:
+        assert client.acquire("z", ttl=60, timeout=60).held
+        assert client.describe("x")[0].token == token
+
+
+@pytest.mark.deep
+@pytest.mark.system
+def test_restored_directories_need_no_init(hosts: list[Host], endpoints: dict[int, str], tmp_path: Path) -> None:
+    with Cluster(1) as old, lessor.connect(old.endpoints) as client:
+        lease = client.acquire("x", ttl=60)
+        lease.release()  # or the new cluster would wait for its end
+        assert run_process("backup", "saved", "--endpoints", old.endpoints, cwd=tmp_path).code == 0
+    members = ",".join(f"{node}={endpoint}" for node, endpoint in endpoints.items())
+    done = run_process("restore", "saved", "--cluster", members, "--into", "new", "--longest-lease", "0", cwd=tmp_path)
+    assert done.code == 0, done
+    for node, host in enumerate(hosts, start=1):
+        shutil.copytree(tmp_path / f"new/node{node}", host.data)
+        host.start()
+    with lessor.connect(list(endpoints.values())) as client:
+        assert client.acquire("x", ttl=60, timeout=60).token > lease.token
+
+
+@pytest.mark.deep
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
+def test_libpq_uses_tls_and_finds_its_password_in_the_home_of_the_unit() -> None:
+    """A home that libpq may not enter makes it give up TLS without a word."""
+    psycopg = pytest.importorskip("psycopg")
+    programs = postgres.programs()
+    if programs is None or not shutil.which("openssl"):
+        pytest.skip("PostgreSQL or openssl is not installed")
+    assert UNIT["Environment"] == f"HOME=/var/lib/{UNIT['StateDirectory']}"
+    assert UNIT["ProtectHome"] == "tmpfs", "`yes` forbids the home in /etc/passwd, which an older libpq uses"
+    nobody, (port,) = pwd.getpwnam("nobody"), free_ports(1)
+    # psycopg is imported as root, since nobody may be unable to read it.
+    script = f"""
+import os, psycopg, sys
+os.setgid({nobody.pw_gid}); os.setuid({nobody.pw_uid})
+print(psycopg.connect(sys.argv[1]).pgconn.ssl_in_use)
+"""
+    with postgres.server(programs) as host:
+        folder = Path(host)
+        forbidden, home = folder / "forbidden", folder / "home"
+        forbidden.mkdir(mode=0)
+        prepare = f"""
+        openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -keyout data/server.key -out data/server.crt
+        printf 'ssl = on\\nport = {port}\\n' >>data/postgresql.conf
+        printf 'local all all trust\\nhost all all 127.0.0.1/32 scram-sha-256\\n' >data/pg_hba.conf
+        mkdir -m {UNIT["StateDirectoryMode"]} home && echo '*:*:*:*:secret' >home/.pgpass
+        """
+        owner = {"user": nobody.pw_uid, "group": nobody.pw_gid}
+        subprocess.run(["sh", "-ec", prepare], cwd=folder, umask=0o077, check=True, capture_output=True, **owner)
+        with psycopg.connect(host=host, user=postgres.USER, dbname=postgres.DATABASE) as connection:
+            connection.execute(f"ALTER USER {postgres.USER} PASSWORD 'secret'")
+
+        def control(*words: str) -> None:
+            command = [programs / "pg_ctl", "--pgdata", "data", "--log", "log", "--mode", "immediate", *words]
+            subprocess.run(command, cwd=folder, check=True, stdout=subprocess.DEVNULL, **owner)
+
+        def uses_tls(home: Path, password: str = "") -> str:
+            url = f"postgresql://{postgres.USER}{password}@127.0.0.1:{port}/{postgres.DATABASE}"
+            command = [sys.executable, "-c", script, url]
+            return subprocess.check_output(command, env=os.environ | {"HOME": str(home)}, text=True).strip()
+
+        control("restart", "--options", f"-k {host} -c listen_addresses=127.0.0.1")
+        try:
+            assert uses_tls(forbidden / "lessor", ":secret") == "False", "or this test proves nothing"
+            assert uses_tls(home) == "True"
+        finally:
+            control("stop")

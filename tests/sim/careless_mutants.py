@@ -1,0 +1,74 @@
+"""Known bugs that only the mistakes of an operator reveal, put in for a test."""
+
+from collections.abc import Iterator
+from typing import Any, Final
+from unittest import mock
+
+from lessor.core import reconfiguration
+from lessor.core.admission import Admission
+from lessor.core.journal_marks import Peer, PeerJournals
+from lessor.core.version_upgrade import VersionUpgrade
+from lessor.core.wire.messages import VersionReport
+
+from .checkers.operated import Operated
+from .checkers.stops import Stops
+from .member_mutants import CHANGING, judging_by_number
+from .mutants import _mutant, _replacing
+
+CARELESS: Final = {"careless": 100, "hurried": 1, "nodes": 3, "clients": 1, "duration_ms": 2000, "fault_every_ms": 0}
+
+
+@_mutant("any node with the number of a member is taken for that member", Operated, 40, changes=CARELESS)
+def _admitted_by_number() -> Iterator[None]:
+    with _replacing(Admission, "judge", judging_by_number):
+        yield
+
+
+@_mutant("an address is stored without a probe", Operated, 100, changes=CARELESS)
+def _no_probes() -> Iterator[None]:
+    with mock.patch.object(reconfiguration, "_unprobed", return_value=None):
+        yield
+
+
+@_mutant("a cluster that was founded by accident does not give way", Operated, 100, changes=CARELESS)
+def _no_giving_way() -> Iterator[None]:
+    with mock.patch.object(Admission, "gives_way", return_value=False):
+        yield
+
+
+@_mutant("an established cluster gives way to a stranger", Operated, 100, changes=CARELESS)
+def _established_gives_way() -> Iterator[None]:
+    with mock.patch.object(Admission, "gives_way", lambda self, age_ms: self.age_ms <= age_ms):
+        yield
+
+
+@_mutant("the version is raised on what members said earlier", Operated, 100, changes=CARELESS | {"founding": 0})
+def _version_on_stale_report() -> Iterator[None]:
+    def make(original: Any) -> Any:
+        def tick(self: VersionUpgrade, *arguments: Any) -> Any:
+            for sent_ms, reports in self._queries.items():
+                for node, version in self._announced.items():
+                    reports.setdefault(node, VersionReport(self._ballot, node, sent_ms, version, 0))
+            return original(self, *arguments)
+
+        return tick
+
+    with _replacing(VersionUpgrade, "tick", make):
+        yield
+
+
+@_mutant(
+    "what was heard of a replaced node's journal is held against its successor",
+    Stops,
+    40,
+    changes=CHANGING | {"fault_every_ms": 0, "clients": 1},
+)
+def _marks_by_node() -> Iterator[None]:
+    def make(original: Any) -> Any:
+        def by_node(self: PeerJournals, peer: Peer, *more: Any) -> Any:
+            return original(self, (peer[0], 0), *more)
+
+        return by_node
+
+    with _replacing(PeerJournals, "hear", make), _replacing(PeerJournals, "answer", make):
+        yield

@@ -1,0 +1,116 @@
+"""What actors/links.py does for a simulated node: `Admission` decides where its packets go, and whose it reads."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from lessor.actors.links import FORMER_S
+from lessor.actors.proposer import GREETING_EVERY_MS, GREETING_WAITING_MS
+from lessor.core.admission import JOINING, Admission, Origin, Verdict
+from lessor.core.effects import Role
+from lessor.core.founding import Founding
+from lessor.core.journal_marks import UNKNOWN_MARK, PeerJournals
+from lessor.core.wire.messages import Compare, Comparison, Greeting, JournalMark, KnownVersion, VersionQuery
+
+from .clock import MS
+
+if TYPE_CHECKING:
+    from .node import Node
+
+
+@dataclass(frozen=True, slots=True)
+class Header:
+    """What a packet says besides its messages."""
+
+    sender: "Node"
+    origin: Origin
+    mark: JournalMark
+    greeting: Greeting | None
+
+
+class SimLinks:
+    """The links of one life of a node. All its roles share them."""
+
+    def __init__(self, node: "Node", admission: Admission) -> None:
+        """Start without having heard a peer."""
+        self.node = node
+        self.admission = admission
+        self.founding = Founding(admission)
+        self.journals = PeerJournals()
+        self.greet_at_ms = 0
+        self._routes: dict[int, tuple[str, ...]] = {}
+        self._current: dict[int, tuple[str, ...]] | None = None  # the routes without the former ones
+        self._former_until_us = 0
+
+    # --- sending -----------------------------------------------------------------------------------------------------
+
+    @property
+    def routes(self) -> dict[int, tuple[str, ...]]:
+        """The addresses of each peer, and for a moment its former ones."""
+        current, now_us = self.admission.routes, self.node.world.now_us
+        if current is not self._current:
+            self._current, self._former_until_us = current, now_us + int(FORMER_S * 1000 * MS)
+            self._routes = {
+                peer: tuple(dict.fromkeys((*current.get(peer, ()), *self._routes.get(peer, ()))))
+                for peer in current | self._routes
+            }
+        elif now_us >= self._former_until_us:
+            self._routes = current
+        return self._routes
+
+    def send(self, endpoint: str, role: Role, messages: Sequence[Any], greeting: Greeting | None = None) -> None:
+        """Send a packet to whichever node listens at `endpoint`."""
+        node, admission, world = self.node, self.admission, self.node.world
+        other = world.hosts.get(endpoint)
+        if other is None or role in node.barred:
+            return
+        if node.older_since_us is not None:
+            messages = [message for message in messages if type(message) is not KnownVersion]
+        incarnation = 0 if node.joined and not admission.called_by else node.incarnation
+        alike = node.endpoints.keys() == other.endpoints.keys()
+        origin = Origin(node.number, incarnation, admission.cluster, node.joined, alike)
+        remembered = node.disk.life and node.acceptor.is_remembered
+        mark = JournalMark(node.disk.life, node.disk.position) if remembered else UNKNOWN_MARK
+        header = Header(node, origin, mark, greeting)
+        world.network.send(node.number, other.number, other.hear, endpoint, header, role, messages)
+        if messages and world.damages():
+            world.network.send(node.number, other.number, world.damage.from_node, node, other, role, messages)
+
+    def greet(self, now_ms: int) -> None:
+        """Greet every peer."""
+        self.greet_at_ms = now_ms + (GREETING_WAITING_MS if self.founding.waits else GREETING_EVERY_MS)
+        for peer, endpoints in self.routes.items():
+            for endpoint in endpoints:
+                self.send(endpoint, Role.PROPOSER, (), self.founding.greeting(peer, now_ms))
+
+    # --- receiving ---------------------------------------------------------------------------------------------------
+
+    def read(self, header: Header, messages: Sequence[Any]) -> list[Any]:
+        """Return the messages of a packet that its role gets."""
+        node, origin = self.node, header.origin
+        if node.older_since_us is not None:
+            messages = [message for message in messages if type(message) is not VersionQuery]
+        verdict = self.admission.judge(origin)
+        if verdict is Verdict.FIRST_CONTACT:
+            node.roster[origin.node] = origin.incarnation
+            verdict = self.admission.judge(origin)
+        if verdict is not Verdict.MEMBER:
+            messages = [message for message in messages if verdict.allows(message)]
+            if any(verdict.binds(message) for message in messages):
+                node.roster.setdefault(JOINING, origin.cluster)
+        else:
+            for checker in node.hooks.took_for_member:
+                checker.took_for_member(node, header.sender)
+            if not self.journals.hear((origin.node, origin.incarnation), header.mark):
+                messages = [message for message in messages if type(message) is Compare]
+        return [
+            Comparison(origin.node, origin.incarnation, message.life) if type(message) is Compare else message
+            for message in messages
+        ]
+
+    def must_give_way(self, peer: int, greeting: Greeting) -> bool:
+        """Read a greeting, and return whether the node must stop for good."""
+        node, admission = self.node, self.admission
+        self.founding.hear(peer, greeting, node.clock.now_ms(node.world.now_us))
+        disowned = admission.is_disowned(greeting.cluster_name, greeting.to_node, greeting.to_incarnation)
+        return disowned and admission.gives_way(greeting.age_ms)

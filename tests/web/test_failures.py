@@ -1,0 +1,71 @@
+"""What `lessor web` does when its client fails, a route has a bug, or the nodes do not respond."""
+
+import json
+from collections.abc import Callable
+from contextlib import AbstractContextManager, closing
+from functools import partial
+from http.client import HTTPConnection
+from typing import Any
+
+import pytest
+from websockets.exceptions import InvalidStatus
+
+import lessor
+from lessor.client.aio.client import Client, connect
+from lessor.client.shared.sockets import Pump
+from lessor.web import clients
+
+from ..cli.commands import NOBODY
+from ..support.waiting import until
+from .conftest import Web
+
+Serve = Callable[..., AbstractContextManager[Web]]
+
+
+def test_a_failed_client_is_replaced(serve: Serve, service: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*_: Any) -> None:
+        raise RuntimeError("a bug in the client")
+
+    with serve(service) as web, closing(HTTPConnection(web.address, timeout=60)) as reader:
+        token = json.loads(web.ask("POST", "/api/leases", {"name": "x", "ttl": 600})[2])["token"]
+        reader.request("GET", "/api/events?name=y")
+        stream = reader.getresponse()
+        with monkeypatch.context() as patched:
+            patched.setattr(Pump, "step", fail)
+            assert web.ask("GET", "/api/leases")[0] == 504
+        assert json.loads(web.ask("DELETE", f"/api/leases/{token}")[2]) == {"released": True}
+        assert stream.read().startswith(b": watching\nid: ")  # it ends, so that its reader reconnects
+
+
+@pytest.mark.parametrize("error", [KeyError("a secret"), lessor.ClientClosed("the client is closed")], ids=repr)
+def test_the_exception_behind_a_500_is_logged(
+    web: Web, error: Exception, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def fail(*_: Any, **__: Any) -> None:
+        raise error
+
+    monkeypatch.setattr(Client, "leases", fail)
+    status, _, content = web.ask("GET", "/api/leases")
+    assert (status, json.loads(content)["indefinite"]) == (500, isinstance(error, KeyError))
+    assert b"secret" not in content
+    (record,) = [record for record in caplog.records if record.name == "lessor.web.errors"]
+    assert record.getMessage() == "GET '/api/leases' failed"
+    assert record.exc_info is not None
+    assert record.exc_info[1] is error
+
+
+def test_the_exception_behind_a_failed_websocket_is_logged(
+    web: Web, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(Client, "revision", lambda _: 1 / 0)
+    with pytest.raises(InvalidStatus, match="500"), web.socket("namespace=failing"):
+        pass
+    assert until(lambda: [each for each in caplog.records if each.name == "lessor.web.errors"], "it is logged")
+
+
+def test_events_without_nodes_are_a_504(serve: Serve, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(clients, "connect", partial(connect, request_timeout=0.1))
+    with serve(NOBODY) as web:
+        for query in ("", "?name=x", "?since=3"):
+            status, headers, _ = web.ask("GET", f"/api/events{query}")
+            assert (status, headers["Content-Type"]) == (504, "application/json")
