@@ -83,11 +83,10 @@ class ProposerShell(Shell):
     def _watch(self, endpoint: str, ref: RemoteRef, monitor: Socket) -> Callable[[list[Any]], None]:
         def read(batch: list[Any]) -> None:
             lost = failed = connected = False
-            events = read_events(monitor)
             if ref.socket.closed:
+                read_events(monitor)
                 return
-            for event, detail in events:
-                self.links.learn(ref, event, detail)
+            for event in self.links.learn(ref, monitor):
                 lost |= event == zmq.EVENT_DISCONNECTED and not failed  # a failed handshake made no connection
                 failed = event in HANDSHAKE_FAILURE_KINDS
                 connected |= event == zmq.EVENT_HANDSHAKE_SUCCEEDED

@@ -70,26 +70,30 @@ def find_source(client: Client, endpoints: list[str], timeout: float) -> tuple[s
 def _fetch_from(endpoint: str, timeout: float) -> Generator[BackupChunk, None, None]:
     """Yield the pieces of the state of the node at `endpoint`."""
     context = sockets.make_context(credentials=credentials_of())
-    dealer = sockets.dealer(context, endpoint)
+    dealer, monitor = sockets.watched_dealer(context, endpoint)
     try:
         slot = offset = total = number = 0
         while not slot or offset < total:
             number += 1
-            chunk = _ask(dealer, FetchBackup(number, slot, offset), endpoint, timeout)
+            chunk = _ask(dealer, monitor, FetchBackup(number, slot, offset), endpoint, timeout)
             if chunk.offset != (offset if chunk.slot == slot else 0):
                 continue
             yield chunk
             slot, total, offset = chunk.slot, chunk.total, chunk.offset + len(chunk.data)
     finally:
+        sockets.end_monitor(dealer, monitor)
         dealer.close()
         sockets.end_context(context)
 
 
-def _ask(dealer: sockets.Dealer, question: FetchBackup, endpoint: str, timeout: float) -> BackupChunk:
+def _ask(
+    dealer: sockets.Dealer, monitor: sockets.Socket, question: FetchBackup, endpoint: str, timeout: float
+) -> BackupChunk:
     """Repeat a request until its answer comes, as long as the node shows that it is alive."""
     packet = encode_packet([Announce(versions.LATEST), question, StatusRequest(question.number)])
     heard, sent = time.monotonic(), 0.0
     while (now := time.monotonic()) - heard < timeout:
+        dealer.learn(monitor)
         if now - sent >= REPEAT_S and sockets.send(dealer, [packet]):
             sent = now
         dealer.poll(10 if not sent else 100)

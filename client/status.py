@@ -141,8 +141,9 @@ class _Asked:
             if found is not None and found.answer is not None:
                 found = replace(found, asked_ns=self._asked_ns, answered_ns=awake_ns())
             self.found = found or self.found
-        for event, detail in sockets.read_events(self.monitor):
-            self.dealer.learn(event, detail)
+        for event, _ in self.dealer.learn(self.monitor):
+            if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:  # at another address, or with another service key
+                self._closed = self._broken = False
             self._closed |= event == zmq.EVENT_CLOSED
             self._broken |= event == zmq.EVENT_DISCONNECTED
         handshakes = self.dealer.handshakes

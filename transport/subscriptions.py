@@ -5,13 +5,22 @@ is next.
 """
 
 import time
+from collections import Counter
 from contextlib import suppress
 from typing import Final
 
 import zmq
 
 from .addresses import Addresses, literal, plain
-from .sockets import REFUSED_AGAIN_S, Socket, end_monitor, monitor_connection, read_connections
+from .sockets import (
+    HANDSHAKE_FAILURE_KINDS,
+    REFUSED_AGAIN_S,
+    Socket,
+    end_monitor,
+    expect_service_key,
+    monitor_connection,
+    read_connections,
+)
 
 CHECK_MS: Final = 100
 """How often connections are checked while a feed is not connected."""
@@ -28,7 +37,8 @@ class Subscriptions:
         self._socket = socket
         self._monitor = monitor_connection(socket)
         self._connected: set[str] = set()
-        self._given_up: dict[str, float] = {}  # by ZeroMQ, since the other side refused the key
+        self._refused: dict[str, float] = {}  # since when; ZeroMQ gives up, or retries with the same service key
+        self._attempts: Counter[str] = Counter()
         self._fixed = {plain(endpoint) for endpoint in endpoints if literal(endpoint)}
         self._names = [Addresses(endpoint) for endpoint in endpoints if not literal(endpoint)]
         self._places: set[str] = set()  # where the SUB connects to
@@ -40,20 +50,21 @@ class Subscriptions:
         for event, endpoint in read_connections(self._monitor):
             place = plain(endpoint)
             if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
+                self._refused.pop(place, None)
                 self._connected.add(place)
                 for addresses in self._names:
                     if addresses.address == place:
                         addresses.connected()
             else:
                 self._connected.discard(place)
-            if event in (zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL, zmq.EVENT_HANDSHAKE_FAILED_AUTH):
-                self._given_up[place] = time.monotonic()
+            if event in HANDSHAKE_FAILURE_KINDS:
+                self._refused.setdefault(place, time.monotonic())
         connected = [addresses.address in self._connected for addresses in self._names]
         moves = [
             addresses.reached() if is_up else addresses.unreached()
             for addresses, is_up in zip(self._names, connected, strict=True)
         ]
-        again = [place for place, since in self._given_up.items() if time.monotonic() - since >= REFUSED_AGAIN_S]
+        again = [place for place, since in self._refused.items() if time.monotonic() - since >= REFUSED_AGAIN_S]
         if any(moves) or again:
             self._go(*again)
         return all(connected)
@@ -87,12 +98,14 @@ class Subscriptions:
         `again`: where to make the connection anew.
         """
         places = self._fixed.union(addresses.address for addresses in self._names if addresses.address)
+        self._attempts.update(again)
         ending = (self._places - places).union(again)
         for place in ending:
             self._connected.discard(place)  # ZeroMQ may not report the end
-            self._given_up.pop(place, None)
+            self._refused.pop(place, None)
             with suppress(zmq.ZMQError):  # ZeroMQ may have given this connection up
                 self._socket.disconnect(place)
         for place in places - (self._places - ending):
+            expect_service_key(self._socket, self._attempts[place])
             self._socket.connect(place)
         self._places = places

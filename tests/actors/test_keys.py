@@ -5,12 +5,15 @@ import logging
 import shutil
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
+from unittest import mock
 
 import pytest
 import zmq
 
 import lessor
+from lessor.client.backup import fetch_state
 from lessor.client.status import ask_status
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Role
@@ -20,7 +23,7 @@ from lessor.core.wire.requests import StatusRequest
 from lessor.transport.feed import FeedSubscriber
 from lessor.transport.keys import make_key
 from lessor.transport.packets import Sender, encode_packet, encode_peer_packet
-from lessor.transport.sockets import send, watched_dealer
+from lessor.transport.sockets import end_monitor, send, watched_dealer
 
 from ..support.keyed import Keyed, context_with, keyed
 from ..support.waiting import until
@@ -212,7 +215,45 @@ def test_the_key_of_the_service_is_replaced_node_by_node(tmp_path: Path) -> None
             taken = cluster.take()
             assert taken > token
             token = taken
-        until(lambda: ask_status(list(cluster.endpoints.values()), 10, cluster.key("alice")).majority, "all to answer")
+        assert len(ask_status(list(cluster.endpoints.values()), 60, cluster.key("alice")).answers) == 3
+
+
+@pytest.fixture
+def rotating(alone: Keyed, tmp_path: Path) -> Path:
+    """A client's key during a rotation: it lists the retired service key before the one that the node uses."""
+    _, retired = make_key(tmp_path, "service")
+    key = tmp_path / "alice.key"
+    key.touch(0o600)
+    key.write_text(alone.key("alice").read_text().replace("\nservice ", f"\nservice {retired}\nservice "))
+    return key
+
+
+def test_status_works_during_a_rotation(alone: Keyed, rotating: Path) -> None:
+    assert [ask_status([alone.endpoints[1]], 60, rotating).nodes[0].error for _ in range(10)] == [""] * 10
+
+
+def test_a_backup_works_during_a_rotation(alone: Keyed, rotating: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("LESSOR_KEY", str(rotating))
+    with lessor.connect(alone.connect_to, request_timeout=60) as client:
+        assert list(fetch_state(client, [alone.endpoints[1]], 60))
+
+
+def test_the_feed_works_during_a_rotation(alone: Keyed, rotating: Path) -> None:
+    endpoint = of_role(alone.endpoints[1], Role.FEED)
+    with context_with(rotating) as context, closing(FeedSubscriber(context, endpoint)) as feed:
+        assert feed.wait_connected(60_000)
+
+
+@pytest.mark.parametrize("failures", [2, 3])
+def test_failures_that_are_read_late_count_for_one_service_key(alone: Keyed, rotating: Path, failures: int) -> None:
+    with context_with(rotating) as context:
+        socket, monitor = watched_dealer(context, alone.endpoints[1])
+        events = [(zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL, 0)] * failures
+        with mock.patch("lessor.transport.sockets.read_events", return_value=events):
+            socket.learn(monitor)
+        assert socket.poll(60_000, zmq.POLLOUT)
+        assert not socket.handshakes.refusal
+        end_monitor(socket, monitor)
 
 
 def test_no_key_is_logged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

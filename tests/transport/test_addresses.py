@@ -11,7 +11,7 @@ from lessor.core.wire.events import Event
 from lessor.transport import addresses, lookups
 from lessor.transport.addresses import TIMEOUT_S, TIMEOUT_S_MAX, Addresses, literal, look_up, plain
 from lessor.transport.feed import FeedPublisher, FeedSubscriber
-from lessor.transport.sockets import Context, Dealer, dealer, read_events, receive, router, send, watched_dealer
+from lessor.transport.sockets import Context, Dealer, dealer, receive, router, send, watched_dealer
 
 from ..support.shortages import refuse_thread
 from ..support.sockets import encrypted, free_port, make_context
@@ -102,8 +102,7 @@ def test_a_former_address_that_now_belongs_to_another_node_is_left(context: Cont
     socket, monitor = watched_dealer(context, f"tcp://node1.invalid:{number}", between_nodes=True)
 
     def say() -> bool:
-        for event, detail in read_events(monitor):
-            socket.learn(event, detail)
+        socket.learn(monitor)
         return send(socket, [b"hello"])
 
     until(lambda: say() and receive(before), "the first address")
@@ -249,7 +248,7 @@ def test_a_feed_that_refused_a_reader_is_heard_later(context: Context) -> None:
     with make_context() as of_the_node:
         refusing = encrypted(of_the_node.socket(zmq.XPUB), endpoint)
         reader = FeedSubscriber(context, endpoint)
-        until(lambda: reader._subscriptions.check() and reader._subscriptions._given_up, "the refusal")
+        until(lambda: reader._subscriptions.check() and reader._subscriptions._refused, "the refusal")
         refusing.close()
     hear(reader, FeedPublisher(context, endpoint))
     reader.close()

@@ -19,7 +19,6 @@ from lessor.transport.sockets import (
     monitor_port,
     publisher,
     read_events,
-    read_monitor,
     readable,
     receive,
     router,
@@ -53,7 +52,7 @@ def wait_for(monitor: Socket, *events: int) -> list[int]:
     seen: list[int] = []
 
     def look() -> bool:
-        seen.extend(read_monitor(monitor))
+        seen.extend(event for event, _ in read_events(monitor))
         left = iter(seen)
         return all(event in left for event in events)
 
@@ -201,7 +200,7 @@ def test_a_monitor_reports_a_failed_a_new_and_a_lost_connection(context: Context
     port = router(context, endpoint)
     seen = wait_for(monitor, zmq.EVENT_HANDSHAKE_SUCCEEDED)
     assert zmq.EVENT_DISCONNECTED not in seen
-    assert read_monitor(monitor) == []
+    assert read_events(monitor) == []
     port.close()
     wait_for(monitor, zmq.EVENT_DISCONNECTED)
 
@@ -221,7 +220,7 @@ def test_a_monitor_reports_failed_handshakes(context: Context, endpoint: str, sa
     seen: list[int] = []
 
     def told() -> bool:
-        seen.extend(read_monitor(monitor))
+        seen.extend(event for event, _ in read_events(monitor))
         return any(event & sockets.HANDSHAKE_FAILURES for event in seen)
 
     with RawPeer(int(endpoint.rpartition(":")[2])) as peer:
@@ -357,7 +356,7 @@ def test_a_client_connects_anew_behind_a_proxy_that_accepted_it_too_early(
         again.setblocking(True)
         with RawPeer(again) as node:
             node.greet(b"ROUTER")
-            until(lambda: [client.learn(*event) for event in read_events(monitor)] and client.is_up, "the connection")
+            until(lambda: client.learn(monitor) and client.is_up, "the connection")
             until(lambda: send(client, [b"hello"]), "the message to be sent", every=0.005)
             assert node.read(7) == b"\x00\x05hello"
         silent.close()
