@@ -17,7 +17,6 @@ import time
 from pathlib import Path
 
 import lessor
-from lessor.cli.local_cluster import ClusterFailed, LocalCluster
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.learner import Learner
@@ -29,6 +28,7 @@ from lessor.core.wire.entries import Batch, NoOp
 from lessor.core.wire.messages import Chosen, FetchSnapshot, SaveSome, SnapshotChunk, Tick, Vote
 from lessor.core.wire.resources import Resource
 from lessor.storage.directory import DataDirectory, Identity
+from lessor.testing.local_cluster import ClusterFailed, LocalCluster
 
 TERM = Ballot(1, 1)
 SLOT = 100_000

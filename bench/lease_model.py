@@ -16,7 +16,6 @@ from pathlib import Path
 from processes import cpu_s, memory_bytes, written_bytes
 from raw import RawClient
 
-from lessor.cli.local_cluster import LocalCluster
 from lessor.core.ballot import Ballot
 from lessor.core.state.lease_state import LeaseState
 from lessor.core.wire.commands import Claim, Command, OpenSession, Ping, Release
@@ -24,6 +23,7 @@ from lessor.core.wire.encoding import encode
 from lessor.core.wire.entries import Batch, Lead
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimStatus, Pong
+from lessor.testing.local_cluster import LocalCluster
 
 WEEK_MS = 7 * 24 * 3600 * 1000
 TERM = Ballot(1, 1)

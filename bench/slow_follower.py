@@ -14,8 +14,8 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import lessor
-from lessor.cli.local_cluster import LocalCluster
 from lessor.cli.output import table
+from lessor.testing.local_cluster import LocalCluster
 
 VARIANTS = {"a majority first": "0", "every follower": "1"}
 

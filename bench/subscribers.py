@@ -25,9 +25,9 @@ import zmq
 from processes import cpu_s
 
 import lessor
-from lessor.cli.local_cluster import LocalCluster
 from lessor.core.effects import Role
 from lessor.core.endpoints import of_role
+from lessor.testing.local_cluster import LocalCluster
 from lessor.transport import sockets
 from lessor.transport.subscriptions import Subscriptions
 

@@ -22,8 +22,8 @@ from io import BytesIO
 from pathlib import Path
 
 import lessor
-from lessor.cli.local_cluster import LocalCluster
 from lessor.core.wire import versions
+from lessor.testing.local_cluster import LocalCluster
 
 FIRST_RELEASE = "bebcaa4"
 """The last commit of release 0.1.0."""

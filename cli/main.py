@@ -26,10 +26,10 @@ def main() -> int:
         if interruptible:  # nohup and shells ignore SIGINT on purpose; then it stays ignored
             signal.signal(signal.SIGINT, _exit)
         gc.disable()  # loading makes many objects and no garbage
-        from . import surroundings
+        from . import process
 
-        surroundings.settle()
-        from . import dispatch
+        process.settle()
+        from . import app
 
         def on_loaded() -> None:
             gc.freeze()  # also spares the collections at exit
@@ -38,7 +38,7 @@ def main() -> int:
                 signal.signal(signal.SIGINT, signal.default_int_handler)
 
         try:
-            return dispatch.main(on_loaded=on_loaded)
+            return app.main(on_loaded=on_loaded)
         finally:
             if interruptible:
                 signal.signal(signal.SIGINT, _exit)

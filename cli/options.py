@@ -12,7 +12,7 @@ from ..core.endpoints import parse, parse_list
 from ..core.errors import BadRequest
 from ..core.wire.commands import DEFAULT_NAMESPACE
 from .parser import Commands, Parser
-from .surroundings import as_meant
+from .process import as_meant
 
 DEFAULT_ENDPOINTS: Final = "tcp://127.0.0.1:7411"
 

@@ -7,9 +7,9 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple, NoReturn
 
 from . import exit_codes
-from .config_file import ConfigFile
+from .config import ConfigFile
+from .process import as_meant
 from .suggestions import which_command, which_option
-from .surroundings import as_meant
 
 PREFIX: Final = "LESSOR_"
 WIDTH_MAX: Final = 110

@@ -3,7 +3,7 @@
 import os
 import sys
 
-from lessor.cli.parent import ask_to_die_with_parent
+from lessor.cli.linux import ask_to_die_with_parent
 
 if __name__ == "__main__":
     ask_to_die_with_parent()

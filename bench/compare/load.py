@@ -9,7 +9,7 @@ import threading
 import time
 from itertools import pairwise
 
-from lessor.cli.parent import end_with_parent
+from lessor.cli.linux import end_with_parent
 
 from .lockers import SERVICES, Locker, Service
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from lessor.cli.local_cluster import HOST, LocalCluster
+from lessor.testing.local_cluster import HOST, LocalCluster
 
 NODES = 3
 PROGRAMS = {"etcd": "etcd", "Redis": "redis-server", "PostgreSQL": "postgres"}

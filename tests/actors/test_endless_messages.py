@@ -5,9 +5,9 @@ from contextlib import suppress
 
 import pytest
 
-from lessor.cli.local_cluster import LocalCluster
 from lessor.core import limits
 from lessor.core.effects import Role
+from lessor.testing.local_cluster import LocalCluster
 
 from ..support.sockets import (
     counter,

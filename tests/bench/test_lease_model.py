@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from lessor.cli.local_cluster import LocalCluster
 from lessor.core.wire.commands import Operation, Release
 from lessor.core.wire.results import ClaimPhase, ClaimStatus, Released
+from lessor.testing.local_cluster import LocalCluster
 
 from ..support.tidy import ROOT
 from .conftest import Program

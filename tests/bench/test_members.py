@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from lessor.cli.local_cluster import LocalCluster
+from lessor.testing.local_cluster import LocalCluster
 
 from ..cli.commands import finish, lessor_process, run_process
 from ..support.waiting import until

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from lessor.cli import exit_codes
-from lessor.cli.local_cluster import LocalCluster
 from lessor.core.wire import versions
+from lessor.testing.local_cluster import LocalCluster
 
 from ..support.tidy import ROOT
 from ..support.waiting import until

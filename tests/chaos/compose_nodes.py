@@ -13,10 +13,10 @@ from typing import Any
 
 import pytest
 
-from lessor.cli.chaos.faults import Kind, Whom
-from lessor.cli.chaos.history import NodeState
-from lessor.cli.chaos.nodes import stopped_states
 from lessor.client.status import ask_status
+from lessor.testing.chaos.history import NodeState
+from lessor.testing.chaos.nemesis import Kind, Whom
+from lessor.testing.chaos.nodes import stopped_states
 
 from ..support.waiting import until
 from .compose import IMAGE, ROOT, compose_command, port_prefix, run

@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from lessor.cli.chaos.command import as_text, check_run
-from lessor.cli.chaos.report import write_report
-from lessor.cli.chaos.run import Outcome, Plan, run
-from lessor.cli.chaos.teller import Teller
+from lessor.cli.commands.chaos import as_text, check_run
 from lessor.cli.options import positive, some_time
 from lessor.core.errors import BadRequest
+from lessor.testing.chaos.progress import Teller
+from lessor.testing.chaos.report import write_report
+from lessor.testing.chaos.runner import Outcome, Plan, run
 
 from .compose_nodes import ComposeNodes
 

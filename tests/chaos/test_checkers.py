@@ -5,8 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from lessor.cli.chaos import check_feed, check_leases, check_writes, checkers
-from lessor.cli.chaos.history import (
+from lessor.client.states import Loss
+from lessor.testing.chaos.checkers import feed, leases, suite, writes
+from lessor.testing.chaos.checkers.verdict import Checker
+from lessor.testing.chaos.history import (
     OK,
     READ,
     REFUSED,
@@ -31,8 +33,6 @@ from lessor.cli.chaos.history import (
     Told,
     read,
 )
-from lessor.cli.chaos.verdicts import Checker
-from lessor.client.states import Loss
 
 DOOR = Claimed(("run", "door"))
 POOL = Claimed(("run", "pool"), UNITS, 1, 1)
@@ -62,9 +62,9 @@ def saw(data: str, version: int, at: float) -> Got:
 HANDED_OVER = [got("a", 1, 0.0), Release("a", 1, 2.0, 2.1, OK), got("b", 2, 0.5), Believed("a", 1, 0.1, 2.0)]
 
 GOOD: dict[str, tuple[Checker, list[Record]]] = {
-    "one after the other": (check_leases.exclusion, [*HANDED_OVER, Believed("b", 2, 2.1, 3.0)]),
+    "one after the other": (leases.exclusion, [*HANDED_OVER, Believed("b", 2, 2.1, 3.0)]),
     "two readers": (
-        check_leases.exclusion,
+        leases.exclusion,
         [
             got("a", 1, 0.0, Claimed(("run", "x"), READ)),
             got("b", 2, 0.0, Claimed(("run", "x", "y"), READ)),
@@ -73,29 +73,29 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
         ],
     ),
     "granted after a release": (
-        check_feed.exclusion,
+        feed.exclusion,
         [*HANDED_OVER, told(1, "granted", 1), told(2, "released", 1), told(3, "granted", 2)],
     ),
     "release event missed": (
-        check_feed.exclusion,
+        feed.exclusion,
         [*HANDED_OVER, told(1, "granted", 1), Gap("o1", 2, 2), told(3, "granted", 2)],
     ),
-    "lost at its end": (check_leases.full_duration, [got("a", 1, 0.0), Lost("a", 1, "expired", 5.0), got("b", 2, 5.0)]),
+    "lost at its end": (leases.full_duration, [got("a", 1, 0.0), Lost("a", 1, "expired", 5.0), got("b", 2, 5.0)]),
     "given back early": (
-        check_leases.full_duration,
+        leases.full_duration,
         [got("a", 1, 0.0), Release("a", 1, 1.0, 1.1, OK), got("b", 2, 1.0)],
     ),
     "ended by an operator": (
-        check_leases.full_duration,
+        leases.full_duration,
         [got("a", 1, 0.0), Lost("a", 1, Loss.BROKEN.value, 1.5), got("b", 2, 1.0)],
     ),
     "over before its release": (
-        check_leases.full_duration,
+        leases.full_duration,
         [got("a", 1, 0.0), Release("a", 1, 5.0, 5.1, OK, held=False), got("b", 2, 4.9)],
     ),
-    "tokens of simultaneous requests": (check_leases.growing_tokens, [got("a", 2, 0.0), got("b", 1, 0.05)]),
+    "tokens of simultaneous requests": (leases.growing_tokens, [got("a", 2, 0.0), got("b", 1, 0.05)]),
     "in queue order": (
-        check_feed.fairness,
+        feed.fairness,
         [
             *HANDED_OVER,
             got("c", 3, 0.6),
@@ -104,15 +104,15 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
         ],
     ),
     "queue event missed": (
-        check_feed.fairness,
+        feed.fairness,
         [*HANDED_OVER, got("c", 3, 0.6), Gap("o1", 1, 2), told(3, "queued", 0, 3), told(4, "granted", 2)],
     ),
     "a grant whose answer was lost": (
-        check_feed.one_effect,
+        feed.one_effect,
         [got("a", 1, 0.0), not_got("a", UNKNOWN), told(1, "granted", 1), told(2, "granted", 2)],
     ),
     "granted again since the first grant had expired before the answer": (
-        check_feed.one_effect,
+        feed.one_effect,
         [
             Acquire("a", (DOOR,), 5.0, 0.0, 6.0, OK, 2),
             told(1, "granted", 1),
@@ -121,7 +121,7 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
         ],
     ),
     "an old token is refused": (
-        check_writes.fenced_store,
+        writes.fenced_store,
         [
             StoreWrite("a", "s", 1, "v1", 0.0, 0.1, OK),
             StoreWrite("b", "s", 2, "v2", 1.0, 1.1, OK),
@@ -130,28 +130,28 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
         ],
     ),
     "a write without an answer is read": (
-        check_writes.registers,
+        writes.registers,
         [put("x", 1, 0.0), put("y", 0, 1.0, UNKNOWN), saw("x", 1, 1.05), saw("y", 4, 2.0), put("z", 5, 3.0)],
     ),
     "what was missed is reported": (
-        check_feed.complete,
+        feed.complete,
         [told(1, "granted", 1), told(2, "released", 1), told(2, "released", 1, observer="o2"), Gap("o2", 1, 1)],
     ),
     "all ended": (
-        checkers.answered,
+        suite.answered,
         [got("a", 1, 0.0), not_got("a", UNKNOWN), Healed(5.0), got("a", 2, 6.0), Ended("a")],
     ),
-    "equal nodes": (checkers.equal_states, [NodeState("1", "x"), NodeState("2", "x")]),
+    "equal nodes": (suite.equal_states, [NodeState("1", "x"), NodeState("2", "x")]),
 }
 
 BAD: dict[str, tuple[Checker, list[Record], str]] = {
     "two clients hold it": (
-        check_leases.exclusion,
+        leases.exclusion,
         [*HANDED_OVER, Believed("b", 2, 1.9, 3.0)],
         "a (token 1) and b (token 2) both held door",
     ),
     "a path and one below it": (
-        check_leases.exclusion,
+        leases.exclusion,
         [
             got("a", 1, 0.0, Claimed(("run", "x"), READ)),
             got("b", 2, 0.0, Claimed(("run", "x", "y"))),
@@ -161,54 +161,54 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
         "both held x",
     ),
     "too many units": (
-        check_leases.exclusion,
+        leases.exclusion,
         [got("a", 1, 0.0, POOL), got("b", 2, 0.0, POOL), Believed("a", 1, 0.1, 2.0), Believed("b", 2, 0.1, 2.0)],
         "2 units of pool were held, more than 1",
     ),
     "granted while it is held": (
-        check_feed.exclusion,
+        feed.exclusion,
         [*HANDED_OVER, told(1, "granted", 1), told(2, "granted", 2)],
         "door was granted under token 2 while 1 held it",
     ),
     "granted while it is held, after a gap": (
-        check_feed.exclusion,
+        feed.exclusion,
         [*HANDED_OVER, Gap("o1", 1, 5), told(6, "granted", 1), told(7, "granted", 2)],
         "door was granted under token 2 while 1 held it",
     ),
     "granted while it is held by one who was not told": (
-        check_feed.exclusion,
+        feed.exclusion,
         [not_got("a", UNKNOWN), got("b", 2, 0.0), told(1, "granted", 1), told(2, "granted", 2, holder="b")],
         "door was granted under token 2 while 1 held it",
     ),
     "too many units by tokens": (
-        check_feed.exclusion,
+        feed.exclusion,
         [got("a", 1, 0.0, POOL), got("b", 2, 0.0, POOL), told(1, "granted", 1), told(2, "granted", 2)],
         "token 2 got units of pool beyond its limit of 1",
     ),
     "lost too early": (
-        check_leases.full_duration,
+        leases.full_duration,
         [got("a", 1, 0.0), Renew("a", 1, 5.0, 2.0, 2.1, OK), Lost("a", 1, "expired", 6.0)],
         "a lost token 1 (expired) 0.985 s too early",
     ),
     "lost too early, as its release shows": (
-        check_leases.full_duration,
+        leases.full_duration,
         [got("a", 1, 0.0), Release("a", 1, 0.9, 1.0, OK, held=False)],
         "a lost token 1 (noticed at its release) 3.985 s too early",
     ),
     "granted too early": (
-        check_leases.full_duration,
+        leases.full_duration,
         [got("a", 1, 0.0), got("b", 2, 3.9)],
         "door was granted to b (token 2) 1.000 s before the lease of a (token 1) was over",
     ),
-    "a smaller token": (check_leases.growing_tokens, [got("a", 2, 0.0), got("b", 1, 1.0)], "b got token 1 after a had"),
+    "a smaller token": (leases.growing_tokens, [got("a", 2, 0.0), got("b", 1, 1.0)], "b got token 1 after a had"),
     "a smaller token for the next in the queue": (
-        check_leases.growing_tokens,
+        leases.growing_tokens,
         [got("a", 2, 0.0), got("b", 1, 0.0), told(1, "granted", 2), told(2, "released", 2), told(3, "granted", 1)],
         "token 1 was granted after token 2",
     ),
-    "the same token": (check_leases.growing_tokens, [got("a", 2, 0.0), got("b", 2, 0.0)], "a and b both got token 2"),
+    "the same token": (leases.growing_tokens, [got("a", 2, 0.0), got("b", 2, 0.0)], "a and b both got token 2"),
     "overtaken": (
-        check_feed.fairness,
+        feed.fairness,
         [
             *HANDED_OVER,
             got("c", 3, 0.6),
@@ -218,7 +218,7 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
         "claim 3 of a overtook claim 2 for door",
     ),
     "overtaken until it gave up": (
-        check_feed.fairness,
+        feed.fairness,
         [
             *[*HANDED_OVER, not_got("c", REFUSED)],
             *[told(1, "granted", 1), told(2, "queued", 0, 2, holder="c"), told(3, "queued", 0, 3, holder="b")],
@@ -227,7 +227,7 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
         "claim 3 of b overtook claim 2 for door",
     ),
     "granted twice": (
-        check_feed.one_effect,
+        feed.one_effect,
         [
             *[got("a", 1, 0.0), not_got("b", UNKNOWN), not_got("a", UNKNOWN, POOL)],
             *[told(1, "granted", 1), told(2, "granted", 2)],
@@ -235,12 +235,12 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
         "door was granted to a more often than requested: 1",
     ),
     "written twice": (
-        check_feed.one_effect,
+        feed.one_effect,
         [Put("a", "door", 1, "x", 1.0, 1.1, OK, 2), told(2, "written", 1), told(3, "written", 1)],
         "2 writes of register door took effect, but only 1 were requested",
     ),
     "an old token is accepted": (
-        check_writes.fenced_store,
+        writes.fenced_store,
         [
             StoreWrite("b", "s", 2, "v2", 1.0, 1.1, OK),
             StoreWrite("a", "s", 1, "v3", 2.0, 2.1, OK),
@@ -249,7 +249,7 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
         "s accepted a write with token 1 after one with token 2",
     ),
     "the newest token is refused": (
-        check_writes.fenced_store,
+        writes.fenced_store,
         [
             StoreWrite("a", "s", 2, "v2", 1.0, 1.1, OK),
             StoreWrite("a", "s", 2, "v3", 2.0, 2.1, REFUSED),
@@ -258,73 +258,73 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
         "s refused a write with token 2, and has no newer one",
     ),
     "a write is lost": (
-        check_writes.fenced_store,
+        writes.fenced_store,
         [StoreWrite("b", "s", 2, "v2", 1.0, 1.1, OK)],
         "b was told 'ok', but the store has its write v2 0 times",
     ),
     "an old version is read": (
-        check_writes.registers,
+        writes.registers,
         [put("x", 1, 0.0), put("y", 2, 1.0), saw("x", 1, 2.0)],
         "b read version 1 of r after a wrote version 2",
     ),
     "a refused write is read": (
-        check_writes.registers,
+        writes.registers,
         [put("x", 0, 0.0, REFUSED), saw("x", 1, 1.0)],
         "b read 'x' as version 1 of r, but no write explains that",
     ),
     "a write without an answer takes effect twice": (
-        check_writes.registers,
+        writes.registers,
         [put("x", 0, 0.0, UNKNOWN), saw("x", 1, 1.0), put("y", 2, 2.0), saw("x", 3, 3.0)],
         "b read 'x' as version 3 of r, but no write explains that",
     ),
     "a register accepts an old token": (
-        check_writes.registers,
+        writes.registers,
         [put("x", 1, 0.0, token=2), put("y", 2, 1.0, token=1)],
         "r accepted a write with token 1 after one with token 2",
     ),
     "a register accepts a token after its release": (
-        check_writes.registers,
+        writes.registers,
         [Release("a", 1, 0.0, 0.1, OK), put("x", 1, 1.0)],
         "r accepted a write with token 1 after its release",
     ),
     "an event is missing": (
-        check_feed.complete,
+        feed.complete,
         [told(1, "granted", 1), told(2, "released", 1), told(2, "released", 1, observer="o2")],
         "o2 never received revision 1 (granted)",
     ),
     "an event comes twice": (
-        check_feed.complete,
+        feed.complete,
         [told(1, "granted", 1), told(1, "granted", 1)],
         "o1 received revision 1 after 1",
     ),
     "an observer was told nothing": (
-        check_feed.complete,
+        feed.complete,
         [told(1, "granted", 1), Ended("observer-1")],
         "observer-1 never received revision 1 (granted)",
     ),
     "a write without an event": (
-        check_feed.complete,
+        feed.complete,
         [told(1, "granted", 1), put("x", 2, 0.0)],
         "no observer received revision 2, a write of r",
     ),
     "a grant without an event": (
-        check_feed.complete,
+        feed.complete,
         [told(1, "granted", 1), got("a", 2, 0.0)],
         "no observer received the grant of token 2 to a",
     ),
-    "no answer": (checkers.answered, [Ended("a", "it has not ended")], "a: it has not ended"),
+    "no answer": (suite.answered, [Ended("a", "it has not ended")], "a: it has not ended"),
     "no lease after the last fault": (
-        checkers.answered,
+        suite.answered,
         [got("a", 1, 0.0), Healed(1.0), Ended("a")],
         "a got no lease after everything had healed",
     ),
     "a free name is not granted after the last fault": (
-        checkers.answered,
+        suite.answered,
         [Healed(1.0), got("a", 1, 2.0), Acquire("a", (POOL,), 5.0, 2.0, 17.0, REFUSED), Ended("a")],
         "a did not get pool, though all had healed",
     ),
     "unequal nodes": (
-        checkers.equal_states,
+        suite.equal_states,
         [NodeState("1", "x"), NodeState("2", "y")],
         "node 2 has a different state from node 1",
     ),
@@ -349,7 +349,7 @@ def test_a_violation_is_found(name: str) -> None:
 
 def test_every_checker_has_a_violation_above() -> None:
     tested: set[Callable[..., object]] = {check for check, _, _ in BAD.values()}
-    assert tested == set(checkers.CHECKERS)
+    assert tested == set(suite.CHECKERS)
 
 
 def test_a_history_is_read_back_as_written(tmp_path: Path) -> None:

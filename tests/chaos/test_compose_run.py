@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from lessor.cli.chaos.command import as_text
-from lessor.cli.chaos.history import Acquire, Fault, of_kind
+from lessor.cli.commands.chaos import as_text
+from lessor.testing.chaos.history import Acquire, Fault, of_kind
 
 from ..support.waiting import until
 from .compose_run import chaos, main

@@ -6,11 +6,11 @@ from random import Random
 
 import pytest
 
-from lessor.cli.chaos import faults
-from lessor.cli.chaos.faults import Faults, Kind, Whom, choose
-from lessor.cli.chaos.history import Fault, Recorder, read
-from lessor.cli.chaos.names import PAUSE
 from lessor.core.errors import BadRequest
+from lessor.testing.chaos import nemesis
+from lessor.testing.chaos.history import Fault, Recorder, read
+from lessor.testing.chaos.names import PAUSE
+from lessor.testing.chaos.nemesis import Faults, Kind, Whom, choose
 
 from ..support.machine import Machine
 
@@ -23,8 +23,8 @@ def test_one_client_always_goes_on(
     clients: int, expected: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     machine = Machine()
-    monkeypatch.setattr(faults, "now", lambda: machine.truth)
-    monkeypatch.setattr(faults, "time", machine)
+    monkeypatch.setattr(nemesis, "now", lambda: machine.truth)
+    monkeypatch.setattr(nemesis, "time", machine)
     recorder = Recorder(tmp_path / "run.jsonl")
     paused: set[int] = set()
     kind = Kind(PAUSE, Whom.CLIENT, paused.add, paused.remove, lasts=(0.0, 0.0))
@@ -40,8 +40,8 @@ def test_a_fault_that_needs_the_others_never_overlaps(
     seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     machine = Machine()
-    monkeypatch.setattr(faults, "now", lambda: machine.truth)
-    monkeypatch.setattr(faults, "time", machine)
+    monkeypatch.setattr(nemesis, "now", lambda: machine.truth)
+    monkeypatch.setattr(nemesis, "time", machine)
     active: list[str] = []
     together: set[tuple[str, ...]] = set()
 
@@ -62,8 +62,8 @@ def test_an_interruption_ends_all_faults_even_if_one_has_only_half_begun(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     machine = Machine()
-    monkeypatch.setattr(faults, "now", lambda: machine.truth)
-    monkeypatch.setattr(faults, "time", machine)
+    monkeypatch.setattr(nemesis, "now", lambda: machine.truth)
+    monkeypatch.setattr(nemesis, "time", machine)
     paused: set[int] = set()
 
     def pause(client: int) -> None:

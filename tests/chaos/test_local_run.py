@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 import lessor
-from lessor.cli.local_cluster import LocalCluster
 from lessor.client.interpreter import environment
+from lessor.testing.local_cluster import LocalCluster
 
 from ..support.waiting import until
 

@@ -4,15 +4,15 @@ import re
 
 import pytest
 
-from lessor.cli.chaos import teller
-from lessor.cli.chaos.checkers import judge
-from lessor.cli.chaos.command import as_json, as_text
-from lessor.cli.chaos.history import OK, Acquire, Believed, Claimed, Fault, Record, Release
-from lessor.cli.chaos.names import PAUSE
-from lessor.cli.chaos.outages import MIXED, latencies, longest_times, outages
-from lessor.cli.chaos.report import page
-from lessor.cli.chaos.run import Outcome
-from lessor.cli.chaos.timeline import Timeline
+from lessor.cli.commands.chaos import as_json, as_text
+from lessor.testing.chaos import progress
+from lessor.testing.chaos.checkers.suite import judge
+from lessor.testing.chaos.history import OK, Acquire, Believed, Claimed, Fault, Record, Release
+from lessor.testing.chaos.names import PAUSE
+from lessor.testing.chaos.outages import MIXED, latencies, longest_times, outages
+from lessor.testing.chaos.report import page
+from lessor.testing.chaos.runner import Outcome
+from lessor.testing.chaos.timeline import Timeline
 
 
 def granted(at: float, token: int, client: str = "a") -> Acquire:
@@ -56,8 +56,8 @@ def test_progress_counts_from_the_same_moment_as_the_results(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     times = iter([100.0, 102.5])
-    monkeypatch.setattr(teller, "now", lambda: next(times))
-    tell = teller.Teller(silent=False)
+    monkeypatch.setattr(progress, "now", lambda: next(times))
+    tell = progress.Teller(silent=False)
     tell("3 nodes run")
     assert tell.start_clock() == 100.0
     tell("pause the leader: node 1")

@@ -4,9 +4,9 @@ from contextlib import closing
 from pathlib import Path
 
 import lessor
-from lessor.cli.chaos.history import Acquire, Recorder, of_kind, read
-from lessor.cli.chaos.names import Place
-from lessor.cli.chaos.tasks import Worker, probes
+from lessor.testing.chaos.history import Acquire, Recorder, of_kind, read
+from lessor.testing.chaos.names import Place
+from lessor.testing.chaos.workload import Worker, probes
 
 
 def test_a_client_that_stalled_until_the_end_still_asks_for_a_lease(tmp_path: Path) -> None:

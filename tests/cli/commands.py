@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from lessor.cli.dispatch import main
+from lessor.cli.app import main
 
 from ..support.children import as_from_a_terminal
 from ..support.processes import gone

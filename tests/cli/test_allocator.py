@@ -8,7 +8,7 @@ import pytest
 
 PROGRAM = """
 import resource, sys, threading
-from lessor.cli.allocator import share_one_arena
+from lessor.cli.linux import share_one_arena
 
 def long_turn():
     garbage = [bytes([1]) * 1000 for _ in range(30_000)]

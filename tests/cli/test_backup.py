@@ -13,7 +13,8 @@ import pytest
 
 import lessor
 from lessor.actors.node import Node, NodeConfig
-from lessor.cli import backup_file, exit_codes
+from lessor.cli import exit_codes
+from lessor.cli.commands.backup import archive
 from lessor.client.backup import fetch_state
 from lessor.client.status import ask_status
 from lessor.core import limits
@@ -147,10 +148,10 @@ def test_a_damaged_file_is_refused_with_the_reason(
 
 def test_a_backup_from_the_future_shows_a_wrong_clock(backup: Path, restore: Callable[..., Any]) -> None:
     """Tokens after a restore begin by the clock, so that a second restore does not repeat those of the first."""
-    described, data = backup_file.read_backup(backup)
-    chunk = backup_file.BackupChunk(1, described.slot, 0, len(data), data)
-    future = backup_file.replace(described, made_at=described.made_at + 3600)
-    backup_file.write_backup(backup, future, [chunk], overwrite=True)
+    described, data = archive.read_backup(backup)
+    chunk = archive.BackupChunk(1, described.slot, 0, len(data), data)
+    future = archive.replace(described, made_at=described.made_at + 3600)
+    archive.write_backup(backup, future, [chunk], overwrite=True)
     assert "the clock of this machine is wrong" in restore(backup, "--longest-lease", "0").err
 
 

@@ -13,7 +13,7 @@ import pytest
 import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
-from lessor.cli.backup_file import read_backup
+from lessor.cli.commands.backup.archive import read_backup
 from lessor.client.status import ask_status
 from lessor.core.ballot import Ballot
 from lessor.core.state.lease_state import LeaseState

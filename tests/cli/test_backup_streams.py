@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from lessor.cli import exit_codes
-from lessor.cli.backup_file import Contents, read_backup, read_stream, stream_backup
+from lessor.cli.commands.backup.archive import Contents, read_backup, read_stream, stream_backup
 from lessor.core.wire.requests import BackupChunk
 
 from .commands import NOBODY, Run, finish, lessor_process, run_process

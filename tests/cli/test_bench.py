@@ -6,8 +6,8 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.cli.bench import Run as BenchRun
-from lessor.cli.bench import _mean_batch, _quantile_ms
+from lessor.cli.commands.bench.command import Run as BenchRun
+from lessor.cli.commands.bench.command import _mean_batch, _quantile_ms
 
 from ..support.waiting import until
 from .commands import NOBODY, Done, Run, run_process

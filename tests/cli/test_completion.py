@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from lessor.cli import exit_codes
-from lessor.cli.completion import SCRIPTS
+from lessor.cli.commands.completion.command import SCRIPTS
 from lessor.cli.parser import Parser
 
 from .commands import Run

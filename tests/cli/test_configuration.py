@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from lessor.cli import exit_codes
-from lessor.cli.configuration import load
-from lessor.cli.dispatch import build_parser
+from lessor.cli.app import build_parser
+from lessor.cli.commands.config import load
 
 from .commands import NOBODY, Run
 

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from lessor.cli import exit_codes
-from lessor.cli.demo.command import Summary
-from lessor.cli.demo.ledger import Ledger, LedgerReader, Record, Verdict, judge
-from lessor.cli.demo.story import Story
+from lessor.cli.commands.demo.command import Summary
+from lessor.cli.commands.demo.ledger import Ledger, LedgerReader, Record, Verdict, judge
+from lessor.cli.commands.demo.narrator import Story
 
 from ..support.waiting import until
 from .commands import finish, lessor_process, of_this_machine

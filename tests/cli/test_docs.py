@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import lessor
-from lessor.cli.dispatch import build_parser
+from lessor.cli.app import build_parser
 from lessor.cli.parser import split_command
 
 from ..support.tidy import PACKAGES, ROOT, project_files, python_files

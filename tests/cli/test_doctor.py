@@ -11,10 +11,9 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.cli.doctor import working_together
-from lessor.cli.doctor.findings import findings
-from lessor.cli.doctor.seen import GOOD, Finding, Seen
-from lessor.cli.local_cluster import LocalCluster
+from lessor.cli.commands.doctor import consensus
+from lessor.cli.commands.doctor.findings import findings
+from lessor.cli.commands.doctor.model import GOOD, Finding, Seen
 from lessor.client.status import UNREACHED, NodeStatus
 from lessor.core import limits
 from lessor.core.ballot import Ballot
@@ -22,6 +21,7 @@ from lessor.core.conditions import FAULT, WARNING
 from lessor.core.diagnosis import diagnose_cluster
 from lessor.core.wire.first_release import as_first_release
 from lessor.core.wire.requests import Condition, Counter, Member, StatusAnswer
+from lessor.testing.local_cluster import LocalCluster
 from lessor.transport.ports import ReservedPorts
 
 from ..support.waiting import until
@@ -281,7 +281,7 @@ def test_slow_answers_are_not_used_to_check_clocks() -> None:
 
 def test_the_clock_of_a_node_restarted_between_the_queries_is_not_checked() -> None:
     what = with_rates(1.0, 1.0, 1.0)
-    again = dataclasses.replace(what.nodes[1], answer=answer(2, uptime_us=working_together.SETTLED_US))
+    again = dataclasses.replace(what.nodes[1], answer=answer(2, uptime_us=consensus.SETTLED_US))
     assert not bad(dataclasses.replace(what, nodes=(what.nodes[0], again, what.nodes[2])))
 
 
@@ -291,9 +291,9 @@ def test_the_clock_of_a_node_restarted_between_the_queries_is_not_checked() -> N
 @pytest.fixture
 def ask(run: Run, monkeypatch: pytest.MonkeyPatch) -> Callable[..., Done]:
     """Run `lessor doctor`, without waiting for nodes to settle, and without judging the disks of this machine."""
-    monkeypatch.setattr(working_together, "SETTLED_US", 0)
+    monkeypatch.setattr(consensus, "SETTLED_US", 0)
     monkeypatch.setattr(
-        "lessor.cli.doctor.seen.diagnose_cluster",
+        "lessor.cli.commands.doctor.model.diagnose_cluster",
         lambda responses: tuple(each for each in diagnose_cluster(responses) if not each.name.startswith("disk_")),
     )
     return lambda endpoints, *words: run("doctor", "--endpoints", endpoints, *words)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import lessor
-from lessor.cli.local_cluster import ClusterFailed, LocalCluster
+from lessor.testing.local_cluster import ClusterFailed, LocalCluster
 
 from ..support.processes import gone
 from ..support.waiting import until

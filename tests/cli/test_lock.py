@@ -14,8 +14,8 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.cli.lock import running, waiting
-from lessor.cli.lock.signals import Received
+from lessor.cli.commands.lock import acquire, supervisor
+from lessor.cli.commands.lock.signals import Received
 from lessor.client import clock
 from lessor.client.resources import read, units
 
@@ -162,10 +162,10 @@ def test_the_reason_for_stopping_uses_the_clock_of_the_lease(
 ) -> None:
     """After a stall right after the grant, the end of --max-hold was once reported as a failed renewal."""
     lease = client.acquire("x", ttl, max_hold=max_hold)
-    monkeypatch.setattr(running, "Command", lambda *_: SlowStart(lease))
+    monkeypatch.setattr(supervisor, "Command", lambda *_: SlowStart(lease))
     options = argparse.Namespace(command_line=["work"], resources=[], max_hold=max_hold, grace=29.9)
     signals: Any = SimpleNamespace(next=lambda _: None, restore=None)
-    assert running.run_under(lease, options, signals) == exit_codes.LEASE_LOST
+    assert supervisor.run_under(lease, options, signals) == exit_codes.LEASE_LOST
     assert why in capsys.readouterr().err
     lease.release()
 
@@ -255,11 +255,11 @@ class EndlessWait:
 @pytest.mark.parametrize("quiet", [False, True])
 def test_progress_messages_become_rarer(monkeypatch: pytest.MonkeyPatch, *, quiet: bool) -> None:
     reports: list[threading.Thread] = []
-    monkeypatch.setattr(waiting, "_report_progress", lambda *_: reports.append(threading.current_thread()))
+    monkeypatch.setattr(acquire, "_report_progress", lambda *_: reports.append(threading.current_thread()))
     wait: Any = EndlessWait(6)
-    monkeypatch.setattr(waiting, "time", SimpleNamespace(monotonic=lambda: wait.now))
+    monkeypatch.setattr(acquire, "time", SimpleNamespace(monotonic=lambda: wait.now))
     options = argparse.Namespace(quiet=quiet, name="x")
-    assert waiting.wait_for(wait, wait, options) == exit_codes.SIGNALLED + signal.SIGTERM
+    assert acquire.wait_for(wait, wait, options) == exit_codes.SIGNALLED + signal.SIGTERM
     assert wait.waits == [1, 5, 25, 125, 425, 725, 1025]
     until(lambda: len(reports) == (0 if quiet else 6), "all messages were printed")
 
@@ -415,7 +415,7 @@ class Suspended:
         self._asleep_s = asleep_s
         self._now = self._until = 1000.0
         self._until += 30.0
-        monkeypatch.setattr(running, "Command", lambda *_: self)
+        monkeypatch.setattr(supervisor, "Command", lambda *_: self)
         monkeypatch.setattr(clock, "_read_ns", lambda: int(self._now * 1e9))
 
     def remaining(self) -> float:
@@ -448,7 +448,7 @@ def test_after_a_suspend_the_command_has_only_the_rest_of_the_lease(
     """P3: it has no time left if the lease ended during the suspend, although most clocks stood still."""
     world: Any = Suspended(monkeypatch, asleep_s)
     options = argparse.Namespace(command_line=["work"], resources=[], max_hold=None, grace=5.0)
-    assert running.run_under(world, options, world) == exit_codes.LEASE_LOST
+    assert supervisor.run_under(world, options, world) == exit_codes.LEASE_LOST
     (stopped, stopped_at), (killed, killed_at) = world.did[:2]
     assert (stopped, killed) == ("stop", "kill")
     assert killed_at - stopped_at <= grace_s

@@ -10,9 +10,9 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
+from lessor.cli.app import MODULE_OF, build_parser, code_of
 from lessor.cli.command_tree import tree_of
-from lessor.cli.dispatch import MODULE_OF, build_parser, code_of
-from lessor.cli.explain import explain
+from lessor.cli.errors import explain
 from lessor.client.errors import AcquireTimeout, ServiceBusy, Unavailable
 from lessor.core.errors import BadRequest, Corrupt, ForeignDatabase
 from lessor.transport.ports import AddressInUse

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from lessor.cli import exit_codes, manual
-from lessor.cli.dispatch import main
+from lessor.cli import exit_codes
+from lessor.cli.app import main
+from lessor.cli.commands import manual
 
 from .commands import Run
 from .test_options import commands

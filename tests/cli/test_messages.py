@@ -7,10 +7,10 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.cli.dispatch import READ_ONLY
-from lessor.cli.explain import explain
-from lessor.cli.local_cluster import LocalCluster
+from lessor.cli.app import READ_ONLY
+from lessor.cli.errors import explain
 from lessor.cli.options import DEFAULT_ENDPOINTS
+from lessor.testing.local_cluster import LocalCluster
 from lessor.transport.descriptors import NoDescriptors
 
 from ..support.waiting import until
@@ -69,7 +69,7 @@ def test_a_query_without_an_answer_names_the_endpoints(run: Run) -> None:
 
 
 def test_the_default_endpoint_gets_a_hint_to_the_option(monkeypatch: pytest.MonkeyPatch, run: Run) -> None:
-    monkeypatch.setattr("lessor.cli.explain.DEFAULT_ENDPOINTS", NOBODY)
+    monkeypatch.setattr("lessor.cli.errors.DEFAULT_ENDPOINTS", NOBODY)
     assert DEFAULT_ENDPOINTS != NOBODY
     assert "set --endpoints or LESSOR_ENDPOINTS" in run("ls", "--endpoints", NOBODY, *SHORT).err
 
@@ -80,7 +80,7 @@ def test_a_lack_of_file_descriptors_is_reported(monkeypatch: pytest.MonkeyPatch)
     def ask(*_: object) -> None:
         raise NoDescriptors("this process has no file descriptors left")
 
-    monkeypatch.setattr("lessor.cli.explain.ask_status", ask)
+    monkeypatch.setattr("lessor.cli.errors.ask_status", ask)
     message = explain(lessor.Unavailable("no answer", indefinite=False), [NOBODY])
     assert message == "the service is unavailable: this process has no file descriptors left"
 
@@ -98,7 +98,7 @@ def test_what_the_system_refuses_is_named(
     def refuse(_: object) -> int:
         raise error
 
-    monkeypatch.setattr("lessor.cli.ping.run", refuse)
+    monkeypatch.setattr("lessor.cli.commands.ping.run", refuse)
     done = run("ping", "--endpoints", NOBODY)
     assert done.code == 1
     assert told in done.err

@@ -10,7 +10,7 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes, names, options, output, parser
-from lessor.cli.dispatch import build_parser
+from lessor.cli.app import build_parser
 from lessor.cli.options import duration, positive
 from lessor.cli.parser import Parser, boolean, split_command, variable_of
 

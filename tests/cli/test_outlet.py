@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 import lessor
-from lessor.cli import exit_codes, outlet
-from lessor.cli.outlet import Outlet
+from lessor.cli import exit_codes, streams
+from lessor.cli.streams import Outlet
 
 from ..support.sockets import free_port
 from ..support.waiting import until
@@ -66,7 +66,7 @@ def dropped_line(lines: int) -> str:
 
 def test_lines_wait_for_the_reader_and_dropped_lines_are_counted(pipe: Pipe) -> None:
     stream = Outlet(pipe.into, dropped_line)
-    wrote = outlet.PARTS_MAX + 2_000
+    wrote = streams.PARTS_MAX + 2_000
     for _ in range(wrote):
         stream.write(LINE)
     until(lambda: pipe.has(" dropped\n"), "the report of dropped lines")

@@ -103,7 +103,7 @@ def test_lock_forwards_signals(start: Start, service: str, tmp_path: Path, numbe
 def test_lock_does_not_forward_ctrl_c(start: Start) -> None:
     program = """
 import fcntl, termios
-from lessor.cli.lock.signals import FORWARDED, Signals
+from lessor.cli.commands.lock.signals import FORWARDED, Signals
 fcntl.ioctl(0, termios.TIOCSCTTY, 0)
 signals = Signals(FORWARDED)
 print("ready", flush=True)

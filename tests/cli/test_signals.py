@@ -15,7 +15,7 @@ from .commands import finish
 TIMEOUT_S = 0.2
 
 RECEIVER = f"""
-from lessor.cli.lock.signals import FORWARDED, Signals
+from lessor.cli.commands.lock.signals import FORWARDED, Signals
 signals = Signals(FORWARDED)
 print("ready", flush=True)
 while (received := signals.next({TIMEOUT_S})) is None:

@@ -4,7 +4,7 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.cli.local_cluster import LocalCluster
+from lessor.testing.local_cluster import LocalCluster
 
 from ..support.waiting import until
 from .commands import NOBODY, Run

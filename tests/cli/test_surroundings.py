@@ -12,7 +12,7 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.cli.surroundings import as_meant, for_environment
+from lessor.cli.process import as_meant, for_environment
 
 from ..support.waiting import until
 from .commands import Done, finish, lessor_process, read_until, run_process

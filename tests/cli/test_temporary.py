@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from lessor.cli import exit_codes
-from lessor.cli.temporary import temporary_directory
+from lessor.cli.tempdir import temporary_directory
 
 
 def test_a_temporary_directory_is_removed_unless_it_is_kept(tmp_path: Path) -> None:

@@ -13,9 +13,9 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.cli.top import looking
-from lessor.cli.top.looking import Observer
-from lessor.cli.top.screen import ROWS_MIN, screen
+from lessor.cli.commands.top import poller
+from lessor.cli.commands.top.poller import Observer
+from lessor.cli.commands.top.screen import ROWS_MIN, screen
 from lessor.testing import Cluster
 
 from ..support.waiting import until
@@ -27,10 +27,10 @@ rich = pytest.importorskip("rich.console")
 @pytest.fixture(autouse=True)
 def _patient_looks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Give nodes ample time for their status, even on a slow machine."""
-    monkeypatch.setattr(looking, "STATUS_S", 60.0)
+    monkeypatch.setattr(poller, "STATUS_S", 60.0)
 
 
-def printed(look: looking.Look, width: int, height: int | None = None) -> str:
+def printed(look: poller.Look, width: int, height: int | None = None) -> str:
     console = rich.Console(width=width, highlight=False)
     with console.capture() as captured:
         console.print(screen(look, width, height))
@@ -88,7 +88,7 @@ def test_top_shows_as_many_rows_as_fit_on_the_screen(service: str, client: lesso
 def test_top_shows_the_losses_among_the_latest_events(
     service: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(looking, "REMEMBERED", 4)
+    monkeypatch.setattr(poller, "REMEMBERED", 4)
     observer = Observer(client, [service])
 
     def lose(name: str) -> None:

@@ -14,7 +14,7 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.cli import watch as cli_watch
+from lessor.cli.commands import watch as cli_watch
 from lessor.client.resources import write
 from lessor.client.sansio.watch import Missed, Told
 from lessor.core.wire.events import Event

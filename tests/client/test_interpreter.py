@@ -71,7 +71,7 @@ def test_a_keeper_inherits_a_custom_sys_path(service: str) -> None:
 
 def test_the_nodes_of_a_local_cluster_inherit_a_custom_sys_path() -> None:
     program = """
-from lessor.cli.local_cluster import LocalCluster
+from lessor.testing.local_cluster import LocalCluster
 with LocalCluster(1) as cluster:
     cluster.start()
     print(cluster.wait_for_leader())

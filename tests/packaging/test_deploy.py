@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 import yaml
 
-from lessor.cli.configuration import load
-from lessor.cli.dispatch import build_parser
+from lessor.cli.app import build_parser
+from lessor.cli.commands.config import load
 from lessor.core import limits
 from lessor.core.capacity import DISK_LOW
 from lessor.core.effects import Role

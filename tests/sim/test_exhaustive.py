@@ -5,7 +5,7 @@ from unittest import mock
 
 import pytest
 
-from lessor.cli.dispatch import main
+from lessor.cli.app import main
 from lessor.core.ballot import NO_BALLOT
 from lessor.core.proposer import Proposer
 

@@ -12,7 +12,7 @@ from random import Random
 
 import pytest
 
-from lessor.cli.dispatch import main
+from lessor.cli.app import main
 
 from . import swarm
 from .checkers.catalogue import ALL

@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 
 import lessor
-from lessor.cli.local_cluster import LocalCluster
 from lessor.core.effects import Role
 from lessor.core.endpoints import of_role, parse
 from lessor.core.wire.requests import StatusAnswer
+from lessor.testing.local_cluster import LocalCluster
 from lessor.transport.feed import FeedSubscriber
 from lessor.transport.sockets import Context
 

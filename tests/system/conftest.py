@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 import lessor
-from lessor.cli.local_cluster import LocalCluster
+from lessor.testing.local_cluster import LocalCluster
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ from typing import Final, Self
 import pytest
 
 import lessor
-from lessor.cli.local_cluster import LocalCluster
+from lessor.testing.local_cluster import LocalCluster
 from lessor.testing.network import CLIENTS, Direction, Network
 
 from ..support import believer

@@ -9,7 +9,7 @@ from typing import Self
 import pytest
 
 import lessor
-from lessor.cli.local_cluster import LocalCluster
+from lessor.testing.local_cluster import LocalCluster
 
 from ..support.waiting import until
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 import lessor
-from lessor.cli.local_cluster import LocalCluster
 from lessor.client.interpreter import environment
+from lessor.testing.local_cluster import LocalCluster
 
 pytestmark = pytest.mark.system
 

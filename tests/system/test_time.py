@@ -8,7 +8,7 @@ import time
 import pytest
 
 import lessor
-from lessor.cli.local_cluster import LocalCluster
+from lessor.testing.local_cluster import LocalCluster
 
 from ..support.waiting import until
 

@@ -14,7 +14,7 @@ from websockets.sync.client import ClientConnection, connect
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.cli.web import exposure
+from lessor.cli.commands.web import exposure
 
 from ..cli.commands import Done, finish, lessor_process, read_until, run_main
 from ..support.progress import without_progress

@@ -1,0 +1,1 @@
+"""`lessor backup` and the backup file format."""

@@ -1,0 +1,1 @@
+"""`lessor bench` and its worker process."""

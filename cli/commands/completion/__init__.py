@@ -1,0 +1,1 @@
+"""`lessor completion` and the scripts that it prints."""

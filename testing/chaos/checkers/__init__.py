@@ -1,0 +1,1 @@
+"""Checkers that search the history of a chaos run for violated guarantees."""
