@@ -9,11 +9,10 @@ from contextlib import suppress
 from statistics import median_low
 from typing import Any
 
-from ..core.disk_rollback import ComparingAcceptor, restore_heard
 from ..core.effects import Role
 from ..core.histogram import MILLISECONDS, Histogram
-from ..core.journal_marks import UNKNOWN_MARK, next_life
-from ..core.wire.encoding import INT_MAX
+from ..core.paxos.rollback import UNKNOWN_MARK, ComparingAcceptor, next_life, restore_heard
+from ..core.wire.codec import INT_MAX
 from ..core.wire.messages import JournalMark, Membership
 from ..storage.directory import DataDirectory
 from ..storage.journal import Journal

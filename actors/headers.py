@@ -3,9 +3,9 @@
 import threading
 from collections.abc import Callable
 
-from ..core.admission import Admission
-from ..core.founding import Founding
-from ..core.journal_marks import UNKNOWN_MARK, Heard, Peer, PeerJournals
+from ..core.paxos.admission import Admission
+from ..core.paxos.founding import Founding
+from ..core.paxos.rollback import UNKNOWN_MARK, Heard, Peer, PeerJournals
 from ..core.wire.messages import JournalMark
 from ..transport.headers import Header, encode_header
 

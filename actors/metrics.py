@@ -12,11 +12,11 @@ from prometheus_client import CollectorRegistry, ProcessCollector, generate_late
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from ..core.conditions import Kind, prevents_readiness
+from ..core.diagnostics.conditions import Kind, prevents_readiness
 from ..core.effects import Role
 from ..core.histogram import Histogram
-from ..core.learner import Summary
-from ..core.state.tally import Tally
+from ..core.paxos.learner import Summary
+from ..core.state.statistics import Tally
 from ..core.wire.requests import Condition
 from .links import NodeCounters
 

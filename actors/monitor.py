@@ -5,10 +5,10 @@ from collections.abc import Callable, Sequence
 from http import HTTPStatus
 from typing import Any
 
-from ..core.conditions import prevents_readiness
-from ..core.diagnosis import Vitals, starting, unresponsive
+from ..core.diagnostics.conditions import prevents_readiness
+from ..core.diagnostics.diagnosis import Vitals, starting, unresponsive
+from ..core.diagnostics.health import DEAD_AFTER, Health, Standing
 from ..core.effects import Role
-from ..core.health import DEAD_AFTER, Health, Standing
 from ..core.wire.requests import Condition
 from .gateway import GatewayShell
 from .http_port import HttpPort, Page

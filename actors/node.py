@@ -20,11 +20,11 @@ import zmq
 from pykka.messages import ProxyCall
 
 from ..core import limits
-from ..core.admission import Admission, NodeFacts
-from ..core.disk_rollback import JournalRolledBack
 from ..core.effects import Role
 from ..core.endpoints import parse
 from ..core.errors import BadRequest, ForeignDatabase, InvariantBroken
+from ..core.paxos.admission import Admission, NodeFacts
+from ..core.paxos.rollback import JournalRolledBack
 from ..core.wire.messages import HandOver
 from ..storage.directory import DataDirectory, Identity
 from ..storage.failures import exclusion_advice

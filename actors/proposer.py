@@ -9,7 +9,7 @@ from pykka.messages import ProxyCall
 
 from ..core.ballot import Ballot
 from ..core.effects import Address, Role, Send
-from ..core.proposer import Proposer
+from ..core.paxos.proposer import Proposer
 from ..core.wire.messages import Alive, Leadership, LivenessCheck, Membership, PeerLost
 from ..transport.clock import now_ms
 from ..transport.sockets import HANDSHAKE_FAILURE_KINDS, Socket, end_monitor, read_events

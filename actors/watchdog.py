@@ -5,9 +5,9 @@ import threading
 from collections.abc import Callable, Sequence
 from typing import Final, Self
 
-from ..core.diagnosis import END_AFTER, starting
+from ..core.diagnostics.diagnosis import END_AFTER, starting
+from ..core.diagnostics.health import DEAD_AFTER, START_WITHIN
 from ..core.errors import LessorError
-from ..core.health import DEAD_AFTER, START_WITHIN
 from ..core.wire.requests import Condition
 from .monitor import Monitor
 from .systemd import Notifier

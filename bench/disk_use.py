@@ -14,11 +14,12 @@ import time
 from pathlib import Path
 
 from lessor.core import limits
-from lessor.core.acceptor import Acceptor
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Effects, Role
-from lessor.core.learner import Learner
+from lessor.core.paxos.acceptor import Acceptor
+from lessor.core.paxos.learner import Learner
 from lessor.core.wire import versions
+from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import (
     FOREVER,
     Claim,
@@ -29,7 +30,6 @@ from lessor.core.wire.commands import (
     Upgrade,
     proof_of,
 )
-from lessor.core.wire.encoding import encode
 from lessor.core.wire.entries import Batch, Lead
 from lessor.core.wire.messages import Accept, ReplaceState, SaveSome, SaveState, Tick
 from lessor.core.wire.resources import Resource

@@ -19,11 +19,11 @@ from pathlib import Path
 import lessor
 from lessor.core import limits
 from lessor.core.ballot import Ballot
-from lessor.core.learner import Learner
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.paxos.learner import Learner
+from lessor.core.state.machine import LeaseState
 from lessor.core.state.records import ClaimRecord, SessionRecord, StateHeader
+from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import Command, OpenSession
-from lessor.core.wire.encoding import encode
 from lessor.core.wire.entries import Batch, NoOp
 from lessor.core.wire.messages import Chosen, FetchSnapshot, SaveSome, SnapshotChunk, Tick, Vote
 from lessor.core.wire.resources import Resource

@@ -17,9 +17,9 @@ from processes import cpu_s, memory_bytes, written_bytes
 from raw import RawClient
 
 from lessor.core.ballot import Ballot
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
+from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import Claim, Command, OpenSession, Ping, Release
-from lessor.core.wire.encoding import encode
 from lessor.core.wire.entries import Batch, Lead
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimStatus, Pong

@@ -14,8 +14,8 @@ from ..client.refusals import (
     SemaphoreExists,
 )
 from ..client.status import ask_status
-from ..core.conditions import Kind, why_unavailable
-from ..core.diagnosis import WAY_OUT
+from ..core.diagnostics.conditions import Kind, why_unavailable
+from ..core.diagnostics.diagnosis import WAY_OUT
 from ..transport.descriptors import NoDescriptors
 from ..transport.names import why_unresolved
 from .options import DEFAULT_ENDPOINTS

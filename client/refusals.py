@@ -5,9 +5,9 @@ from typing import Any, Final
 
 from ..core.errors import BadRequest, LessorError
 from ..core.wire import results
-from ..core.wire.first_release import as_first_release
+from ..core.wire.compat import as_first_release
+from ..core.wire.reasons import in_words
 from ..core.wire.results import ChainLink, Failed
-from ..core.wire.wording import in_words
 from .errors import ServiceBusy, Unavailable
 
 

@@ -8,7 +8,7 @@ from typing import Any
 import zmq
 
 from ..core.ballot import NO_BALLOT, Ballot, quorum
-from ..core.diagnosis import diagnose_cluster
+from ..core.diagnostics.diagnosis import diagnose_cluster
 from ..core.errors import Malformed
 from ..core.value import frozen
 from ..core.wire import versions

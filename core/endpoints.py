@@ -7,7 +7,7 @@ from typing import Final
 from . import limits
 from .effects import Role
 from .errors import BadRequest
-from .wire.encoding import INT_MAX
+from .wire.codec import INT_MAX
 
 _HOST: Final = re.compile(r"[0-9A-Za-z][0-9A-Za-z._-]*|\[?[0-9A-Fa-f:.]+(%[0-9A-Za-z]+)?\]?")
 """A host name, or an IPv4 or IPv6 address. ZeroMQ would refuse most other texts only when it connects."""

@@ -20,7 +20,7 @@ import sqlite_utils
 from sqlite_utils.migrations import Migrations
 
 from ..core.errors import ForeignDatabase, LessorError
-from ..core.wire.encoding import dumps
+from ..core.wire.codec import dumps
 from .failures import damaged, lost
 
 PAGE_BYTES: Final = 4096

@@ -21,7 +21,7 @@ from typing import Final, Self
 import sqlite_utils
 
 from ..core.errors import ForeignDatabase
-from ..core.wire.encoding import INT_MAX
+from ..core.wire.codec import INT_MAX
 from .database import Owner, Store, checksum, new_schema, put
 from .failures import DirectoryInUse, StorageFailed, damaged, lost, unusable
 from .fsync import sync_directory
@@ -210,7 +210,7 @@ class DataDirectory:
 
     @property
     def roster(self) -> Mapping[int, int]:
-        """What `record` has stored, always up to date: see `core/admission.py`."""
+        """What `record` has stored, always up to date: see `core/paxos/admission.py`."""
         return self._roster
 
     def record(self, node: int, incarnation: int) -> None:

@@ -12,7 +12,7 @@ import sqlite_utils
 from ..core import limits
 from ..core.errors import Malformed
 from ..core.state.history import History
-from ..core.wire.encoding import dumps, from_list, loads, to_list
+from ..core.wire.codec import dumps, from_list, loads, to_list
 from ..core.wire.events import Event
 from .database import Connection, checksum, put
 

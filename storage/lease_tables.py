@@ -19,11 +19,11 @@ import sqlite_utils
 
 from ..core.ballot import Ballot
 from ..core.errors import Corrupt, InvariantBroken, Malformed
-from ..core.state.lease_state import LeaseState
+from ..core.state.machine import LeaseState
 from ..core.state.records import RECORD_KINDS, StateHeader
 from ..core.wire import versions
+from ..core.wire.codec import dumps, from_list, loads, to_list
 from ..core.wire.commands import NamespaceConfig
-from ..core.wire.encoding import dumps, from_list, loads, to_list
 from ..core.wire.entries import NO_CHANGE, Members, Voter
 from ..core.wire.resources import Resource
 from . import event_table

@@ -6,8 +6,8 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from ..core.errors import BadRequest
-from ..core.founding import founders
-from ..core.state.lease_state import LeaseState
+from ..core.paxos.founding import founders
+from ..core.state.machine import LeaseState
 from ..core.wire.messages import Truncate
 from .directory import DataDirectory, Identity
 

@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Final
 
 from ..core.errors import BadRequest, LessorError
-from ..core.learner import Learner
-from ..core.state.lease_state import LeaseState
+from ..core.paxos.learner import Learner
+from ..core.state.machine import LeaseState
 from ..core.wire.messages import Learn, Watermark
 from . import journal, lease_tables
 from .database import Owner

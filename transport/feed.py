@@ -11,9 +11,9 @@ import zmq
 
 from ..core import limits
 from ..core.errors import Malformed
-from ..core.wire.encoding import dumps, to_list
+from ..core.wire.codec import dumps, to_list
 from ..core.wire.events import Event
-from ..core.wire.wording import in_words
+from ..core.wire.reasons import in_words
 from .keys import Identity
 from .packets import decode_packet, encode_packet, payload
 from .sockets import Context, Port, publisher, readable, send, subscriber

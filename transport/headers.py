@@ -10,9 +10,9 @@ from struct import Struct
 from typing import Final
 
 from ..core.errors import Malformed
-from ..core.journal_marks import UNKNOWN_MARK
+from ..core.paxos.rollback import UNKNOWN_MARK
 from ..core.value import value
-from ..core.wire.encoding import INT_MAX, decode
+from ..core.wire.codec import INT_MAX, decode
 from ..core.wire.messages import Greeting, JournalMark
 
 _NUMBERS: Final = Struct(">QQQ")

@@ -6,7 +6,7 @@ from typing import Any, Final
 from ..core import limits
 from ..core.errors import Malformed
 from ..core.value import value
-from ..core.wire.encoding import INT_MAX, dumps, from_list, loads, to_list
+from ..core.wire.codec import INT_MAX, dumps, from_list, loads, to_list
 
 VERSION: Final = 1
 """The version of the protocol. A packet of another version is refused as a whole."""

@@ -6,7 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from lessor.core.fan_out import FanOut
+from lessor.core.paxos.fan_out import FanOut
 from lessor.storage.journal import Journal
 
 DELAY = Path(os.environ["DISK_DELAY_FILE"])

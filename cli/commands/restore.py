@@ -12,7 +12,7 @@ from typing import Any, Final
 from ...client.access import KeyRule, key_rule
 from ...core import limits
 from ...core.errors import BadRequest, ForeignDatabase, Malformed
-from ...core.wire.encoding import INT_MAX
+from ...core.wire.codec import INT_MAX
 from .. import exit_codes
 from ..errors import needs_server
 from ..options import add_json, duration, word
@@ -95,8 +95,8 @@ def run(options: argparse.Namespace) -> int:
     with needs_server("lessor restore"):
         from ...storage.failures import StorageFailed
         from ...storage.new_cluster import make_directories
-    from ...core.state.from_backup import longest_ms, new_cluster
-    from ...core.state.lease_state import LeaseState
+    from ...core.state.machine import LeaseState
+    from ...core.state.restore import longest_ms, new_cluster
 
     name = "stdin" if options.file == STANDARD_STREAM else options.file
     try:

@@ -5,8 +5,8 @@ from dataclasses import asdict, replace
 from typing import Any
 
 from ...client.status import ClusterStatus, NodeStatus, ask_status
-from ...core.conditions import Kind, first_of, why_unavailable
-from ...core.diagnosis import WAY_OUT
+from ...core.diagnostics.conditions import Kind, first_of, why_unavailable
+from ...core.diagnostics.diagnosis import WAY_OUT
 from ...core.wire import versions
 from ...transport.guard import SHORT
 from ...transport.names import host_of, unresolved

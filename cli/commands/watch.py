@@ -14,7 +14,7 @@ from ...client.status import ClusterStatus, ask_status
 from ...client.sync.client import Client
 from ...client.sync.watch import Watch
 from ...core.wire.events import Event
-from ...core.wire.wording import in_words
+from ...core.wire.reasons import in_words
 from ...transport.names import why_unresolved
 from .. import exit_codes
 from ..names import PATHS, Path, add_name, path_of, shown

@@ -14,9 +14,9 @@ from ...core import limits
 from ...core.errors import LessorError
 from ...core.value import value
 from ...core.wire.commands import FOREVER, Cancel, Claim, Operation, Ping
+from ...core.wire.reasons import in_words
 from ...core.wire.resources import OBSERVE
 from ...core.wire.results import FREE, GONE, HELD, Cancelled, ClaimStatus, Pong
-from ...core.wire.wording import in_words
 from ..errors import AcquireTimeout, ClientClosed, Unavailable
 from ..states import Loss
 from .held_leases import Leases

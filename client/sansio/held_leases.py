@@ -13,8 +13,8 @@ from typing import Any, Final
 from ...core.wire import causes
 from ...core.wire.commands import Operation, Renew
 from ...core.wire.events import KINDS
+from ...core.wire.reasons import in_words
 from ...core.wire.results import HELD_LONG, OVERDUE, TAKEN_OVER, ClaimPhase, ClaimStatus, NotHeld, Renewed
-from ...core.wire.wording import in_words
 from ..states import LeaseState, Loss
 from .records import LeaseRecord
 from .requests import Calls

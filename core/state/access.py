@@ -20,7 +20,7 @@ from ..wire.access import (
     Revoke,
     Right,
 )
-from ..wire.encoding import decode, encode
+from ..wire.codec import decode, encode
 from ..wire.results import NOT_ALLOWED, TOO_MANY, Done, Failed, Result
 from .claims import Claims
 from .context import Context, failed

@@ -31,13 +31,13 @@ from ..wire.results import (
 )
 from .context import Context, failed
 from .deadlines import LEASE_ENDS, NAME_OPENS, WAIT_ENDS, Deadlines
-from .ended_leases import EndedLeases, lapsed
 from .namespaces import Namespaces
 from .paging import numbers_after
 from .pins import Pins
 from .queues import Queues
 from .records import ClaimRecord, LapsedRecord
 from .sessions import Session, Sessions, count
+from .tombstones import EndedLeases, lapsed
 
 NOT_RELEASED = ("expired", "broken")
 """Ends of a grant after which its holder may still be working: the lease can be read, and its name may stay closed."""

@@ -6,14 +6,14 @@ from dataclasses import dataclass, field, replace
 from .. import limits
 from ..wire import versions
 from ..wire.access import NO_QUOTA, Quota
+from ..wire.compat import as_first_release
 from ..wire.events import Event
-from ..wire.first_release import as_first_release
+from ..wire.reasons import in_words
 from ..wire.requests import Notice
 from ..wire.results import TOO_MANY, ClaimStatus, Facts, Failed, Result
-from ..wire.wording import in_words
 from .records import ClaimRecord, StateHeader
 from .size import StateSize
-from .tally import Tally
+from .statistics import Tally
 
 Key = tuple[str, tuple[str, ...]]
 """Namespace and path of a record."""

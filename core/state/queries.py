@@ -37,7 +37,6 @@ from ..wire.results import (
 from .access import Sight, all_visible
 from .claims import Claims
 from .context import Context
-from .ended_leases import EndedLeases
 from .history import History
 from .namespaces import Namespaces
 from .paging import claim_page, numbers_after, page_of
@@ -46,6 +45,7 @@ from .records import ClaimRecord, PinRecord, RegisterRecord, SemaphoreRecord, Se
 from .registers import Registers
 from .semaphores import Semaphores
 from .sessions import Sessions
+from .tombstones import EndedLeases
 
 
 class _ListedNamespace(NamedTuple):

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from .. import limits
-from ..wire.encoding import INT_MAX
+from ..wire.codec import INT_MAX
 from ..wire.resources import ALL_UNITS, COUNT, OBSERVE, READ, WRITE, Resource
 
 ResourceByClaim = OrderedDict[int, Resource]

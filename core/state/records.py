@@ -9,6 +9,7 @@ from ..value import value
 from ..wire import versions
 from ..wire.access import KeyName
 from ..wire.causes import Cause
+from ..wire.codec import MaxItems, wire
 from ..wire.commands import (
     DEFAULT_NAMESPACE,
     Data,
@@ -20,7 +21,6 @@ from ..wire.commands import (
     Reason,
     Resources,
 )
-from ..wire.encoding import MaxItems, wire
 from ..wire.entries import NO_CHANGE, Members
 from ..wire.resources import Name, Path
 from ..wire.results import Result

@@ -27,8 +27,8 @@ from ..wire.results import (
 )
 from .access import Sight, refusal_name
 from .claims import Claims
-from .ended_leases import EndedLeases
 from .records import ClaimRecord, LapsedRecord
+from .tombstones import EndedLeases
 
 HIDDEN_BLOCKER: Final = Denied("", 0, 0, "it is blocked by a claim that the key of this client may not see")
 

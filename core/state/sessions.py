@@ -5,8 +5,8 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 from .. import limits
+from ..wire.codec import INT_MAX
 from ..wire.commands import ATTACH_STEP, AttachSession, OpenSession, proof_of
-from ..wire.encoding import INT_MAX
 from ..wire.results import (
     OUT_OF_SEQUENCE,
     SESSION_EXPIRED,

@@ -7,7 +7,7 @@ slots or received them as a snapshot (P1), and no snapshot is larger.
 from typing import Any, Final
 
 from .. import limits
-from ..wire.encoding import encode
+from ..wire.codec import encode
 from ..wire.resources import Resource
 from ..wire.results import ClaimStatus, Denied, Done, Failed, NotHeld, Released, Renewed, Result
 from .records import (

@@ -9,7 +9,7 @@ from typing import IO, Any, cast
 import cbor2
 
 from ..errors import Malformed
-from ..wire.encoding import DECODER_OPTIONS, from_list
+from ..wire.codec import DECODER_OPTIONS, from_list
 from ..wire.events import Event
 from .records import RECORD_KINDS
 

@@ -14,11 +14,11 @@ from .. import limits
 from ..effects import Address, Connection, Effects, Role
 from ..value import value
 from ..wire import versions
-from ..wire.encoding import dumps, encode
+from ..wire.codec import dumps, encode
 from ..wire.events import Event
 from ..wire.messages import FetchSnapshot, SnapshotChunk
 from ..wire.requests import BackupChunk, FetchBackup
-from .lease_state import LeaseState
+from .machine import LeaseState
 
 BLOCK_RECORDS = 1000
 """Encoded records that are kept together, so that no step has to move all of them."""

@@ -9,7 +9,7 @@ from typing import Annotated, Final
 
 from .. import limits
 from ..value import value
-from .encoding import INT_MAX, MaxBytes, MaxItems, wire
+from .codec import INT_MAX, MaxBytes, MaxItems, wire
 from .resources import Path
 
 KeyName = Annotated[str, MaxBytes(limits.KEY_NAME_BYTES_MAX)]

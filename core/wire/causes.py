@@ -5,7 +5,7 @@ The replicated state holds codes, clients act on them, and `wording` turns them 
 
 from typing import Annotated, Final
 
-from .encoding import MaxBytes
+from .codec import MaxBytes
 
 Cause = Annotated[str, MaxBytes(32)]
 

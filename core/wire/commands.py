@@ -6,7 +6,7 @@ from .. import limits
 from ..value import value
 from . import versions
 from .access import ACCESS_COMMANDS, AS_BEFORE, Allow, KeyName, ListKeys, PeerAddress, Revoke
-from .encoding import INT_MAX, MaxBytes, MaxItems, wire
+from .codec import INT_MAX, MaxBytes, MaxItems, wire
 from .entries import Voter
 from .resources import ALL_FREE, Name, Path, Resource
 

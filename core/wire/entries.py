@@ -6,7 +6,7 @@ from .. import limits
 from ..ballot import Ballot
 from ..value import value
 from .access import KeyName, PeerAddress
-from .encoding import MaxBytes, MaxItems, encode, wire
+from .codec import MaxBytes, MaxItems, encode, wire
 
 Endpoint = Annotated[str, MaxBytes(limits.ENDPOINT_BYTES_MAX)]
 CommandBytes = Annotated[bytes, MaxBytes(limits.BATCH_BYTES_MAX)]

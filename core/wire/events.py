@@ -9,8 +9,8 @@ from .. import limits
 from ..value import value
 from .access import KeyName, PeerAddress
 from .causes import Cause
+from .codec import MaxBytes, MaxItems, wire
 from .commands import Holder, Namespace, Reason
-from .encoding import MaxBytes, MaxItems, wire
 from .resources import Path
 
 KINDS = (

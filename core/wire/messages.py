@@ -7,7 +7,7 @@ from ..ballot import NO_BALLOT, Ballot
 from ..effects import Role
 from ..value import value
 from . import versions
-from .encoding import MaxBytes, MaxItems, wire
+from .codec import MaxBytes, MaxItems, wire
 from .entries import Members, Voter
 
 EntryBytes = Annotated[bytes, MaxBytes(limits.PACKET_BYTES_MAX)]

@@ -8,8 +8,8 @@ from .. import limits
 from ..ballot import Ballot
 from ..value import value
 from . import versions
+from .codec import MaxBytes, MaxItems, wire
 from .commands import Operation
-from .encoding import MaxBytes, MaxItems, wire
 from .entries import Endpoint
 from .results import ClaimStatus, Result
 

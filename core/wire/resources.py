@@ -5,7 +5,7 @@ from typing import Annotated, Final
 
 from .. import limits
 from ..value import value
-from .encoding import INT_MAX, MaxBytes, MaxItems, wire
+from .codec import INT_MAX, MaxBytes, MaxItems, wire
 
 Name = Annotated[str, MaxBytes(limits.NAME_BYTES_MAX)]
 Path = Annotated[tuple[Name, ...], MaxItems(limits.PATH_SEGMENTS_MAX)]

@@ -7,8 +7,8 @@ from .. import limits
 from ..value import value
 from .access import KeyPage
 from .causes import Cause
+from .codec import MaxBytes, MaxItems, wire
 from .commands import Data, Description, Holder, Namespace, NamespaceConfig, Reason, Resources
-from .encoding import MaxBytes, MaxItems, wire
 from .events import Event
 from .resources import Name, Path
 

@@ -6,6 +6,7 @@ from typing import Any, Final
 from .. import limits
 from ..errors import BadRequest
 from .access import AS_BEFORE, EVERYWHERE, Allow, Grant, ListKeys, Quota, Revoke, Right
+from .codec import INT_MAX, encode
 from .commands import (
     ANY_VERSION,
     FOREVER,
@@ -52,7 +53,6 @@ from .commands import (
     UpdateSemaphore,
     Validate,
 )
-from .encoding import INT_MAX, encode
 from .resources import ALL_FREE, WRITE, Mode, Resource, reduced
 from .results import LISTED
 

@@ -5,10 +5,10 @@ from typing import Any
 
 from lessor.actors.headers import Headers
 from lessor.actors.links import Links, NodeCounters
-from lessor.core.admission import Admission, NodeFacts
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Role
 from lessor.core.endpoints import of_role
+from lessor.core.paxos.admission import Admission, NodeFacts
 from lessor.core.wire.entries import Members
 from lessor.core.wire.messages import (
     Accept,

@@ -10,8 +10,8 @@ from lessor.actors.gateway import GatewayShell
 from lessor.actors.shell import Supervisor
 from lessor.core import limits
 from lessor.core.gateway import FromClient
+from lessor.core.wire.codec import INT_MAX, dumps, to_list
 from lessor.core.wire.commands import Describe, ListClaims
-from lessor.core.wire.encoding import INT_MAX, dumps, to_list
 from lessor.core.wire.requests import Answer, Busy, Rejected, Request, StatusAnswer, StatusRequest
 from lessor.core.wire.results import ClaimPage
 from lessor.transport.packets import VERSION, encode_packet

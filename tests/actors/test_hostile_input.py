@@ -8,8 +8,8 @@ from typing import Any
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Role
+from lessor.core.wire.codec import INT_MAX, dumps, encode, to_list
 from lessor.core.wire.commands import Claim, Ping
-from lessor.core.wire.encoding import INT_MAX, dumps, encode, to_list
 from lessor.core.wire.events import Event
 from lessor.core.wire.messages import (
     Accept,

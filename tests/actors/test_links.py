@@ -12,8 +12,8 @@ from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Address, Role, Send
 from lessor.core.endpoints import of_role
-from lessor.core.journal_marks import RANDOM_RANGE
-from lessor.core.wire.encoding import INT_MAX, dumps, encode, to_list
+from lessor.core.paxos.rollback import RANDOM_RANGE
+from lessor.core.wire.codec import INT_MAX, dumps, encode, to_list
 from lessor.core.wire.messages import (
     Accept,
     Accepted,

@@ -5,9 +5,9 @@ from types import SimpleNamespace
 import pytest
 
 from lessor.actors.links import FORMER_S
-from lessor.core.admission import JOINING
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Address, Direct, Role, Send
+from lessor.core.paxos.admission import JOINING
 from lessor.core.wire.entries import Voter
 from lessor.core.wire.messages import Accepted, FetchSnapshot, Heartbeat, Membership, SnapshotChunk
 from lessor.transport.headers import Header, encode_header

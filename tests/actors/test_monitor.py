@@ -15,8 +15,9 @@ from lessor.actors.expiry_timer import ExpiryTimerShell
 from lessor.actors.metrics import COUNTERS, GAUGES, REFUSED
 from lessor.actors.monitor import Monitor
 from lessor.actors.node import Node
-from lessor.core import capacity, limits
-from lessor.core.health import BUSY_AFTER, DEAD_AFTER
+from lessor.core import limits
+from lessor.core.diagnostics import capacity
+from lessor.core.diagnostics.health import BUSY_AFTER, DEAD_AFTER
 from lessor.core.wire.commands import Describe
 from lessor.core.wire.requests import Busy, Request
 

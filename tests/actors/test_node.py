@@ -21,7 +21,7 @@ from lessor.core import limits
 from lessor.core.effects import Role
 from lessor.core.endpoints import of_role, parse
 from lessor.core.errors import BadRequest, Corrupt, ForeignDatabase
-from lessor.core.proposer import Stage
+from lessor.core.paxos.proposer import Stage
 from lessor.core.wire.commands import Describe
 from lessor.core.wire.requests import Request
 from lessor.storage.failures import StorageFailed

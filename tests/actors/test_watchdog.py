@@ -13,10 +13,10 @@ from lessor.actors import watchdog as module
 from lessor.actors.monitor import Monitor
 from lessor.actors.systemd import Notifier
 from lessor.actors.watchdog import LOG_AFTER, ConditionLog, NodeHung, Watchdog
-from lessor.core.conditions import Kind
-from lessor.core.diagnosis import END_AFTER
+from lessor.core.diagnostics.conditions import Kind
+from lessor.core.diagnostics.diagnosis import END_AFTER
+from lessor.core.diagnostics.health import DEAD_AFTER, START_WITHIN
 from lessor.core.effects import Role
-from lessor.core.health import DEAD_AFTER, START_WITHIN
 
 from ..support.waiting import until
 from .conftest import Nodes

@@ -18,7 +18,7 @@ from lessor.cli.commands.backup import archive
 from lessor.client.backup import fetch_state
 from lessor.client.status import ask_status
 from lessor.core import limits
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
 from lessor.storage.directory import DataDirectory
 from lessor.storage.failures import StorageFailed
 from lessor.testing import Cluster

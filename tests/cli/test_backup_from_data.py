@@ -16,8 +16,8 @@ from lessor.cli import exit_codes
 from lessor.cli.commands.backup.archive import read_backup
 from lessor.client.status import ask_status
 from lessor.core.ballot import Ballot
-from lessor.core.state.lease_state import LeaseState
-from lessor.core.wire.encoding import encode
+from lessor.core.state.machine import LeaseState
+from lessor.core.wire.codec import encode
 from lessor.core.wire.entries import NoOp
 from lessor.core.wire.messages import Vote, WriteVote, WriteWatermark
 from lessor.storage.directory import DataDirectory, Identity

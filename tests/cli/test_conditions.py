@@ -24,7 +24,7 @@ from lessor.actors.systemd import Notifier
 from lessor.actors.watchdog import Watchdog
 from lessor.cli import exit_codes
 from lessor.client.status import ask_status
-from lessor.core import capacity
+from lessor.core.diagnostics import capacity
 from lessor.core.effects import Role
 from lessor.storage.journal import Journal
 

@@ -17,9 +17,9 @@ from lessor.cli.commands.doctor.model import GOOD, Finding, Seen
 from lessor.client.status import UNREACHED, NodeStatus
 from lessor.core import limits
 from lessor.core.ballot import Ballot
-from lessor.core.conditions import FAULT, WARNING
-from lessor.core.diagnosis import diagnose_cluster
-from lessor.core.wire.first_release import as_first_release
+from lessor.core.diagnostics.conditions import FAULT, WARNING
+from lessor.core.diagnostics.diagnosis import diagnose_cluster
+from lessor.core.wire.compat import as_first_release
 from lessor.core.wire.requests import Condition, Counter, Member, StatusAnswer
 from lessor.testing.local_cluster import LocalCluster
 from lessor.transport.ports import ReservedPorts

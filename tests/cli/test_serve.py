@@ -18,7 +18,7 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
 from lessor.core.state.records import StateHeader
 from lessor.core.wire import versions
 from lessor.storage.new_cluster import make_directories

@@ -10,9 +10,9 @@ from lessor.client.sansio.protocol import LeaseState
 from lessor.client.states import Loss
 from lessor.core.wire import causes
 from lessor.core.wire.commands import Break, Operation, Pin, Renew, Transact, Unpin
+from lessor.core.wire.reasons import ENDS
 from lessor.core.wire.requests import Notice
 from lessor.core.wire.results import NAMESPACE_EXISTS, ClaimPhase, ClaimStatus, Denied, Facts, Failed, NotHeld
-from lessor.core.wire.wording import ENDS
 
 from ..support.fake_service import FakeClient, Outcome, World
 

@@ -4,7 +4,7 @@ from collections.abc import Generator
 from typing import Any, TypeVar
 
 from lessor.client.resources import Name, path_of
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
 from lessor.core.wire import events
 from lessor.core.wire.commands import (
     ATTACH_STEP,

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from lessor.core import limits
-from lessor.core.acceptor import Acceptor
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Address, Effects, Role, Send
+from lessor.core.paxos.acceptor import Acceptor
 from lessor.core.wire.messages import (
     Accept,
     Accepted,

@@ -9,11 +9,12 @@ import pytest
 
 from lessor.core import limits, permissions
 from lessor.core.effects import Connection
-from lessor.core.learner import Summary
+from lessor.core.paxos.learner import Summary
 from lessor.core.permissions import Need, allows
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, Grant, KeyPage, ListKeys, Quota, Revoke, Right
+from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import (
     FOREVER,
     MANAGING,
@@ -37,7 +38,6 @@ from lessor.core.wire.commands import (
     Transact,
     Validate,
 )
-from lessor.core.wire.encoding import encode
 from lessor.core.wire.events import AUDITED
 from lessor.core.wire.messages import Leadership
 from lessor.core.wire.requests import Busy

@@ -5,9 +5,9 @@ from itertools import product
 import pytest
 
 from lessor.core import limits
-from lessor.core.admission import ESTABLISHED, JOINING, Admission, NodeFacts, Origin, Verdict
 from lessor.core.ballot import Ballot
-from lessor.core.members import membership
+from lessor.core.paxos.admission import ESTABLISHED, JOINING, Admission, NodeFacts, Origin, Verdict
+from lessor.core.paxos.membership import membership
 from lessor.core.state.records import StateHeader
 from lessor.core.wire.entries import Members, Voter
 from lessor.core.wire.messages import Accepted, Fetch, FetchSnapshot, HeartbeatAnswer, Promise

@@ -3,16 +3,16 @@
 import pytest
 
 from lessor.core import limits
-from lessor.core.acceptor import Acceptor
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Address, Connection, Role
 from lessor.core.errors import Malformed
 from lessor.core.gateway import FromClient, Gateway, NodeFacts
-from lessor.core.proposer import Proposer
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.paxos.acceptor import Acceptor
+from lessor.core.paxos.proposer import Proposer
+from lessor.core.state.machine import LeaseState
 from lessor.core.wire import versions
+from lessor.core.wire.codec import INT_MAX, decode, encode
 from lessor.core.wire.commands import FOREVER, ListClaims, Ping, Release
-from lessor.core.wire.encoding import INT_MAX, decode, encode
 from lessor.core.wire.messages import Accept, Leadership, Prepare, Progress, Promise, Submit, Tick
 from lessor.core.wire.requests import Rejected, Request
 from lessor.core.wire.results import ClaimPage, ClaimStatus, Pong

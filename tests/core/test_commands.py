@@ -10,6 +10,7 @@ import pytest
 from lessor.core import limits
 from lessor.core.errors import BadRequest, LessorError, Malformed
 from lessor.core.wire.access import Allow, Grant, ListKeys, Revoke, Right
+from lessor.core.wire.codec import INT_MAX, decode, encode
 from lessor.core.wire.commands import (
     ANY_VERSION,
     FOREVER,
@@ -57,7 +58,6 @@ from lessor.core.wire.commands import (
     UpdateSemaphore,
     Validate,
 )
-from lessor.core.wire.encoding import INT_MAX, decode, encode
 from lessor.core.wire.requests import Request
 from lessor.core.wire.resources import ALL_FREE, Mode, Resource
 from lessor.core.wire.validation import check, check_holder, in_seconds

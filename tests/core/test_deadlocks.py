@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 
 from lessor.core import limits
+from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import FOREVER, Adopt, Claim
-from lessor.core.wire.encoding import encode
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimPhase, ClaimStatus, DeadlockDetected
 

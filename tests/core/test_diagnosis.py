@@ -8,12 +8,12 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.ballot import Ballot
-from lessor.core.conditions import Kind, prevents_readiness, why_unavailable
-from lessor.core.diagnosis import Observations, Vitals, diagnose_cluster, diagnose_node
+from lessor.core.diagnostics.conditions import Kind, prevents_readiness, why_unavailable
+from lessor.core.diagnostics.diagnosis import Observations, Vitals, diagnose_cluster, diagnose_node
 from lessor.core.effects import Role
 from lessor.core.wire import versions
-from lessor.core.wire.encoding import decode, encode, to_list
-from lessor.core.wire.first_release import as_first_release
+from lessor.core.wire.codec import decode, encode, to_list
+from lessor.core.wire.compat import as_first_release
 from lessor.core.wire.requests import Counter, Member, StatusAnswer
 
 from ..support.tidy import ROOT

@@ -9,11 +9,17 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.ballot import EPOCH_STEP, Ballot, first_ballot
-from lessor.core.disk_rollback import ComparingAcceptor, JournalRolledBack
 from lessor.core.effects import Address, Effects, Role, Send
-from lessor.core.journal_marks import RANDOM_RANGE, UNKNOWN_MARK, PeerJournals, next_life
-from lessor.core.learner import Learner
-from lessor.core.proposer import Proposer, Stage
+from lessor.core.paxos.learner import Learner
+from lessor.core.paxos.proposer import Proposer, Stage
+from lessor.core.paxos.rollback import (
+    RANDOM_RANGE,
+    UNKNOWN_MARK,
+    ComparingAcceptor,
+    JournalRolledBack,
+    PeerJournals,
+    next_life,
+)
 from lessor.core.wire import versions
 from lessor.core.wire.entries import Voter
 from lessor.core.wire.messages import (

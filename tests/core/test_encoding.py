@@ -12,9 +12,8 @@ import pytest
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.errors import Malformed
-from lessor.core.wire import encoding
-from lessor.core.wire.commands import Claim, Command
-from lessor.core.wire.encoding import (
+from lessor.core.wire import codec
+from lessor.core.wire.codec import (
     INT_MAX,
     MaxBytes,
     decode,
@@ -26,6 +25,7 @@ from lessor.core.wire.encoding import (
     to_list,
     wire,
 )
+from lessor.core.wire.commands import Claim, Command
 from lessor.core.wire.entries import Batch, NoOp
 from lessor.core.wire.messages import Accept, Prepare
 from lessor.core.wire.requests import Answer, Busy
@@ -287,10 +287,10 @@ def test_a_code_is_given_only_once() -> None:
 @pytest.mark.parametrize("hint", [float, dict[str, int], object, None])
 def test_an_unsupported_field_type_is_refused_when_its_class_is_first_used(hint: Any, monkeypatch) -> None:
     for registry in ("_by_code", "_by_type", "_code_of"):
-        monkeypatch.setattr(encoding, registry, dict(getattr(encoding, registry)))
+        monkeypatch.setattr(codec, registry, dict(getattr(codec, registry)))
     cls = wire(99_999)(dataclasses.make_dataclass("Odd", [("field", hint)]))
     with pytest.raises(TypeError, match="no encoding"):
-        encoding.to_list(cls(None))
+        codec.to_list(cls(None))
 
 
 # --- each field of each message --------------------------------------------------------------------------------------
@@ -635,6 +635,6 @@ def test_a_lack_of_memory_does_not_make_bytes_malformed(
     def run_out(*_: object, **__: object) -> None:
         raise raised
 
-    monkeypatch.setattr(encoding.cbor2, "loads", run_out)
+    monkeypatch.setattr(codec.cbor2, "loads", run_out)
     with pytest.raises(MemoryError):
-        encoding.loads(b"\x01")
+        codec.loads(b"\x01")

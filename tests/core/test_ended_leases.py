@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from lessor.core import limits
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
 from lessor.core.wire.commands import FOREVER, Break, Claim, CreateNamespace, NamespaceConfig
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimPhase, ClaimStatus, Denied, Failed, Lapsed

@@ -5,11 +5,10 @@ from typing import Any, Final
 
 import pytest
 
-from lessor.core.wire import causes, wording
-from lessor.core.wire.encoding import to_list
+from lessor.core.wire import causes, reasons
+from lessor.core.wire.codec import to_list
+from lessor.core.wire.compat import as_first_release, for_client
 from lessor.core.wire.events import Event
-from lessor.core.wire.first_release import as_first_release
-from lessor.core.wire.older_clients import for_client
 from lessor.core.wire.requests import Answer, Notice, StatusAnswer
 from lessor.core.wire.results import (
     FAILURES,
@@ -118,6 +117,6 @@ def test_an_event_has_a_cause_text_only_if_its_kind_does_not_say_it() -> None:
 
 
 def test_unknown_facts_of_a_newer_service_are_shown_by_their_code() -> None:
-    assert wording.in_words(Failed("new", "", (Facts("news"),))) == "news"
-    assert wording.in_words(Failed("too_many", "", (Facts("claims"),))) == "claims"
-    assert wording.in_words(Failed("new", "")) == "new"
+    assert reasons.in_words(Failed("new", "", (Facts("news"),))) == "news"
+    assert reasons.in_words(Failed("too_many", "", (Facts("claims"),))) == "claims"
+    assert reasons.in_words(Failed("new", "")) == "new"

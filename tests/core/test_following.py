@@ -6,7 +6,7 @@ import pytest
 
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Address, Role, Send
-from lessor.core.proposer import Stage
+from lessor.core.paxos.proposer import Stage
 from lessor.core.wire.messages import Heartbeat, HeartbeatAnswer, LivenessCheck, PeerLost, Progress, Tick, Watermark
 
 from ..support.proposers import APPLIED, LED_BY, NODE, START_MS, Watched, election_after, follow, to_proposer

@@ -3,11 +3,11 @@
 import pytest
 
 from lessor.core import limits
-from lessor.core.admission import Admission, NodeFacts
 from lessor.core.errors import BadRequest
-from lessor.core.founding import Founding, first_state
-from lessor.core.learner import Learner
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.paxos.admission import Admission, NodeFacts
+from lessor.core.paxos.founding import Founding, first_state
+from lessor.core.paxos.learner import Learner
+from lessor.core.state.machine import LeaseState
 from lessor.core.wire.entries import Voter
 from lessor.core.wire.messages import ReplaceState
 

@@ -7,11 +7,12 @@ import pytest
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.errors import Malformed
-from lessor.core.state import from_backup
-from lessor.core.state.from_backup import longest_ms, new_cluster
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state import restore
+from lessor.core.state.machine import LeaseState
 from lessor.core.state.records import StateHeader
+from lessor.core.state.restore import longest_ms, new_cluster
 from lessor.core.wire import versions
+from lessor.core.wire.codec import INT_MAX
 from lessor.core.wire.commands import (
     ANY_VERSION,
     FOREVER,
@@ -24,12 +25,11 @@ from lessor.core.wire.commands import (
     Transact,
     Unheld,
 )
-from lessor.core.wire.encoding import INT_MAX
 from lessor.core.wire.entries import NO_CHANGE, Members, Voter
 from lessor.core.wire.events import Event
+from lessor.core.wire.reasons import in_words
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimPhase, Declined, Denied
-from lessor.core.wire.wording import in_words
 
 from ..support.lease_tales import Tale
 from ..support.leases import Leases
@@ -88,9 +88,9 @@ def test_no_name_is_granted_before_the_leases_of_the_old_cluster_have_ended() ->
 @pytest.mark.parametrize(
     ("module", "name", "wrong"),
     [
-        pytest.param(from_backup, "_above", lambda number, _: number, id="tokens repeat"),
-        pytest.param(from_backup, "_lasts_ms", lambda *_: 0, id="known leases are forgotten"),
-        pytest.param(from_backup, "ALL_NAMESPACES", "elsewhere", id="unknown leases are forgotten"),
+        pytest.param(restore, "_above", lambda number, _: number, id="tokens repeat"),
+        pytest.param(restore, "_lasts_ms", lambda *_: 0, id="known leases are forgotten"),
+        pytest.param(restore, "ALL_NAMESPACES", "elsewhere", id="unknown leases are forgotten"),
     ],
 )
 def test_this_search_finds_known_bugs(module: Any, name: str, wrong: Any, monkeypatch: pytest.MonkeyPatch) -> None:

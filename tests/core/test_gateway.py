@@ -9,9 +9,10 @@ from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Connection
 from lessor.core.gateway import FromClient
-from lessor.core.learner import Summary
-from lessor.core.members import Membership
+from lessor.core.paxos.learner import Summary
+from lessor.core.paxos.membership import Membership
 from lessor.core.wire import versions
+from lessor.core.wire.codec import decode
 from lessor.core.wire.commands import (
     AttachSession,
     Claim,
@@ -23,7 +24,6 @@ from lessor.core.wire.commands import (
     Renew,
     ResizeSemaphore,
 )
-from lessor.core.wire.encoding import decode
 from lessor.core.wire.entries import Voter
 from lessor.core.wire.messages import Leadership, Submit, Tick
 from lessor.core.wire.requests import (

@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from lessor.core.ballot import NO_BALLOT, Ballot
-from lessor.core.diagnosis import Vitals
+from lessor.core.diagnostics.diagnosis import Vitals
+from lessor.core.diagnostics.health import BUSY_AFTER, DEAD_AFTER, ROLES, Health, Standing
 from lessor.core.effects import Role
-from lessor.core.health import BUSY_AFTER, DEAD_AFTER, ROLES, Health, Standing
 
 OLD, NOW = Ballot(3, 1), Ballot(4, 2)
 FOLLOWS = Standing(leader=NOW, term=NOW, watermark=(NOW, 100), applied_upto=100)

@@ -7,8 +7,14 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.ballot import Ballot
-from lessor.core.disk_rollback import restore_heard
-from lessor.core.journal_marks import RANDOM_RANGE, UNKNOWN_MARK, PeerJournals, next_life, was_rolled_back
+from lessor.core.paxos.rollback import (
+    RANDOM_RANGE,
+    UNKNOWN_MARK,
+    PeerJournals,
+    next_life,
+    restore_heard,
+    was_rolled_back,
+)
 from lessor.core.wire.entries import Voter
 from lessor.core.wire.messages import JournalMark, Membership
 

@@ -7,8 +7,8 @@ import pytest
 from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Address, Effects, Role, Send
-from lessor.core.learner import PEER_SILENT_MS, Learner
-from lessor.core.wire.encoding import INT_MAX, encode
+from lessor.core.paxos.learner import PEER_SILENT_MS, Learner
+from lessor.core.wire.codec import INT_MAX, encode
 from lessor.core.wire.entries import Members, Voter
 from lessor.core.wire.messages import (
     CatchUpFrom,

@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 
 from lessor.core import limits
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
 from lessor.core.state.size import reply_bytes
+from lessor.core.wire.codec import INT_MAX, encode
 from lessor.core.wire.commands import FOREVER, Cancel, Claim, CloseSession, OpenSession, Operation, Ping, Release, Renew
-from lessor.core.wire.encoding import INT_MAX, encode
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import (
     NO_SUCH_SEMAPHORE,

@@ -10,12 +10,12 @@ import pytest
 from lessor.core import limits
 from lessor.core.state.claims import Claims
 from lessor.core.state.context import Context
-from lessor.core.state.ended_leases import EndedLeases
 from lessor.core.state.history import History
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
 from lessor.core.state.pins import Pins
 from lessor.core.state.queues import Queues
 from lessor.core.state.sessions import Session, Sessions
+from lessor.core.state.tombstones import EndedLeases
 from lessor.core.wire.entries import Lead
 from lessor.core.wire.resources import Mode
 

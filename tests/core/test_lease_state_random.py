@@ -13,7 +13,7 @@ from typing import Final
 import pytest
 
 from lessor.core import limits
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
 from lessor.core.wire import versions
 from lessor.core.wire.access import ACCESS_COMMANDS
 from lessor.core.wire.commands import Operation

@@ -11,8 +11,9 @@ import pytest
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.errors import Malformed
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
 from lessor.core.state.records import StateHeader
+from lessor.core.wire.codec import dumps, encode, loads, to_list
 from lessor.core.wire.commands import (
     FOREVER,
     Break,
@@ -25,7 +26,6 @@ from lessor.core.wire.commands import (
     PutRegister,
     ResizeSemaphore,
 )
-from lessor.core.wire.encoding import dumps, encode, loads, to_list
 from lessor.core.wire.entries import Batch, Entry, Lead
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import About, ClaimPage, ClaimPhase, ClaimStatus, NotHeld, Register

@@ -5,9 +5,9 @@ import pytest
 from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.errors import Corrupt, InvariantBroken
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
+from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import FOREVER, Cancel, CloseSession, Operation, Ping, Release, Renew
-from lessor.core.wire.encoding import encode
 from lessor.core.wire.entries import Batch, Lead, NoOp
 from lessor.core.wire.events import KINDS
 from lessor.core.wire.results import ClaimPhase, ClaimStatus

@@ -6,7 +6,8 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.errors import BadRequest
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
+from lessor.core.wire.codec import decode, encode
 from lessor.core.wire.commands import (
     Claim,
     CreateNamespace,
@@ -19,7 +20,6 @@ from lessor.core.wire.commands import (
     Transact,
     UpdateSemaphore,
 )
-from lessor.core.wire.encoding import decode, encode
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import Declined, Failed, shortened
 from lessor.core.wire.validation import check

@@ -6,16 +6,16 @@ from typing import Any
 import pytest
 
 from lessor.core import limits
-from lessor.core.acceptor import Acceptor
 from lessor.core.ballot import EPOCH_STEP, NO_BALLOT, Ballot, first_ballot, next_ballot
 from lessor.core.effects import Role
 from lessor.core.errors import BadRequest, InvariantBroken
-from lessor.core.learner import Learner
-from lessor.core.members import membership, planned, recovered
-from lessor.core.proposer import Proposer, Stage
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.paxos.acceptor import Acceptor
+from lessor.core.paxos.learner import Learner
+from lessor.core.paxos.membership import membership, planned, recovered
+from lessor.core.paxos.proposer import Proposer, Stage
+from lessor.core.state.machine import LeaseState
 from lessor.core.wire import versions
-from lessor.core.wire.encoding import INT_MAX, encode
+from lessor.core.wire.codec import INT_MAX, encode
 from lessor.core.wire.entries import Batch, Lead, Members, NoOp, Voter, changes_members
 from lessor.core.wire.messages import (
     Accept,

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from lessor.core import limits
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
 from lessor.core.wire.commands import Adopt, Claim, ListRecords, Pin, Unpin
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import Done, Failed, RecordPage

@@ -9,7 +9,7 @@ import pytest
 from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot, quorum
 from lessor.core.effects import Address, Effects, Role, Send
-from lessor.core.proposer import Proposer, Stage
+from lessor.core.paxos.proposer import Proposer, Stage
 from lessor.core.wire.messages import (
     CatchUpFrom,
     Heartbeat,

@@ -9,8 +9,8 @@ import pytest
 from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot, quorum
 from lessor.core.effects import Address, Role
-from lessor.core.proposer import Stage
-from lessor.core.wire.encoding import encode
+from lessor.core.paxos.proposer import Stage
+from lessor.core.wire.codec import encode
 from lessor.core.wire.entries import Batch, Entry, Lead, NoOp
 from lessor.core.wire.messages import (
     Accept,

@@ -7,7 +7,7 @@ import pytest
 from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Address, Role, Send
-from lessor.core.proposer import Stage
+from lessor.core.paxos.proposer import Stage
 from lessor.core.wire.messages import (
     Alive,
     HandOver,

@@ -11,12 +11,12 @@ from typing import Any
 
 import pytest
 
-from lessor.core import request_rates
+from lessor.core import gateway
 from lessor.core.effects import Connection
-from lessor.core.request_rates import RequestRates, saves
+from lessor.core.gateway import RequestRates, saves
 from lessor.core.state import claims, sessions
 from lessor.core.state.context import Context, failed
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
 from lessor.core.wire import versions
 from lessor.core.wire.access import AS_BEFORE, Allow, Grant, Quota, Revoke, Right
 from lessor.core.wire.commands import (
@@ -33,10 +33,10 @@ from lessor.core.wire.commands import (
     Transact,
 )
 from lessor.core.wire.messages import Leadership
+from lessor.core.wire.reasons import in_words
 from lessor.core.wire.requests import Busy
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import TOO_MANY, ClaimStatus, Done, Failed, SessionOpened
-from lessor.core.wire.wording import in_words
 
 from ..support.gateways import MINE, Recorder, request
 from ..support.leases import Leases, check_consistent, replayed
@@ -275,7 +275,7 @@ def test_renewals_of_many_leases_at_once_keep_something_alive() -> None:
 
 
 def test_few_names_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
-    monkeypatch.setattr(request_rates.limits, "KEY_NAMES_MAX", 3)
+    monkeypatch.setattr(gateway.limits, "KEY_NAMES_MAX", 3)
     rates = RequestRates()
     for number in range(10):
         assert rates.take(Connection(b"1", f"c{number}", True, 5), claim("x"), 0)

@@ -3,12 +3,12 @@
 import pytest
 
 from lessor.core import limits
-from lessor.core.admission import Admission, NodeFacts
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Connection, Direct, Role
 from lessor.core.gateway import Counters, FromClient, Gateway
-from lessor.core.learner import Summary
-from lessor.core.members import membership
+from lessor.core.paxos.admission import Admission, NodeFacts
+from lessor.core.paxos.learner import Summary
+from lessor.core.paxos.membership import membership
 from lessor.core.wire import versions
 from lessor.core.wire.entries import Members, Voter
 from lessor.core.wire.messages import CatchUpFrom, Leadership, RaiseVersion, Tick

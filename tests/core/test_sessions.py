@@ -7,7 +7,8 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.errors import Corrupt
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
+from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import (
     ATTACH_STEP,
     FOREVER,
@@ -25,7 +26,6 @@ from lessor.core.wire.commands import (
     Renew,
     proof_of,
 )
-from lessor.core.wire.encoding import encode
 from lessor.core.wire.results import (
     ClaimPhase,
     Failed,

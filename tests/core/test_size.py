@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from lessor.core import limits
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
 from lessor.core.state.records import (
     ClaimRecord,
     LapsedRecord,
@@ -17,6 +17,7 @@ from lessor.core.state.records import (
     SessionRecord,
 )
 from lessor.core.state.size import record_bytes, reply_bytes
+from lessor.core.wire.codec import dumps, encode, to_list
 from lessor.core.wire.commands import (
     ANY_VERSION,
     KEEP,
@@ -36,7 +37,6 @@ from lessor.core.wire.commands import (
     Unpin,
     UpdateSemaphore,
 )
-from lessor.core.wire.encoding import dumps, encode, to_list
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimStatus, Denied, Done, Failed, NotHeld, Released, Renewed
 

@@ -8,11 +8,11 @@ import pytest
 from lessor.core import limits
 from lessor.core.effects import Address, Connection, Effects, Role, Send
 from lessor.core.state import snapshots
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
 from lessor.core.state.snapshots import SILENT_MS, BackupAsked, BackupPart, Snapshot, SnapshotSender, make_snapshot
 from lessor.core.wire import versions
+from lessor.core.wire.codec import dumps, to_list
 from lessor.core.wire.commands import Ping
-from lessor.core.wire.encoding import dumps, to_list
 from lessor.core.wire.messages import FetchSnapshot, SnapshotChunk
 from lessor.core.wire.requests import FetchBackup
 

@@ -5,11 +5,11 @@ from typing import Any
 import pytest
 
 from lessor.core import limits
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
 from lessor.core.wire import commands as c
 from lessor.core.wire.access import Allow, ListKeys, Quota
-from lessor.core.wire.encoding import to_list
-from lessor.core.wire.older_clients import for_client
+from lessor.core.wire.codec import to_list
+from lessor.core.wire.compat import for_client
 from lessor.core.wire.requests import Answer
 from lessor.core.wire.results import Done, Purged, Register, Transacted, VersionDiffers
 

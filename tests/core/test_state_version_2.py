@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from lessor.core import limits
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
 from lessor.core.wire import causes, versions
 from lessor.core.wire.commands import (
     FOREVER,
@@ -23,9 +23,9 @@ from lessor.core.wire.commands import (
     Transact,
     Unpin,
 )
+from lessor.core.wire.reasons import in_words
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimPhase, ClaimStatus, Declined, Denied, Facts, Failed, Released
-from lessor.core.wire.wording import in_words
 
 from ..support.leases import Leases, check_consistent
 from ..support.other_python import another_python

@@ -4,8 +4,8 @@ from collections import Counter
 
 from lessor.core import limits
 from lessor.core.histogram import Histogram
-from lessor.core.state.lease_state import LeaseState
-from lessor.core.state.tally import LOSSES, PLACES, Tally
+from lessor.core.state.machine import LeaseState
+from lessor.core.state.statistics import LOSSES, PLACES, Tally
 from lessor.core.wire import versions
 from lessor.core.wire.commands import (
     FOREVER,

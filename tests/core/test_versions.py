@@ -9,12 +9,12 @@ import pytest
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Role
 from lessor.core.errors import ForeignDatabase
-from lessor.core.proposer import Proposer, Stage
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.paxos.proposer import Proposer, Stage
+from lessor.core.state.machine import LeaseState
 from lessor.core.state.records import StateHeader
 from lessor.core.wire import versions
+from lessor.core.wire.codec import decode, encode, loads
 from lessor.core.wire.commands import Command, CreateNamespace, NamespaceConfig, Upgrade
-from lessor.core.wire.encoding import decode, encode, loads
 from lessor.core.wire.entries import Batch, Entry, Lead, Members, Voter
 from lessor.core.wire.messages import (
     Accept,

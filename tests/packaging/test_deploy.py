@@ -14,7 +14,7 @@ import yaml
 from lessor.cli.app import build_parser
 from lessor.cli.commands.config import load
 from lessor.core import limits
-from lessor.core.capacity import DISK_LOW
+from lessor.core.diagnostics.capacity import DISK_LOW
 from lessor.core.effects import Role
 from lessor.transport.keys import KeyDirectory, read_client
 

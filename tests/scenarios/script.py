@@ -39,7 +39,7 @@ from lessor.client.sansio.records import Acquire, LeaseRecord, LeaseState
 from lessor.core import limits
 from lessor.core.effects import Role
 from lessor.core.errors import LessorError
-from lessor.core.proposer import Stage
+from lessor.core.paxos.proposer import Stage
 from lessor.core.wire.commands import Describe, Operation, Ping, Release, Renew
 from lessor.core.wire.messages import PeerLost
 from lessor.core.wire.results import Denied

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from lessor.core.ballot import NO_BALLOT, Ballot
+from lessor.core.wire.codec import decode
 from lessor.core.wire.commands import FOREVER, Claim, Command, Operation
-from lessor.core.wire.encoding import decode
 from lessor.core.wire.events import Event
 from lessor.core.wire.messages import Fetched, SnapshotChunk, Vote
 from lessor.core.wire.requests import Answer, Notice, Request

@@ -13,13 +13,13 @@ from lessor.actors.headers import Headers
 from lessor.actors.links import Links, NodeCounters
 from lessor.client.sansio.protocol import Protocol
 from lessor.client.sansio.requests import Packet
-from lessor.core.admission import Admission, Verdict
 from lessor.core.effects import Address, Connection, Role, Send
 from lessor.core.expiry_timer import ExpiryTimer
 from lessor.core.gateway import FromClient, Gateway, NodeFacts
-from lessor.core.learner import Events
-from lessor.core.proposer import Proposer, Stage
-from lessor.core.wire.encoding import decode
+from lessor.core.paxos.admission import Admission, Verdict
+from lessor.core.paxos.learner import Events
+from lessor.core.paxos.proposer import Proposer, Stage
+from lessor.core.wire.codec import decode
 from lessor.core.wire.entries import Batch
 from lessor.core.wire.messages import LivenessCheck, PeerLost, ReplaceState, Tick, Vote
 from lessor.core.wire.versions import LATEST

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT
 from lessor.core.effects import Role
-from lessor.core.proposer import Stage
+from lessor.core.paxos.proposer import Stage
 from lessor.core.wire.messages import (
     Accept,
     Heartbeat,

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Final
 
 from lessor.core import limits
 from lessor.core.effects import Connection
-from lessor.core.founding import first_state, founders
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.paxos.founding import first_state, founders
+from lessor.core.state.machine import LeaseState
 from lessor.core.wire import versions
-from lessor.core.wire.encoding import INT_MAX
+from lessor.core.wire.codec import INT_MAX
 from lessor.core.wire.messages import Found
 from lessor.core.wire.requests import Change, ChangeMember, InitCluster
 

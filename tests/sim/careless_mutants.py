@@ -4,10 +4,10 @@ from collections.abc import Iterator
 from typing import Any, Final
 from unittest import mock
 
-from lessor.core import reconfiguration
-from lessor.core.admission import Admission
-from lessor.core.journal_marks import Peer, PeerJournals
-from lessor.core.version_upgrade import VersionUpgrade
+from lessor.core.paxos import reconfiguration
+from lessor.core.paxos.admission import Admission
+from lessor.core.paxos.progress import VersionUpgrade
+from lessor.core.paxos.rollback import Peer, PeerJournals
 from lessor.core.wire.messages import VersionReport
 
 from .checkers.operated import Operated

@@ -8,13 +8,12 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from lessor.core.acceptor import Acceptor
 from lessor.core.ballot import NO_BALLOT, Ballot
-from lessor.core.disk_rollback import ComparingAcceptor
-from lessor.core.journal_marks import Heard, PeerJournals, next_life
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.paxos.acceptor import Acceptor
+from lessor.core.paxos.rollback import ComparingAcceptor, Heard, PeerJournals, next_life
+from lessor.core.state.machine import LeaseState
 from lessor.core.wire import versions
-from lessor.core.wire.encoding import dumps
+from lessor.core.wire.codec import dumps
 from lessor.core.wire.events import Event
 from lessor.core.wire.messages import (
     JournalMark,

@@ -29,7 +29,7 @@ from unittest import mock
 
 from lessor.core import limits
 from lessor.core.ballot import Ballot, quorum
-from lessor.core.wire.encoding import decode
+from lessor.core.wire.codec import decode
 from lessor.core.wire.messages import Vote
 
 from .mutants import MUTANTS

@@ -6,7 +6,7 @@ from unittest import mock
 
 from lessor.actors import links
 from lessor.core.errors import Malformed
-from lessor.core.wire.encoding import loads
+from lessor.core.wire.codec import loads
 from lessor.transport import packets
 
 from .checkers.p11_hostile_input import HostileInput

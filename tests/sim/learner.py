@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from lessor.core.effects import Effects
-from lessor.core.learner import Learner
+from lessor.core.paxos.learner import Learner
 from lessor.core.wire.messages import Vote
 
 

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from lessor.core.state.lease_state import Outcome
+from lessor.core.state.machine import Outcome
 from lessor.core.wire.commands import Command
 from lessor.core.wire.entries import Batch, Entry
 from lessor.core.wire.events import Event

@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING, Any
 
 from lessor.actors.links import FORMER_S
 from lessor.actors.proposer import GREETING_EVERY_MS, GREETING_WAITING_MS
-from lessor.core.admission import JOINING, Admission, Origin, Verdict
 from lessor.core.effects import Role
-from lessor.core.founding import Founding
-from lessor.core.journal_marks import UNKNOWN_MARK, PeerJournals
+from lessor.core.paxos.admission import JOINING, Admission, Origin, Verdict
+from lessor.core.paxos.founding import Founding
+from lessor.core.paxos.rollback import UNKNOWN_MARK, PeerJournals
 from lessor.core.wire.messages import Compare, Comparison, Greeting, JournalMark, KnownVersion, VersionQuery
 
 from .clock import MS

@@ -5,11 +5,11 @@ from dataclasses import replace
 from typing import Any, Final
 from unittest import mock
 
-from lessor.core.admission import Admission, Origin, Verdict
 from lessor.core.ballot import quorum
 from lessor.core.effects import Effects, Send
-from lessor.core.learner import Learner
-from lessor.core.members import membership
+from lessor.core.paxos.admission import Admission, Origin, Verdict
+from lessor.core.paxos.learner import Learner
+from lessor.core.paxos.membership import membership
 from lessor.core.wire.entries import Members
 from lessor.core.wire.messages import Membership, Progress
 
@@ -40,7 +40,10 @@ def _new_member_counts_early() -> Iterator[None]:
         found = membership(members, founders, node, 0, joined=joined)
         return replace(found, votes=node in found.nodes)
 
-    with mock.patch("lessor.core.learner.membership", by_number), _replacing(Admission, "judge", judging_by_number):
+    with (
+        mock.patch("lessor.core.paxos.learner.membership", by_number),
+        _replacing(Admission, "judge", judging_by_number),
+    ):
         yield
 
 

@@ -14,14 +14,14 @@ from lessor.client.sansio.held_leases import Leases
 from lessor.client.sansio.protocol import Protocol
 from lessor.client.sansio.requests import Calls
 from lessor.core import limits
-from lessor.core.acceptor import Acceptor
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Effects
-from lessor.core.learner import Learner
-from lessor.core.proposer import Proposer, Stage
+from lessor.core.paxos.acceptor import Acceptor
+from lessor.core.paxos.learner import Learner
+from lessor.core.paxos.proposer import Proposer, Stage
 from lessor.core.state.claims import Claims
 from lessor.core.state.deadlines import LEASE_ENDS, WAIT_ENDS
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
 from lessor.core.state.records import ClaimRecord
 from lessor.core.state.sessions import Sessions
 from lessor.core.wire.commands import Release
@@ -230,7 +230,10 @@ def _quorum_off_by_one() -> Iterator[None]:
     def quorum(members: int) -> int:
         return max(1, members // 2)
 
-    with mock.patch("lessor.core.proposer.quorum", quorum), mock.patch("lessor.core.learner.quorum", quorum):
+    with (
+        mock.patch("lessor.core.paxos.proposer.quorum", quorum),
+        mock.patch("lessor.core.paxos.learner.quorum", quorum),
+    ):
         yield
 
 

@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Any
 
 from lessor.actors.inbox import DEFERRED_MAX
 from lessor.core import limits
-from lessor.core.admission import Admission, NodeFacts
-from lessor.core.disk_rollback import ComparingAcceptor, restore_heard
 from lessor.core.effects import Address, Connection, Direct, Role, Send
 from lessor.core.errors import Malformed
 from lessor.core.expiry_timer import ExpiryTimer
 from lessor.core.gateway import FromClient, Gateway
-from lessor.core.learner import Events, Learner
-from lessor.core.proposer import Proposer, Stage
+from lessor.core.paxos.admission import Admission, NodeFacts
+from lessor.core.paxos.learner import Events, Learner
+from lessor.core.paxos.proposer import Proposer, Stage
+from lessor.core.paxos.rollback import ComparingAcceptor, restore_heard
 from lessor.core.wire.messages import Alive, HandOver, LivenessCheck, Membership, PeerLost, ReplaceState, Tick
 from lessor.core.wire.requests import Announce, ChangeMember, InitCluster, Redirect, Request, StatusRequest
 from lessor.transport.packets import decode_packet, encode_packet

@@ -10,9 +10,8 @@ import random
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from lessor.core.disk_rollback import JournalRolledBack
-from lessor.core.journal_marks import next_life, was_rolled_back
-from lessor.core.members import membership
+from lessor.core.paxos.membership import membership
+from lessor.core.paxos.rollback import JournalRolledBack, next_life, was_rolled_back
 from lessor.core.wire.messages import JournalMark
 
 from .clock import MS

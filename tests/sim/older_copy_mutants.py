@@ -4,9 +4,9 @@ from collections.abc import Iterator
 from typing import Any
 from unittest import mock
 
-from lessor.core import disk_rollback
-from lessor.core.disk_rollback import ComparingAcceptor
 from lessor.core.effects import Effects
+from lessor.core.paxos import rollback
+from lessor.core.paxos.rollback import ComparingAcceptor
 from lessor.core.wire.messages import Membership
 
 from .checkers.p1_older_copy import VotesRemembered
@@ -15,7 +15,7 @@ from .mutants import _mutant, _replacing
 
 @_mutant("a node votes although its peers remember more of its journal", VotesRemembered, 200)
 def _nothing_compared() -> Iterator[None]:
-    with mock.patch.object(disk_rollback, "was_rolled_back", return_value=False):
+    with mock.patch.object(rollback, "was_rolled_back", return_value=False):
         yield
 
 

@@ -6,9 +6,9 @@ from typing import Any, Final
 
 from lessor.core.ballot import NO_BALLOT
 from lessor.core.effects import Effects
-from lessor.core.learner import Learner
-from lessor.core.proposer import Proposer
-from lessor.core.wire.encoding import decode
+from lessor.core.paxos.learner import Learner
+from lessor.core.paxos.proposer import Proposer
+from lessor.core.wire.codec import decode
 from lessor.core.wire.entries import Batch
 from lessor.core.wire.messages import Progress, Vote
 

@@ -5,9 +5,9 @@ from contextlib import contextmanager
 from typing import Any
 from unittest import mock
 
-from lessor.core import learner
-from lessor.core.state import lease_state
-from lessor.core.wire.encoding import decode, decode_trusted
+from lessor.core.paxos import learner
+from lessor.core.state import machine
+from lessor.core.wire.codec import decode, decode_trusted
 
 _read: dict[bytes | tuple[bytes, ...], Any] = {}
 """The entries and the commands of batches that were decoded in this world."""
@@ -34,5 +34,5 @@ def read_commands(encoded: tuple[bytes, ...]) -> Any:
 def reading_once() -> Iterator[None]:
     """Let all learners and lease states of this process share decoded entries."""
     _read.clear()
-    with mock.patch.object(learner, "decode", read), mock.patch.object(lease_state, "decode_trusted", read_commands):
+    with mock.patch.object(learner, "decode", read), mock.patch.object(machine, "decode_trusted", read_commands):
         yield

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Final
 
 from lessor.client.sansio.records import LeaseRecord
 from lessor.core.ballot import Ballot
-from lessor.core.founding import founders
-from lessor.core.state.from_backup import new_cluster
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.paxos.founding import founders
+from lessor.core.state.machine import LeaseState
+from lessor.core.state.restore import new_cluster
 from lessor.core.wire.entries import Batch, Lead
 
 from .checkers.base import Checker

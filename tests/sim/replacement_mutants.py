@@ -5,7 +5,7 @@ from typing import Any, Final
 from unittest import mock
 
 from lessor.client.sansio.cluster_identity import Origin, Verdict
-from lessor.core.state import from_backup
+from lessor.core.state import restore
 
 from .checkers.p3_exclusion import Exclusion
 from .checkers.p5_fenced import Fenced
@@ -54,7 +54,7 @@ def _earlier_state_not_noticed() -> Iterator[None]:
     also=(Fenced,),
 )
 def _tokens_repeated() -> Iterator[None]:
-    with mock.patch.object(from_backup, "_above", lambda number, _: number):
+    with mock.patch.object(restore, "_above", lambda number, _: number):
         yield
 
 
@@ -66,7 +66,7 @@ def _tokens_repeated() -> Iterator[None]:
 )
 def _open_after_a_restore() -> Iterator[None]:
     with (
-        mock.patch.object(from_backup, "ALL_NAMESPACES", "elsewhere"),
-        mock.patch.object(from_backup, "_lasts_ms", return_value=0),
+        mock.patch.object(restore, "ALL_NAMESPACES", "elsewhere"),
+        mock.patch.object(restore, "_lasts_ms", return_value=0),
     ):
         yield

@@ -13,9 +13,9 @@ from typing import Any
 
 from lessor.core import limits
 from lessor.core.state.claims import Claims
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
+from lessor.core.wire.codec import decode, dumps, to_list
 from lessor.core.wire.commands import QUERIES
-from lessor.core.wire.encoding import decode, dumps, to_list
 from lessor.core.wire.entries import Batch
 
 OF_A_NODE = (

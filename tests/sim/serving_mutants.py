@@ -7,7 +7,7 @@ from unittest import mock
 from lessor.client.sansio.session_keepalive import Pings
 from lessor.core.ballot import NO_BALLOT
 from lessor.core.effects import Role
-from lessor.core.proposer import Proposer
+from lessor.core.paxos.proposer import Proposer
 
 from .checkers.serves import Serves
 from .mutants import _mutant, _replacing

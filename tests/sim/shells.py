@@ -22,13 +22,13 @@ from lessor.actors.inbox import NEVER
 from lessor.actors.node import Node as ProductionNode
 from lessor.actors.node import NodeConfig
 from lessor.actors.shell import Shell
-from lessor.core.admission import Admission
-from lessor.core.disk_rollback import ComparingAcceptor
 from lessor.core.effects import Address, Connection, Direct, Role, Send
 from lessor.core.errors import ForeignDatabase, Malformed
 from lessor.core.gateway import FromClient
-from lessor.core.learner import Learner
-from lessor.core.proposer import Proposer
+from lessor.core.paxos.admission import Admission
+from lessor.core.paxos.learner import Learner
+from lessor.core.paxos.proposer import Proposer
+from lessor.core.paxos.rollback import ComparingAcceptor
 from lessor.core.wire.messages import Alive, HandOver, LivenessCheck, LostJournal, Membership, PeerLost, Tick
 from lessor.core.wire.requests import Redirect
 from lessor.storage.directory import DataDirectory, Identity

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from lessor.core.effects import Role
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
 from lessor.storage.directory import DataDirectory, Identity
 from lessor.storage.journal import Journal, JournalContents
 from lessor.storage.lease_tables import LeaseTables

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from lessor.core.effects import Address, Connection, Direct, Effects, Role, Send
 from lessor.core.gateway import Counters
-from lessor.core.learner import Events
+from lessor.core.paxos.learner import Events
 from lessor.core.wire.messages import Compare, Comparison, PeerLost, Tick
 
 from .checkers.base import Checker

@@ -4,8 +4,8 @@ from collections import deque
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from lessor.core.admission import Verdict
 from lessor.core.effects import Role
+from lessor.core.paxos.admission import Verdict
 from lessor.core.wire.messages import Compare
 from lessor.transport.headers import Header
 from lessor.transport.packets import Sender

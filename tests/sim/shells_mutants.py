@@ -11,9 +11,9 @@ from lessor.actors.learner import LearnerShell
 from lessor.actors.links import Links
 from lessor.actors.proposer import ProposerShell
 from lessor.actors.shell import Shell
-from lessor.core.admission import Admission
 from lessor.core.ballot import NO_BALLOT
 from lessor.core.effects import Effects, Send
+from lessor.core.paxos.admission import Admission
 from lessor.core.wire.messages import Tick
 
 from .checkers.base import Checker

@@ -6,19 +6,17 @@ from collections.abc import Hashable, Iterator
 from dataclasses import dataclass, fields, replace
 from typing import Any, Final
 
-from lessor.core.acceptor import Acceptor
 from lessor.core.ballot import NO_BALLOT
 from lessor.core.effects import Address, Effects, Role, Send
-from lessor.core.followers import Followers
-from lessor.core.leader_patience import LeaderPatience
-from lessor.core.learner import Learner
-from lessor.core.proposer import Proposer, Stage
-from lessor.core.role_liveness import RoleLiveness
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.paxos.acceptor import Acceptor
+from lessor.core.paxos.learner import Learner
+from lessor.core.paxos.progress import Followers, VersionUpgrade
+from lessor.core.paxos.proposer import Proposer, Stage
+from lessor.core.paxos.step_down import LeaderPatience, RoleLiveness
+from lessor.core.state.machine import LeaseState
 from lessor.core.state.records import StateHeader
-from lessor.core.version_upgrade import VersionUpgrade
+from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import Command, Ping
-from lessor.core.wire.encoding import encode
 from lessor.core.wire.messages import (
     Accept,
     Chosen,

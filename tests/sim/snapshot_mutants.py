@@ -4,9 +4,9 @@ from collections.abc import Callable, Iterator
 from unittest import mock
 
 from lessor.core.effects import Effects
-from lessor.core.learner import Learner
+from lessor.core.paxos.learner import Learner
 from lessor.core.state import snapshots
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
 
 from .checkers.p1_agreement import Agreement
 from .mutants import _mutant

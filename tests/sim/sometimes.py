@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, Final
 from lessor.core.ballot import NO_BALLOT
 from lessor.core.effects import Send
 from lessor.core.errors import LessorError
-from lessor.core.proposer import Stage
-from lessor.core.state.lease_state import Outcome
+from lessor.core.paxos.proposer import Stage
+from lessor.core.state.machine import Outcome
 from lessor.core.wire.entries import Batch, Entry, Lead, NoOp
 from lessor.core.wire.messages import Accept, CatchUpFrom, Fetched, Prepare, Truncate
 from lessor.core.wire.results import TOO_MANY, Failed

@@ -7,7 +7,7 @@ import pytest
 
 from lessor.cli.app import main
 from lessor.core.ballot import NO_BALLOT
-from lessor.core.proposer import Proposer
+from lessor.core.paxos.proposer import Proposer
 
 from .exhaustive import DEEP, QUICK, RESTARTED, SHOWN, Shown, explore
 from .mutants import MUTANTS

@@ -13,12 +13,12 @@ from lessor.client.sansio.protocol import Protocol
 from lessor.core.state import queues as queues_module
 from lessor.core.state.claims import Claims
 from lessor.core.state.deadlocks import Deadlocks
-from lessor.core.state.ended_leases import EndedLeases
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
 from lessor.core.state.namespaces import Namespaces
 from lessor.core.state.queues import Queues
 from lessor.core.state.registers import Registers
 from lessor.core.state.sessions import Session, Sessions
+from lessor.core.state.tombstones import EndedLeases
 from lessor.core.state.transactions import Transactions, _facts
 from lessor.core.wire.commands import ATTACH_STEP, AttachSession, Operation, Transact, proof_of
 from lessor.core.wire.resources import ALL_UNITS, Mode, Resource

@@ -2,10 +2,11 @@
 
 from typing import TYPE_CHECKING, Any, Final
 
-from lessor.core.state.lease_state import Outcome
+from lessor.core.state.machine import Outcome
 from lessor.core.wire.commands import AttachSession, DropNamespace, Transact
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.events import Event
+from lessor.core.wire.reasons import in_words
 from lessor.core.wire.resources import Mode
 from lessor.core.wire.results import (
     OUT_OF_SEQUENCE,
@@ -17,7 +18,6 @@ from lessor.core.wire.results import (
     SessionOpened,
     VersionDiffers,
 )
-from lessor.core.wire.wording import in_words
 
 from .checkers.base import Checker
 from .checkers.wide_view import View, look

@@ -14,7 +14,7 @@ from typing import Any
 from lessor.core import limits
 from lessor.core.ballot import Ballot, quorum
 from lessor.core.effects import Connection, Role, Send
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
 from lessor.core.wire.entries import Batch, Members
 from lessor.core.wire.messages import Accept, Vote, WriteVote
 

@@ -5,7 +5,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 from lessor.core.ballot import NO_BALLOT, Ballot
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
+from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import (
     FOREVER,
     Cancel,
@@ -19,7 +20,6 @@ from lessor.core.wire.commands import (
     Renew,
     proof_of,
 )
-from lessor.core.wire.encoding import encode
 from lessor.core.wire.entries import Batch, Entry, Lead, NoOp
 from lessor.core.wire.messages import JournalMark, Truncate, Vote, WriteHeard, WritePromise, WriteVote, WriteWatermark
 from lessor.core.wire.resources import Resource

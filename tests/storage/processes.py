@@ -74,7 +74,7 @@ with DataDirectory(sys.argv[1], ALICE) as directory, directory.open_journal() as
 SAVE = """
 import hashlib
 from lessor.core.wire.commands import Command, OpenSession
-from lessor.core.wire.encoding import encode
+from lessor.core.wire.codec import encode
 from lessor.core.wire.entries import Batch, Lead
 with DataDirectory(sys.argv[1], ALICE) as directory, directory.open_lease_tables() as tables:
     state = tables.load()

@@ -15,7 +15,7 @@ from unittest import mock
 import pytest
 
 from lessor.core.errors import Corrupt, ForeignDatabase
-from lessor.core.wire.encoding import INT_MAX
+from lessor.core.wire.codec import INT_MAX
 from lessor.storage.database import Schema
 from lessor.storage.directory import SCHEMA as NODE
 from lessor.storage.directory import DataDirectory, Identity

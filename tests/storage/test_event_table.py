@@ -10,7 +10,7 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.state.history import History
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
 from lessor.core.wire import versions
 from lessor.core.wire.commands import ReadEvents
 from lessor.core.wire.events import Event

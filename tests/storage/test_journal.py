@@ -8,7 +8,7 @@ import pytest
 
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.errors import Corrupt
-from lessor.core.journal_marks import UNKNOWN_MARK
+from lessor.core.paxos.rollback import UNKNOWN_MARK
 from lessor.core.wire.messages import JournalMark, Truncate, Vote, WriteHeard, WriteLives, WritePromise, WriteWatermark
 from lessor.storage import sqlite
 from lessor.storage.directory import DataDirectory

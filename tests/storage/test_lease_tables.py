@@ -12,10 +12,10 @@ import pytest
 
 from lessor.core.ballot import Ballot
 from lessor.core.errors import Corrupt, InvariantBroken
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
 from lessor.core.state.records import RECORD_KINDS, StateHeader
+from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import Claim, Command, OpenSession, Release
-from lessor.core.wire.encoding import encode
 from lessor.core.wire.entries import Batch, Entry, Lead, Members, Voter
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimStatus

@@ -12,8 +12,8 @@ import pytest
 
 from lessor.core.ballot import Ballot
 from lessor.core.errors import Corrupt, ForeignDatabase
+from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import Command, Ping, proof_of
-from lessor.core.wire.encoding import encode
 from lessor.core.wire.entries import Batch
 from lessor.core.wire.messages import Truncate, WritePromise, WriteWatermark
 from lessor.storage.database import PAGE_BYTES, Owner

@@ -4,8 +4,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any, Self
 
-from lessor.core.acceptor import Acceptor
 from lessor.core.effects import Effects, Send
+from lessor.core.paxos.acceptor import Acceptor
 from lessor.core.wire.messages import Accept, Accepted, Chosen, Fetched, Learn, Promise, Refuse, Watermark
 
 from ..sim.disk import Disk

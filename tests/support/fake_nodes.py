@@ -8,8 +8,8 @@ from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Connection, Send
 from lessor.core.errors import Malformed
 from lessor.core.gateway import FromClient, Gateway, NodeFacts
-from lessor.core.learner import Applied
-from lessor.core.state.lease_state import LeaseState as State
+from lessor.core.paxos.learner import Applied
+from lessor.core.state.machine import LeaseState as State
 from lessor.core.state.records import StateHeader
 from lessor.core.wire import versions
 from lessor.core.wire.entries import Batch, Entry, Lead

@@ -6,7 +6,8 @@ from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Address, Connection, Effects, Role
 from lessor.core.gateway import FromClient, Gateway, NodeFacts
-from lessor.core.learner import Applied
+from lessor.core.paxos.learner import Applied
+from lessor.core.wire.codec import decode
 from lessor.core.wire.commands import (
     FOREVER,
     Claim,
@@ -16,7 +17,6 @@ from lessor.core.wire.commands import (
     Ping,
     Release,
 )
-from lessor.core.wire.encoding import decode
 from lessor.core.wire.messages import Submit, Tick
 from lessor.core.wire.requests import (
     Notice,

@@ -7,10 +7,10 @@ from typing import Any
 
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Address, Effects, Role, Send
-from lessor.core.learner import Applied, Events, Learner, Summary
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.paxos.learner import Applied, Events, Learner, Summary
+from lessor.core.state.machine import LeaseState
+from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import Command, OpenSession
-from lessor.core.wire.encoding import encode
 from lessor.core.wire.entries import Batch, Entry, Lead
 from lessor.core.wire.messages import NextDeadline, Progress, ReplaceState, SaveState, Tick, Vote
 

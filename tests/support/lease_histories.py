@@ -5,7 +5,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from lessor.core.state.lease_state import LeaseState, Outcome
+from lessor.core.state.machine import LeaseState, Outcome
 from lessor.core.wire.commands import (
     Break,
     Cancel,

@@ -5,7 +5,8 @@ from functools import lru_cache
 from typing import Any
 
 from lessor.core import limits
-from lessor.core.state.lease_state import Outcome
+from lessor.core.state.machine import Outcome
+from lessor.core.wire.codec import decode
 from lessor.core.wire.commands import (
     ANY_VERSION,
     ATTACH_STEP,
@@ -50,7 +51,6 @@ from lessor.core.wire.commands import (
     Upgrade,
     Validate,
 )
-from lessor.core.wire.encoding import decode
 from lessor.core.wire.entries import Batch, Entry, Lead
 from lessor.core.wire.resources import Mode
 from lessor.core.wire.results import (

@@ -5,8 +5,9 @@ from typing import Any
 
 from lessor.core.ballot import Ballot
 from lessor.core.errors import BadRequest
-from lessor.core.state.lease_state import LeaseState
+from lessor.core.state.machine import LeaseState
 from lessor.core.wire import versions
+from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import (
     ANY_VERSION,
     ATTACH_STEP,
@@ -55,7 +56,6 @@ from lessor.core.wire.commands import (
     Validate,
     proof_of,
 )
-from lessor.core.wire.encoding import encode
 from lessor.core.wire.entries import Batch, Entry, Lead, NoOp
 from lessor.core.wire.resources import ALL_FREE, Mode, Resource
 from lessor.core.wire.results import LISTED

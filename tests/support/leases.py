@@ -7,10 +7,11 @@ from typing import Any
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.state.deadlines import LEASE_ENDS, NAME_OPENS, SESSION_ENDS, WAIT_ENDS
-from lessor.core.state.lease_state import LeaseState, Outcome
+from lessor.core.state.machine import LeaseState, Outcome
 from lessor.core.state.record_checks import check_records
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, Grant, Revoke, Right
+from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import (
     ATTACH_STEP,
     FOREVER,
@@ -45,7 +46,6 @@ from lessor.core.wire.commands import (
     Upgrade,
     proof_of,
 )
-from lessor.core.wire.encoding import encode
 from lessor.core.wire.entries import Batch, Entry, Lead, Members, Voter
 from lessor.core.wire.events import Event
 from lessor.core.wire.requests import Notice

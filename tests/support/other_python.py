@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from lessor.core.wire import wording
+from lessor.core.wire import reasons
 
 
 def _shown(path: tuple[str, ...]) -> str:
@@ -13,8 +13,8 @@ def _shown(path: tuple[str, ...]) -> str:
 @contextmanager
 def another_python() -> Iterator[None]:
     """Print names as another version of Python would."""
-    before, wording.shown = wording.shown, _shown
+    before, reasons.shown = reasons.shown, _shown
     try:
         yield
     finally:
-        wording.shown = before
+        reasons.shown = before

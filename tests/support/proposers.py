@@ -7,8 +7,8 @@ from typing import Any
 from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot, quorum
 from lessor.core.effects import Address, Effects, Role, Send
-from lessor.core.proposer import Proposer, Stage
-from lessor.core.wire.encoding import decode, encode
+from lessor.core.paxos.proposer import Proposer, Stage
+from lessor.core.wire.codec import decode, encode
 from lessor.core.wire.entries import Batch, Lead, NoOp
 from lessor.core.wire.messages import (
     Accept,

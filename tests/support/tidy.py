@@ -57,7 +57,7 @@ OUTSIDE_LAZILY = {"cli": {"pykka", "rich", "sqlite_utils", "uvicorn", "websocket
 # Builtins with side effects, or with results that differ between processes.
 PURE_ALL_THE_SAME = {
     # it generates a function for each message class from its fields, like `dataclass`
-    ("core/wire/encoding.py", "exec"),
+    ("core/wire/codec.py", "exec"),
 }
 IMPURE_NAMES = frozenset({"__import__", "breakpoint", "eval", "exec", "hash", "id", "input", "open", "print"})
 CLOCK_READS = frozenset({"now", "today", "utcnow"})

@@ -11,14 +11,14 @@ from typing import Annotated, Any
 import lessor.core
 from lessor.core import limits
 from lessor.core.ballot import Ballot
-from lessor.core.wire import encoding
-from lessor.core.wire.encoding import INT_MAX, MaxBytes, MaxItems
+from lessor.core.wire import codec
+from lessor.core.wire.codec import INT_MAX, MaxBytes, MaxItems
 
 for module in pkgutil.iter_modules(lessor.core.__path__):
     importlib.import_module(f"lessor.core.{module.name}")
 
 CLASSES: dict[int, type] = {
-    code: cls for code, (cls, _) in sorted(encoding._by_code.items()) if cls.__module__.startswith("lessor.core.")
+    code: cls for code, (cls, _) in sorted(codec._by_code.items()) if cls.__module__.startswith("lessor.core.")
 }
 """Every wire class of core by its code."""
 
@@ -99,7 +99,7 @@ def at_its_bound(of: Shape) -> Any:
     inner = shape(of.item)
     item = random_value(Random(0), inner)
     travels = list(item) if isinstance(inner.kind, type) and inner.kind is tuple else item
-    return [encoding.to_list(travels) if dataclasses.is_dataclass(travels) else travels] * of.bound
+    return [codec.to_list(travels) if dataclasses.is_dataclass(travels) else travels] * of.bound
 
 
 def fits(value: Any, of: Shape) -> bool:

@@ -17,9 +17,9 @@ import lessor
 from lessor.actors.acceptor import AcceptorShell
 from lessor.actors.learner import LearnerShell
 from lessor.client.status import ask_status
-from lessor.core.acceptor import Acceptor
 from lessor.core.effects import Effects
 from lessor.core.endpoints import parse
+from lessor.core.paxos.acceptor import Acceptor
 from lessor.core.wire.messages import Accept
 from lessor.testing import Cluster, ClusterFailed
 from lessor.testing.nodes import ProcessNode, ThreadNode

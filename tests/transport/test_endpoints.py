@@ -6,7 +6,7 @@ from lessor.core import limits
 from lessor.core.effects import Role
 from lessor.core.endpoints import of_role, parse, parse_cluster, parse_list
 from lessor.core.errors import BadRequest
-from lessor.core.wire.encoding import INT_MAX
+from lessor.core.wire.codec import INT_MAX
 
 HIGHEST = 65535 - limits.PORTS_PER_NODE + 1
 

@@ -8,9 +8,9 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.errors import Malformed
-from lessor.core.wire.encoding import dumps, loads
+from lessor.core.wire.codec import dumps, loads
+from lessor.core.wire.compat import as_first_release
 from lessor.core.wire.events import Event
-from lessor.core.wire.first_release import as_first_release
 from lessor.core.wire.requests import Busy
 from lessor.transport import feed
 from lessor.transport.feed import FeedPublisher, FeedSubscriber, both_forms, topic_of

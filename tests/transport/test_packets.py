@@ -9,7 +9,7 @@ import pytest
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.errors import Malformed
-from lessor.core.wire.encoding import INT_MAX, dumps, to_list
+from lessor.core.wire.codec import INT_MAX, dumps, to_list
 from lessor.core.wire.messages import Accepted, Prepare, Vote
 from lessor.core.wire.requests import Busy, Rejected, StatusRequest
 from lessor.transport.packets import (

@@ -3,7 +3,7 @@
 from typing import Any, Final
 
 from ...core import limits
-from ...core.wire.encoding import INT_MAX
+from ...core.wire.codec import INT_MAX
 from .idempotency import KEY_PATTERN
 
 Schema = dict[str, Any]

@@ -10,8 +10,8 @@ from ...client.sansio.watch import Missed
 from ...client.status import NodeStatus
 from ...client.views import Description, Lapse, LeaseView
 from ...core.wire.events import Event
+from ...core.wire.reasons import in_words
 from ...core.wire.resources import Mode, Resource
-from ...core.wire.wording import in_words
 from .idempotency import is_marker
 
 

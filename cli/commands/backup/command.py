@@ -13,7 +13,7 @@ from typing import Final
 
 from ....client.backup import fetch_state, find_source
 from ....client.errors import KeyRefused, Unavailable
-from ....core.diagnosis import WAY_OUT
+from ....core.diagnostics.diagnosis import WAY_OUT
 from ....core.errors import BadRequest, LessorError
 from ....core.wire.requests import BackupChunk
 from ... import exit_codes

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import Any, Final
 
-from ....core.conditions import FAULT, WARNING
+from ....core.diagnostics.conditions import FAULT, WARNING
 from ... import exit_codes
 from ...options import add_endpoints, add_json, add_request_timeout
 from ...output import colourful, counted, paint, print_json, printable

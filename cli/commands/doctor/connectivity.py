@@ -1,7 +1,7 @@
 """Concludes whether the nodes can be reached from here, and belong together."""
 
 from ....client.status import UNREACHED, NodeStatus
-from ....core.conditions import FAULT, WARNING, Kind
+from ....core.diagnostics.conditions import FAULT, WARNING, Kind
 from ....core.effects import Role
 from ....core.endpoints import parse
 from ....transport.names import host_of

@@ -3,7 +3,7 @@
 from typing import Final
 
 from ....core import limits
-from ....core.conditions import FAULT, WARNING, Kind, first_of
+from ....core.diagnostics.conditions import FAULT, WARNING, Kind, first_of
 from ....core.endpoints import parse
 from ....core.wire.requests import Member
 from ...output import short

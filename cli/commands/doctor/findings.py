@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Final
 
-from ....core.conditions import FAULT, WARNING, Kind
+from ....core.diagnostics.conditions import FAULT, WARNING, Kind
 from . import connectivity, consensus, hosts
 from .model import LEVELS, Cluster, Finding, Seen
 

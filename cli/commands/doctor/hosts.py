@@ -4,8 +4,8 @@ from typing import Final
 
 from ....client.status import NodeStatus
 from ....core import limits
-from ....core.capacity import format_size
-from ....core.conditions import FAULT, WARNING, Kind, first_of
+from ....core.diagnostics.capacity import format_size
+from ....core.diagnostics.conditions import FAULT, WARNING, Kind, first_of
 from ...output import short
 from .model import GOOD, Cluster, Finding
 

@@ -6,8 +6,8 @@ from functools import cached_property
 from typing import Final
 
 from ....client.status import NodeStatus
-from ....core.conditions import FAULT, WARNING
-from ....core.diagnosis import diagnose_cluster, members_among, newest_of
+from ....core.diagnostics.conditions import FAULT, WARNING
+from ....core.diagnostics.diagnosis import diagnose_cluster, members_among, newest_of
 from ....core.wire.requests import Condition, StatusAnswer
 
 GOOD: Final = "good"

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from ....client.status import NodeStatus
 from ....core.wire.commands import DEFAULT_NAMESPACE
 from ....core.wire.events import Event
-from ....core.wire.wording import in_words
+from ....core.wire.reasons import in_words
 from ...names import Path, shown
 from ...output import printable, short
 from .poller import Look

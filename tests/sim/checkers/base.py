@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from lessor.core.effects import Role, Send
-from lessor.core.state.lease_state import LeaseState, Outcome
+from lessor.core.state.machine import LeaseState, Outcome
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.events import Event
 

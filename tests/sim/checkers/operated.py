@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Send
-from lessor.core.state.lease_state import Outcome
+from lessor.core.state.machine import Outcome
 from lessor.core.wire import versions
 from lessor.core.wire.entries import Entry, Members
 from lessor.core.wire.messages import VersionQuery

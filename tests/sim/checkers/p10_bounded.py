@@ -3,9 +3,9 @@
 from typing import TYPE_CHECKING, Any
 
 from lessor.core import limits
-from lessor.core.state.lease_state import Outcome
+from lessor.core.state.machine import Outcome
+from lessor.core.wire.codec import dumps, encode, to_list
 from lessor.core.wire.commands import CloseSession
-from lessor.core.wire.encoding import dumps, encode, to_list
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.results import Failed
 

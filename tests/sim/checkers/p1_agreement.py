@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Address, Send
-from lessor.core.state.lease_state import Outcome
+from lessor.core.state.machine import Outcome
 from lessor.core.wire import versions
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.events import Event

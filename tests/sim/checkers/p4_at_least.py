@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING
 
 from lessor.core import limits
-from lessor.core.state.lease_state import Outcome
+from lessor.core.state.machine import Outcome
 from lessor.core.wire.entries import Batch, Entry, Lead
 from lessor.core.wire.results import Renewed
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from lessor.core import limits
-from lessor.core.state.lease_state import Outcome
+from lessor.core.state.machine import Outcome
 from lessor.core.wire.entries import Entry
 
 from ..ledger import ENDINGS

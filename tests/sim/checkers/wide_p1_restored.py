@@ -4,7 +4,7 @@ from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
 from lessor.core.errors import Malformed
-from lessor.core.state.lease_state import LeaseState, Outcome
+from lessor.core.state.machine import LeaseState, Outcome
 from lessor.core.wire import versions
 from lessor.core.wire.commands import ReadEvents
 from lessor.core.wire.entries import Entry

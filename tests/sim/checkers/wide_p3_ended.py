@@ -1,6 +1,6 @@
 """P3 when an operator ends a session: its leases count as broken, so their names stay closed for the lock delay."""
 
-from lessor.core.state.lease_state import Outcome
+from lessor.core.state.machine import Outcome
 from lessor.core.wire.commands import EndSession
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.results import ClaimPhase

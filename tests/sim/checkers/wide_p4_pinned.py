@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING
 
-from lessor.core.state.lease_state import Outcome
+from lessor.core.state.machine import Outcome
 from lessor.core.wire.commands import Command, DropNamespace, Pin, Transact, Unpin
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.results import Done, Result, Transacted

@@ -1,6 +1,6 @@
 """P4 for the holder: it is told when its lease is extended or pinned by anything except its own renewal."""
 
-from lessor.core.state.lease_state import Outcome
+from lessor.core.state.machine import Outcome
 from lessor.core.state.records import ClaimRecord
 from lessor.core.wire import versions
 from lessor.core.wire.commands import Renew

@@ -3,13 +3,13 @@
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from lessor.core.state.lease_state import Outcome
+from lessor.core.state.machine import Outcome
 from lessor.core.state.records import ClaimRecord
 from lessor.core.wire.commands import Claim
 from lessor.core.wire.entries import Entry
+from lessor.core.wire.reasons import in_words
 from lessor.core.wire.resources import reduced
 from lessor.core.wire.results import ClaimPhase, ClaimStatus, DeadlockDetected
-from lessor.core.wire.wording import in_words
 
 from .base import Checker
 from .wide_view import Once, View, blockers, look, observes, overlap, overlapping

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, fields
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from lessor.core.state.lease_state import LeaseState, Outcome
+from lessor.core.state.machine import LeaseState, Outcome
 from lessor.core.state.records import ClaimRecord, LapsedRecord, PinRecord, RegisterRecord, SemaphoreRecord
 from lessor.core.wire.commands import REPEATABLE, Command
 from lessor.core.wire.resources import Mode, Resource

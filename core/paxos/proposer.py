@@ -13,22 +13,13 @@ What it guarantees:
 import enum
 from collections import deque
 
-from . import limits
-from .abstention import Abstention
-from .ballot import NO_BALLOT, Ballot, first_ballot, next_ballot, quorum
-from .effects import Address, Effects, Role
-from .fan_out import FanOut
-from .follower_reports import FollowerReports
-from .followers import Followers
-from .leader_patience import LeaderPatience
-from .members import recovered
-from .packing import pack
-from .role_liveness import RoleLiveness
-from .version_upgrade import VersionUpgrade
-from .wire import versions
-from .wire.encoding import INT_MAX, encode
-from .wire.entries import Batch, Lead, Members
-from .wire.messages import (
+from .. import limits
+from ..ballot import NO_BALLOT, Ballot, first_ballot, next_ballot, quorum
+from ..effects import Address, Effects, Role
+from ..wire import versions
+from ..wire.codec import INT_MAX, encode
+from ..wire.entries import Batch, Lead, Members
+from ..wire.messages import (
     Accept,
     Alive,
     CatchUpFrom,
@@ -59,6 +50,11 @@ from .wire.messages import (
     Vote,
     Watermark,
 )
+from .batching import pack
+from .fan_out import FanOut
+from .membership import recovered
+from .progress import FollowerReports, Followers, VersionUpgrade
+from .step_down import Abstention, LeaderPatience, RoleLiveness
 
 Message = (
     Submit

@@ -8,14 +8,14 @@ import enum
 from collections.abc import Mapping
 from typing import Final
 
-from . import endpoints, limits
-from .members import voters_of
-from .state.records import StateHeader
-from .value import value
-from .wire import versions
-from .wire.encoding import INT_MAX
-from .wire.entries import Members
-from .wire.messages import ChangeCheck, ChangeReport, Fetch, Fetched, FetchSnapshot, Membership, Probe, SnapshotChunk
+from .. import endpoints, limits
+from ..state.records import StateHeader
+from ..value import value
+from ..wire import versions
+from ..wire.codec import INT_MAX
+from ..wire.entries import Members
+from ..wire.messages import ChangeCheck, ChangeReport, Fetch, Fetched, FetchSnapshot, Membership, Probe, SnapshotChunk
+from .membership import voters_of
 
 ESTABLISHED: Final = INT_MAX
 """The age of a cluster that never gives way."""

@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 from typing import Final
 
-from . import limits
+from .. import limits
+from ..wire.requests import Condition, StatusAnswer
 from .conditions import Kind
-from .wire.requests import Condition, StatusAnswer
 
 JOURNAL_SLOW_US: Final = 50_000
 """A grant waits for one write on a majority of the nodes. That takes a server's disk 1 to 10 ms; with more than this

@@ -4,8 +4,8 @@ import enum
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from .wire.requests import Condition
-from .wire.results import shortened
+from ..wire.requests import Condition
+from ..wire.results import shortened
 
 FAULT: Final = "fault"
 """Something is broken: a node, an address, a disk, a clock."""

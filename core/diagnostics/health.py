@@ -3,10 +3,10 @@
 from collections import deque
 from typing import Final
 
-from .ballot import NO_BALLOT, Ballot
+from ..ballot import NO_BALLOT, Ballot
+from ..effects import Role
+from ..value import value
 from .diagnosis import Vitals
-from .effects import Role
-from .value import value
 
 ROLES: Final = (Role.GATEWAY, Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER, Role.EXPIRY_TIMER)
 

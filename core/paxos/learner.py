@@ -7,20 +7,18 @@ What it guarantees:
 - It answers only commands of the ballot under which this node leads: only those came through this node's gateway.
 """
 
-from . import limits
-from .ballot import NO_BALLOT, Ballot, quorum
-from .effects import Address, Effects, Role
-from .errors import Corrupt, Malformed
-from .founding import first_state
-from .members import membership
-from .state.lease_state import LeaseState
-from .state.snapshots import BACKUP, BackupAsked, SnapshotSender
-from .value import value
-from .wire import versions
-from .wire.encoding import decode
-from .wire.entries import Batch, Lead, Members, NoOp
-from .wire.events import Event
-from .wire.messages import (
+from .. import limits
+from ..ballot import NO_BALLOT, Ballot, quorum
+from ..effects import Address, Effects, Role
+from ..errors import Corrupt, Malformed
+from ..state.machine import LeaseState
+from ..state.snapshots import BACKUP, BackupAsked, SnapshotSender
+from ..value import value
+from ..wire import versions
+from ..wire.codec import decode
+from ..wire.entries import Batch, Lead, Members, NoOp
+from ..wire.events import Event
+from ..wire.messages import (
     Accepted,
     CatchUpFrom,
     Chosen,
@@ -43,8 +41,10 @@ from .wire.messages import (
     Vote,
     Watermark,
 )
-from .wire.requests import Notice
-from .wire.results import Result
+from ..wire.requests import Notice
+from ..wire.results import Result
+from .founding import first_state
+from .membership import membership
 
 Message = (
     Learn

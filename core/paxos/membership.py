@@ -7,13 +7,13 @@ The change is the last entry that the old members decide, and the new ones decid
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from . import endpoints, limits
-from .ballot import NO_BALLOT
-from .errors import BadRequest
-from .wire.encoding import encode
-from .wire.entries import Members, NoOp, Voter, changes_members
-from .wire.messages import Membership, Vote
-from .wire.requests import Change, ChangeMember
+from .. import endpoints, limits
+from ..ballot import NO_BALLOT
+from ..errors import BadRequest
+from ..wire.codec import encode
+from ..wire.entries import Members, NoOp, Voter, changes_members
+from ..wire.messages import Membership, Vote
+from ..wire.requests import Change, ChangeMember
 
 
 def membership(members: Members, founders: tuple[int, ...], node: int, incarnation: int, *, joined: bool) -> Membership:

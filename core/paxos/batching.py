@@ -2,7 +2,7 @@
 
 from collections import deque
 
-from . import limits
+from .. import limits
 
 
 def pack(pending: deque[bytes]) -> tuple[bytes, ...]:

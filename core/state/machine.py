@@ -18,6 +18,7 @@ from ..ballot import NO_BALLOT
 from ..errors import Corrupt, ForeignDatabase, InvariantBroken, Malformed
 from ..wire import causes, versions
 from ..wire.access import Allow, ListKeys, Revoke
+from ..wire.codec import decode_trusted, dumps, to_list
 from ..wire.commands import (
     DEFAULT_NAMESPACE,
     PING_NUMBERS,
@@ -53,9 +54,8 @@ from ..wire.commands import (
     UpdateSemaphore,
     Upgrade,
 )
-from ..wire.encoding import decode_trusted, dumps, to_list
+from ..wire.compat import as_first_release
 from ..wire.entries import Batch, Entry, Lead, Members, NoOp, Voter
-from ..wire.first_release import as_first_release
 from ..wire.results import (
     NAMESPACE_IN_USE,
     NO_SUCH_NAMESPACE,
@@ -77,7 +77,6 @@ from .claims import Claims
 from .context import Context, Outcome, failed
 from .deadlines import NAME_OPENS, SESSION_ENDS, Deadline, Deadlines
 from .deadlocks import Deadlocks
-from .ended_leases import ALL_NAMESPACES, EndedLeases
 from .namespaces import Namespaces
 from .pins import Pins
 from .queries import Queries
@@ -89,6 +88,7 @@ from .semaphores import Semaphores
 from .sessions import Session, Sessions
 from .snapshot_reader import read_snapshot
 from .space import Space
+from .tombstones import ALL_NAMESPACES, EndedLeases
 from .transactions import Transactions
 
 __all__ = ["LeaseState", "Outcome", "Session"]

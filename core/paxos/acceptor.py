@@ -9,11 +9,11 @@ What it guarantees:
 
 from collections.abc import Iterable
 
-from . import limits
-from .ballot import NO_BALLOT, Ballot, first_ballot
-from .effects import Address, Effects, Role
-from .wire.entries import Voter
-from .wire.messages import (
+from .. import limits
+from ..ballot import NO_BALLOT, Ballot, first_ballot
+from ..effects import Address, Effects, Role
+from ..wire.entries import Voter
+from ..wire.messages import (
     Accept,
     Accepted,
     Chosen,

@@ -13,12 +13,12 @@ from .. import limits
 from ..ballot import NO_BALLOT
 from ..errors import Malformed
 from ..wire import causes, versions
-from ..wire.encoding import INT_MAX
+from ..wire.codec import INT_MAX
 from ..wire.entries import NO_CHANGE
 from ..wire.resources import Mode, Resource
-from .ended_leases import ALL_NAMESPACES
-from .lease_state import LeaseState
+from .machine import LeaseState
 from .records import ClaimRecord, LapsedRecord
+from .tombstones import ALL_NAMESPACES
 
 WHOLE: Final = (Resource((), Mode.WRITE),)
 """Everything in a namespace."""

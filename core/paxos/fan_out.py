@@ -4,10 +4,10 @@ A slot needs the votes of a majority only. The other followers get the same mess
 for all of them. Paxos allows any delay, so this cannot affect safety.
 """
 
-from . import limits
-from .ballot import quorum
-from .effects import Address, Effects, Role
-from .wire.messages import Accept
+from .. import limits
+from ..ballot import quorum
+from ..effects import Address, Effects, Role
+from ..wire.messages import Accept
 
 
 class FanOut:

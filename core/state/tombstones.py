@@ -14,9 +14,9 @@ from typing import Final
 
 from .. import limits
 from ..wire import versions
+from ..wire.reasons import how_it_ended
 from ..wire.resources import Resource
 from ..wire.results import Lapsed
-from ..wire.wording import how_it_ended
 from .context import Context, Key
 from .paging import numbers_after
 from .records import ClaimRecord, LapsedRecord

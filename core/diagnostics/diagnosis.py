@@ -8,12 +8,12 @@ rules, and takes all others as they are.
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
-from .ballot import quorum
+from ..ballot import quorum
+from ..effects import Role
+from ..value import value
+from ..wire.requests import Condition, StatusAnswer
 from .capacity import shortages
 from .conditions import Kind, by_gravity, first_of
-from .effects import Role
-from .value import value
-from .wire.requests import Condition, StatusAnswer
 
 END_AFTER: Final = 120
 """Seconds without a sign of life of a role until the node ends itself, whether or not a supervisor checks its health.

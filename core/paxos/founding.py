@@ -7,15 +7,15 @@ whole founding, so it cannot be interrupted or happen twice. The others copy the
 import hashlib
 from collections.abc import Mapping
 
-from . import limits
+from .. import limits
+from ..errors import BadRequest
+from ..state.machine import LeaseState
+from ..state.records import StateHeader
+from ..wire import versions
+from ..wire.entries import Members, Voter
+from ..wire.messages import Found, Greeting
+from ..wire.results import shortened
 from .admission import Admission
-from .errors import BadRequest
-from .state.lease_state import LeaseState
-from .state.records import StateHeader
-from .wire import versions
-from .wire.entries import Members, Voter
-from .wire.messages import Found, Greeting
-from .wire.results import shortened
 
 
 def founders(endpoints: Mapping[int, str], incarnations: Mapping[int, int]) -> Members:

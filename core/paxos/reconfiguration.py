@@ -11,17 +11,17 @@ Nothing is stored before that entry. So a change that fails or is interrupted le
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from . import endpoints, limits
+from .. import endpoints, limits
+from ..ballot import quorum
+from ..effects import Address, Connection, Direct, Effects, Role
+from ..errors import BadRequest
+from ..wire import versions
+from ..wire.entries import NO_CHANGE, Members, Voter
+from ..wire.messages import CatchUpFrom, ChangeCheck, ChangeReport, Probe, RaiseVersion
+from ..wire.requests import Change, ChangeMember
 from .admission import Admission
-from .ballot import quorum
-from .effects import Address, Connection, Direct, Effects, Role
-from .errors import BadRequest
 from .learner import Summary
-from .members import listed, names, planned, voters_of
-from .wire import versions
-from .wire.entries import NO_CHANGE, Members, Voter
-from .wire.messages import CatchUpFrom, ChangeCheck, ChangeReport, Probe, RaiseVersion
-from .wire.requests import Change, ChangeMember
+from .membership import listed, names, planned, voters_of
 
 PEER_ROLES: Final = (Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER)
 

@@ -1,0 +1,1 @@
+"""Multi-Paxos: the proposer, acceptor and learner, and changes of membership."""
