@@ -19,9 +19,9 @@ from ..storage.journal import Journal
 from ..storage.write_ahead_log import log_of
 from ..transport.clock import awake_ns
 from ..transport.sockets import Socket
+from .base import Shell, Supervisor
 from .inbox import Batch
 from .links import Links
-from .shell import Shell, Supervisor
 
 LOOK_EVERY_MS = 5_000
 """How often it is looked up how much space the disk has left, and which ports of peers can be reached."""

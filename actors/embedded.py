@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any, Self
 
 from ..core.errors import BadRequest
-from ..transport.keys import make_keys
 from ..transport.ports import AddressInUse, free_base_port
+from ..transport.security.keys import make_keys
 from .node import Node, NodeConfig
 
 ATTEMPTS = 20

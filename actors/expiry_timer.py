@@ -1,7 +1,7 @@
 """The expiry timer's actor: waits for the next deadline, and asks the proposer for a batch."""
 
 from ..core.expiry_timer import ExpiryTimer
-from .shell import Shell
+from .base import Shell
 
 
 class ExpiryTimerShell(Shell):

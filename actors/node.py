@@ -29,22 +29,22 @@ from ..core.wire.messages import HandOver
 from ..storage.directory import DataDirectory, Identity
 from ..storage.failures import exclusion_advice
 from ..storage.postgresql_url import PostgresqlUrl
-from ..transport.authentication import Authentication
 from ..transport.clock import now_ms
 from ..transport.feed import FeedPublisher
-from ..transport.keys import KeyDirectory
-from ..transport.own_sockets import close_ports
+from ..transport.ingress.inspection import close_ports
 from ..transport.packets import Sender
 from ..transport.ports import AddressInUse
+from ..transport.security.authentication import Authentication
+from ..transport.security.keys import KeyDirectory
 from ..transport.sockets import Context, KeyedContext, Socket, end_context, make_context, router
 from .acceptor import AcceptorShell
+from .base import Shell, Supervisor
 from .expiry_timer import ExpiryTimerShell
 from .gateway import GatewayShell
 from .headers import Headers
 from .learner import LearnerShell
 from .links import Links, LocalRef, NodeCounters
 from .proposer import ProposerShell
-from .shell import Shell, Supervisor
 
 log = logging.getLogger(__name__)
 

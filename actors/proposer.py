@@ -13,9 +13,9 @@ from ..core.paxos.proposer import Proposer
 from ..core.wire.messages import Alive, Leadership, LivenessCheck, Membership, PeerLost
 from ..transport.clock import now_ms
 from ..transport.sockets import HANDSHAKE_FAILURE_KINDS, Socket, end_monitor, read_events
+from .base import Shell, Supervisor
 from .inbox import Batch
 from .links import Links, RemoteRef
-from .shell import Shell, Supervisor
 
 log = logging.getLogger(__name__)
 

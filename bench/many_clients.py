@@ -22,7 +22,7 @@ from contextlib import contextmanager
 from processes import cpu_s, memory_bytes, open_files
 
 import lessor
-from lessor.transport.descriptors import raise_limit
+from lessor.transport.fd_limits import raise_limit
 from lessor.transport.ports import free_base_port
 
 AT_ONCE = 20

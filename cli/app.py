@@ -9,7 +9,7 @@ from typing import Final
 from ..client.errors import AcquireTimeout, ServiceBusy, Unavailable
 from ..client.shared.credentials import KEY
 from ..core.errors import BadRequest, LessorError
-from ..transport.descriptors import shortage
+from ..transport.fd_limits import shortage
 from . import exit_codes
 from .command_tree import tree_of
 from .commands.config import load

@@ -16,8 +16,8 @@ from ..client.refusals import (
 from ..client.status import ask_status
 from ..core.diagnostics.conditions import Kind, why_unavailable
 from ..core.diagnostics.diagnosis import WAY_OUT
-from ..transport.descriptors import NoDescriptors
-from ..transport.names import why_unresolved
+from ..transport.fd_limits import NoDescriptors
+from ..transport.resolver import why_unresolved
 from .options import DEFAULT_ENDPOINTS
 from .output import printable
 

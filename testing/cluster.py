@@ -20,8 +20,8 @@ from ..core import limits
 from ..core.ballot import quorum
 from ..core.errors import BadRequest
 from ..core.wire.requests import StatusAnswer
-from ..transport.keys import make_keys
 from ..transport.ports import AddressInUse, free_base_port
+from ..transport.security.keys import make_keys
 from .network import CLIENTS, HOST, Network
 from .nodes import ClusterFailed, Member, ProcessNode, ThreadNode
 from .operator import end_session

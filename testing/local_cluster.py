@@ -17,8 +17,8 @@ from ..client.interpreter import python
 from ..client.shared.credentials import KEY
 from ..client.status import ClusterStatus, ask_status
 from ..core.errors import LessorError
-from ..transport.keys import make_keys
 from ..transport.ports import ReservedPorts
+from ..transport.security.keys import make_keys
 
 HOST: Final = "127.0.0.1"
 POLL_S: Final = 0.01

@@ -7,9 +7,9 @@ import threading
 from collections.abc import Sequence
 from typing import IO, Any, Final, Protocol, cast
 
+from ..actors.base import Shell
 from ..actors.inbox import Batch
 from ..actors.node import Node, NodeConfig
-from ..actors.shell import Shell
 from ..client.interpreter import environment, python
 from ..core import limits
 from ..core.effects import Role, Send

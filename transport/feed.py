@@ -14,8 +14,8 @@ from ..core.errors import Malformed
 from ..core.wire.codec import dumps, to_list
 from ..core.wire.events import Event
 from ..core.wire.reasons import in_words
-from .keys import Identity
 from .packets import decode_packet, encode_packet, payload
+from .security.keys import Identity
 from .sockets import Context, Port, publisher, readable, send, subscriber
 from .subscriptions import Subscriptions
 

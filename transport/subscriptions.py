@@ -11,7 +11,7 @@ from typing import Final
 
 import zmq
 
-from .addresses import Addresses, literal, plain
+from .resolver import Addresses, literal, plain
 from .sockets import (
     HANDSHAKE_FAILURE_KINDS,
     REFUSED_AGAIN_S,

@@ -12,12 +12,12 @@ from starlette.routing import BaseRoute, Mount, Router
 
 from ..client.durations import Duration, milliseconds
 from ..core import limits
-from .access import Access, TokenNeeded
 from .api.service import REPLAYED, Api
+from .auth import Access, TokenNeeded
 from .clients import Clients
+from .csrf import Guard, checked_origin
 from .dashboard import pages as dashboard
 from .errors import ErrorLog, routing_error
-from .guard import Guard, checked_origin
 from .locktopus.service import Locktopus
 from .prefix import routes_under, trailing_slash_route
 

@@ -10,7 +10,7 @@ from typing import Any, Final
 from ...client.access import KeyRight, KeyRule
 from ...core.errors import BadRequest
 from ...core.wire.access import Right
-from ...transport.keys import is_key, make_key, read_public, service_keys
+from ...transport.security.keys import is_key, make_key, read_public, service_keys
 from .. import exit_codes
 from ..lists import print_list
 from ..names import read_path

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from ...core.endpoints import parse_cluster
 from ...core.errors import BadRequest, Corrupt, ForeignDatabase, LessorError
-from ...transport.descriptors import raise_limit
-from ...transport.names import why_unresolved
+from ...transport.fd_limits import raise_limit
 from ...transport.ports import AddressInUse, listen
+from ...transport.resolver import why_unresolved
 from .. import exit_codes
 from ..errors import ServerMissing, needs_server
 from ..linux import end_with_parent, share_one_arena
@@ -25,7 +25,7 @@ from ..parser import Commands, Parser
 from ..streams import end_outlets, outlets
 
 if TYPE_CHECKING:
-    from ...actors.monitor import Monitor
+    from ...actors.monitoring.monitor import Monitor
 
 SUMMARY = "Run one node of a cluster in the foreground, until SIGTERM or Ctrl-C."
 NOTES = """
@@ -192,10 +192,10 @@ def _run(options: argparse.Namespace, own_log: Log) -> int:
         own_log.say("a node needs its assertions: run Python without -O and PYTHONOPTIMIZE")
         return exit_codes.USAGE
     with needs_server("lessor serve"):
-        from ...actors.monitor import Monitor
+        from ...actors.monitoring.monitor import Monitor
+        from ...actors.monitoring.systemd import Notifier
+        from ...actors.monitoring.watchdog import Watchdog
         from ...actors.node import Node, NodeConfig
-        from ...actors.systemd import Notifier
-        from ...actors.watchdog import Watchdog
         from ...storage.failures import StorageFailed
     if options.store:
         try:

@@ -8,8 +8,8 @@ from ...client.status import ClusterStatus, NodeStatus, ask_status
 from ...core.diagnostics.conditions import Kind, first_of, why_unavailable
 from ...core.diagnostics.diagnosis import WAY_OUT
 from ...core.wire import versions
-from ...transport.guard import SHORT
-from ...transport.names import host_of, unresolved
+from ...transport.ingress.guard import SHORT
+from ...transport.resolver import host_of, unresolved
 from .. import exit_codes
 from ..options import add_endpoints, add_json, add_request_timeout
 from ..output import complain, counted, print_json, printable, short, table

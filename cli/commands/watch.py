@@ -15,7 +15,7 @@ from ...client.sync.client import Client
 from ...client.sync.watch import Watch
 from ...core.wire.events import Event
 from ...core.wire.reasons import in_words
-from ...transport.names import why_unresolved
+from ...transport.resolver import why_unresolved
 from .. import exit_codes
 from ..names import PATHS, Path, add_name, path_of, shown
 from ..options import add_endpoints, add_json, add_request_timeout, client, whole, word

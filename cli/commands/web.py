@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from ...core import limits
-from ...transport.descriptors import raise_limit
+from ...transport.fd_limits import raise_limit
 from ...transport.ports import listen, url_of
 from .. import exit_codes
 from ..errors import ServerMissing
@@ -87,7 +87,7 @@ def run(options: argparse.Namespace) -> int:
         import websockets  # noqa: F401 - uvicorn would go on without WebSocket
 
         from ...web import make_app
-        from ...web.access import read_token
+        from ...web.auth import read_token
     except ModuleNotFoundError as error:
         missing = str(error.name).partition(".")[0]
         if missing not in PACKAGES:

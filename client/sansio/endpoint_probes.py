@@ -13,8 +13,8 @@ from typing import Final
 
 from ...core.wire import versions
 from ...core.wire.requests import Announce, StatusAnswer, StatusRequest
-from ...transport.addresses import literal
 from ...transport.packets import encode_packet
+from ...transport.resolver import literal
 
 CONNECT_WAIT_MS: Final = 200
 """How long requests wait for an endpoint without a connection, after another one has responded. Counted from then, it

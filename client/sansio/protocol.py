@@ -24,7 +24,7 @@ from ...core.wire.commands import (
 )
 from ...core.wire.requests import Notice
 from ...core.wire.results import Cancelled, ClaimPhase, NotHeld, Pong, SessionOpened
-from ...transport.keys import Credentials
+from ...transport.security.keys import Credentials
 from ..clock import Anchor
 from ..errors import ClientClosed, ServiceBusy, Unavailable
 from ..refusals import SessionStolen

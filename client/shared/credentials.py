@@ -4,7 +4,7 @@ import os
 from pathlib import Path
 from typing import Any, Final
 
-from ...transport.keys import Credentials, read_client
+from ...transport.security.keys import Credentials, read_client
 from ..errors import BadRequest
 from ..plain import plain
 

@@ -6,7 +6,7 @@ from ...core.effects import Role
 from ...core.endpoints import of_role
 from ...transport import native, sockets
 from ...transport.feed import FeedSubscriber
-from ...transport.keys import Credentials
+from ...transport.security.keys import Credentials
 from ..sansio.protocol import Protocol
 from ..sansio.watch import Course
 from .caller import BaseCaller

@@ -13,13 +13,13 @@ import weakref
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from ...transport import lookups, native
+from ...transport import native, resolver
 from ..sansio.protocol import Protocol
 from ..states import Loss
 
 W = TypeVar("W")
 
-_replacing: list[Callable[[], None]] = [lookups.reset_after_fork]
+_replacing: list[Callable[[], None]] = [resolver.reset_after_fork]
 """Steps that replace locks, since a thread of the parent may have held them."""
 
 _starting_anew: "weakref.WeakKeyDictionary[Any, Callable[[Any], None]]" = weakref.WeakKeyDictionary()

@@ -9,7 +9,7 @@ import pykka
 
 import lessor
 from lessor.core.effects import Role
-from lessor.transport.own_sockets import close_ports
+from lessor.transport.ingress.inspection import close_ports
 
 from ..support.sockets import HOST, free_port
 from ..support.waiting import until
@@ -117,7 +117,7 @@ def test_a_role_that_other_code_stops_ends_the_node_with_an_error() -> None:
 def test_only_sockets_with_the_port_as_their_own_are_closed() -> None:
     program = """
         import socket, sys
-        from lessor.transport.own_sockets import close_ports
+        from lessor.transport.ingress.inspection import close_ports
         host, port = sys.argv[1], int(sys.argv[2])
         listener = socket.create_server((host, port))
         outgoing = socket.create_connection((host, port))

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 import lessor
+from lessor.actors.base import Supervisor
 from lessor.actors.gateway import GatewayShell
-from lessor.actors.shell import Supervisor
 from lessor.core import limits
 from lessor.core.gateway import FromClient
 from lessor.core.wire.codec import INT_MAX, dumps, to_list

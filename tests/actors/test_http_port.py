@@ -6,8 +6,8 @@ from contextlib import suppress
 
 import pytest
 
-from lessor.actors import http_port
-from lessor.actors.http_port import CONNECTIONS_MAX, REQUEST_BYTES_MAX, HttpPort, Page
+from lessor.actors.monitoring import http_server
+from lessor.actors.monitoring.http_server import CONNECTIONS_MAX, REQUEST_BYTES_MAX, HttpPort, Page
 from lessor.transport.ports import listen
 
 from ..support.http_client import get
@@ -74,7 +74,7 @@ def test_hanging_clients_do_not_block_others(server: HttpPort) -> None:
 
 
 def test_a_request_that_takes_too_long_is_aborted(server: HttpPort, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(http_port, "ANSWER_WITHIN_S", 0.05)
+    monkeypatch.setattr(http_server, "ANSWER_WITHIN_S", 0.05)
     with suppress(ConnectionError):  # the server may close the connection before the request arrives
         assert say(server, b"GET /page HTTP/1.1\r\n") == b""
 

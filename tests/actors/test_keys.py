@@ -21,8 +21,8 @@ from lessor.core.endpoints import of_role
 from lessor.core.wire.messages import Heartbeat
 from lessor.core.wire.requests import StatusRequest
 from lessor.transport.feed import FeedSubscriber
-from lessor.transport.keys import make_key
 from lessor.transport.packets import Sender, encode_packet, encode_peer_packet
+from lessor.transport.security.keys import make_key
 from lessor.transport.sockets import end_monitor, send, watched_dealer
 
 from ..support.keyed import Keyed, context_with, keyed

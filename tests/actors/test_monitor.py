@@ -12,8 +12,8 @@ import yaml
 
 import lessor
 from lessor.actors.expiry_timer import ExpiryTimerShell
-from lessor.actors.metrics import COUNTERS, GAUGES, REFUSED
-from lessor.actors.monitor import Monitor
+from lessor.actors.monitoring.metrics import COUNTERS, GAUGES, REFUSED
+from lessor.actors.monitoring.monitor import Monitor
 from lessor.actors.node import Node
 from lessor.core import limits
 from lessor.core.diagnostics import capacity

@@ -9,7 +9,7 @@ import zmq
 from lessor.actors.links import FOLLOW_LOST_MS, FOLLOW_MS, Links
 from lessor.core.effects import Role
 from lessor.core.endpoints import of_role
-from lessor.transport import addresses, lookups
+from lessor.transport import resolver
 from lessor.transport.sockets import Context, Socket, receive, router
 
 from ..support.sockets import encrypted, free_endpoints, make_context
@@ -43,8 +43,8 @@ def moving(monkeypatch: pytest.MonkeyPatch) -> Iterator[Moving]:
         endpoints[2] = f"tcp://{PEER}:{number}"
         links = make_links(context, endpoints, [])
         moving = Moving(context, links, number)
-        monkeypatch.setattr(lookups, "addresses_of", lambda name: moving.known.get(name, []))
-        monkeypatch.setattr(lookups, "_hosts", {})
+        monkeypatch.setattr(resolver, "addresses_of", lambda name: moving.known.get(name, []))
+        monkeypatch.setattr(resolver, "_hosts", {})
         yield moving
 
 
@@ -64,10 +64,10 @@ def test_a_peer_is_found_again_after_another_node_has_taken_its_address(moving: 
 def test_a_peer_is_found_again_though_the_resolver_gives_an_old_answer_for_a_while(
     moving: Moving, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(addresses, "DOUBT_S", 0.0)
+    monkeypatch.setattr(resolver, "DOUBT_S", 0.0)
     moving.known[PEER] = ["127.0.0.2"]
     moving.reach(moving.listen("127.0.0.2", Role.ACCEPTOR), Role.ACCEPTOR)
-    host = lookups.host(PEER)
+    host = resolver.host(PEER)
     begun = host.begun
     until(lambda: moving.links.follow() and host.found_by > begun + 1, "the old answer", every=0.002)
     moving.known[PEER] = ["127.0.0.3"]

@@ -14,7 +14,7 @@ from lessor.client.status import ask_status, transfer_leadership
 from lessor.core.effects import Role
 from lessor.core.endpoints import of_role
 from lessor.transport.feed import FeedSubscriber, topic_of, topics_within
-from lessor.transport.keys import Identity, read_client
+from lessor.transport.security.keys import Identity, read_client
 
 from ..cli.commands import Done, run_main
 from ..support.keyed import Keyed, context_with, keyed

@@ -8,8 +8,8 @@ from typing import Any
 import pykka
 import pytest
 
+from lessor.actors.base import Shell, Supervisor
 from lessor.actors.links import LocalRef
-from lessor.actors.shell import Shell, Supervisor
 from lessor.core.effects import Address, Effects, Role, Send
 from lessor.core.wire.messages import Tick
 from lessor.transport.clock import now_ms

@@ -9,10 +9,10 @@ from contextlib import closing
 
 import pytest
 
-from lessor.actors import watchdog as module
-from lessor.actors.monitor import Monitor
-from lessor.actors.systemd import Notifier
-from lessor.actors.watchdog import LOG_AFTER, ConditionLog, NodeHung, Watchdog
+from lessor.actors.monitoring import watchdog as module
+from lessor.actors.monitoring.monitor import Monitor
+from lessor.actors.monitoring.systemd import Notifier
+from lessor.actors.monitoring.watchdog import LOG_AFTER, ConditionLog, NodeHung, Watchdog
 from lessor.core.diagnostics.conditions import Kind
 from lessor.core.diagnostics.diagnosis import END_AFTER
 from lessor.core.diagnostics.health import DEAD_AFTER, START_WITHIN

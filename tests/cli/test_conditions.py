@@ -18,10 +18,10 @@ import pytest
 
 import lessor
 from lessor.actors import acceptor
-from lessor.actors.monitor import Monitor
+from lessor.actors.monitoring.monitor import Monitor
+from lessor.actors.monitoring.systemd import Notifier
+from lessor.actors.monitoring.watchdog import Watchdog
 from lessor.actors.node import Node, NodeConfig
-from lessor.actors.systemd import Notifier
-from lessor.actors.watchdog import Watchdog
 from lessor.cli import exit_codes
 from lessor.client.status import ask_status
 from lessor.core.diagnostics import capacity

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from lessor.cli import exit_codes
-from lessor.transport.keys import make_key, read_client, read_private
+from lessor.transport.security.keys import make_key, read_client, read_private
 
 from .commands import NOBODY, Run
 

@@ -14,7 +14,7 @@ from lessor.core.ballot import Ballot
 from lessor.core.endpoints import parse
 from lessor.core.wire import versions
 from lessor.core.wire.requests import StatusAnswer
-from lessor.transport.keys import make_key
+from lessor.transport.security.keys import make_key
 
 from ..support.elections import leading_ballot
 from ..support.keyed import Keyed

@@ -11,7 +11,7 @@ from lessor.cli.app import READ_ONLY
 from lessor.cli.errors import explain
 from lessor.cli.options import DEFAULT_ENDPOINTS
 from lessor.testing.local_cluster import LocalCluster
-from lessor.transport.descriptors import NoDescriptors
+from lessor.transport.fd_limits import NoDescriptors
 
 from ..support.waiting import until
 from .commands import NOBODY, Run

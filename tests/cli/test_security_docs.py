@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from lessor.client.status import ask_status
-from lessor.transport.keys import read_client, read_private
+from lessor.transport.security.keys import read_client, read_private
 
 from ..support.sockets import free_endpoints
 from ..support.tidy import ROOT

@@ -18,7 +18,7 @@ from lessor.actors.embedded import Embedded
 from lessor.client.sansio.protocol import Protocol
 from lessor.client.sync import caller
 from lessor.transport import native, sockets
-from lessor.transport.descriptors import NoDescriptors
+from lessor.transport.fd_limits import NoDescriptors
 
 from ..support.shortages import Panic, refuse_thread
 

@@ -16,7 +16,7 @@ from lessor.cli.commands.config import load
 from lessor.core import limits
 from lessor.core.diagnostics.capacity import DISK_LOW
 from lessor.core.effects import Role
-from lessor.transport.keys import KeyDirectory, read_client
+from lessor.transport.security.keys import KeyDirectory, read_client
 
 from ..support.tidy import ROOT
 

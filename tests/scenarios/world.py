@@ -1,6 +1,6 @@
 """The world of a scenario: nodes and clients in memory, a clock controlled by the script, and messages to deliver.
 
-The nodes are the production cores, in a shell that works like actors/shell.py, with the production check of packets
+The nodes are the production cores, in a shell that works like actors/base.py, with the production check of packets
 from other nodes (actors/links.py). The clients are the production protocol. Messages within a node arrive at once.
 Nothing is random: node n of a cluster always draws 0.3 × (n − 1).
 """

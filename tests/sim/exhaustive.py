@@ -1,7 +1,7 @@
 """Exhaustive exploration of small worlds: every order of delivery, every loss and crash, over the production cores.
 
 A world is three nodes. Each has the production proposer, acceptor and learner in a shell that works like
-actors/shell.py: step, commit, send. Within the budgets of a world (elections, crashes, timers, submissions, slots)
+actors/base.py: step, commit, send. Within the budgets of a world (elections, crashes, timers, submissions, slots)
 the explorer visits each state that any schedule can reach, breadth first, so the first broken promise comes with the
 a shortest trace.
 

@@ -1,4 +1,4 @@
-"""A simulated node: the production cores in shells that do what actors/shell.py does, on a simulated disk and clock.
+"""A simulated node: the production cores in shells that do what actors/base.py does, on a simulated disk and clock.
 
 Each role steps all arrived messages, then a Tick, then commits once and sends when the commit is done. In between,
 a node may crash or stall, as a real process may, and a role may be held up between any two of its sends.

@@ -18,10 +18,10 @@ import pykka
 import zmq
 from pykka.messages import ProxyCall
 
+from lessor.actors.base import Shell
 from lessor.actors.inbox import NEVER
 from lessor.actors.node import Node as ProductionNode
 from lessor.actors.node import NodeConfig
-from lessor.actors.shell import Shell
 from lessor.core.effects import Address, Connection, Direct, Role, Send
 from lessor.core.errors import ForeignDatabase, Malformed
 from lessor.core.gateway import FromClient

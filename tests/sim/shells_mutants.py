@@ -6,11 +6,11 @@ from typing import Any
 from unittest import mock
 
 from lessor.actors.acceptor import AcceptorShell
+from lessor.actors.base import Shell
 from lessor.actors.inbox import Batch, Inbox
 from lessor.actors.learner import LearnerShell
 from lessor.actors.links import Links
 from lessor.actors.proposer import ProposerShell
-from lessor.actors.shell import Shell
 from lessor.core.ballot import NO_BALLOT
 from lessor.core.effects import Effects, Send
 from lessor.core.paxos.admission import Admission

@@ -23,8 +23,8 @@ import zmq
 
 from lessor.actors import learner as learner_module
 from lessor.actors import node as node_module
+from lessor.actors.base import Shell
 from lessor.actors.inbox import Envelope, Inbox, Reader
-from lessor.actors.shell import Shell
 from lessor.core.effects import Role
 from lessor.core.endpoints import parse
 from lessor.storage import directory as directory_module

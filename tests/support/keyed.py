@@ -8,7 +8,7 @@ import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.client.status import ask_status
 from lessor.core.wire import versions
-from lessor.transport.keys import make_key, read_client
+from lessor.transport.security.keys import make_key, read_client
 from lessor.transport.sockets import Context, make_context
 
 from .sockets import free_endpoints

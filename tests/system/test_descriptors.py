@@ -12,7 +12,7 @@ import pytest
 import zmq
 
 import lessor
-from lessor.transport.descriptors import raise_limit
+from lessor.transport.fd_limits import raise_limit
 from lessor.transport.sockets import Dealer, dealer
 
 from ..cli.commands import Done, finish, read_until, run_process

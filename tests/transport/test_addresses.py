@@ -8,9 +8,9 @@ import pytest
 import zmq
 
 from lessor.core.wire.events import Event
-from lessor.transport import addresses, lookups
-from lessor.transport.addresses import TIMEOUT_S, TIMEOUT_S_MAX, Addresses, literal, look_up, plain
+from lessor.transport import resolver
 from lessor.transport.feed import FeedPublisher, FeedSubscriber
+from lessor.transport.resolver import TIMEOUT_S, TIMEOUT_S_MAX, Addresses, literal, look_up, plain
 from lessor.transport.sockets import Context, Dealer, dealer, receive, router, send, watched_dealer
 
 from ..support.shortages import refuse_thread
@@ -31,8 +31,8 @@ def hosts(monkeypatch: pytest.MonkeyPatch) -> Hosts:
             raise kernel.gaierror(kernel.EAI_NONAME, "no such name")
         return [entry for address in known[host] for entry in resolve(address, port, **options)]
 
-    monkeypatch.setattr(lookups, "getaddrinfo", found)
-    monkeypatch.setattr(lookups, "_hosts", {})
+    monkeypatch.setattr(resolver, "getaddrinfo", found)
+    monkeypatch.setattr(resolver, "_hosts", {})
     return known
 
 
@@ -136,7 +136,7 @@ def test_a_lookup_whose_answer_is_lost_holds_up_nothing(
 ) -> None:
     """A resolver waits about five seconds for an answer that was lost."""
     hosts["node1.invalid"] = ["127.0.0.1"]
-    asked, test_ends, resolve = Signal(), Signal(), lookups.getaddrinfo
+    asked, test_ends, resolve = Signal(), Signal(), resolver.getaddrinfo
 
     def lose_the_first(*question: object, **options: object) -> list[object]:
         if not asked.is_set():
@@ -144,7 +144,7 @@ def test_a_lookup_whose_answer_is_lost_holds_up_nothing(
             test_ends.wait()
         return resolve(*question, **options)
 
-    monkeypatch.setattr(lookups, "getaddrinfo", lose_the_first)
+    monkeypatch.setattr(resolver, "getaddrinfo", lose_the_first)
     try:
         number = free_port()
         reach(context, f"tcp://node1.invalid:{number}", f"tcp://127.0.0.1:{number}")
@@ -196,7 +196,7 @@ def test_a_silent_feed_stays_connected(context: Context, hosts: Hosts, monkeypat
     number = free_port()
     hosts["node1.invalid"] = ["127.0.0.1", "127.0.0.2"]
     now = 100.0
-    monkeypatch.setattr(addresses, "monotonic", lambda: now)
+    monkeypatch.setattr(resolver, "monotonic", lambda: now)
     reader = FeedSubscriber(context, f"tcp://node1.invalid:{number}")
     for revision in (1, 2):
         with make_context() as of_the_node:  # the end of this context frees the port
@@ -213,7 +213,7 @@ def test_feeds_whose_names_exchange_their_addresses_are_both_heard(
     context: Context, hosts: Hosts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """ZeroMQ connects to the former addresses by itself."""
-    monkeypatch.setattr(addresses, "DOUBT_S", 0.0)
+    monkeypatch.setattr(resolver, "DOUBT_S", 0.0)
     number = free_port()
     publishers = [FeedPublisher(context, f"tcp://127.0.0.{node}:{number}") for node in (2, 3)]
     hosts.update({"node2.invalid": ["127.0.0.2"], "node3.invalid": ["127.0.0.3"]})
@@ -231,7 +231,7 @@ def test_feeds_whose_names_exchange_their_addresses_are_both_heard(
 def test_a_feed_is_left_whose_address_now_belongs_to_another_node(
     context: Context, hosts: Hosts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(addresses, "DOUBT_S", 0.0)
+    monkeypatch.setattr(resolver, "DOUBT_S", 0.0)
     number = free_port()
     hosts["node1.invalid"] = ["127.0.0.2"]
     another = FeedPublisher(context, f"tcp://127.0.0.2:{number}")
@@ -264,8 +264,8 @@ class Tried:
         self.now = 100.0
         self.found = list(found)
         self.begun = self.found_by = 0
-        monkeypatch.setattr(addresses, "monotonic", lambda: self.now)
-        monkeypatch.setattr(addresses, "host", lambda _: self)
+        monkeypatch.setattr(resolver, "monotonic", lambda: self.now)
+        monkeypatch.setattr(resolver, "host", lambda _: self)
         self.connection = Addresses("tcp://name:1")
 
     def look_up(self) -> None:
@@ -274,7 +274,7 @@ class Tried:
     def addresses(self) -> list[str]:
         return self.found
 
-    first_addresses = addresses
+    first_addresses = resolver
 
     def answer(self, *found: str) -> str | None:
         """Let the resolver answer the latest question; return where the connection goes from a place that answers."""
@@ -331,7 +331,7 @@ def test_a_connected_name_is_looked_up_after_each_connection_and_regularly(monke
         assert tried.answer("10.0.0.1") is None
         assert tried.begun == begun + 1
         assert tried.answer("10.0.0.2") is None, "nobody asked again"
-        tried.now += addresses.DOUBT_S
+        tried.now += resolver.DOUBT_S
         assert tried.answer("10.0.0.1") is None
         assert tried.begun == begun + 2
 
@@ -351,7 +351,7 @@ def test_a_moved_connection_is_left_in_peace_for_a_while(monkeypatch: pytest.Mon
     assert tried.answer("10.0.0.2") == "tcp://10.0.0.2:1"
     assert tried.connection.unreached() is None, "it is not connected yet"
     tried.connection.connected()
-    tried.now += addresses.DOUBT_MOVED_S - 1
+    tried.now += resolver.DOUBT_MOVED_S - 1
     assert tried.answer("10.0.0.3") is None
     tried.now += 1
     assert tried.answer("10.0.0.1") == "tcp://10.0.0.1:1"
@@ -366,11 +366,11 @@ def test_the_addresses_of_a_moved_host_are_tried_quickly(monkeypatch: pytest.Mon
 def test_a_lookup_without_a_thread_is_tried_again(hosts: Hosts, monkeypatch: pytest.MonkeyPatch) -> None:
     """A container may be allowed few threads."""
     hosts["node1.invalid"] = ["127.0.0.2"]
-    monkeypatch.setattr(lookups, "EVERY_S", 0.0)
-    host = lookups.host("node1.invalid")
+    monkeypatch.setattr(resolver, "EVERY_S", 0.0)
+    host = resolver.host("node1.invalid")
     with monkeypatch.context() as short:
-        short.setattr(lookups.native, "start_thread", refuse_thread)
-        for _ in range(lookups.AT_ONCE_MAX + 1):
+        short.setattr(resolver.native, "start_thread", refuse_thread)
+        for _ in range(resolver.AT_ONCE_MAX + 1):
             assert host.addresses() == []
     assert until(host.addresses, "the addresses") == ["127.0.0.2"]
 

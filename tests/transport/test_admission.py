@@ -12,9 +12,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from lessor.transport import admission
-from lessor.transport.admission import Admission
-from lessor.transport.descriptors import NoDescriptors, limit, lowest_free, need, raise_limit
+from lessor.transport.fd_limits import NoDescriptors, limit, lowest_free, need, raise_limit
+from lessor.transport.ingress import admission
+from lessor.transport.ingress.admission import Admission
 from lessor.transport.sockets import Context
 
 from ..support.sockets import HOST, zmtp_frame
@@ -136,7 +136,7 @@ def test_temporary_connections_are_closed_sooner_while_no_descriptor_is_free(
 def in_a_process(lines: str, soft: int, hard: int) -> str:
     """Run these lines of Python in a process with this limit of descriptors, and return their output."""
     begin = f"import resource; resource.setrlimit(resource.RLIMIT_NOFILE, ({soft}, {hard}))\n"
-    begin += "from lessor.transport.descriptors import *\nfrom lessor.transport import sockets\n"
+    begin += "from lessor.transport.fd_limits import *\nfrom lessor.transport import sockets\n"
     return subprocess.check_output([sys.executable, "-c", begin + lines], text=True, timeout=120).strip()
 
 

@@ -8,7 +8,7 @@ import pytest
 import zmq
 
 from lessor.transport import sockets
-from lessor.transport.own_sockets import connections_at
+from lessor.transport.ingress.inspection import connections_at
 from lessor.transport.sockets import Context, dealer, watched_dealer
 
 from ..support.sockets import HOST

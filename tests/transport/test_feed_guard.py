@@ -5,8 +5,8 @@ import threading
 import pytest
 
 from lessor.core import limits
-from lessor.transport.feed_guard import FeedGuard
-from lessor.transport.guard import Guard
+from lessor.transport.ingress.feed_guard import FeedGuard
+from lessor.transport.ingress.guard import Guard
 from lessor.transport.sockets import Context, publisher
 
 from ..support.sockets import RawPeer, zmtp_frame

@@ -15,11 +15,11 @@ from pathlib import Path
 import pytest
 
 from lessor.core import limits
-from lessor.transport import guard as guard_module
-from lessor.transport.guard import CHECK_MS, CHECK_SUSPECT_MS, Guard
-from lessor.transport.own_sockets import connections_at
+from lessor.transport.ingress import guard as guard_module
+from lessor.transport.ingress.guard import CHECK_MS, CHECK_SUSPECT_MS, Guard
+from lessor.transport.ingress.inspection import connections_at
+from lessor.transport.ingress.watchdog import Unattended
 from lessor.transport.sockets import Context, Socket, publisher, router, send
-from lessor.transport.unattended import Unattended
 
 from ..support.sockets import RawPeer, free_port, zmtp_frame
 from ..support.waiting import until

@@ -11,7 +11,7 @@ import pytest
 import zmq
 
 from lessor.core.errors import BadRequest
-from lessor.transport.keys import Identity, KeyDirectory, make_key, read_client, read_private
+from lessor.transport.security.keys import Identity, KeyDirectory, make_key, read_client, read_private
 
 
 @pytest.fixture

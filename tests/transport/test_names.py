@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from lessor.transport import lookups
-from lessor.transport.names import unresolved, why_unresolved
+from lessor.transport import resolver
+from lessor.transport.resolver import unresolved, why_unresolved
 
 KNOWN = {"h1", "127.0.0.1", "::1"}
 
@@ -28,7 +28,7 @@ def stuck(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[str]]:
             return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("192.0.2.1", 0))]
         raise socket.gaierror(socket.EAI_NONAME, "unknown")
 
-    monkeypatch.setattr(lookups, "getaddrinfo", look_up)
+    monkeypatch.setattr(resolver, "getaddrinfo", look_up)
     yield asked
     end.set()
 

@@ -10,7 +10,7 @@ import zmq
 
 from lessor.core import limits
 from lessor.transport import sockets
-from lessor.transport.descriptors import NoDescriptors
+from lessor.transport.fd_limits import NoDescriptors
 from lessor.transport.sockets import (
     Context,
     Socket,

@@ -14,7 +14,7 @@ from websockets.exceptions import InvalidStatus
 from lessor.core import limits
 from lessor.core.errors import BadRequest
 from lessor.web import make_app
-from lessor.web.access import VARIABLE, Access, checked_token, read_token
+from lessor.web.auth import VARIABLE, Access, checked_token, read_token
 
 from .browser import CHROMIUM, browsing
 from .conftest import Web, serving
@@ -120,7 +120,7 @@ def test_wrong_tokens_are_counted_and_logged_now_and_then(
     service: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     wrong = {"Authorization": "Bearer wr0ng-token-of-the-tests"}
-    monkeypatch.setattr("lessor.web.access.WARNING_EVERY_S", 3_600.0)
+    monkeypatch.setattr("lessor.web.auth.WARNING_EVERY_S", 3_600.0)
     with caplog.at_level(logging.WARNING, "lessor.web.access"), serving(service, access_token=TOKEN) as web:
         assert web.ask("GET", "/api/leases")[0] == 401  # none is not a wrong one
         assert web.ask("GET", "/api/leases", headers=BEARER)[0] == 200
@@ -129,7 +129,7 @@ def test_wrong_tokens_are_counted_and_logged_now_and_then(
         assert web.ask("POST", "/login", {"token": "wr0ng-token-of-the-tests"})[0] == 401
         with pytest.raises(InvalidStatus), web.socket(additional_headers=wrong):
             pass
-        monkeypatch.setattr("lessor.web.access.WARNING_EVERY_S", 0.0)
+        monkeypatch.setattr("lessor.web.auth.WARNING_EVERY_S", 0.0)
         assert web.ask("GET", "/api/leases", headers=wrong)[0] == 401
     assert caplog.messages == [
         "127.0.0.1 sent a wrong access token; wrong ones since the start: 1",

@@ -8,7 +8,7 @@ from starlette.datastructures import Headers
 from websockets.exceptions import InvalidStatus
 
 from lessor.core.errors import BadRequest
-from lessor.web.guard import Guard, checked_origin
+from lessor.web.csrf import Guard, checked_origin
 
 from .conftest import Web
 

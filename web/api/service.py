@@ -20,8 +20,8 @@ from ...core.errors import BadRequest
 from ...core.wire.commands import DEFAULT_NAMESPACE
 from ..clients import Clients
 from ..errors import error_response
+from .cache import Fresh
 from .events import Streams
-from .fresh import Fresh
 from .idempotency import GrantEnded, KeyReused, KeyStore, key_of
 from .openapi import description
 from .requests import TooLarge, acquire_of, body_of, number_of, parameter_of, place_of, text_of, token_of, whole_of

@@ -20,7 +20,7 @@ from ...core import limits
 from ...core.errors import BadRequest
 from ...core.wire.resources import Resource, shown
 from .messages import ACQUIRED, ENQUEUED, LOCK, READY, RELEASE, read_request, response
-from .places import Places
+from .positions import Places
 
 PROTOCOL_ERROR: Final = 3000
 """The code with which a connection is closed after an error. Its text has been sent before."""

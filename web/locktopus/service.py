@@ -17,9 +17,9 @@ from ...client.views import LeaseView
 from ...core import limits
 from ...core.errors import BadRequest
 from ..clients import Clients
-from ..guard import refuse
+from ..csrf import refuse
 from .connection import Connection, checked_abandon_timeout
-from .places import Places
+from .positions import Places
 
 REQUIRED = "URL parameter 'namespace' is required"
 

@@ -4,7 +4,7 @@ from ....client.status import UNREACHED, NodeStatus
 from ....core.diagnostics.conditions import FAULT, WARNING, Kind
 from ....core.effects import Role
 from ....core.endpoints import parse
-from ....transport.names import host_of
+from ....transport.resolver import host_of
 from ...output import counted
 from .model import GOOD, Cluster, Finding, names
 

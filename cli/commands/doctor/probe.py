@@ -11,7 +11,7 @@ from ....core.endpoints import of_role
 from ....transport import sockets
 from ....transport.clock import awake_ns
 from ....transport.feed import FeedSubscriber
-from ....transport.names import unresolved
+from ....transport.resolver import unresolved
 from .model import Seen
 
 BETWEEN_S: Final = 1.0

@@ -3,7 +3,7 @@
 import logging
 import socket
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("lessor.actors.systemd")
 
 
 class Notifier:

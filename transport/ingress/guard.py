@@ -24,12 +24,12 @@ from typing import Any, Protocol, cast
 
 import zmq
 
-from ..core import limits
+from ...core import limits
+from ..security.handshakes import CRYPTOGRAPHIC, MISMATCH
+from ..security.keys import Identity
+from ..sockets import Port, Socket, arriving, end_monitor, monitor_port, read_events, read_rest, readable
 from .admission import Admission
-from .handshakes import CRYPTOGRAPHIC, MISMATCH
-from .keys import Identity
-from .own_sockets import connections_at
-from .sockets import Port, Socket, arriving, end_monitor, monitor_port, read_events, read_rest, readable
+from .inspection import connections_at
 
 if sys.platform == "linux":
     import fcntl

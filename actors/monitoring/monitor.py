@@ -5,16 +5,16 @@ from collections.abc import Callable, Sequence
 from http import HTTPStatus
 from typing import Any
 
-from ..core.diagnostics.conditions import prevents_readiness
-from ..core.diagnostics.diagnosis import Vitals, starting, unresponsive
-from ..core.diagnostics.health import DEAD_AFTER, Health, Standing
-from ..core.effects import Role
-from ..core.wire.requests import Condition
-from .gateway import GatewayShell
-from .http_port import HttpPort, Page
+from ...core.diagnostics.conditions import prevents_readiness
+from ...core.diagnostics.diagnosis import Vitals, starting, unresponsive
+from ...core.diagnostics.health import DEAD_AFTER, Health, Standing
+from ...core.effects import Role
+from ...core.wire.requests import Condition
+from ..base import Shell
+from ..gateway import GatewayShell
+from ..node import Node
+from .http_server import HttpPort, Page
 from .metrics import KIND, Metrics
-from .node import Node
-from .shell import Shell
 
 
 class Monitor:

@@ -7,9 +7,9 @@ run, and other nodes go on sending.
 import sys
 from typing import Final
 
-from ..core import limits
+from ...core import limits
 from .guard import Guard, bytes_received
-from .own_sockets import connections_at
+from .inspection import connections_at
 
 LOOK_MS: Final = 1_000
 """How often the guards are looked at. Each of them runs more often while its port is read."""

@@ -10,7 +10,7 @@ from typing import Final
 
 import zmq
 
-from . import native
+from .. import native
 from .keys import Credentials
 
 GREETING_S: Final = 2.0

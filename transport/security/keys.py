@@ -23,11 +23,11 @@ from typing import Final
 import zmq
 from zmq.utils import z85
 
-from ..core import limits
-from ..core.errors import BadRequest
-from ..core.value import frozen
-from ..core.wire.access import AccessRule, Grant
-from ..core.wire.validation import KEY_NAME as NAME
+from ...core import limits
+from ...core.errors import BadRequest
+from ...core.value import frozen
+from ...core.wire.access import AccessRule, Grant
+from ...core.wire.validation import KEY_NAME as NAME
 
 SERVICE: Final = "service"
 CLIENT: Final = "client"
@@ -43,7 +43,7 @@ FILE_BYTES_MAX: Final = 64 * 1024
 SETTLED_NS: Final = 2_000_000_000
 """A file that changed more recently is read every time: a second change might not show in its coarse time stamps."""
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("lessor.transport.keys")
 
 
 @frozen

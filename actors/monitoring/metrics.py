@@ -12,13 +12,13 @@ from prometheus_client import CollectorRegistry, ProcessCollector, generate_late
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from ..core.diagnostics.conditions import Kind, prevents_readiness
-from ..core.effects import Role
-from ..core.histogram import Histogram
-from ..core.paxos.learner import Summary
-from ..core.state.statistics import Tally
-from ..core.wire.requests import Condition
-from .links import NodeCounters
+from ...core.diagnostics.conditions import Kind, prevents_readiness
+from ...core.effects import Role
+from ...core.histogram import Histogram
+from ...core.paxos.learner import Summary
+from ...core.state.statistics import Tally
+from ...core.wire.requests import Condition
+from ..links import NodeCounters
 
 KIND: Final = "text/plain; version=0.0.4; charset=utf-8"
 """The text format that every version of Prometheus reads. Names and labels here need nothing of later ones."""

@@ -15,13 +15,13 @@ from ..core.effects import Effects, Send
 from ..core.errors import InvariantBroken
 from ..core.wire.messages import Tick
 from ..transport.clock import now_ms
-from ..transport.guard import Guard
+from ..transport.ingress.guard import Guard
 from ..transport.sockets import Socket
 from .inbox import Batch, Inbox, TurnEnded
 from .links import Links
 from .loop import Loop
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("lessor.actors.shell")
 
 
 class Core(Protocol):

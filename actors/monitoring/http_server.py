@@ -12,7 +12,7 @@ from contextlib import suppress
 from http import HTTPStatus
 from typing import Final, NamedTuple, Self
 
-from ..transport.ports import url_of
+from ...transport.ports import url_of
 
 CONNECTIONS_MAX: Final = 32
 """Beyond these, the oldest connection is closed for a new one: a check of the node's health must always get through."""
@@ -26,7 +26,7 @@ REQUEST_BYTES_MAX: Final = 16_384
 TEXT: Final = "text/plain; charset=utf-8"
 METHODS: Final = ("GET", "HEAD")
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("lessor.actors.http_port")
 
 
 class Page(NamedTuple):

@@ -5,10 +5,10 @@ import threading
 from collections.abc import Callable, Sequence
 from typing import Final, Self
 
-from ..core.diagnostics.diagnosis import END_AFTER, starting
-from ..core.diagnostics.health import DEAD_AFTER, START_WITHIN
-from ..core.errors import LessorError
-from ..core.wire.requests import Condition
+from ...core.diagnostics.diagnosis import END_AFTER, starting
+from ...core.diagnostics.health import DEAD_AFTER, START_WITHIN
+from ...core.errors import LessorError
+from ...core.wire.requests import Condition
 from .monitor import Monitor
 from .systemd import Notifier
 
@@ -18,7 +18,7 @@ CHECK_EVERY_S: Final = 1.0
 LOG_AFTER: Final = 5
 """A condition is logged once it has held at this many checks in a row. Every start and election has some briefly."""
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("lessor.actors.watchdog")
 
 
 class NodeHung(LessorError):

@@ -20,10 +20,10 @@ from starlette.websockets import WebSocket
 
 from ..core import limits
 from ..core.errors import BadRequest
-from ..transport.keys import check_mode
+from ..transport.security.keys import check_mode
 from .api.requests import body_of, text_of
+from .csrf import refuse
 from .errors import error_response
-from .guard import refuse
 
 log = logging.getLogger("lessor.web.access")
 

@@ -15,8 +15,8 @@ from socket import AF_INET, SOCK_STREAM, SOL_SOCKET
 from socket import socket as KernelSocket  # noqa: N812 - it is a class, and `Socket` is ZeroMQ's
 from typing import Final
 
-from ..core import limits
-from .descriptors import limit, lowest_free
+from ...core import limits
+from ..fd_limits import limit, lowest_free
 
 TEMPORARY_S: Final = 0.5
 """How long a temporary connection may last."""
@@ -36,7 +36,7 @@ SO_DETACH_FILTER: Final = 27
 DROP_ALL: Final = struct.pack("HBBI", 0x06, 0, 0, 0)
 """A program for the kernel's packet filter that drops everything: its one instruction returns that 0 bytes are kept."""
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("lessor.transport.admission")
 
 
 class Admission:

@@ -11,10 +11,10 @@ from typing import Final
 
 import zmq
 
-from ..core import limits
+from ...core import limits
+from ..sockets import Port
+from ..waker import make_waker
 from .guard import Counters, Guard
-from .sockets import Port
-from .waker import make_waker
 
 PAUSE_S: Final = 0.001
 """Shortest time between two checks. Everything that a fast sender sends in this time is kept in memory."""

@@ -1,0 +1,1 @@
+"""Limits on the connections and bytes that the ports of a node accept."""

@@ -1,0 +1,1 @@
+"""CURVE keys, authentication, and the diagnosis of failed handshakes."""
