@@ -18,8 +18,7 @@ from oslo_utils import netutils
 from tooz import coordination, locking, utils
 
 from ..client.durations import milliseconds
-from ..client.errors import AcquireTimeout, LessorError, Unavailable
-from ..client.refusals import NotHeldError
+from ..client.errors import AcquireTimeout, LessorError, NotHeldError, Unavailable
 from ..client.resources import read, write
 from ..client.shared.recipes import GroupNotEmpty, Member, MemberExists, NoSuchGroup
 from ..client.states import Loss

@@ -4,14 +4,15 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final
 
-from ..client.errors import KeyRefused, Unavailable
-from ..client.refusals import (
+from ..client.errors import (
+    KeyRefused,
     LimitDiffers,
     NamespaceExists,
     NoSuchNamespace,
     NoSuchSemaphore,
     NotCovered,
     SemaphoreExists,
+    Unavailable,
 )
 from ..client.status import ask_status
 from ..core.diagnostics.conditions import Kind, why_unavailable

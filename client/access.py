@@ -7,10 +7,10 @@ from ..core.errors import BadRequest
 from ..core.value import frozen
 from ..core.wire.access import AS_BEFORE, EVERYWHERE, Allow, Grant, KeyInfo, ListKeys, Quota, Revoke, Right
 from ..core.wire.results import Done
+from .errors import refused
 from .holders import Steps
 from .operations import Ask
 from .plain import plain
-from .refusals import refused
 from .resources import Name, path_of
 
 

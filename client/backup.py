@@ -9,9 +9,8 @@ from ..core.wire import versions
 from ..core.wire.requests import Announce, BackupChunk, FetchBackup, Rejected, StatusAnswer, StatusRequest
 from ..transport import sockets
 from ..transport.packets import decode_packet, encode_packet
-from .errors import Unavailable
-from .refusals import NotAllowed
-from .sansio.cluster_identity import UNKNOWN_KIND
+from .errors import NotAllowed, Unavailable
+from .sansio.cluster import UNKNOWN_KIND
 from .shared.credentials import credentials_of
 from .status import ask_status
 from .sync.client import Client

@@ -13,8 +13,7 @@ from ..core.wire.commands import Claim, Describe, Operation, Release, Renew
 from ..core.wire.resources import Mode, Resource
 from ..core.wire.results import ClaimInfo, ClaimPage, ClaimStatus, Denied, NotHeld, Renewed
 from ..core.wire.validation import check_holder
-from .errors import ServiceBusy
-from .refusals import NotHeldError, Refused, refused
+from .errors import NotHeldError, Refused, ServiceBusy, refused
 
 TRIES: Final = 5
 """How often to try again when the lease changed between the lookup and the operation."""

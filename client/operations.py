@@ -45,8 +45,8 @@ from ..core.wire.events import Event
 from ..core.wire.results import Done, EventPage, NamespaceInfo, PinInfo, RegisterInfo, SemaphoreInfo, SessionInfo
 from ..core.wire.validation import check, check_flag, check_part
 from .durations import Duration, milliseconds, ttl_milliseconds
+from .errors import refused
 from .plain import plain
-from .refusals import refused
 from .resources import Name, path_of
 
 T = TypeVar("T")

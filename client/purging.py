@@ -2,8 +2,8 @@
 
 from ..core.wire.commands import ANY_VERSION, PurgeRegisters
 from ..core.wire.results import Purged
+from .errors import refused
 from .holders import Steps
-from .refusals import refused
 
 
 def purge_registers(namespace: str, path: tuple[str, ...], *, below: bool, version: int | None) -> Steps[int]:

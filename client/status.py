@@ -25,7 +25,7 @@ from ..core.wire.requests import (
 from ..transport import sockets
 from ..transport.clock import awake_ns
 from ..transport.packets import decode_packet, encode_packet
-from .sansio.cluster_identity import UNKNOWN_KIND
+from .sansio.cluster import UNKNOWN_KIND
 from .shared.credentials import credentials_of
 
 Question = StatusRequest | TransferLeadership | ChangeMember | InitCluster

@@ -24,9 +24,9 @@ AWAITED, BLOCKING = ROOT / "client" / "aio", ROOT / "client" / "sync"
 
 BY_HAND = {
     "__init__.py",
-    "caller.py",
+    "connection.py",
     "engine.py",
-    "flow.py",
+    "task_id.py",
     "loop.py",
     "scope.py",
     "watch.py",

@@ -4,8 +4,7 @@ import argparse
 import sys
 from typing import Any
 
-from ...client.errors import Unavailable
-from ...client.refusals import NotHeldError
+from ...client.errors import NotHeldError, Unavailable
 from ...client.sync.client import Client
 from ...client.views import LeaseView
 from .. import exit_codes

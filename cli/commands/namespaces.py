@@ -4,8 +4,8 @@ import argparse
 from dataclasses import asdict
 from typing import Any
 
+from ...client.errors import NamespaceInUse
 from ...client.operations import Namespace
-from ...client.refusals import NamespaceInUse
 from .. import exit_codes
 from ..lists import print_list
 from ..options import add_endpoints, add_group, add_json, add_request_timeout, client, command_of, duration, whole

@@ -4,7 +4,7 @@ import argparse
 import sys
 from collections.abc import Callable
 
-from ...client.refusals import NotHeldError, VersionConflict
+from ...client.errors import NotHeldError, VersionConflict
 from .. import exit_codes
 from ..lists import print_list
 from ..names import PATHS, add_name, called, path_fields, path_of, shown

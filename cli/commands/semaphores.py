@@ -3,8 +3,8 @@
 import argparse
 from typing import Any
 
+from ...client.errors import SemaphoreInUse
 from ...client.operations import Semaphore
-from ...client.refusals import SemaphoreInUse
 from .. import exit_codes
 from ..claims import claims_at
 from ..lists import print_list

@@ -3,7 +3,7 @@
 import argparse
 from typing import Any
 
-from ...client.refusals import NotAllowed
+from ...client.errors import NotAllowed
 from ...client.sync.client import Client
 from ...client.views import Description, Lapse, LeaseView
 from ...core.wire.resources import Mode

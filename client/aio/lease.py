@@ -17,9 +17,9 @@ from ..plain import plain
 from ..resources import Name
 from ..shared.client import renewal_milliseconds
 from ..shared.lease import BaseLease
-from ..shared.pickling import LEASE, OfOneProcess
+from ..shared.process import LEASE, OfOneProcess
 from ..states import LeaseState
-from .caller import Caller
+from .connection import Caller
 
 OnLost = Callable[["Lease"], object] | Literal["terminate", "kill"]
 """What is done when a lease is lost: a call, by the event loop; or SIGTERM or SIGKILL to this process."""

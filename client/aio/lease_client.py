@@ -12,9 +12,8 @@ from ...core.wire.results import FREE, Denied, Released
 from ...core.wire.validation import check_flag
 from ..clock import now_ms
 from ..durations import Duration, milliseconds, ttl_milliseconds
-from ..errors import AcquireTimeout
+from ..errors import AcquireTimeout, refused
 from ..operations import Ask, T
-from ..refusals import refused
 from ..resources import Name, Want, all_resources, path_of, read, resources_of, write
 from ..sansio.records import LeaseRecord, Terms
 from ..sansio.renew_many import renew_many
@@ -26,13 +25,13 @@ from ..shared.waiting import Wait
 from ..states import LeaseState
 from ..ticket import Ticket
 from ..ticket import read as read_ticket_text
-from .caller import Caller
-from .flow import flow_number
+from .admin import Model
+from .connection import Caller
 from .lease import Lease, OnLost
 from .lock import Lock
 from .loop import running_loop  # asyncio only
-from .model import Model
 from .queries import Queries
+from .task_id import flow_number
 from .watch import Watches
 
 

@@ -14,13 +14,13 @@ from ..errors import AcquireTimeout, BadRequest, ClientClosed, LockMisused, Serv
 from ..shared.client import patience, shown
 from ..shared.functions import check_decorated, finished
 from ..shared.lease import gone
-from ..shared.pickling import LOCK, OfOneProcess
+from ..shared.process import LOCK, OfOneProcess
 from ..shared.waiting import Wait
 from ..shared.with_statement import Place, With, entering, for_each_with
-from .caller import Caller
-from .flow import flow_number
+from .connection import Caller
 from .lease import Lease
 from .scope import Scope
+from .task_id import flow_number
 
 log = logging.getLogger("lessor.client.lock")
 

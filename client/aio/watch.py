@@ -15,8 +15,8 @@ from ..errors import ClientClosed, ServiceBusy, Unavailable
 from ..resources import Name
 from ..sansio.watch import READ_S, RETRY_S, Course, Told
 from ..shared.feed import Feed
-from ..shared.fork import check_fork, finalize, leave_to_parent, start_anew_after_fork
-from .caller import Caller
+from ..shared.process import check_fork, finalize, leave_to_parent, start_anew_after_fork
+from .connection import Caller
 from .loop import Readers, running_loop
 
 

@@ -26,19 +26,17 @@ from ...core.wire.requests import Notice
 from ...core.wire.results import Cancelled, ClaimPhase, NotHeld, Pong, SessionOpened
 from ...transport.security.keys import Credentials
 from ..clock import Anchor
-from ..errors import ClientClosed, ServiceBusy, Unavailable
-from ..refusals import SessionStolen
+from ..errors import ClientClosed, ServiceBusy, SessionStolen, Unavailable
 from ..states import Loss
 from .acquire import CLOSED, WITHDRAW_GRACE_MS, Acquires
 from .acquire import Hooks as AcquireHooks
-from .cluster_identity import Verdict
+from .cluster import Verdict
 from .ending import Ends
 from .held_leases import NOT_HELD, Leases
 from .records import Acquire, LeaseRecord, LeaseState, Terms
 from .replaced_cluster import is_asked_again, outcome
 from .requests import Call, Calls, Hooks, Packet
-from .session_keepalive import Pings, Session
-from .takeover import Attaching, Heritage, Recovery, SessionTicket, parted
+from .session import Attaching, Heritage, Pings, Recovery, Session, SessionTicket, parted
 
 __all__ = ["NOT_HELD", "WITHDRAW_GRACE_MS", "Acquire", "LeaseRecord", "LeaseState", "Protocol", "Terms"]
 

@@ -13,7 +13,7 @@ from ..errors import LeaseLost
 from ..ticket import Ticket
 from .protocol import Protocol
 from .records import LeaseRecord, Terms
-from .takeover import record_of
+from .session import record_of
 
 
 class Resuming:

@@ -21,12 +21,12 @@ from ..plain import plain
 from ..resources import Want, resources_of
 from ..sansio.protocol import Protocol
 from ..sansio.records import Terms
-from ..sansio.takeover import read_session
+from ..sansio.session import read_session
 from ..views import LeaseView, lease_view
-from .caller import BaseCaller
+from .connection import BaseCaller
 from .credentials import credentials_of
 from .notify import check_on_lost
-from .pickling import CLIENT, OfOneProcess
+from .process import CLIENT, OfOneProcess
 
 ENDPOINTS: Final = "LESSOR_ENDPOINTS"
 """The environment variable that says where the nodes are."""

@@ -9,8 +9,8 @@ from ...transport.feed import FeedSubscriber
 from ...transport.security.keys import Credentials
 from ..sansio.protocol import Protocol
 from ..sansio.watch import Course
-from .caller import BaseCaller
-from .fork import replace_after_fork
+from .connection import BaseCaller
+from .process import replace_after_fork
 
 
 class _Shared:

@@ -20,7 +20,7 @@ import zmq
 
 from ...transport import native
 from ..errors import LessorError
-from .fork import check_fork
+from .process import check_fork
 
 POLL_S_MIN: Final = 0.0005
 POLL_S_MAX: Final = 0.02

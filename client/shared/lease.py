@@ -17,10 +17,10 @@ from ..plain import plain
 from ..sansio.records import LeaseRecord
 from ..states import LeaseState, Loss
 from ..ticket import Ticket
-from .caller import BaseCaller
-from .fork import check_fork
+from .connection import BaseCaller
 from .functions import check_callback
 from .notify import SIGNALS, News, on_loss, post
+from .process import check_fork
 
 if TYPE_CHECKING:
     from .keeper import Keeper  # it needs much that few programs load otherwise

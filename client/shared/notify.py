@@ -16,7 +16,7 @@ from ..plain import plain
 from ..sansio.records import LeaseRecord
 from ..states import LeaseState, Loss
 from .callbacks import Calls
-from .caller import BaseCaller
+from .connection import BaseCaller
 from .functions import check_callback
 
 log = logging.getLogger(__name__)

@@ -10,7 +10,7 @@ from importlib import import_module
 from typing import Protocol
 
 from ..clock import now_ms
-from .fork import check_fork, leave_to_parent, replace_after_fork
+from .process import check_fork, leave_to_parent, replace_after_fork
 
 END_TIMEOUT_MS = 1_000
 """How long the end of the interpreter, or of a client that was collected, waits for the service to answer."""

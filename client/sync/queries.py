@@ -13,7 +13,7 @@ from ..resources import Name, path_of
 from ..sansio.records import Waiting
 from ..shared.client import view_of, views
 from ..views import Description, LeaseView, description
-from .caller import Caller
+from .connection import Caller
 
 
 class Queries:

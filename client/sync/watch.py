@@ -18,8 +18,8 @@ from ..resources import Name
 from ..sansio.watch import READ_S, RETRY_S, Course, Told
 from ..shared import green
 from ..shared.feed import Feed
-from ..shared.fork import check_fork, finalize, leave_to_parent, replace_after_fork, start_anew_after_fork
-from .caller import Caller
+from ..shared.process import check_fork, finalize, leave_to_parent, replace_after_fork, start_anew_after_fork
+from .connection import Caller
 
 
 class _Closed(Exception):

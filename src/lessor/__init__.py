@@ -22,20 +22,14 @@ if TYPE_CHECKING:
         AcquireCancelled,
         AcquireTimeout,
         BadRequest,
+        CannotGrow,
         ClientClosed,
+        DeadlockDetected,
         KeyRefused,
         LeaseLost,
         LessorError,
-        LockMisused,
-        ServiceBusy,
-        Unavailable,
-    )
-    from .client.holders import ClaimDenied
-    from .client.operations import Events, Namespace, Pinned, Register, RegisterView, Semaphore, Session, Transaction
-    from .client.refusals import (
-        CannotGrow,
-        DeadlockDetected,
         LimitDiffers,
+        LockMisused,
         NamespaceExists,
         NamespaceInUse,
         NoSuchNamespace,
@@ -47,12 +41,16 @@ if TYPE_CHECKING:
         Refused,
         SemaphoreExists,
         SemaphoreInUse,
+        ServiceBusy,
         SessionExpired,
         SessionStolen,
         TransactionDeclined,
+        Unavailable,
         VersionConflict,
         WrongKey,
     )
+    from .client.holders import ClaimDenied
+    from .client.operations import Events, Namespace, Pinned, Register, RegisterView, Semaphore, Session, Transaction
     from .client.resources import read, units, write
     from .client.sansio.records import Waiting
     from .client.sansio.watch import Missed

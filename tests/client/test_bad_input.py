@@ -11,8 +11,8 @@ import pytest
 
 import lessor
 from lessor import BadRequest, recipes
-from lessor.client.aio.caller import Caller as LoopCaller
-from lessor.client.sync.caller import Caller
+from lessor.client.aio.connection import Caller as LoopCaller
+from lessor.client.sync.connection import Caller
 
 ENDPOINT = "tcp://127.0.0.1:7411"
 

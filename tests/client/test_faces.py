@@ -15,7 +15,7 @@ from lessor.client import operations
 from lessor.client.aio import lease as aio_holding
 from lessor.client.aio import lock as aio_locking
 from lessor.client.aio import watch as aio_watching
-from lessor.client.aio.model import Model as AsyncModel
+from lessor.client.aio.admin import Model as AsyncModel
 from lessor.client.aio.queries import Queries as AsyncQueries
 from lessor.client.durations import Duration
 from lessor.client.shared.client import Options
@@ -23,7 +23,7 @@ from lessor.client.shared.recipes import Leader, Member
 from lessor.client.sync import lease as holding
 from lessor.client.sync import lock as locking
 from lessor.client.sync import watch as watching
-from lessor.client.sync.model import Model
+from lessor.client.sync.admin import Model
 from lessor.client.sync.queries import Queries
 from lessor.client.views import Description
 

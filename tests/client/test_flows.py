@@ -6,9 +6,9 @@ import threading
 
 import lessor
 from lessor.actors.embedded import Embedded
-from lessor.client.aio.flow import flow_number as task_number
-from lessor.client.shared import flows
-from lessor.client.sync.flow import flow_number as thread_number
+from lessor.client.aio.task_id import flow_number as task_number
+from lessor.client.shared import task_ids
+from lessor.client.sync.task_id import flow_number as thread_number
 
 from ..support.waiting import until
 
@@ -28,7 +28,7 @@ def test_thread_numbers_are_stable_and_never_reused() -> None:
 
 
 def test_successive_processes_of_one_session_do_not_share_numbers() -> None:
-    found = [next(runpy.run_path(flows.__file__)["numbers"]) for _ in range(20)]
+    found = [next(runpy.run_path(task_ids.__file__)["numbers"]) for _ in range(20)]
     assert len({*found}) == 20
 
 

@@ -10,7 +10,7 @@ from lessor.client import clock
 from lessor.client.clock import as_datetime, wall_ms
 from lessor.client.errors import LeaseLost
 from lessor.client.sansio.protocol import LeaseRecord, LeaseState, Protocol
-from lessor.client.shared.caller import BaseCaller
+from lessor.client.shared.connection import BaseCaller
 from lessor.client.shared.lease import BaseLease
 from lessor.client.states import Loss
 from lessor.client.views import LeaseView, lease_view

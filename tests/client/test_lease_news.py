@@ -22,7 +22,9 @@ from ..support.waiting import until
 
 
 def test_callbacks_run_in_their_own_thread_in_order(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("lessor.client.sync.caller.CLOSE_TIMEOUT_MS", 100)  # the service is gone: nothing to wait for
+    monkeypatch.setattr(
+        "lessor.client.sync.connection.CLOSE_TIMEOUT_MS", 100
+    )  # the service is gone: nothing to wait for
 
     def is_told_of_both(ttl: float) -> bool:
         told: list[tuple[LeaseState, str]] = []

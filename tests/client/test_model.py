@@ -16,7 +16,7 @@ import pytest
 import lessor
 from lessor import LeaseState, Loss
 from lessor.actors.embedded import Embedded
-from lessor.client.refusals import refused
+from lessor.client.errors import refused
 from lessor.core.wire.results import ChainLink, DeadlockDetected
 
 from ..support.patience import free_in_time, timed_out_awaited

@@ -4,10 +4,17 @@ from typing import Any
 
 import pytest
 
-from lessor.client.errors import BadRequest, ClientClosed, Unavailable
-from lessor.client.refusals import OutOfSequence, SessionExpired, SessionStolen, WrongKey
+from lessor.client.errors import (
+    BadRequest,
+    ClientClosed,
+    OutOfSequence,
+    SessionExpired,
+    SessionStolen,
+    Unavailable,
+    WrongKey,
+)
 from lessor.client.sansio.protocol import LeaseRecord, LeaseState, Protocol
-from lessor.client.sansio.takeover import SessionTicket, read_session
+from lessor.client.sansio.session import SessionTicket, read_session
 from lessor.client.states import Loss
 from lessor.core import limits
 from lessor.core.wire.commands import ATTACH_STEP, Claim, Describe

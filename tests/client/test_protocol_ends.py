@@ -4,8 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from lessor.client.errors import Unavailable
-from lessor.client.refusals import Refused
+from lessor.client.errors import Refused, Unavailable
 from lessor.client.sansio.protocol import LeaseRecord, LeaseState
 from lessor.client.states import Loss
 from lessor.core.wire.commands import (

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import pytest
 
 from lessor.client.errors import Unavailable
-from lessor.client.sansio.cluster_identity import UNKNOWN_KIND, UNNAMED_MAX, Origin, Verdict
+from lessor.client.sansio.cluster import UNKNOWN_KIND, UNNAMED_MAX, Origin, Verdict
 from lessor.client.states import LeaseState, Loss
 from lessor.core.wire.commands import Break, CreateSemaphore, Describe, Release, Renew, Transact, Validate
 from lessor.core.wire.requests import Announce, Answer, Rejected

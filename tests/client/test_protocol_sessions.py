@@ -7,7 +7,7 @@ import pytest
 
 from lessor.client.errors import AcquireTimeout, ClientClosed, ServiceBusy, Unavailable
 from lessor.client.sansio.protocol import LeaseRecord, LeaseState
-from lessor.client.shared.caller import CLOSE_TIMEOUT_MS
+from lessor.client.shared.connection import CLOSE_TIMEOUT_MS
 from lessor.client.shared.process_exit import END_TIMEOUT_MS
 from lessor.core import limits
 from lessor.core.wire.commands import CreateSemaphore, Describe, OpenSession, Release

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from lessor.client.refusals import readable, refusal
+from lessor.client.errors import readable, refusal
 from lessor.client.sansio.held_leases import NOT_HELD, why_gone
 from lessor.client.sansio.protocol import LeaseState
 from lessor.client.states import Loss

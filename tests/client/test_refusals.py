@@ -3,9 +3,8 @@
 import pytest
 
 import lessor
-from lessor.client import refusals
-from lessor.client.errors import BadRequest, LessorError, ServiceBusy, Unavailable
-from lessor.client.refusals import Refused, refusal, refused
+from lessor.client import errors as refusals
+from lessor.client.errors import BadRequest, LessorError, Refused, ServiceBusy, Unavailable, refusal, refused
 from lessor.core.wire.results import FAILURES, STALE_NUMBER, TOO_MANY, Failed, NotHeld, Released, VersionDiffers
 
 BUSY = {TOO_MANY, STALE_NUMBER}

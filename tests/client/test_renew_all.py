@@ -53,7 +53,9 @@ def test_views_show_when_a_lease_was_renewed(client: lessor.Client) -> None:
 
 
 def test_ping_needs_an_answering_service(client: lessor.Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("lessor.client.sync.caller.CLOSE_TIMEOUT_MS", 100)  # the service is gone: nothing to wait for
+    monkeypatch.setattr(
+        "lessor.client.sync.connection.CLOSE_TIMEOUT_MS", 100
+    )  # the service is gone: nothing to wait for
     assert 0 <= client.ping() < 60
     assert client.ping(timeout=60) < 60
     with pytest.raises(lessor.BadRequest, match="timeout"):

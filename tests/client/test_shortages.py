@@ -16,7 +16,7 @@ import lessor
 import lessor.aio
 from lessor.actors.embedded import Embedded
 from lessor.client.sansio.protocol import Protocol
-from lessor.client.sync import caller
+from lessor.client.sync import connection
 from lessor.transport import native, sockets
 from lessor.transport.fd_limits import NoDescriptors
 
@@ -107,7 +107,7 @@ def test_a_client_that_fails_for_lack_of_memory_tells_everybody_once_there_is_so
 def test_nobody_waits_for_a_client_whose_thread_has_ended_and_told_nobody(
     client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(caller, "LOOK_S", 0.05)
+    monkeypatch.setattr(connection, "LOOK_S", 0.05)
     monkeypatch.setattr(threading, "excepthook", lambda _: None)
     monkeypatch.setattr(client._caller.protocol, "fail_all", lambda _: 1 / 0)
     monkeypatch.setattr(client._caller.protocol, "take_output", lambda: 1 / 0)

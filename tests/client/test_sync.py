@@ -16,7 +16,7 @@ from lessor import Client, ClientClosed, LeaseLost, ServiceBusy, Unavailable
 from lessor.actors.embedded import Embedded
 from lessor.client.clock import now_ms
 from lessor.client.sansio.protocol import LeaseState, Protocol
-from lessor.client.sync.caller import Outcome
+from lessor.client.sync.connection import Outcome
 from lessor.core.wire.commands import Release
 
 from ..support.children import as_from_a_terminal

@@ -17,7 +17,7 @@ import lessor
 from lessor import BadRequest, Client, Lease
 from lessor.client.durations import milliseconds
 from lessor.client.sansio.protocol import LeaseRecord, Protocol
-from lessor.client.sync.caller import Caller
+from lessor.client.sync.connection import Caller
 from lessor.core import limits
 from lessor.core.wire.commands import Transact
 

@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from lessor.client.errors import Unavailable
-from lessor.client.sansio.leader_endpoint import Targets
+from lessor.client.sansio.cluster import Targets
 from lessor.client.sansio.requests import BROKEN_MS, RETRY_MS_MAX, SILENCE_MS, UNREACHED_MS
 from lessor.core.gateway import Gateway, NodeFacts
 

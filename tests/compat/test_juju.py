@@ -6,9 +6,8 @@ from typing import Any
 import pytest
 
 from lessor.client import holders
-from lessor.client.errors import ServiceBusy
+from lessor.client.errors import NotHeldError, ServiceBusy
 from lessor.client.holders import ClaimDenied, Held
-from lessor.client.refusals import NotHeldError
 from lessor.core.errors import BadRequest
 from lessor.core.wire.commands import (
     ANY_VERSION,

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 from unittest import mock
 
-from lessor.client.sansio.cluster_identity import Origin, Verdict
+from lessor.client.sansio.cluster import Origin, Verdict
 from lessor.core.state import restore
 
 from .checkers.p3_exclusion import Exclusion

@@ -4,8 +4,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from lessor.client.errors import Unavailable
-from lessor.client.refusals import SessionStolen
+from lessor.client.errors import SessionStolen, Unavailable
 from lessor.client.sansio.records import Acquire, LeaseRecord
 from lessor.core.wire.commands import (
     ANY_VERSION,

@@ -4,7 +4,7 @@ import random
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from lessor.client.sansio.takeover import SessionTicket
+from lessor.client.sansio.session import SessionTicket
 from lessor.core.wire.resources import Resource
 
 NAMESPACES: Final = ("default", "default", "n")

@@ -1,6 +1,6 @@
 """Flows of control of simulated programs: each acquires one thing after another under a number of its own.
 
-`client/shared/flows.py` produces such numbers. Python's own thread and task ids are reused as soon as a thread or task
+`client/shared/task_ids.py` produces such numbers. Python's own thread and task ids are reused as soon as a thread or task
 has ended, even while what it has acquired is still held.
 """
 

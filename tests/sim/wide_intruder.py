@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING
 
-from lessor.client.sansio.takeover import SessionTicket
+from lessor.client.sansio.session import SessionTicket
 from lessor.core.effects import Connection
 from lessor.core.wire.commands import (
     ATTACH_STEP,

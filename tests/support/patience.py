@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from lessor import AcquireTimeout, Unavailable
-from lessor.client.aio import caller as loop_caller
+from lessor.client.aio import connection as loop_caller
 from lessor.client.shared import process_exit
-from lessor.client.sync import caller
+from lessor.client.sync import connection
 from lessor.transport.clock import passed_ns
 
 from .waiting import until
@@ -85,7 +85,7 @@ class Since:
 def unhurried_ends() -> Iterator[None]:
     """Give closed and collected clients ample time to release their leases, even on a slow machine."""
     with pytest.MonkeyPatch.context() as patched:
-        for module in (caller, loop_caller, process_exit):
+        for module in (connection, loop_caller, process_exit):
             for name in {"CLOSE_TIMEOUT_MS", "END_TIMEOUT_MS"} & set(vars(module)):
                 patched.setattr(module, name, 1_000 * ENDS_S)
         yield

@@ -28,8 +28,19 @@ from starlette.requests import Request
 
 from ...client.aio.client import Client, Lease
 from ...client.durations import ttl_milliseconds
-from ...client.errors import AcquireTimeout, BadRequest, LessorError, ServiceBusy, Unavailable
-from ...client.refusals import NoSuchNamespace, NotAllowed, NotHeldError, Refused, TransactionDeclined, VersionConflict
+from ...client.errors import (
+    AcquireTimeout,
+    BadRequest,
+    LessorError,
+    NoSuchNamespace,
+    NotAllowed,
+    NotHeldError,
+    Refused,
+    ServiceBusy,
+    TransactionDeclined,
+    Unavailable,
+    VersionConflict,
+)
 from ...client.resources import read
 from ...client.views import LeaseView
 from ...core import limits

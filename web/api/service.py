@@ -10,9 +10,8 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import BaseRoute, Route
 
 from ...client.aio.client import Lease
-from ...client.errors import AcquireTimeout, LessorError, ServiceBusy, Unavailable
+from ...client.errors import AcquireTimeout, LessorError, NotHeldError, Refused, ServiceBusy, Unavailable
 from ...client.overview import overview_of
-from ...client.refusals import NotHeldError, Refused
 from ...client.status import ask_status
 from ...client.views import LeaseView
 from ...core import limits

@@ -6,8 +6,7 @@ import threading
 from collections.abc import Callable
 from typing import Any, Final
 
-from ....client.errors import AcquireTimeout
-from ....client.refusals import Refused
+from ....client.errors import AcquireTimeout, Refused
 from ....client.resources import units
 from ....client.sync.client import Lease
 from ....core.errors import LessorError

@@ -3,7 +3,7 @@
 import time
 
 from ...durations import Duration
-from ...refusals import NoSuchSemaphore, SemaphoreExists
+from ...errors import NoSuchSemaphore, SemaphoreExists
 from ...resources import Name
 from ...shared.recipes import Deadline, checked, under
 from ..lease_client import LeaseClient

@@ -1,9 +1,8 @@
 """A group: it exists until it is deleted, also without members, and no two members have the same name."""
 
 from ...durations import Duration
-from ...errors import AcquireTimeout
+from ...errors import AcquireTimeout, NoSuchSemaphore, SemaphoreExists, SemaphoreInUse
 from ...plain import plain
-from ...refusals import NoSuchSemaphore, SemaphoreExists, SemaphoreInUse
 from ...resources import Name, units, write
 from ...shared.recipes import (
     GROUP_SIZE_MAX,

@@ -2,8 +2,8 @@
 """Releases what each thread has acquired through one recipe object."""
 
 from ...shared.recipes import Entry, Kept
-from ..flow import flow_number
 from ..lease import Lease
+from ..task_id import flow_number
 
 
 def leave(kept: Kept[Lease], entry: Entry[Lease]) -> bool:

@@ -8,9 +8,9 @@ from ...resources import Name
 from ...shared.lease import gone
 from ...shared.recipes import Entry, Kept, checked
 from ...shared.with_statement import With, entering, for_each_with
-from ..flow import flow_number
 from ..lease import Lease
 from ..lease_client import LeaseClient
+from ..task_id import flow_number
 from .kept import leave, release_last
 
 

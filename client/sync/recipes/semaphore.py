@@ -12,9 +12,9 @@ from ...resources import Name, units
 from ...shared.lease import gone
 from ...shared.recipes import Entry, Kept, checked, under
 from ...shared.with_statement import With, entering, for_each_with
-from ..flow import flow_number
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
+from ..task_id import flow_number
 
 
 class Semaphore:

@@ -12,7 +12,7 @@ from ...errors import ClientClosed, LessorError, ServiceBusy, Unavailable
 from ...resources import Name
 from ...sansio.records import Terms
 from ...shared.recipes import TRY_AGAIN_S, Deadline, Share, check_ttl
-from ..caller import Outcome
+from ..connection import Outcome
 from ..lease import Lease
 from ..lease_client import LeaseClient
 

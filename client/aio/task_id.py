@@ -4,7 +4,7 @@ import asyncio
 import weakref
 from typing import Any
 
-from ..shared.flows import numbers
+from ..shared.task_ids import numbers
 from .loop import running_loop
 
 _tasks: "weakref.WeakKeyDictionary[asyncio.Task[Any], int]" = weakref.WeakKeyDictionary()

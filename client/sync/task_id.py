@@ -4,8 +4,8 @@ import threading
 import weakref
 from typing import Any
 
-from ..shared.flows import numbers
 from ..shared.green import spawned_greenlet
+from ..shared.task_ids import numbers
 
 
 class _Thread(threading.local):

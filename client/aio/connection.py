@@ -15,8 +15,8 @@ from ..errors import ClientClosed
 from ..sansio.protocol import Protocol, give_back
 from ..sansio.records import LeaseRecord, Terms
 from ..shared.callbacks import Calls, call
-from ..shared.caller import CLOSE_TIMEOUT_MS, BaseCaller
-from ..shared.fork import check_fork, finalize, leave_to_parent
+from ..shared.connection import CLOSE_TIMEOUT_MS, BaseCaller
+from ..shared.process import check_fork, finalize, leave_to_parent
 from ..shared.process_exit import END_TIMEOUT_MS, end_at_exit
 from ..shared.waiting import Wait
 from .engine import LoopEngine

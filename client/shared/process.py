@@ -11,7 +11,7 @@ client, lease or watch calls `check_fork` first.
 import os
 import weakref
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any, ClassVar, TypeVar
 
 from ...transport import native, resolver
 from ..sansio.protocol import Protocol
@@ -99,3 +99,27 @@ def _after_fork() -> None:
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_after_fork)
+
+
+# Refuses to pickle objects that belong to one process, and says what to pass to another process instead.
+
+
+class OfOneProcess:
+    """Refuses to be pickled or copied."""
+
+    _instead: ClassVar[str]
+
+    def __reduce__(self) -> Any:
+        """Refuse.
+
+        Raises:
+            TypeError: always; it says what to do instead.
+        """
+        raise TypeError(
+            f"a {type(self).__name__.lower()} belongs to its process and cannot be pickled: {self._instead}"
+        )
+
+
+CLIENT = "connect in the other process, with lessor.connect(...)"
+LEASE = "hand over lease.ticket(), and go on there with client.resume(ticket)"
+LOCK = "make it in the other process, with client.lock(...) of a client there"

@@ -11,7 +11,7 @@ from ..clock import now_ms
 from ..errors import ClientClosed
 from ..sansio.protocol import Protocol
 from .callbacks import Calls, run_calls
-from .fork import check_fork, lose_leases, start_anew_after_fork
+from .process import check_fork, lose_leases, start_anew_after_fork
 from .process_exit import end_with_process
 
 CLOSE_TIMEOUT_MS = 2_000

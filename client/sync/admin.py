@@ -1,4 +1,4 @@
-# Generated from client/aio/model.py by tools/make_blocking.py: edit that file, then run `make format`.
+# Generated from client/aio/admin.py by tools/make_blocking.py: edit that file, then run `make format`.
 """What else than leases a blocking client can ask for: semaphores, pins, namespaces, registers, events.
 
 Each method sends what `operations` or `holders` says, and returns what that makes of the answer.

@@ -15,8 +15,8 @@ from ..sansio.protocol import Protocol, give_back
 from ..sansio.records import LeaseRecord, Terms
 from ..shared import green
 from ..shared.callbacks import Calls, run_calls
-from ..shared.caller import CLOSE_TIMEOUT_MS, BaseCaller
-from ..shared.fork import check_fork, finalize, leave_to_parent
+from ..shared.connection import CLOSE_TIMEOUT_MS, BaseCaller
+from ..shared.process import check_fork, finalize, leave_to_parent
 from ..shared.process_exit import END_TIMEOUT_MS, end_at_exit
 from ..shared.relay import Waiter
 from ..shared.waiting import Wait
@@ -31,7 +31,7 @@ LOOK_S = 0.25 if sys.platform == "win32" else 5.0
 
 On Windows, Ctrl-C takes effect only between two waits for a lock."""
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("lessor.client.sync.caller")
 
 
 class Outcome(Waiter):
