@@ -36,7 +36,7 @@ DEEP = (
     "tests/client/test_protocol_network.py",
     "tests/client/test_watches.py",
     "tests/compat/test_real_nodes.py",
-    "tests/complaints/test_b_renewal.py",
+    "tests/regressions/test_renewal.py",
     "tests/fencing/",
     "tests/frameworks/",
     "tests/sim/test_exhaustive.py",

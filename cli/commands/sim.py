@@ -140,11 +140,11 @@ def _load(name: str) -> Any:
 
 def _swarm(options: argparse.Namespace) -> Any:
     with needs_server("lessor sim"):
-        return _load("shells_swarm" if options.shells else "swarm")
+        return _load("actors.swarm" if options.shells else "swarm")
 
 
 def _command(options: argparse.Namespace) -> Any:
-    return _load("shells_swarm" if options.shells else "shrink").command
+    return _load("actors.swarm" if options.shells else "shrink").command
 
 
 def _run_one(options: argparse.Namespace) -> int:

@@ -32,7 +32,7 @@ from lessor.core.ballot import Ballot, quorum
 from lessor.core.wire.codec import decode
 from lessor.core.wire.messages import Vote
 
-from .mutants import MUTANTS
+from .mutants.registry import MUTANTS
 from .small_nodes import AFTER, BEFORE, CRASHES, MEMBERS, ROLES, Bounds, Label, Nodes, NodeState, Outcome, less
 
 State = tuple[tuple[int, int, int], int, tuple[int, ...]]
@@ -323,7 +323,7 @@ SHOWN = (
     Shown("accept_below_promise", "P1", 8, check_disk=False),
     Shown("watermark_without_ballot", "P1", 10, Bounds(timers=1, heartbeats=True)),
 )
-"""The bugs from tests/sim/mutants.py that concern agreement between nodes and appear in a small world."""
+"""The bugs from tests/sim/mutants/registry.py that concern agreement between nodes and appear in a small world."""
 
 
 def shows(mutant: str) -> bool:

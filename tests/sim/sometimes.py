@@ -14,8 +14,8 @@ from lessor.core.wire.messages import Accept, CatchUpFrom, Fetched, Prepare, Tru
 from lessor.core.wire.results import TOO_MANY, Failed
 
 from .checkers.base import Checker
+from .full_model.sometimes import WIDE_SOMETIMES
 from .reading import read
-from .wide_sometimes import WIDE_SOMETIMES
 
 if TYPE_CHECKING:
     from .client import SimClient

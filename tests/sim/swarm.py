@@ -10,22 +10,11 @@ from dataclasses import dataclass, field
 from multiprocessing.pool import AsyncResult
 from typing import Any
 
-from . import (  # noqa: F401 - they register their mutants
-    careless_mutants,
-    clock_mutants,
-    event_mutants,
-    hostile_mutants,
-    member_mutants,
-    older_copy_mutants,
-    outdated_mutants,
-    replacement_mutants,
-    serving_mutants,
-    snapshot_mutants,
-    wide_version_mutants,
-)
 from .checkers.base import Checker, Violated
 from .checkers.catalogue import ALL
-from .mutants import MUTANTS
+from .full_model import version_mutants  # noqa: F401 - they register their mutants
+from .mutants import careless, clock, event, hostile, member, older_copy, outdated, replacement, serving, snapshot  # noqa: F401 - they register their mutants
+from .mutants.registry import MUTANTS
 from .sometimes import missed, never
 from .world import World
 

@@ -10,7 +10,7 @@ from lessor.core.ballot import NO_BALLOT
 from lessor.core.paxos.proposer import Proposer
 
 from .exhaustive import DEEP, QUICK, RESTARTED, SHOWN, Shown, explore
-from .mutants import MUTANTS
+from .mutants.registry import MUTANTS
 from .small_nodes import Bounds
 
 pytestmark = pytest.mark.timeout(300)  # seconds of work, but a busy machine may need longer

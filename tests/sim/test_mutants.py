@@ -8,7 +8,7 @@ from .checkers.base import Checker
 from .checkers.catalogue import ALL
 from .checkers.linearizable import Linearizable
 from .checkers.stops import Stops
-from .mutants import MUTANTS, Mutant
+from .mutants.registry import MUTANTS, Mutant
 from .swarm import Verdict, run_seed
 
 pytestmark = pytest.mark.mutants

@@ -2,25 +2,14 @@
 
 from pathlib import Path
 
-from . import (  # noqa: F401 - they register their mutants
-    careless_mutants,
-    clock_mutants,
-    event_mutants,
-    hostile_mutants,
-    member_mutants,
-    older_copy_mutants,
-    outdated_mutants,
-    replacement_mutants,
-    serving_mutants,
-    snapshot_mutants,
-    wide_version_mutants,
-)
+from .actors.mutants import MUTANTS as SHELLS_MUTANTS
 from .checkers.catalogue import ALL
 from .exhaustive import SHOWN
-from .mutants import MUTANTS
-from .shells_mutants import MUTANTS as SHELLS_MUTANTS
+from .full_model import version_mutants  # noqa: F401 - they register their mutants
+from .full_model.sometimes import WIDE_SOMETIMES
+from .mutants import careless, clock, event, hostile, member, older_copy, outdated, replacement, serving, snapshot  # noqa: F401 - they register their mutants
+from .mutants.registry import MUTANTS
 from .sometimes import SOMETIMES
-from .wide_sometimes import WIDE_SOMETIMES
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = (ROOT / "docs" / "proof.md").read_text()

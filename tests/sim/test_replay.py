@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from .full_model.mutants import LIVELY
 from .replay import BUGS
-from .wide_mutants import LIVELY
 from .world import World
 
 ROOT = Path(__file__).resolve().parents[2]

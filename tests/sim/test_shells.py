@@ -10,10 +10,10 @@ import pytest
 
 from lessor.core.effects import Role
 
-from . import shells_swarm
+from .actors import swarm
+from .actors.mutants import CHANGING_MEMBERS, MUTANTS
+from .actors.world import ShellWorld
 from .one_faulty import HANGS, MachineFault
-from .shells import ShellWorld
-from .shells_mutants import CHANGING_MEMBERS, MUTANTS
 from .swarm import Figures, judge
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -34,7 +34,7 @@ IN_EVERY_RUN = ("spoken_before_commit", "stepped_twice", "effects_dropped")
 def caught(name: str) -> bool:
     """Return whether the mutant's own checker, alone, reports it in one of the first worlds."""
     mutant = MUTANTS[name]
-    verdicts = (shells_swarm.run_seed(seed, (mutant.checker,), name) for seed in range(1, 1 + mutant.worlds))
+    verdicts = (swarm.run_seed(seed, (mutant.checker,), name) for seed in range(1, 1 + mutant.worlds))
     return any(verdict.promise == mutant.checker.promise for verdict in verdicts)
 
 
@@ -43,11 +43,9 @@ def test_a_swarm_of_production_shells_keeps_every_promise() -> None:  # P1 to P1
     first = int(os.environ.get("LESSOR_SHELLS_SEED", "1"))
     print(f"worlds from seed {first} on")
     figures = Figures()
-    for verdict in shells_swarm.run_seeds(
-        shells_swarm.until(SECONDS, range(first, first + int(SECONDS * WORLDS_A_SECOND)))
-    ):
+    for verdict in swarm.run_seeds(swarm.until(SECONDS, range(first, first + int(SECONDS * WORLDS_A_SECOND)))):
         figures.add(verdict)
-        assert not verdict.failure, f"{verdict.failure}\nreproduce: {shells_swarm.command(verdict.seed)}"
+        assert not verdict.failure, f"{verdict.failure}\nreproduce: {swarm.command(verdict.seed)}"
     print(f"{figures.worlds} worlds, {figures.virtual_s:.0f} virtual seconds, {sum(figures.faults.values())} faults")
     assert figures.slots, "no world has chosen anything"
     assert not figures.missed, "interesting states that no world has reached"
@@ -55,8 +53,8 @@ def test_a_swarm_of_production_shells_keeps_every_promise() -> None:  # P1 to P1
 
 @pytest.mark.parametrize("seed", FAILED_SEEDS)
 def test_a_shell_world_that_failed_before_keeps_every_promise(seed: int) -> None:
-    verdict = shells_swarm.run_seed(seed)
-    assert not verdict.failure, f"{verdict.failure}\nreproduce: {shells_swarm.command(seed)}"
+    verdict = swarm.run_seed(seed)
+    assert not verdict.failure, f"{verdict.failure}\nreproduce: {swarm.command(seed)}"
 
 
 @pytest.mark.parametrize("hangs", [Role.GATEWAY, Role.ACCEPTOR])
@@ -71,8 +69,8 @@ def test_crashes_around_commits_lose_nothing() -> None:  # P1, P2
     figures = Figures()
     changes = {"nodes": 3, "crash_at_commit": 0.1, "duration_ms": 1500}
     for seed in (1, 2, 3):
-        verdict = shells_swarm.run_seed(seed, changes=changes)
-        assert not verdict.failure, f"{verdict.failure}\nreproduce: {shells_swarm.command(seed, changes)}"
+        verdict = swarm.run_seed(seed, changes=changes)
+        assert not verdict.failure, f"{verdict.failure}\nreproduce: {swarm.command(seed, changes)}"
         figures.add(verdict)
     for fault in ("crash before the commit", "crash between commit and send", "a torn transaction"):
         assert figures.faults[fault], fault
@@ -83,8 +81,8 @@ def test_nodes_join_and_go_while_everything_else_fails() -> None:  # P1
     for seed in range(1, 40):
         # after ten worlds of any kind, those in which a replacement has the time to finish
         changes = CHANGING_MEMBERS | {"duration_ms": 700} | ({"nodes": 3, "longer_ms": 2500} if seed > 10 else {})
-        verdict = shells_swarm.run_seed(seed, changes=changes)
-        assert not verdict.failure, f"{verdict.failure}\nreproduce: {shells_swarm.command(seed, changes)}"
+        verdict = swarm.run_seed(seed, changes=changes)
+        assert not verdict.failure, f"{verdict.failure}\nreproduce: {swarm.command(seed, changes)}"
         figures.add(verdict)
         if figures.marks["an endpoint taken over by a new node"] and figures.worlds >= 10:
             return
@@ -112,8 +110,8 @@ def test_a_seed_gives_the_same_shell_run_with_any_hash_seed() -> None:
 def test_checkers_do_not_affect_the_shells() -> None:
     with_them: list[str] = []
     without: list[str] = []
-    shells_swarm.run_seed(12, trace=with_them)
-    shells_swarm.run_seed(12, (), trace=without)
+    swarm.run_seed(12, trace=with_them)
+    swarm.run_seed(12, (), trace=without)
     assert with_them == without
 
 

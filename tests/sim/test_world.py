@@ -17,7 +17,7 @@ from lessor.cli.app import main
 from . import swarm
 from .checkers.catalogue import ALL
 from .clock import MS, Clock
-from .mutants import MUTANTS
+from .mutants.registry import MUTANTS
 from .options import Options, parse
 from .shrink import OFF, command, shrink
 from .sometimes import COMMON, EVERY, RARE, WORLDS_ENOUGH, WORLDS_FEW

@@ -27,6 +27,10 @@ from .clock import MS
 from .damage import Damage
 from .failover import kill_leader_with_waiters
 from .faults import Faults
+from .full_model.application import WideApplication
+from .full_model.board import Board, Habits
+from .full_model.operator import Sweeper
+from .full_model.sometimes import WideObserver
 from .history import History
 from .ledger import Ledger
 from .member_changes import HURRIED, MemberChanges
@@ -40,10 +44,6 @@ from .repair import Repair
 from .replacement import ANOTHER, Replacement
 from .slewing import run_with_slewed_clocks
 from .sometimes import Observer
-from .wide_application import WideApplication
-from .wide_board import Board, Habits
-from .wide_operator import Sweeper
-from .wide_sometimes import WideObserver
 
 FIRST_CLIENT = 101
 HEAL_MS = 20_000

@@ -1,4 +1,4 @@
-"""The rules of tests/test_tidy.py: functions that return the problems in a source text."""
+"""The rules of tests/lint/test_rules.py: functions that return the problems in a source text."""
 
 import ast
 import graphlib

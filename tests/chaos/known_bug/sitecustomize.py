@@ -16,7 +16,7 @@ bug = os.environ["CHAOS_KNOWN_BUG"]
 if bug == UNFENCED:
     SqlGuard.admit = accept_every_token  # type: ignore[method-assign]
 else:
-    from tests.sim.mutants import MUTANTS
+    from tests.sim.mutants.registry import MUTANTS
 
     patched = MUTANTS[bug].patched()  # kept, since the last reference to it ends the patch
     patched.__enter__()

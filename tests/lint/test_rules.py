@@ -7,8 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from .support.set_order import fields_of, set_order_problems
-from .support.tidy import (
+from ..support.tidy import (
     PACKAGES,
     ROOT,
     Problem,
@@ -23,6 +22,7 @@ from .support.tidy import (
     sleep_problems,
     unfinished_problems,
 )
+from .set_order import fields_of, set_order_problems
 
 AIO, SYNC = ROOT / "client" / "aio", ROOT / "client" / "sync"
 

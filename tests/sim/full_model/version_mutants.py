@@ -7,12 +7,12 @@ from unittest import mock
 from lessor.core.state.claims import Claims
 from lessor.core.state.context import Context
 
-from .checkers.wide_p1_restored import WideRestored
-from .checkers.wide_p3_ended import WideEnded
-from .checkers.wide_p3_exclusion import WideExclusion
-from .checkers.wide_p4_told import WideTold
-from .mutants import _replacing
-from .wide_mutants import _mutant
+from ..checkers.wide_p1_restored import WideRestored
+from ..checkers.wide_p3_ended import WideEnded
+from ..checkers.wide_p3_exclusion import WideExclusion
+from ..checkers.wide_p4_told import WideTold
+from ..mutants.registry import _replacing
+from .mutants import _mutant
 
 
 @_mutant("the claims of a flow are restored in another order", WideRestored, 100)

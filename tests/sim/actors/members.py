@@ -11,7 +11,7 @@ from lessor.transport.headers import Header
 from lessor.transport.packets import Sender
 
 if TYPE_CHECKING:
-    from .shells import ShellNode
+    from .world import ShellNode
 
 
 @dataclass(slots=True)

@@ -9,8 +9,8 @@ from lessor.core.errors import Malformed
 from lessor.core.wire.codec import loads
 from lessor.transport import packets
 
-from .checkers.p11_hostile_input import HostileInput
-from .mutants import _mutant, _replacing
+from ..checkers.p11_hostile_input import HostileInput
+from .registry import _mutant, _replacing
 
 
 @_mutant("a packet of another version is accepted", HostileInput, 100)

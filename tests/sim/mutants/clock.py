@@ -7,10 +7,10 @@ from unittest import mock
 from lessor.client import clock as client_clock
 from lessor.fencing import gate
 
-from .checkers.p3_exclusion import Exclusion
-from .checkers.p5_fenced import Fenced
-from .mutants import _mutant
-from .world import World
+from ..checkers.p3_exclusion import Exclusion
+from ..checkers.p5_fenced import Fenced
+from ..world import World
+from .registry import _mutant
 
 
 def _clocks_sleep(world: World) -> None:

@@ -29,20 +29,20 @@ from lessor.core.wire.entries import Batch
 from lessor.core.wire.messages import Accept, Promise
 from lessor.core.wire.results import NotHeld, Released
 
-from .checkers.base import Checker
-from .checkers.p1_agreement import Agreement
-from .checkers.p2_durable import Durable
-from .checkers.p3_exclusion import Exclusion
-from .checkers.p4_at_least import AtLeast
-from .checkers.p5_fenced import Fenced
-from .checkers.p5_tokens_grow import TokensGrow
-from .checkers.p6_exactly_once import ExactlyOnce
-from .checkers.p7_fair import Fair
-from .checkers.p8_loss_told import LossTold
-from .checkers.p9_definite import Definite
-from .checkers.p10_bounded import Bounded
-from .disk import Disk
-from .world import World
+from ..checkers.base import Checker
+from ..checkers.p1_agreement import Agreement
+from ..checkers.p2_durable import Durable
+from ..checkers.p3_exclusion import Exclusion
+from ..checkers.p4_at_least import AtLeast
+from ..checkers.p5_fenced import Fenced
+from ..checkers.p5_tokens_grow import TokensGrow
+from ..checkers.p6_exactly_once import ExactlyOnce
+from ..checkers.p7_fair import Fair
+from ..checkers.p8_loss_told import LossTold
+from ..checkers.p9_definite import Definite
+from ..checkers.p10_bounded import Bounded
+from ..disk import Disk
+from ..world import World
 
 Patch = Callable[[], "contextlib.AbstractContextManager[Any]"]
 

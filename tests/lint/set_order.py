@@ -3,7 +3,7 @@
 import ast
 from collections.abc import Iterable
 
-from .tidy import Problem
+from ..support.tidy import Problem
 
 SET_TYPES = frozenset({"set", "frozenset", "Set", "AbstractSet", "MutableSet", "FrozenSet"})
 MAP_TYPES = frozenset({"dict", "Mapping", "MutableMapping", "defaultdict", "OrderedDict"})

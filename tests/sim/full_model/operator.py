@@ -4,14 +4,14 @@ from typing import TYPE_CHECKING, Any
 
 from lessor.core.wire.commands import CreateNamespace, DropNamespace, NamespaceConfig
 
-from .application import Application
-from .client import SimClient
-from .clock import MS
-from .history import Op
-from .wide_board import NAMESPACES
+from ..application import Application
+from ..client import SimClient
+from ..clock import MS
+from ..history import Op
+from .board import NAMESPACES
 
 if TYPE_CHECKING:
-    from .world import World
+    from ..world import World
 
 
 class Operator(Application):

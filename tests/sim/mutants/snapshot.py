@@ -8,8 +8,8 @@ from lessor.core.paxos.learner import Learner
 from lessor.core.state import snapshots
 from lessor.core.state.machine import LeaseState
 
-from .checkers.p1_agreement import Agreement
-from .mutants import _mutant
+from ..checkers.p1_agreement import Agreement
+from .registry import _mutant
 
 
 @_mutant("a snapshot mixes two slots: changes between its slices are not encoded again", Agreement, 200)

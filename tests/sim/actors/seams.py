@@ -32,7 +32,7 @@ from lessor.transport import clock as clock_module
 from lessor.transport import sockets as sockets_module
 
 if TYPE_CHECKING:
-    from .shells import ShellNode, ShellWorld
+    from .world import ShellNode, ShellWorld
 
 BASE_PORT = 7411
 OUT, IN = int(zmq.POLLOUT), int(zmq.POLLIN | zmq.POLLOUT)

@@ -9,8 +9,8 @@ from lessor.core.paxos import rollback
 from lessor.core.paxos.rollback import ComparingAcceptor
 from lessor.core.wire.messages import Membership
 
-from .checkers.p1_older_copy import VotesRemembered
-from .mutants import _mutant, _replacing
+from ..checkers.p1_older_copy import VotesRemembered
+from .registry import _mutant, _replacing
 
 
 @_mutant("a node votes although its peers remember more of its journal", VotesRemembered, 200)

@@ -34,21 +34,21 @@ from lessor.core.wire.results import (
     Transacted,
 )
 
-from . import wide_flows
-from .checkers.base import Checker
-from .checkers.p1_agreement import Agreement
-from .checkers.p10_bounded import Bounded
-from .checkers.wide_p1_restored import WideRestored
-from .checkers.wide_p3_exclusion import WideClosed, WideExclusion
-from .checkers.wide_p4_configured import WideConfigured
-from .checkers.wide_p4_pinned import WidePinned
-from .checkers.wide_p4_told import WideTold
-from .checkers.wide_p5_registers import WideRegisters
-from .checkers.wide_p6_named import WideNamed, WideStolen, WideTransactions
-from .checkers.wide_p7_fair import WideDeadlocks, WideFair
-from .checkers.wide_p10_bounded import WideBounded
-from .mutants import MUTANTS, Mutant, _replacing
-from .wide_application import WideApplication
+from ..checkers.base import Checker
+from ..checkers.p1_agreement import Agreement
+from ..checkers.p10_bounded import Bounded
+from ..checkers.wide_p1_restored import WideRestored
+from ..checkers.wide_p3_exclusion import WideClosed, WideExclusion
+from ..checkers.wide_p4_configured import WideConfigured
+from ..checkers.wide_p4_pinned import WidePinned
+from ..checkers.wide_p4_told import WideTold
+from ..checkers.wide_p5_registers import WideRegisters
+from ..checkers.wide_p6_named import WideNamed, WideStolen, WideTransactions
+from ..checkers.wide_p7_fair import WideDeadlocks, WideFair
+from ..checkers.wide_p10_bounded import WideBounded
+from ..mutants.registry import MUTANTS, Mutant, _replacing
+from . import flows
+from .application import WideApplication
 
 LIVELY: Final[dict[str, Any]] = {"duration_ms": 4000, "think_ms": 60, "clients": 4}
 """Busy worlds: these bugs need several things at the same time."""
@@ -223,7 +223,7 @@ def _flow_number_reused() -> Iterator[None]:
         asking = {acquire.operation.chain for _, acquire in program.acquiring.values()}
         return next(number for number in itertools.count(1) if number not in asking)
 
-    with mock.patch.object(wide_flows, "_number", number):
+    with mock.patch.object(flows, "_number", number):
         yield
 
 

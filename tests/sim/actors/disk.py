@@ -11,7 +11,7 @@ from lessor.storage.journal import Journal, JournalContents
 from lessor.storage.lease_tables import LeaseTables
 
 if TYPE_CHECKING:
-    from .shells import ShellNode
+    from .world import ShellNode
 
 
 class WatchedJournal(Journal):

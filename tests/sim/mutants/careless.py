@@ -10,10 +10,10 @@ from lessor.core.paxos.progress import VersionUpgrade
 from lessor.core.paxos.rollback import Peer, PeerJournals
 from lessor.core.wire.messages import VersionReport
 
-from .checkers.operated import Operated
-from .checkers.stops import Stops
-from .member_mutants import CHANGING, judging_by_number
-from .mutants import _mutant, _replacing
+from ..checkers.operated import Operated
+from ..checkers.stops import Stops
+from .member import CHANGING, judging_by_number
+from .registry import _mutant, _replacing
 
 CARELESS: Final = {"careless": 100, "hurried": 1, "nodes": 3, "clients": 1, "duration_ms": 2000, "fault_every_ms": 0}
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from .wide_application import WideApplication
+    from .application import WideApplication
 
 
 @dataclass(slots=True)

@@ -10,11 +10,11 @@ from lessor.core.gateway import Counters
 from lessor.core.paxos.learner import Events
 from lessor.core.wire.messages import Compare, Comparison, PeerLost, Tick
 
-from .checkers.base import Checker
+from ..checkers.base import Checker
 
 if TYPE_CHECKING:
-    from .shells import ShellNode
-    from .world import World
+    from ..world import World
+    from .world import ShellNode
 
 COMPLAINTS = frozenset(
     "packets_malformed messages_malformed messages_misplaced packets_foreign packets_of_strangers called_a_stranger "

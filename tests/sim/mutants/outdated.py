@@ -12,9 +12,9 @@ from lessor.core.wire.codec import decode
 from lessor.core.wire.entries import Batch
 from lessor.core.wire.messages import Progress, Vote
 
-from .checkers.p1_agreement import Agreement
-from .checkers.p6_exactly_once import ExactlyOnce
-from .mutants import _mutant, _replacing
+from ..checkers.p1_agreement import Agreement
+from ..checkers.p6_exactly_once import ExactlyOnce
+from .registry import _mutant, _replacing
 
 ANY_ORDER: Final = {"any_order": 1, "one_faulty": 0, "older_copy": 0}
 """Worlds that end with messages in any order and elections at any time."""

@@ -16,13 +16,13 @@ from lessor.core.effects import Effects, Send
 from lessor.core.paxos.admission import Admission
 from lessor.core.wire.messages import Tick
 
-from .checkers.base import Checker
-from .checkers.p1_agreement import Agreement
-from .checkers.p2_durable import Durable
-from .checkers.stops import Stops
-from .member_mutants import judging_by_number
-from .mutants import Mutant, _replacing
-from .shells_law import ShellLaw
+from ..checkers.base import Checker
+from ..checkers.p1_agreement import Agreement
+from ..checkers.p2_durable import Durable
+from ..checkers.stops import Stops
+from ..mutants.member import judging_by_number
+from ..mutants.registry import Mutant, _replacing
+from .law import ShellLaw
 
 MUTANTS: dict[str, Mutant] = {}
 

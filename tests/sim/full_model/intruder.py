@@ -21,8 +21,8 @@ from lessor.core.wire.resources import Resource
 from lessor.transport.packets import encode_packet
 
 if TYPE_CHECKING:
-    from .client import SimClient
-    from .world import World
+    from ..client import SimClient
+    from ..world import World
 
 
 def intrude(client: "SimClient", session: int) -> None:

@@ -7,11 +7,11 @@ from unittest import mock
 from lessor.client.sansio.cluster import Origin, Verdict
 from lessor.core.state import restore
 
-from .checkers.p3_exclusion import Exclusion
-from .checkers.p5_fenced import Fenced
-from .checkers.p5_tokens_grow import TokensGrow
-from .mutants import _mutant, _replacing
-from .replacement import ANOTHER, OLD_COPIES, RESTORED
+from ..checkers.p3_exclusion import Exclusion
+from ..checkers.p5_fenced import Fenced
+from ..checkers.p5_tokens_grow import TokensGrow
+from ..replacement import ANOTHER, OLD_COPIES, RESTORED
+from .registry import _mutant, _replacing
 
 ALONE: Final[dict[str, Any]] = {"wide": 0, "one_faulty": 0, "older_copy": 0}
 

@@ -4,12 +4,12 @@ import contextlib
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-from . import shrink, swarm
-from .checkers.base import Checker
-from .shells import CHECKERS as ALL
-from .shells import ShellWorld
-from .shells_mutants import MUTANTS
-from .swarm import Figures, Verdict, judge, until
+from .. import shrink, swarm
+from ..checkers.base import Checker
+from ..swarm import Figures, Verdict, judge, until
+from .mutants import MUTANTS
+from .world import CHECKERS as ALL
+from .world import ShellWorld
 
 __all__ = ["ALL", "MUTANTS", "Figures", "Verdict", "command", "run_seed", "run_seeds", "until"]
 

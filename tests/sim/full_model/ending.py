@@ -6,7 +6,7 @@ from lessor.core.wire import versions
 from lessor.core.wire.commands import EndSession
 
 if TYPE_CHECKING:
-    from .wide_application import WideApplication
+    from .application import WideApplication
 
 
 def end_a_session(program: "WideApplication") -> bool:

@@ -36,15 +36,15 @@ from lessor.storage.failures import StorageFailed
 from lessor.transport.feed import topic_of
 from lessor.transport.packets import decode_packet, decode_peer_packet
 
-from .checkers.base import Checker, Violated
-from .checkers.catalogue import ALL
-from .clock import Clock
-from .node import HOSTS, WATCHED, Node, endpoint
-from .shells_disk import WatchedDirectory
-from .shells_law import ShellLaw, Turn
-from .shells_members import Reading
-from .shells_seams import SimInbox, SimSocket, simulated
-from .world import World
+from ..checkers.base import Checker, Violated
+from ..checkers.catalogue import ALL
+from ..clock import Clock
+from ..node import HOSTS, WATCHED, Node, endpoint
+from ..world import World
+from .disk import WatchedDirectory
+from .law import ShellLaw, Turn
+from .members import Reading
+from .seams import SimInbox, SimSocket, simulated
 
 CHECKERS: tuple[type[Checker], ...] = (*ALL, ShellLaw)
 MEMORY = Path("/dev/shm")

@@ -13,8 +13,8 @@ from lessor.core.paxos.membership import membership
 from lessor.core.wire.entries import Members
 from lessor.core.wire.messages import Membership, Progress
 
-from .checkers.p1_agreement import Agreement
-from .mutants import _mutant, _replacing
+from ..checkers.p1_agreement import Agreement
+from .registry import _mutant, _replacing
 
 CHANGING: Final = {"members": 60, "hurried": 1, "nodes": 3, "duration_ms": 2000, "one_faulty": 0}
 MANY: Final = CHANGING | {"fault_every_ms": 200, "kill": 4, "rotate": 6, "depose": 4, "loss": 0.05}

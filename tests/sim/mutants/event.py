@@ -7,9 +7,9 @@ from unittest import mock
 from lessor.core.state.history import History
 from lessor.core.wire.events import Event
 
-from .checkers.p1_agreement import Agreement
-from .disk import Disk
-from .mutants import _mutant, _replacing
+from ..checkers.p1_agreement import Agreement
+from ..disk import Disk
+from .registry import _mutant, _replacing
 
 
 @_mutant("saved events are saved again when the log is replayed", Agreement, 100)

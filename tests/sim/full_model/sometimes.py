@@ -19,11 +19,11 @@ from lessor.core.wire.results import (
     VersionDiffers,
 )
 
-from .checkers.base import Checker
-from .checkers.wide_view import View, look
+from ..checkers.base import Checker
+from ..checkers.wide_view import View, look
 
 if TYPE_CHECKING:
-    from .world import World
+    from ..world import World
 
 WIDE_SOMETIMES: Final = (
     "a set that waited on two paths",

@@ -44,16 +44,16 @@ from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import LISTED, ClaimStatus, DeadlockDetected, Denied, Transacted
 from lessor.core.wire.validation import touched_by
 
-from .application import Application
-from .clock import MS
-from .history import Op, Verdict
-from .wide_board import ACTIONS, NAMESPACES, PATHS, SEMAPHORES, Board, Ticket
-from .wide_ending import end_a_session
-from .wide_flows import Flow, begin_flow
-from .wide_intruder import come_too_late, intrude
+from ..application import Application
+from ..clock import MS
+from ..history import Op, Verdict
+from .board import ACTIONS, NAMESPACES, PATHS, SEMAPHORES, Board, Ticket
+from .ending import end_a_session
+from .flows import Flow, begin_flow
+from .intruder import come_too_late, intrude
 
 if TYPE_CHECKING:
-    from .client import SimClient
+    from ..client import SimClient
 
 PENDING_MAX = 4
 SOME = b"0123456789abcdef"

@@ -9,10 +9,10 @@ from lessor.core.ballot import NO_BALLOT
 from lessor.core.effects import Role
 from lessor.core.paxos.proposer import Proposer
 
-from .checkers.serves import Serves
-from .mutants import _mutant, _replacing
-from .one_faulty import HANGS, HEARS_NOTHING, PEER_PORTS, MachineFault
-from .world import World
+from ..checkers.serves import Serves
+from ..one_faulty import HANGS, HEARS_NOTHING, PEER_PORTS, MachineFault
+from ..world import World
+from .registry import _mutant, _replacing
 
 
 def _hung_leader(world: World) -> None:
