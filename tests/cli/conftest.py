@@ -25,7 +25,12 @@ def _plain_environment(monkeypatch: pytest.MonkeyPatch) -> None:
 def service() -> Iterator[str]:
     """The endpoint of a service in this process. Each test has its own: what a failed one holds blocks no other."""
     with lessor.embedded() as node:
-        until(lambda: ask_status([node.endpoints]).healthy, "the node leads")
+
+        def is_ready() -> bool:  # the status lags behind the log, which gives a new cluster its identity
+            status = ask_status([node.endpoints])
+            return status.healthy and status.answers[0].identity != 0
+
+        until(is_ready, "the node leads, and reports its cluster's identity")
         yield node.endpoints
 
 
