@@ -48,12 +48,13 @@ lowest: $(VENV)-lowest/.lowest ## run tests with the lowest versions of packages
 	@$(say) 'running tests with the lowest versions of packages'
 	@$(VENV)-lowest/bin/python -m pytest -n 4 --dist worksteal $(addprefix tests/,$(near_packages)) $(ARGS)
 
-check: $(VENV)/.dev ## check format, style and types
-	@$(say) 'checking format, style and types'
+check: $(VENV)/.dev ## check format, style, imports and types
+	@$(say) 'checking format, style, imports and types'
 	@found=$$($(BIN)/ruff format --check --output-format concise .) || \
 	  { $(say) "$$found" '`make format` mends this'; exit 1; }
 	@$(BIN)/ruff check --quiet .
 	@$(BIN)/python tools/make_blocking.py --check
+	@found=$$($(BIN)/lint-imports --no-cache) || { $(say) "$$found"; exit 1; }
 	@$(BIN)/mypy --no-error-summary
 
 format: $(VENV)/.dev ## format the sources, and write the blocking client anew

@@ -31,10 +31,10 @@ from ..storage.failures import exclusion_advice
 from ..storage.postgresql_url import PostgresqlUrl
 from ..transport.clock import now_ms
 from ..transport.feed import FeedPublisher
+from ..transport.ingress.authentication import Authentication
 from ..transport.ingress.inspection import close_ports
 from ..transport.packets import Sender
 from ..transport.ports import AddressInUse
-from ..transport.security.authentication import Authentication
 from ..transport.security.keys import KeyDirectory
 from ..transport.sockets import Context, KeyedContext, Socket, end_context, make_context, router
 from .acceptor import AcceptorShell

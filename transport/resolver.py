@@ -116,11 +116,12 @@ if hasattr(os, "register_at_fork"):
 # Tries the addresses of an endpoint one after another until one answers.
 #
 # A node may listen on one address of its host name only, and get another one when it starts again. ZeroMQ gets only
-# addresses: it would look a name up in the thread that serves its connections, and a lost answer would hold them all up.
+# addresses: it would look a name up in the thread that serves its connections, and a lost answer would hold them all
+# up.
 #
 # ZeroMQ also connects again by itself, to the same address. By then it may belong to another container, such as another
-# node or this one. So after each new connection the name is looked up once more, and then regularly, since a resolver may
-# give old answers for a while.
+# node or this one. So after each new connection the name is looked up once more, and then regularly, since a resolver
+# may give old answers for a while.
 
 
 TIMEOUT_S: Final = 0.2

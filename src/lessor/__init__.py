@@ -149,18 +149,15 @@ _HOMES = {
     "client.views": "Description Lapse LeaseView",
     "client.durations": "Duration",
     "client.errors": (
-        "AcquireCancelled AcquireTimeout BadRequest ClientClosed KeyRefused LeaseLost LessorError LockMisused "
-        "ServiceBusy Unavailable"
+        "AcquireCancelled AcquireTimeout BadRequest CannotGrow ClientClosed DeadlockDetected KeyRefused LeaseLost "
+        "LessorError LimitDiffers LockMisused NamespaceExists NamespaceInUse NoSuchNamespace NoSuchSemaphore "
+        "NotAllowed NotCovered NotHeldError OutOfSequence Refused SemaphoreExists SemaphoreInUse ServiceBusy "
+        "SessionExpired SessionStolen TransactionDeclined Unavailable VersionConflict WrongKey"
     ),
     "client.holders": "ClaimDenied",
     "client.shared.recipes": "Leader Member Skipped",
     "client.sansio.records": "Waiting",
     "client.sansio.watch": "Missed",
-    "client.refusals": (
-        "CannotGrow DeadlockDetected LimitDiffers NamespaceExists NamespaceInUse NoSuchNamespace "
-        "NoSuchSemaphore NotAllowed NotCovered NotHeldError OutOfSequence Refused SemaphoreExists SemaphoreInUse "
-        "SessionExpired SessionStolen TransactionDeclined VersionConflict WrongKey"
-    ),
     "client.states": "LeaseState Loss",
     "client.resources": "read units write",
     "client.sync.client": "Client Lease Lock connect",

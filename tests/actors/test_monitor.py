@@ -21,8 +21,8 @@ from lessor.core.diagnostics.health import BUSY_AFTER, DEAD_AFTER
 from lessor.core.wire.commands import Describe
 from lessor.core.wire.requests import Busy, Request
 
+from ..support.project import ROOT
 from ..support.sockets import Asker, make_context
-from ..support.tidy import ROOT
 from ..support.waiting import until
 from .conftest import Nodes
 

@@ -18,7 +18,7 @@ from lessor.adapters.tooz import LessorDriver
 from lessor.testing import Cluster
 
 from ..support.patience import unhurried_ends
-from ..support.tidy import ROOT
+from ..support.project import ROOT
 from ..support.waiting import until
 
 Start = Callable[..., LessorDriver]

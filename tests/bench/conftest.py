@@ -6,7 +6,7 @@ from types import ModuleType
 
 import pytest
 
-from ..support.tidy import ROOT
+from ..support.project import ROOT
 
 Program = Callable[[str], ModuleType]
 

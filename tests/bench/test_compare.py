@@ -10,7 +10,7 @@ import pytest
 from bench.compare.etcd_client import fields, message
 from lessor.client.interpreter import environment
 
-from ..support.tidy import ROOT
+from ..support.project import ROOT
 
 LITTLE = ["--rounds", "2", "--seconds", "0.3", "--workers", "3", "--kept", "0", "--failovers", "0"]
 

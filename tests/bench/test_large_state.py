@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from ..support.tidy import ROOT
+from ..support.project import ROOT
 from .conftest import Program
 
 pytestmark = pytest.mark.system

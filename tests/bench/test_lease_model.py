@@ -13,7 +13,7 @@ from lessor.core.wire.commands import Operation, Release
 from lessor.core.wire.results import ClaimPhase, ClaimStatus, Released
 from lessor.testing.local_cluster import LocalCluster
 
-from ..support.tidy import ROOT
+from ..support.project import ROOT
 from .conftest import Program
 
 pytestmark = pytest.mark.system

@@ -3,7 +3,7 @@
 import subprocess
 import sys
 
-from ..support.tidy import ROOT
+from ..support.project import ROOT
 
 
 def test_every_client_holds_its_lock_until_the_end() -> None:

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from ..support.tidy import ROOT
+from ..support.project import ROOT
 
 pytestmark = pytest.mark.system
 

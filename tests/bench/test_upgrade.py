@@ -9,7 +9,7 @@ from lessor.cli import exit_codes
 from lessor.core.wire import versions
 from lessor.testing.local_cluster import LocalCluster
 
-from ..support.tidy import ROOT
+from ..support.project import ROOT
 from ..support.waiting import until
 from .conftest import Program
 

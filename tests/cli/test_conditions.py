@@ -213,11 +213,11 @@ def test_a_reader_that_lets_the_write_ahead_log_grow(site: Site, monkeypatch: py
     ("name", "words", "setting", "value"),
     [
         ("state_full", "2 of at most 2 sessions", "limits.SESSIONS_MAX", 2),
-        ("state_nearly_full", "a full one refuses more", "capacity.STATE_SHARE", 0),
-        ("disk_slow", "a disk of its own", "capacity.JOURNAL_SLOW_US", 0),
-        ("disk_too_slow", "replace the disk", "capacity.JOURNAL_STUCK_US", 0),
-        ("disk_low", "a snapshot can take", "capacity.DISK_LOW", 2**62),
-        ("few_descriptors", "and may open", "capacity.DESCRIPTORS_SHARE", -1),
+        ("state_nearly_full", "a full one refuses more", "diagnostics.capacity.STATE_SHARE", 0),
+        ("disk_slow", "a disk of its own", "diagnostics.capacity.JOURNAL_SLOW_US", 0),
+        ("disk_too_slow", "replace the disk", "diagnostics.capacity.JOURNAL_STUCK_US", 0),
+        ("disk_low", "a snapshot can take", "diagnostics.capacity.DISK_LOW", 2**62),
+        ("few_descriptors", "and may open", "diagnostics.capacity.DESCRIPTORS_SHARE", -1),
     ],
 )
 def test_a_shortage(site: Site, monkeypatch: pytest.MonkeyPatch, name, words, setting, value) -> None:

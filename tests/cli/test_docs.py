@@ -12,7 +12,7 @@ import lessor
 from lessor.cli.app import build_parser
 from lessor.cli.parser import split_command
 
-from ..support.tidy import PACKAGES, ROOT, project_files, python_files
+from ..support.project import PACKAGES, ROOT, project_files, python_files
 from .commands import Run
 from .test_options import commands
 

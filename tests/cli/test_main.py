@@ -157,7 +157,10 @@ print(*sys.modules)
 def test_a_health_check_loads_no_other_command(service: str) -> None:
     command = [sys.executable, "-c", LOADED_BY_A_COMMAND, "ping", "--endpoints", service]
     loaded = subprocess.run(command, capture_output=True, text=True, check=True).stdout.split()
-    assert {name for name, module in MODULE_OF.items() if f"lessor.cli.{module}" in loaded} == {"ping", "config"}
+    assert {name for name, module in MODULE_OF.items() if f"lessor.cli.commands.{module}" in loaded} == {
+        "ping",
+        "config",
+    }
 
 
 def test_each_command_is_the_same_when_it_is_loaded_alone() -> None:

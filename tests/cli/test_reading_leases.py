@@ -11,7 +11,7 @@ import pytest
 
 import lessor
 
-from ..support.tidy import ROOT
+from ..support.project import ROOT
 from ..support.waiting import until
 from .test_serve import serving
 

@@ -13,8 +13,8 @@ import pytest
 from lessor.client.status import ask_status
 from lessor.transport.security.keys import read_client, read_private
 
+from ..support.project import ROOT
 from ..support.sockets import free_endpoints
-from ..support.tidy import ROOT
 from ..support.waiting import until
 from .commands import finish, lessor_process, read_until
 from .test_docs import BLOCK

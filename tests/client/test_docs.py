@@ -6,7 +6,7 @@ import pytest
 
 import lessor
 
-from ..support.tidy import ROOT
+from ..support.project import ROOT
 
 LEASES = (ROOT / "docs/leases.md").read_text(encoding="utf-8")
 

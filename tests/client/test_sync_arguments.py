@@ -181,7 +181,7 @@ MODULES = [
     "sync.client",
     "sync.lease_client",
     "sync.lease",
-    "sync.model",
+    "sync.admin",
     "sync.queries",
     "sync.watch",
     "shared.lease",
@@ -189,7 +189,7 @@ MODULES = [
     "aio.client",
     "aio.lease_client",
     "aio.lease",
-    "aio.model",
+    "aio.admin",
     "aio.queries",
     "aio.watch",
 ]

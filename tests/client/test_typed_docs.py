@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from ..support.tidy import ROOT
+from ..support.project import ROOT
 
 BLOCK = re.compile(r"^```python\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 

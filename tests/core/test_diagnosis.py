@@ -16,7 +16,7 @@ from lessor.core.wire.codec import decode, encode, to_list
 from lessor.core.wire.compat import as_first_release
 from lessor.core.wire.requests import Counter, Member, StatusAnswer
 
-from ..support.tidy import ROOT
+from ..support.project import ROOT
 
 MIB = 1024 * 1024
 HUNG = Vitals(unresponsive=((Role.ACCEPTOR, 7),))

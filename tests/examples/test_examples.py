@@ -20,7 +20,7 @@ from lessor.actors.embedded import Embedded
 from lessor.client.sync.recipes import workers
 
 from ..support.children import as_from_a_terminal
-from ..support.tidy import ROOT
+from ..support.project import ROOT
 from ..support.waiting import until
 
 SOON_S = 60.0

@@ -17,7 +17,7 @@ from lessor.fencing import FencingMiddleware, FileGuard, SqlGuard, TokenGate, ga
 
 from ..support import postgres
 from ..support.http_servers import wsgi_server
-from ..support.tidy import ROOT
+from ..support.project import ROOT
 
 PAGE = "docs/fencing.md"
 BLOCK = re.compile(r"^```python\n(.*?)^```$", re.DOTALL | re.MULTILINE)

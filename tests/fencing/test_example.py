@@ -12,7 +12,7 @@ from typing import Any
 import lessor
 from lessor.actors.embedded import Embedded
 
-from ..support.tidy import ROOT
+from ..support.project import ROOT
 
 
 def start(*arguments: object, **settings: Any) -> "subprocess.Popen[str]":

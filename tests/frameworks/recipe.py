@@ -14,7 +14,7 @@ from typing import NamedTuple
 import lessor
 
 from ..support.children import as_from_a_terminal
-from ..support.tidy import ROOT
+from ..support.project import ROOT
 from ..support.waiting import until
 
 BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)

@@ -14,7 +14,7 @@ import pytest
 import yaml
 
 from ..support.kubernetes import NODES, SOON_S, Kubernetes, Process, kubernetes, missing
-from ..support.tidy import ROOT
+from ..support.project import ROOT
 from ..support.waiting import until
 from .recipe import BLOCK
 

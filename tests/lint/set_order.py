@@ -3,7 +3,7 @@
 import ast
 from collections.abc import Iterable
 
-from ..support.tidy import Problem
+from .rules import Problem
 
 SET_TYPES = frozenset({"set", "frozenset", "Set", "AbstractSet", "MutableSet", "FrozenSet"})
 MAP_TYPES = frozenset({"dict", "Mapping", "MutableMapping", "defaultdict", "OrderedDict"})

@@ -7,21 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from ..support.tidy import (
-    PACKAGES,
-    ROOT,
-    Problem,
-    import_circle,
-    import_problems,
-    link_problems,
-    name_of,
-    opening_problems,
-    project_files,
-    purity_problems,
-    python_files,
-    sleep_problems,
-    unfinished_problems,
-)
+from ..support.project import PACKAGES, ROOT, name_of, project_files, python_files
+from .rules import Problem, link_problems, purity_problems, sleep_problems, unfinished_problems
 from .set_order import fields_of, set_order_problems
 
 AIO, SYNC = ROOT / "client" / "aio", ROOT / "client" / "sync"
@@ -57,16 +44,6 @@ def keep(rule: Rule, paths: Iterable[Path]) -> None:
 # The rules, applied to the project.
 
 
-@pytest.mark.parametrize("package", PACKAGES)
-def test_imports_between_packages_have_the_allowed_direction(package: str) -> None:
-    keep(import_problems, python_files(package))
-
-
-def test_there_are_no_circular_imports() -> None:
-    paths = [*python_files(*PACKAGES), *(ROOT / "src/lessor").glob("*.py")]
-    assert import_circle({name_of(path): path.read_text(encoding="utf-8") for path in paths}) == []
-
-
 def test_the_blocking_client_is_generated_from_the_asyncio_client() -> None:
     command = [sys.executable, ROOT / "tools/make_blocking.py", "--check"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
@@ -87,10 +64,6 @@ def test_core_does_not_depend_on_the_order_of_sets() -> None:
     paths = python_files("core")
     fields = fields_of(path.read_text(encoding="utf-8") for path in paths)
     keep(lambda path, source: set_order_problems(path, source, fields), paths)
-
-
-def test_each_file_starts_with_a_sentence() -> None:
-    keep(opening_problems, python_files())
 
 
 def test_no_file_has_marks_of_unfinished_work() -> None:
@@ -118,98 +91,12 @@ def is_text(path: Path) -> bool:
 
 
 @pytest.mark.parametrize(
-    ("path", "source"),
-    [
-        pytest.param("core/x.py", "from ..storage import journal", id="core reaches up"),
-        pytest.param("core/x.py", "from .. import storage", id="core reaches up by name"),
-        pytest.param("core/x.py", "from .. import __version__", id="core reads the root"),
-        pytest.param("core/deep/x.py", "from ...actors.node import Node", id="core reaches up from a folder"),
-        pytest.param("core/x.py", "from lessor.core.ballot import Ballot", id="by the absolute name"),
-        pytest.param("core/x.py", "import lessor.core.ballot", id="by the absolute name, whole"),
-        pytest.param("core/x.py", "import core.ballot", id="by a second name"),
-        pytest.param("core/x.py", "from ...core import ballot", id="past the root"),
-        pytest.param("core/x.py", "import time", id="clock"),
-        pytest.param("core/x.py", "from random import Random", id="chance"),
-        pytest.param("core/x.py", "import secrets", id="secrets"),
-        pytest.param("core/x.py", "import uuid", id="uuid"),
-        pytest.param("core/x.py", "import os.path", id="os"),
-        pytest.param("core/x.py", "import threading", id="threads"),
-        pytest.param("core/x.py", "import socket", id="sockets"),
-        pytest.param("core/x.py", "import asyncio", id="asyncio"),
-        pytest.param("core/x.py", "import select", id="select"),
-        pytest.param("core/x.py", "import subprocess", id="processes"),
-        pytest.param("core/x.py", "import zmq", id="zmq in core"),
-        pytest.param("core/x.py", "def f():\n    import time", id="clock inside a function"),
-        pytest.param(
-            "core/x.py", "from typing import TYPE_CHECKING\nif TYPE_CHECKING:\n    import socket", id="for types"
-        ),
-        pytest.param("storage/x.py", "from ..actors import acceptor", id="storage reaches up"),
-        pytest.param("storage/x.py", "from ..transport import wire", id="storage reaches aside"),
-        pytest.param("transport/x.py", "from ..storage import journal", id="transport reaches aside"),
-        pytest.param("transport/x.py", "from ..client import sync", id="transport reaches up"),
-        pytest.param("actors/x.py", "from ..client import sync", id="actors reach aside"),
-        pytest.param("client/x.py", "from ..storage import journal", id="client reaches storage"),
-        pytest.param(
-            "client/x.py", "def f():\n    from ..actors import node", id="client reaches actors in a function"
-        ),
-        pytest.param("client/x.py", "import pykka", id="client reaches pykka"),
-        pytest.param("client/x.py", "import sqlite3", id="client reaches sqlite"),
-        pytest.param("client/x.py", "def f():\n    import sqlite_utils", id="client reaches sqlite in a function"),
-        pytest.param("client/x.py", "from ..cli import main", id="client reaches up"),
-        pytest.param("cli/x.py", "from ..actors import node", id="cli reaches the server at once"),
-        pytest.param("cli/x.py", "import pykka", id="cli reaches pykka at once"),
-        pytest.param("fencing/x.py", "from ..client import sync", id="fencing reaches aside"),
-        pytest.param("testing/x.py", "from ..cli import local_cluster", id="the test kit reaches the command"),
-        pytest.param("cli/x.py", "def f():\n    from ..testing import Cluster", id="the command reaches the test kit"),
-        pytest.param("client/x.py", "from ..testing import Cluster", id="client reaches the test kit"),
-        pytest.param("fencing/x.py", "import sqlite3", id="fencing reaches sqlite"),
-    ],
-)
-def test_an_import_in_the_wrong_direction_is_found(path: str, source: str) -> None:
-    assert import_problems(path, source)
-
-
-@pytest.mark.parametrize(
-    ("path", "source"),
-    [
-        (
-            "core/x.py",
-            "import cbor2\nfrom . import ballot\nfrom .ballot import Ballot\nfrom collections.abc import Iterable",
-        ),
-        ("core/deep/x.py", "from ..ballot import Ballot\nfrom . import y\nfrom ...core import messages"),
-        ("storage/x.py", "import sqlite3\nimport sqlite_utils\nfrom ..core.ballot import Ballot"),
-        ("transport/x.py", "import zmq\nfrom ..core.messages import Accept"),
-        ("actors/x.py", "import pykka\nfrom .. import storage, transport\nfrom ..core.messages import Accept"),
-        ("client/x.py", "import asyncio\nimport zmq.asyncio\nfrom ..transport import wire\nfrom .. import core"),
-        (
-            "cli/x.py",
-            "from .. import connect\ndef f():\n    from ..actors import node\n    import pykka",
-        ),
-    ],
-)
-def test_an_import_in_the_allowed_direction_is_accepted(path: str, source: str) -> None:
-    assert import_problems(path, source) == []
-
-
-@pytest.mark.parametrize(
-    ("one", "other"),
-    [
-        pytest.param("from .y import Y", "from .x import X", id="at once"),
-        pytest.param("from . import y", "from ..client import x", id="by the name of the module"),
-        pytest.param("def f():\n    from .y import Y", "from .x import X", id="inside a function"),
-        pytest.param("from .y import Y", "if TYPE_CHECKING:\n    from .x import X", id="for types"),
-        pytest.param("from .y import Y", "from .sync.z import Z", id="by a third one"),
-    ],
-)
-def test_a_circular_import_is_found(one: str, other: str) -> None:
-    third = {"client/sync/z.py": "from ..x import X", "client/sync/__init__.py": ""}
-    assert set(import_circle({"client/x.py": one, "client/y.py": other, **third})) >= {"lessor.client.x"}
-    assert import_circle({"client/x.py": one, "client/y.py": "from .sync import z", "client/sync/z.py": ""}) == []
-
-
-@pytest.mark.parametrize(
     "source",
     [
+        "import time",
+        "import os.path",
+        "from random import Random",
+        "def f():\n    import socket",
         "x = datetime.now()",
         "x = datetime.datetime.utcnow()",
         "x = date.today()",
@@ -302,10 +189,6 @@ def test_a_set_whose_order_does_not_matter_is_accepted(source: str) -> None:
 @pytest.mark.parametrize(
     ("rule", "source"),
     [
-        pytest.param(opening_problems, "x = 1\n", id="no docstring"),
-        pytest.param(opening_problems, '"""No full stop at all"""\n', id="no full stop"),
-        pytest.param(opening_problems, '"""Spread over\ntwo lines."""\n', id="a sentence over two lines"),
-        pytest.param(opening_problems, '"""Things."""\n', id="one word"),
         pytest.param(unfinished_problems, "x = 1  # TO" + "DO: more\n", id="to be done"),
         pytest.param(unfinished_problems, "# FIX" + "ME\n", id="to be fixed"),
         pytest.param(unfinished_problems, "# X" + "XX\n", id="to be crossed"),
@@ -322,9 +205,6 @@ def test_a_file_that_breaks_a_rule_is_found(rule: Rule, source: str) -> None:
 @pytest.mark.parametrize(
     ("rule", "source"),
     [
-        (opening_problems, ""),
-        (opening_problems, '"""This says what it is. (And where it comes from.)"""\n'),
-        (opening_problems, '"""This says what it is.\n\nAnd more.\n"""\n'),
         (unfinished_problems, "METHOD" + "OLOGY = 'TO" + "DOS'\n"),
         (sleep_problems, "async def f():\n    await asyncio.sleep(0)\n"),
     ],

@@ -18,7 +18,7 @@ from lessor.core.diagnostics.capacity import DISK_LOW
 from lessor.core.effects import Role
 from lessor.transport.security.keys import KeyDirectory, read_client
 
-from ..support.tidy import ROOT
+from ..support.project import ROOT
 
 DEPLOY = ROOT / "deploy"
 COMPOSE = DEPLOY / "compose/compose.yaml"

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from ..support.tidy import PACKAGES, ROOT, is_left_behind
+from ..support.project import PACKAGES, ROOT, is_generated
 from .test_packages import PYPROJECT
 
 pytestmark = [pytest.mark.system, pytest.mark.deep, pytest.mark.timeout(900)]
@@ -47,7 +47,7 @@ def checkout(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A copy of the project, as in a fresh clone."""
 
     def left_out(_: str, names: list[str]) -> set[str]:
-        return {name for name in names if is_left_behind(name) or name == ".git"}
+        return {name for name in names if is_generated(name) or name == ".git"}
 
     return Path(shutil.copytree(ROOT, tmp_path_factory.mktemp("clone") / "lessor", symlinks=True, ignore=left_out))
 

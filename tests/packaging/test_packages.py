@@ -3,7 +3,7 @@
 import tomllib
 from typing import Any
 
-from ..support.tidy import PACKAGES, ROOT
+from ..support.project import PACKAGES, ROOT
 from .lowest import lowest
 
 PYPROJECT: dict[str, Any] = tomllib.loads((ROOT / "pyproject.toml").read_text())

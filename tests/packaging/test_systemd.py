@@ -20,8 +20,8 @@ from lessor.testing import Cluster
 from ..cli.commands import run_process
 from ..support import postgres
 from ..support.http_client import get
+from ..support.project import ROOT
 from ..support.sockets import free_endpoints, free_ports
-from ..support.tidy import ROOT
 from ..support.waiting import until
 
 FILES = ROOT / "deploy/systemd"

@@ -15,7 +15,7 @@ from lessor.core.wire.commands import Renew
 from ..support.fake_service import World
 from ..support.patience import timed_out
 from ..support.progress import without_progress
-from ..support.tidy import ROOT
+from ..support.project import ROOT
 from .conftest import Make, Run
 from .worlds import TTL_MS, held, queued, requests
 

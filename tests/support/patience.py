@@ -92,9 +92,9 @@ def unhurried_ends() -> Iterator[None]:
 
 
 UNHURRIED = f"""
-from lessor.client.aio import caller as _3
+from lessor.client.aio import connection as _3
 from lessor.client.shared import process_exit as _2
-from lessor.client.sync import caller as _1
+from lessor.client.sync import connection as _1
 for _each in (_1, _2, _3):
     _each.CLOSE_TIMEOUT_MS = _each.END_TIMEOUT_MS = {1_000 * ENDS_S}
 """

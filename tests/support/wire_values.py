@@ -14,8 +14,8 @@ from lessor.core.ballot import Ballot
 from lessor.core.wire import codec
 from lessor.core.wire.codec import INT_MAX, MaxBytes, MaxItems
 
-for module in pkgutil.iter_modules(lessor.core.__path__):
-    importlib.import_module(f"lessor.core.{module.name}")
+for module in pkgutil.walk_packages(lessor.core.__path__, "lessor.core."):
+    importlib.import_module(module.name)
 
 CLASSES: dict[int, type] = {
     code: cls for code, (cls, _) in sorted(codec._by_code.items()) if cls.__module__.startswith("lessor.core.")

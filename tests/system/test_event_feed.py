@@ -9,7 +9,7 @@ from pathlib import Path
 from lessor.client.sync.client import Client
 from lessor.testing import Cluster
 
-from ..support.tidy import ROOT
+from ..support.project import ROOT
 from ..support.waiting import until
 
 PAGE = (ROOT / "docs" / "feed.md").read_text(encoding="utf-8")

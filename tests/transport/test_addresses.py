@@ -274,7 +274,7 @@ class Tried:
     def addresses(self) -> list[str]:
         return self.found
 
-    first_addresses = resolver
+    first_addresses = addresses
 
     def answer(self, *found: str) -> str | None:
         """Let the resolver answer the latest question; return where the connection goes from a place that answers."""

@@ -19,7 +19,7 @@ from lessor.core.endpoints import of_role
 from lessor.core.wire import causes
 from lessor.core.wire.events import KINDS, Event
 
-from ..support.tidy import ROOT
+from ..support.project import ROOT
 from ..support.waiting import until
 
 PAGE = (ROOT / "docs" / "feed.md").read_text(encoding="utf-8")

@@ -10,7 +10,7 @@ import lessor
 from lessor.web.dashboard.pages import FILES, PAGES
 
 from ..packaging.test_packages import SETUPTOOLS
-from ..support.tidy import ROOT
+from ..support.project import ROOT
 from .browser import CHROMIUM, Page, browsing
 from .conftest import Web
 

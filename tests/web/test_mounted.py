@@ -8,8 +8,8 @@ import uvicorn
 
 import lessor
 
+from ..support.project import ROOT
 from ..support.sockets import HOST, free_port
-from ..support.tidy import ROOT
 from ..support.waiting import until
 from .conftest import Web
 

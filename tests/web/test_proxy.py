@@ -19,8 +19,8 @@ import pytest
 import lessor
 from lessor.web import make_app
 
+from ..support.project import ROOT
 from ..support.sockets import HOST, free_port
-from ..support.tidy import ROOT
 from ..support.waiting import until
 from .conftest import Web, serving
 from .test_command import running, take

@@ -1,1 +1,1 @@
-"""Limits on the connections and bytes that the ports of a node accept."""
+"""Decides which connections, and how many bytes, the ports of a node accept."""

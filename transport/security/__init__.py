@@ -1,1 +1,1 @@
-"""CURVE keys, authentication, and the diagnosis of failed handshakes."""
+"""CURVE keys, and the diagnosis of failed handshakes."""

@@ -10,7 +10,7 @@ import pytest
 import lessor
 from lessor.core.limits import EVENTS_KEPT
 
-from ...support.tidy import ROOT
+from ...support.project import ROOT
 
 PAGE = (ROOT / "docs/recipes.md").read_text(encoding="utf-8")
 BLOCKS = re.findall(r"^```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)

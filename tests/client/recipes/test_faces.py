@@ -16,7 +16,7 @@ from lessor.client.aio import watch as aio_watching
 from lessor.client.aio.recipes import names
 from lessor.client.sync import watch as watching
 
-from ...support.tidy import ROOT
+from ...support.project import ROOT
 
 SHARED = {"SKIPPED", "Skipped", "GroupNotEmpty", "Leader", "LeadershipChanged", "Member", "MemberExists", "NoSuchGroup"}
 """The same objects in both."""

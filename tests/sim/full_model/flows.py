@@ -1,7 +1,7 @@
 """Flows of control of simulated programs: each acquires one thing after another under a number of its own.
 
-`client/shared/task_ids.py` produces such numbers. Python's own thread and task ids are reused as soon as a thread or task
-has ended, even while what it has acquired is still held.
+`client/shared/task_ids.py` produces such numbers. Python's own thread and task ids are reused as soon as a thread or
+task has ended, even while what it has acquired is still held.
 """
 
 from dataclasses import dataclass

@@ -65,11 +65,6 @@ class Mutant:
     changes: dict[str, Any] = field(default_factory=dict)  # options that its worlds share
     also: tuple[type[Checker], ...] = ()  # other checkers of the same promise that may see it, too
 
-    @property
-    def row(self) -> str:
-        """Return the start of its row in docs/proof.md."""
-        return f"| `{self.name}` | {self.what} | {self.checker.promise} `{self.checker.__name__}` | {self.worlds} |"
-
 
 MUTANTS: dict[str, Mutant] = {}
 

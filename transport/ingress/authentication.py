@@ -9,8 +9,8 @@ from typing import Final, Protocol
 
 from zmq.auth.thread import ThreadAuthenticator
 
+from ..security.keys import KeyDirectory
 from ..sockets import ZAP_CLIENTS, ZAP_NODES, KeyedContext
-from .keys import KeyDirectory
 
 QUIET: Final = logging.getLogger("lessor.zap")
 """For pyzmq's authenticator, which would log keys."""
