@@ -126,8 +126,8 @@ class ProposerShell(Shell):
                 self._log(item.message)
         self.links.send_all(sends)
         # `lessor bench` shows their ratio: the mean size of a batch
-        self.links.counters.put("batches", self.core.batches)
-        self.links.counters.put("batched_commands", self.core.batched_commands)
+        self.links.counters.put("batches", self.core.counters.batches)
+        self.links.counters.put("batched_commands", self.core.counters.commands)
 
     def _as_call(self, question: Send) -> Send:
         """Let the other role answer between two of its batches, which it cannot if it hangs."""

@@ -16,7 +16,9 @@ from ..wire.messages import Membership, Vote
 from ..wire.requests import Change, ChangeMember
 
 
-def membership(members: Members, founders: tuple[int, ...], node: int, incarnation: int, *, joined: bool) -> Membership:
+def resolve_membership(
+    members: Members, founders: tuple[int, ...], node: int, incarnation: int, *, joined: bool
+) -> Membership:
     """Return what the members in the lease state mean for `node`, which runs on the directory `incarnation`.
 
     `founders` are the members in its `--cluster`. `joined`: its directory was not made by founding a cluster
@@ -39,7 +41,7 @@ def voters_of(now: Membership, configured: Mapping[int, str]) -> tuple[Voter, ..
     return tuple([replace(voter, endpoint=voter.endpoint or configured.get(voter.node, "")) for voter in voters])
 
 
-def recovered(votes: Mapping[int, Vote], from_slot: int) -> tuple[list[bytes], bool]:
+def recover_entries(votes: Mapping[int, Vote], from_slot: int) -> tuple[list[bytes], bool]:
     """Return the entries that a new leader proposes again from `from_slot` on, and whether they end with `Members`.
 
     `votes` are those with the highest ballot found in each slot. A leader proposes nothing after `Members`. So

@@ -1,4 +1,4 @@
-"""What a leader knows of its followers: which it has heard lately, and how much each has applied."""
+"""What followers report to their leader, and what the leader concludes: who is active, and which version all know."""
 
 from collections.abc import Iterable
 
@@ -12,83 +12,68 @@ from ..wire.entries import Voter
 from ..wire.messages import HeartbeatAnswer, KnownVersion, VersionQuery, VersionReport
 
 
-class Followers:
-    """The followers of one term."""
+class FollowerTracker:
+    """The activity and progress of the followers during one term."""
 
-    def __init__(self) -> None:
-        """Start without followers."""
-        self._heard: dict[int, None] = {}  # since the last tick
-        self._heard_at_ms: dict[int, int] = {}
-        self._applied: dict[int, int] = {}  # up to which slot, as its last answer in this term says
+    def __init__(self, now_ms: int, peers: Iterable[int]) -> None:
+        self._responded: dict[int, None] = {}  # since the last tick
+        self._seen_at_ms = dict.fromkeys(peers, now_ms)  # a new leader assumes that all are active
+        self._applied_upto: dict[int, int] = {}
 
-    def begin(self, now_ms: int, peers: Iterable[int]) -> None:
-        """Begin a term, as if all peers had just been heard."""
-        self._heard, self._applied = {}, {}
-        self._heard_at_ms = dict.fromkeys(peers, now_ms)
-
-    def hear(self, node: int, applied_upto: int) -> None:
-        """Note the answer of a follower."""
-        self._heard[node] = None
-        self._applied[node] = applied_upto
+    def record_response(self, node: int, applied_upto: int) -> None:
+        """Record a follower's response to a heartbeat."""
+        self._responded[node] = None
+        self._applied_upto[node] = applied_upto
 
     def tick(self, now_ms: int, *, stalled: bool) -> None:
-        """Give the answers since the last tick a time. After a stall of the leader, count all as heard."""
-        for node in self._heard_at_ms:
-            if stalled or node in self._heard:
-                self._heard_at_ms[node] = now_ms
-        self._heard = {}
+        """Time-stamp the responses since the last tick. A stall of the leader is not held against its followers."""
+        for node in self._seen_at_ms:
+            if stalled or node in self._responded:
+                self._seen_at_ms[node] = now_ms
+        self._responded = {}
 
-    def lately(self, now_ms: int) -> list[int]:
-        """Return the followers that were heard lately. One that was silent for longer may follow another leader."""
-        patience_ms = limits.ELECTION_TIMEOUT_MIN_MS + limits.ELECTION_TIMEOUT_SPREAD_MS
-        return [node for node, at_ms in self._heard_at_ms.items() if now_ms - at_ms < patience_ms]
+    def active(self, now_ms: int) -> list[int]:
+        """Return the followers that responded within an election timeout. The others may follow another leader."""
+        timeout_ms = limits.ELECTION_TIMEOUT_MIN_MS + limits.ELECTION_TIMEOUT_SPREAD_MS
+        return [node for node, at_ms in self._seen_at_ms.items() if now_ms - at_ms < timeout_ms]
 
     def most_advanced(self) -> int:
-        """Return the follower that has applied most, 0 if none has answered."""
-        return max(self._applied, key=self._applied.__getitem__, default=0)
-
-
-# What a follower tells its leader when it hears a heartbeat.
+        """Return the follower that has applied the most slots, or 0 if none has responded."""
+        return max(self._applied_upto, key=self._applied_upto.__getitem__, default=0)
 
 
 class FollowerReports:
-    """Answers heartbeats, and tells a leader with an older version which one this node knows."""
+    """A follower's responses to the heartbeats of one leader."""
 
     def __init__(self, node: int) -> None:
-        """Start without a leader."""
         self.node = node
-        self.begin()
-
-    def begin(self) -> None:
-        """Tell everything to a new leader."""
         self._applied_upto = -1
-        self._answer_at_ms = 0
-        self._tell_version_at_ms = 0
+        self._respond_at_ms = 0
+        self._announce_version_at_ms = 0
 
-    def due(self, ballot: Ballot, now_ms: int, applied_upto: int, version: int) -> list[HeartbeatAnswer | KnownVersion]:
-        """Return what the leader must be told now. An idle follower answers only some heartbeats."""
+    def take_due(
+        self, ballot: Ballot, now_ms: int, applied_upto: int, version: int
+    ) -> list[HeartbeatAnswer | KnownVersion]:
+        """Return the reports to send now. An idle follower responds to only some heartbeats."""
         reports: list[HeartbeatAnswer | KnownVersion] = []
-        if applied_upto != self._applied_upto or now_ms >= self._answer_at_ms:
+        if applied_upto != self._applied_upto or now_ms >= self._respond_at_ms:
             self._applied_upto = applied_upto
-            self._answer_at_ms = now_ms + limits.HEARTBEAT_ANSWERED_EVERY_MS
+            self._respond_at_ms = now_ms + limits.HEARTBEAT_ANSWERED_EVERY_MS
             reports.append(HeartbeatAnswer(ballot, self.node, applied_upto))
-        if version < versions.LATEST and now_ms >= self._tell_version_at_ms:
-            self._tell_version_at_ms = now_ms + limits.TELL_VERSION_EVERY_MS
+        if version < versions.LATEST and now_ms >= self._announce_version_at_ms:
+            self._announce_version_at_ms = now_ms + limits.TELL_VERSION_EVERY_MS
             reports.append(KnownVersion(self.node, versions.LATEST))
         return reports
 
 
-# When a leader raises the version of the replicated state: while every member runs a release that knows the new one.
-#
-# What a member said earlier in the term proves nothing, since it may have gone back to the older release. It only makes
-# the leader ask: all members must then respond to one and the same query.
-
-
 class VersionUpgrade:
-    """What the leader of one term knows of the releases of the members."""
+    """Raises the version of the replicated state once every member runs a release that supports the new one.
+
+    An earlier announcement proves nothing, because the member may have been downgraded since. It only prompts the
+    leader to send a query, and all members must respond to the same query.
+    """
 
     def __init__(self, ballot: Ballot, incarnation: int) -> None:
-        """Begin the term of `ballot`, whose node runs on the directory `incarnation`."""
         self.leaving = 0
         """An unresponsive member that an operator wants to remove or replace. Otherwise a founder that never started
         would keep the state at version 1, in which members cannot change."""
@@ -99,17 +84,17 @@ class VersionUpgrade:
         self._query_at_ms = 0
         self._proposed = 0
 
-    def hear(self, node: int, version: int) -> None:
-        """Note which version a peer says that it knows."""
+    def record_announcement(self, node: int, version: int) -> None:
+        """Record the latest version that a peer claims to support."""
         self._announced[node] = version
 
     def receive(self, report: VersionReport) -> None:
-        """Note the response of a peer."""
+        """Record a peer's response to a query."""
         if report.ballot == self._ballot and report.sent_ms in self._queries:
             self._queries[report.sent_ms][report.node] = report
 
     def tick(self, now_ms: int, version: int, members: tuple[int, ...], random: float, effects: Effects) -> list[bytes]:
-        """Query the peers if it is time to. Return the command that raises `version`, once they have all responded."""
+        """Query the peers when due. Once all have responded, return the command that raises `version`."""
         node = self._ballot.node
         leaving = self.leaving if version < versions.MEMBERS_CHANGE else 0
         target = versions.MEMBERS_CHANGE if leaving else versions.LATEST
@@ -117,7 +102,9 @@ class VersionUpgrade:
         if self._proposed > version or any(self._announced.get(peer, 0) < versions.LATEST for peer in peers):
             return []
         self._queries = {
-            at: reports for at, reports in self._queries.items() if now_ms - at < limits.VERSION_QUERY_VALID_MS
+            sent_ms: reports
+            for sent_ms, reports in self._queries.items()
+            if now_ms - sent_ms < limits.VERSION_QUERY_VALID_MS
         }
         if now_ms >= self._query_at_ms:
             self._query_at_ms = now_ms + limits.VERSION_QUERY_EVERY_MS
@@ -129,7 +116,9 @@ class VersionUpgrade:
         for reports in self._queries.values():
             if all(peer in reports and reports[peer].version >= target for peer in peers):
                 self._proposed = target
-                voters = () if leaving else tuple([Voter(each, "", reports[each].incarnation) for each in members])
+                voters = (
+                    () if leaving else tuple([Voter(member, "", reports[member].incarnation) for member in members])
+                )
                 identity = 1 + int(random * 2**53)
                 return [encode(Command(0, 0, 0, 0, Upgrade(target, identity, voters)))]
         return []

@@ -1,122 +1,121 @@
-"""How long a leader waits for slots to be chosen before it lets another node lead."""
+"""When a leader should step down, and when a node should stay out of an election.
+
+These rules affect only liveness. Paxos is safe whoever leads, and however many nodes believe that they do.
+"""
+
+from typing import Final
 
 from .. import limits
 from ..ballot import NO_BALLOT, Ballot
 from ..effects import Role
 
+DISKLESS_ROLES: Final = (Role.GATEWAY, Role.EXPIRY_TIMER)
 
-class LeaderPatience:
-    """Waits longer where disks are slow, and where the other nodes did no better."""
+
+class ProgressTimeout:
+    """How long a leader waits for a slot to be chosen before it steps down.
+
+    The timeout is longer if its disk is slow, and doubles if the other nodes did no better after it last stepped down.
+    """
 
     def __init__(self) -> None:
-        """Start without experience."""
-        self.wait_ms = 0
-        self._progress_at_ms = 0  # when a slot was last chosen, or the first open one proposed
+        self.timeout_ms = 0
+        self._progress_at_ms = 0  # when a slot was last chosen, or the first open one was proposed
         self._stepped_down_at_ms: int | None = None
         self._applied_upto = 0  # when it stepped down
 
-    def begin(self, now_ms: int, promise_ms: int) -> None:
-        """Set `wait_ms` for a new term, whose election showed how long this node's disk takes to promise."""
+    def start_term(self, now_ms: int, promise_ms: int) -> None:
+        """Set the timeout for a new term. `promise_ms` is how long this node's disk took to store its promise."""
         self._progress_at_ms = now_ms
-        stepped_down = self._stepped_down_at_ms
-        again = stepped_down is not None and now_ms - stepped_down < limits.LEADER_STUCK_AGAIN_MS
-        # a slot may wait for the previous commit, its own commit and one of the learner
-        self.wait_ms = max(limits.LEADER_STUCK_MS, 4 * promise_ms, 2 * self.wait_ms if again else 0)
+        stepped_down_ms = self._stepped_down_at_ms
+        repeated = stepped_down_ms is not None and now_ms - stepped_down_ms < limits.LEADER_STUCK_AGAIN_MS
+        # A slot may wait for the previous commit, its own commit, and one of the learner.
+        self.timeout_ms = max(limits.LEADER_STUCK_MS, 4 * promise_ms, 2 * self.timeout_ms if repeated else 0)
 
-    def progress(self, now_ms: int) -> None:
-        """Note that a slot was chosen."""
+    def record_progress(self, now_ms: int) -> None:
+        """Record that a slot was chosen."""
         self._progress_at_ms = now_ms
 
     def stuck_ms(self, now_ms: int, stalled_ms: int, *, slots_open: bool) -> int:
-        """Return for how long no slot was chosen, without a time in which the whole node did not run."""
+        """Return how long no slot has been chosen, excluding time in which the whole node was stalled."""
         self._progress_at_ms = self._progress_at_ms + stalled_ms if slots_open else now_ms
         return now_ms - self._progress_at_ms
 
-    def step_down(self, now_ms: int, applied_upto: int) -> None:
-        """Note that the node stepped down, since nothing was chosen."""
+    def record_step_down(self, now_ms: int, applied_upto: int) -> None:
+        """Record that the node stepped down for lack of progress."""
         self._stepped_down_at_ms, self._applied_upto = now_ms, applied_upto
 
-    def hear(self, now_ms: int, chosen_upto: int) -> None:
-        """Learn what was chosen under another leader. If that was soon, it was right to step down."""
-        stepped_down = self._stepped_down_at_ms
-        soon = stepped_down is not None and now_ms - stepped_down < limits.LEADER_STUCK_MS
+    def record_heartbeat(self, now_ms: int, chosen_upto: int) -> None:
+        """Reset the backoff if another leader made progress soon after this node stepped down."""
+        stepped_down_ms = self._stepped_down_at_ms
+        soon = stepped_down_ms is not None and now_ms - stepped_down_ms < limits.LEADER_STUCK_MS
         if soon and chosen_upto > self._applied_upto:
             self._stepped_down_at_ms = None
 
 
-# Whether the roles of a leader's node that have no disk still answer. The others are healthy if slots get chosen.
-
-ROLES_WITHOUT_DISK = (Role.GATEWAY, Role.EXPIRY_TIMER)
-
-
 class RoleLiveness:
-    """Remembers when each of these roles was asked, and whether it has answered since."""
+    """Pings the diskless roles of a leader's node. The other roles prove that they run by getting slots chosen."""
 
     def __init__(self) -> None:
-        """Start without questions."""
-        self._answered: dict[Role, bool] = {}  # missing if it never did: it may not have started yet
-        self._asked_at_ms: dict[Role, int] = {}
+        self._responded: dict[Role, bool] = {}  # a role that never responded is absent: it may still be starting
+        self._pinged_at_ms: dict[Role, int] = {}
 
-    def answer(self, role: Role) -> None:
-        """Note that a role has answered."""
-        self._answered[role] = True
+    def record_response(self, role: Role) -> None:
+        """Record that a role has responded to its ping."""
+        self._responded[role] = True
 
-    def ask(self, now_ms: int) -> list[Role]:
-        """Return the roles that must be asked now. None is asked again before it has answered."""
+    def take_due_pings(self, now_ms: int) -> list[Role]:
+        """Return the roles to ping now. Each role has at most one outstanding ping."""
         due = []
-        for role in ROLES_WITHOUT_DISK:
-            asked_at_ms = self._asked_at_ms.get(role)
-            answered = self._answered.get(role, True)
-            if asked_at_ms is None or (answered and now_ms - asked_at_ms >= limits.ROLE_ASKED_EVERY_MS):
-                self._asked_at_ms[role] = now_ms
-                if role in self._answered:
-                    self._answered[role] = False
+        for role in DISKLESS_ROLES:
+            pinged_ms = self._pinged_at_ms.get(role)
+            responded = self._responded.get(role, True)
+            if pinged_ms is None or (responded and now_ms - pinged_ms >= limits.ROLE_ASKED_EVERY_MS):
+                self._pinged_at_ms[role] = now_ms
+                if role in self._responded:
+                    self._responded[role] = False
                 due.append(role)
         return due
 
-    def hung(self, now_ms: int) -> Role | None:
-        """Return a role that hangs, if there is one."""
-        for role, answered in self._answered.items():
-            if not answered and now_ms - self._asked_at_ms[role] >= limits.ROLE_SILENT_MS:
+    def hung_role(self, now_ms: int) -> Role | None:
+        """Return a role whose ping has timed out, if there is one."""
+        for role, responded in self._responded.items():
+            if not responded and now_ms - self._pinged_at_ms[role] >= limits.ROLE_SILENT_MS:
                 return role
         return None
 
-    def stall(self, for_ms: int) -> None:
-        """Forgive a time in which the whole node did not run."""
-        self._asked_at_ms = {role: at_ms + for_ms for role, at_ms in self._asked_at_ms.items()}
-
-
-# When a node leaves an election to the others, though it hears no leader.
+    def discount_stall(self, stalled_ms: int) -> None:
+        """Extend the timeouts by a time in which the whole node was stalled."""
+        self._pinged_at_ms = {role: at_ms + stalled_ms for role, at_ms in self._pinged_at_ms.items()}
 
 
 class Abstention:
-    """Abstains after nothing was chosen under this node, and once for each leader that this node is far behind."""
+    """Keeps a node out of elections after it stepped down for lack of progress, or while it is far behind."""
 
     def __init__(self) -> None:
-        """Start without a reason to abstain."""
         self._until_ms: int | None = None
-        self._leader = NO_BALLOT  # the last one heard
-        self._chosen_upto = 0  # as that leader said
-        self._yielded_after = NO_BALLOT  # the last leader after which this node let the others stand first
+        self._leader = NO_BALLOT  # of the last heartbeat
+        self._chosen_upto = 0  # according to that heartbeat
+        self._yielded_after = NO_BALLOT  # the last leader after which this node let the others campaign first
 
-    def begin(self, now_ms: int) -> None:
-        """Abstain for a while: this node stepped down, since nothing was chosen."""
+    def start(self, now_ms: int) -> None:
+        """Abstain for a while."""
         self._until_ms = now_ms + limits.LEADER_REST_MS
 
-    def end(self) -> None:
-        """Note that slots are chosen again."""
+    def stop(self) -> None:
+        """Stop abstaining, because slots are being chosen again."""
         self._until_ms = None
 
-    def hear(self, leader: Ballot, chosen_upto: int) -> None:
-        """Learn from a leader what is chosen."""
-        self._leader, self._chosen_upto = leader, chosen_upto
-
-    def lasts(self, now_ms: int) -> bool:
-        """Return whether this node still abstains after it stepped down."""
+    def is_active(self, now_ms: int) -> bool:
+        """Return whether this node still abstains after stepping down."""
         return self._until_ms is not None and now_ms < self._until_ms
 
-    def yields(self, applied_upto: int) -> bool:
-        """Return whether to let the others stand first, since this node is far behind: once for each leader."""
+    def record_heartbeat(self, leader: Ballot, chosen_upto: int) -> None:
+        """Record how far the log is."""
+        self._leader, self._chosen_upto = leader, chosen_upto
+
+    def yield_if_behind(self, applied_upto: int) -> bool:
+        """Return whether to let the others campaign first. A node yields once per leader, so that one always runs."""
         if self._leader == self._yielded_after or self._chosen_upto - applied_upto <= limits.ELECTION_BEHIND_SLOTS:
             return False
         self._yielded_after = self._leader

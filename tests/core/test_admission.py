@@ -7,7 +7,7 @@ import pytest
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.paxos.admission import ESTABLISHED, JOINING, Admission, NodeFacts, Origin, Verdict
-from lessor.core.paxos.membership import membership
+from lessor.core.paxos.membership import resolve_membership
 from lessor.core.state.records import StateHeader
 from lessor.core.wire.entries import Members, Voter
 from lessor.core.wire.messages import Accepted, Fetch, FetchSnapshot, HeartbeatAnswer, Promise
@@ -20,7 +20,7 @@ OURS = 5
 def node1(members=None, *, roster=None, joined=False, cluster=OURS, endpoints=ENDPOINTS):
     admission = Admission(NodeFacts(1, "test", "0", endpoints, incarnation=11, joined=joined), roster)
     admission.cluster = cluster
-    admission.change_members(membership(members or Members(), tuple(endpoints), 1, 11, joined=joined))
+    admission.change_members(resolve_membership(members or Members(), tuple(endpoints), 1, 11, joined=joined))
     return admission
 
 
@@ -102,7 +102,7 @@ def test_nothing_that_a_stranger_says_stops_an_established_cluster(members, join
 
 def test_a_removed_node_may_still_copy_the_change_that_removed_it():
     admission = node1(RECORDED)
-    admission.change_members(membership(Members(1, RECORDED.voters[:2]), (), 1, 11, joined=False))
+    admission.change_members(resolve_membership(Members(1, RECORDED.voters[:2]), (), 1, 11, joined=False))
     assert [admission.judge(Origin(3, each, OURS)) for each in (33, 34)] == [Verdict.CANDIDATE, Verdict.FOREIGN]
 
 

@@ -101,9 +101,9 @@ def test_time_does_not_count_for_leases_while_nothing_gets_chosen() -> None:
     proposer.step(Submit(ballot, (b"command",)))
     for now_ms in range(1_200, 6_000, 100):
         proposer.step(Tick(now_ms))
-    assert proposer.elapsed_ms <= 200 + limits.LEADER_STALL_MS + 100
-    stood_at = proposer.elapsed_ms
+    assert proposer.term.elapsed_ms <= 200 + limits.LEADER_STALL_MS + 100
+    stood_at = proposer.term.elapsed_ms
     proposer.step(Progress(2, 0, ballot))
     proposer.step(Tick(6_100))
     proposer.step(Tick(6_200))
-    assert proposer.elapsed_ms - stood_at >= 100, "it goes on when something is chosen"
+    assert proposer.term.elapsed_ms - stood_at >= 100, "it goes on when something is chosen"

@@ -179,7 +179,7 @@ class Cluster:
 
     def serves(self) -> bool:
         """Return whether a leader has had an entry of its own term chosen."""
-        return any(self.core(number).applied_upto >= self.core(number)._lead_slot > 0 for number in self.leaders())
+        return any(self.core(number).applied_upto >= self.core(number).term.lead_slot > 0 for number in self.leaders())
 
 
 @pytest.fixture(params=range(3))

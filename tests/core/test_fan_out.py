@@ -27,7 +27,7 @@ def propose(watched, after_ms=1):
 
 
 def choose(watched, *voters):
-    slot = watched.core.next_slot - 1
+    slot = watched.core.term.next_slot - 1
     return recipients(watched.run(Progress(slot, 0, watched.core.ballot, voters=voters)))
 
 
@@ -37,14 +37,14 @@ def busy():
     watched = leader()
     propose(watched)
     choose(watched, NODE, 3)
-    slot = watched.core.next_slot
+    slot = watched.core.term.next_slot
     assert propose(watched) == {3: [slot], 1: [slot]}, "after a pause, nobody waits"
     choose(watched, NODE, 3)
     return watched
 
 
 def test_the_follower_outside_the_majority_gets_several_slots_together(busy):
-    first = busy.core.next_slot
+    first = busy.core.term.next_slot
     for slot in range(first, first + 3):
         assert propose(busy) == {3: [slot]}
         assert choose(busy, NODE, 3) == {}
@@ -55,7 +55,7 @@ def test_the_follower_outside_the_majority_gets_several_slots_together(busy):
 
 
 def test_a_follower_that_fails_delays_one_slot_and_loses_its_place(busy):
-    slot = busy.core.next_slot
+    slot = busy.core.term.next_slot
     assert propose(busy) == {3: [slot]}
     assert recipients(busy.tick(DELAY_MS - 1)) == {1: [slot]}
     choose(busy, NODE, 1)
@@ -63,7 +63,7 @@ def test_a_follower_that_fails_delays_one_slot_and_loses_its_place(busy):
 
 
 def test_a_leader_that_hands_over_first_sends_what_it_has_delayed(busy):
-    slot = busy.core.next_slot
+    slot = busy.core.term.next_slot
     propose(busy)
     assert recipients(busy.run(HandOver(1))) == {1: [slot]}
 
@@ -71,7 +71,7 @@ def test_a_leader_that_hands_over_first_sends_what_it_has_delayed(busy):
 @pytest.mark.parametrize("size", [2, 3, 4, 5, 7])
 def test_a_majority_gets_each_slot_at_once_and_everybody_gets_it_once_in_order_and_in_time(size, chance: Random):
     watched = leader(tuple(range(1, size + 1)))
-    peers, first = watched.core.peers, watched.core.next_slot
+    peers, first = watched.core.peers, watched.core.term.next_slot
     got, proposed_at = {peer: [] for peer in peers}, {}
 
     def note(sent):

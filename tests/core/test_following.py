@@ -37,7 +37,7 @@ def test_a_follower_starts_an_election_after_the_timeout_that_each_heartbeat_res
     watched.tick(9, luck)
     assert election_after(watched, luck) == 700 + int(luck * 700)
     own = Ballot(LED_BY.counter + 1, NODE)
-    assert (watched.core.stage, watched.core.ballot) == (Stage.ASKING, own)
+    assert (watched.core.stage, watched.core.ballot) == (Stage.PRE_CANDIDATE, own)
 
 
 def test_a_heartbeat_that_waited_unread_through_a_pause_still_counts() -> None:

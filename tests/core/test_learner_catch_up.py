@@ -7,7 +7,8 @@ import pytest
 from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Address, Effects, Role, Send
-from lessor.core.paxos.learner import PEER_SILENT_MS, Learner
+from lessor.core.paxos.catch_up import SOURCE_TIMEOUT_MS
+from lessor.core.paxos.learner import Learner
 from lessor.core.wire.codec import INT_MAX, encode
 from lessor.core.wire.entries import Members, Voter
 from lessor.core.wire.messages import (
@@ -490,7 +491,7 @@ def test_a_snapshot_of_another_member_arrives_although_the_leader_never_answers(
     learner.step(Tick(1000))
     assert learner.step(SnapshotNeeded(3)) == ask(0, 0, 3)
     if lost:
-        for retry in range(1, 3 + PEER_SILENT_MS // RETRY):
+        for retry in range(1, 3 + SOURCE_TIMEOUT_MS // RETRY):
             asked += learner.without_summary(Tick(1000 + retry * RETRY)).sends
         assert asked[-2:] == ask(0, 0, 3) + ask(0, 0)
     else:
@@ -515,7 +516,7 @@ def test_a_transfer_resumes_after_a_break_unless_the_new_leader_answers_first(*,
     learner.step(Watermark(Ballot(6, 3), 12))
     for retry in range(1, 7):
         asked += learner.without_summary(Tick(1000 + retry * RETRY)).sends
-    patient = PEER_SILENT_MS // RETRY - 1
+    patient = SOURCE_TIMEOUT_MS // RETRY - 1
     assert asked == patient * ask(4, 50, PEER) + (6 - patient) * (ask(0, 0, 3) + ask(4, 50, PEER))
     if returns:
         assert learner.step(chunk_of(4, 50, 50)) == ask(4, 100, PEER)

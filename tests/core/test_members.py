@@ -11,7 +11,7 @@ from lessor.core.effects import Role
 from lessor.core.errors import BadRequest, InvariantBroken
 from lessor.core.paxos.acceptor import Acceptor
 from lessor.core.paxos.learner import Learner
-from lessor.core.paxos.membership import membership, planned, recovered
+from lessor.core.paxos.membership import planned, recover_entries, resolve_membership
 from lessor.core.paxos.proposer import Proposer, Stage
 from lessor.core.state.machine import LeaseState
 from lessor.core.wire import versions
@@ -101,11 +101,11 @@ RECORDED = Members(0, (Voter(1, "", 11), Voter(2, "", 22), Voter(3, "", 33)))
 def test_a_node_votes_only_with_the_data_directory_that_was_admitted(
     *, members: Members, incarnation: int, joined: bool, votes: bool
 ) -> None:
-    assert membership(members, FOUNDERS, 2, incarnation, joined=joined).votes is votes
+    assert resolve_membership(members, FOUNDERS, 2, incarnation, joined=joined).votes is votes
 
 
 def view(members: Members, node: int, joined_as: int) -> Membership:
-    return membership(members, FOUNDERS, node, joined_as, joined=bool(joined_as))
+    return resolve_membership(members, FOUNDERS, node, joined_as, joined=bool(joined_as))
 
 
 # --- what an operator may ask for ------------------------------------------------------------------------------------
@@ -181,12 +181,12 @@ def test_no_change_leads_to_ballots_that_nodes_would_refuse() -> None:
 
 def test_what_was_found_after_a_change_is_dropped() -> None:
     votes = {7: Vote(7, Ballot(5, 1), encode(CHANGE)), 9: Vote(9, Ballot(4, 2), BATCH)}
-    assert recovered(votes, 6) == ([NO_OP, encode(CHANGE)], True)
+    assert recover_entries(votes, 6) == ([NO_OP, encode(CHANGE)], True)
 
 
 def test_a_change_before_a_vote_with_a_higher_ballot_was_not_chosen() -> None:
     votes = {7: Vote(7, Ballot(5, 1), encode(CHANGE)), 8: Vote(8, Ballot(6, 2), BATCH)}
-    assert recovered(votes, 7) == ([NO_OP, BATCH], False)
+    assert recover_entries(votes, 7) == ([NO_OP, BATCH], False)
 
 
 # --- acceptors -------------------------------------------------------------------------------------------------------
@@ -268,8 +268,8 @@ def leader(*votes: Vote) -> Proposer:
     proposer.step(Tick(0))
     while proposer.stage is Stage.FOLLOWER:
         proposer.step(Tick(proposer.now_ms + 100))
-    proposer._granted = dict.fromkeys(FOUNDERS)
-    proposer._count_pre_votes(proposer.step(Tick(proposer.now_ms + 1)))
+    proposer.candidacy.pre_votes = dict.fromkeys(FOUNDERS)
+    proposer._count_pre_votes(proposer.candidacy, proposer.step(Tick(proposer.now_ms + 1)))
     for node in (1, 3):
         proposer.step(Promise(proposer.ballot, node, 1, votes, 0, 0))
     assert proposer.stage is Stage.LEADER
@@ -288,7 +288,7 @@ def test_a_change_waits_until_no_slot_is_open_and_nothing_follows_it() -> None:
     proposer.step(Progress(1, 0, proposer.ballot, versions.LATEST))
     proposer.step(Members(1, REPLACED[:2]))  # a second one at once is ignored
     assert proposed(proposer) == {2: encode(CHANGE)}
-    proposer._batch_due = True
+    proposer.term.batch_due = True
     assert proposed(proposer) == {}
 
 
@@ -304,7 +304,7 @@ def test_a_former_leader_stands_again_among_the_new_members() -> None:
     proposer.step(view(CHANGE, 1, 0))
     assert proposer.stage is Stage.FOLLOWER
     proposer.step(Tick(proposer.now_ms + 1))
-    assert (proposer.stage, proposer.ballot.epoch) == (Stage.ASKING, 1)
+    assert (proposer.stage, proposer.ballot.epoch) == (Stage.PRE_CANDIDATE, 1)
 
 
 def test_a_removed_node_never_stands_for_election() -> None:

@@ -1,5 +1,6 @@
 """The proposer: its reaction to every message in every stage, and the outcome of elections (P1)."""
 
+import pickle
 from collections.abc import Callable, Iterator
 from itertools import product
 from typing import Any
@@ -113,13 +114,13 @@ class Rule:
         self.stage, self.ballot, self.leader = core.stage, core.ballot, core.leader
         self.highest, self.applied = core.highest, core.applied_upto
         reports = core._reports
-        self.answer_is_due = reports._applied_upto != core.applied_upto or core.now_ms >= reports._answer_at_ms
+        self.answer_is_due = reports._applied_upto != core.applied_upto or core.now_ms >= reports._respond_at_ms
         getattr(self, type(message).__name__.lower())(message)
 
     @property
     def preparing(self) -> bool:
         """Whether the node uses its own ballot, from phase 1 on."""
-        return self.stage in (Stage.PREPARING, Stage.LEADER)
+        return self.stage in (Stage.CANDIDATE, Stage.LEADER)
 
     def see(self, ballot: Ballot) -> None:
         self.highest = max(self.highest, ballot)
@@ -154,7 +155,7 @@ class Rule:
         granted = False
         if self.stage is Stage.FOLLOWER:
             granted = not self.scene.hears or message.node == self.leader.node
-        elif self.stage is Stage.ASKING and message.ballot > self.ballot:
+        elif self.stage is Stage.PRE_CANDIDATE and message.ballot > self.ballot:
             granted = True
             self.follow()
         answer = PreVoteAnswer(message.ballot, NODE, granted, self.highest)
@@ -163,14 +164,19 @@ class Rule:
     def prevoteanswer(self, message: PreVoteAnswer) -> None:
         """One grant completes two of three, and phase 1 starts at the node's own acceptor only."""
         self.see(message.highest)
-        if self.stage is Stage.ASKING and message.ballot == self.ballot and message.granted and message.node in PEERS:
-            self.stage, self.ballot = Stage.PREPARING, Ballot(self.highest.counter + 1, NODE)
+        if (
+            self.stage is Stage.PRE_CANDIDATE
+            and message.ballot == self.ballot
+            and message.granted
+            and message.node in PEERS
+        ):
+            self.stage, self.ballot = Stage.CANDIDATE, Ballot(self.highest.counter + 1, NODE)
             self.see(self.ballot)
             self.sends.append(to_acceptor(NODE, Prepare(self.ballot, self.applied + 1)))
 
     def promise(self, message: Promise) -> None:
         """For the own ballot: give up if slots are truncated, ask for the next page, or lead with two of three."""
-        if self.stage is not Stage.PREPARING or message.ballot != self.ballot or message.node == STRANGER:
+        if self.stage is not Stage.CANDIDATE or message.ballot != self.ballot or message.node == STRANGER:
             return
         if message.truncated_upto > self.applied:
             self.follow()
@@ -263,14 +269,14 @@ def test_p1_messages_for_another_stage_have_no_effect(scene: Scene) -> None:
     idle += [PreVoteAnswer(own, node, False, NO_BALLOT) for node in SENDERS]
     idle += [Refuse(ballot, node, NO_BALLOT) for ballot in others for node in SENDERS]
     idle += [Progress(0, 0, NO_BALLOT)]
-    if scene.stage not in (Stage.PREPARING, Stage.LEADER):
+    if scene.stage not in (Stage.CANDIDATE, Stage.LEADER):
         idle += [Installed(0), Refuse(own, 1, NO_BALLOT)]
     if scene.stage is not Stage.LEADER:
-        idle += [Submit(own, (b"x",)), HeartbeatAnswer(own, 1, 0)]
-    before = str(vars(watched.core))
+        idle += [Submit(own, (b"x",)), HeartbeatAnswer(own, 1, 0), Nudge()]
+    before = pickle.dumps(watched.core)
     for message in idle:
         assert watched.run(message) == [], f"{scene.name}: {message}"
-        assert str(vars(watched.core)) == before, f"{scene.name}: {message}"
+        assert pickle.dumps(watched.core) == before, f"{scene.name}: {message}"
 
 
 @pytest.mark.parametrize("scene", SCENES, ids=lambda scene: scene.name)
@@ -311,7 +317,7 @@ def test_a_pre_vote_disturbs_no_promise_and_is_repeated_only_to_peers_without_an
         watched.run(PreVoteAnswer(own, 1, True, NO_BALLOT), PreVoteAnswer(own, 3, False, NO_BALLOT))
         assert watched.tick(30) == asked[1:]
     start_ms = watched.now_ms
-    while watched.core.stage is Stage.ASKING:
+    while watched.core.stage is Stage.PRE_CANDIDATE:
         said = watched.tick(watched.core.wake_at_ms - watched.now_ms)
     assert watched.now_ms == START_MS + 350 + 600 > start_ms
     assert said == announced("follower"), "gives up and reports it"
@@ -331,7 +337,7 @@ def test_phase_1_begins_when_any_majority_has_granted_the_pre_vote(size: int) ->
                 if granted is not None:
                     watched.run(PreVoteAnswer(asked, peer, granted, NO_BALLOT))
         won = 1 + given.count(True) >= quorum(size)
-        assert watched.core.stage is (Stage.PREPARING if won else Stage.ASKING), f"{given}"
+        assert watched.core.stage is (Stage.CANDIDATE if won else Stage.PRE_CANDIDATE), f"{given}"
 
 
 def test_p1_the_ballot_of_phase_1_is_above_every_ballot_that_was_ever_seen() -> None:
@@ -377,19 +383,19 @@ def test_of_two_simultaneous_candidates_exactly_one_yields() -> None:
         one.run(answers[1])
         two.run(answers[0])
         stages = {one.core.stage, two.core.stage}
-        assert stages == {Stage.FOLLOWER, Stage.PREPARING}, f"{asks}: one tries and one waits"
+        assert stages == {Stage.FOLLOWER, Stage.CANDIDATE}, f"{asks}: one tries and one waits"
 
 
 @pytest.mark.parametrize("luck", LUCKS)
 @pytest.mark.parametrize(
     "scene",
-    [scene for scene in SCENES if scene.stage in (Stage.FOLLOWER, Stage.ASKING) and not scene.hears],
+    [scene for scene in SCENES if scene.stage in (Stage.FOLLOWER, Stage.PRE_CANDIDATE) and not scene.hears],
     ids=lambda scene: scene.name,
 )
 def test_a_node_that_grants_a_pre_vote_lets_the_other_try_first(scene: Scene, luck: float) -> None:
     watched = scene.build()
     watched.tick(0 if watched.now_ms else START_MS, luck)
-    if watched.core.stage is Stage.FOLLOWER or scene.stage is Stage.ASKING:
+    if watched.core.stage is Stage.FOLLOWER or scene.stage is Stage.PRE_CANDIDATE:
         watched.run(PreVote(Ballot(9, 3), 3))
         assert watched.core.stage is Stage.FOLLOWER
         waited_ms = election_after(watched, luck)
@@ -475,7 +481,7 @@ def test_p1_a_candidate_leads_only_after_a_majority_has_sent_all_pages_of_its_pr
                 if page is not None:
                     watched.run(promise(watched, node, next_page=page))
         leads = (own, *given).count(0) >= quorum(size)
-        assert watched.core.stage is (Stage.LEADER if leads else Stage.PREPARING), f"{own}, {given}"
+        assert watched.core.stage is (Stage.LEADER if leads else Stage.CANDIDATE), f"{own}, {given}"
 
 
 def test_p1_a_candidate_that_lacks_truncated_slots_catches_up_instead_of_leading() -> None:
@@ -491,7 +497,7 @@ def test_p1_a_candidate_that_lacks_truncated_slots_catches_up_instead_of_leading
             assert watched.core.stage is Stage.FOLLOWER
         else:
             assert behind not in said
-            assert watched.core.stage is (Stage.PREPARING if node == NODE else Stage.LEADER)
+            assert watched.core.stage is (Stage.CANDIDATE if node == NODE else Stage.LEADER)
 
 
 def test_p1_a_candidate_gives_up_in_time_and_tries_again_under_another_ballot() -> None:
@@ -500,7 +506,7 @@ def test_p1_a_candidate_gives_up_in_time_and_tries_again_under_another_ballot() 
     ballot, since_ms = watched.core.ballot, watched.now_ms
     watched.run(promise(watched, NODE))
     said: list[Send] = []
-    while watched.core.stage is Stage.PREPARING:
+    while watched.core.stage is Stage.CANDIDATE:
         said = watched.tick(watched.core.wake_at_ms - watched.now_ms)
     assert watched.now_ms == since_ms + 600
     assert said == announced("follower")

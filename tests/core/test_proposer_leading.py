@@ -120,7 +120,7 @@ def test_p1_a_promise_counts_only_with_its_last_page() -> None:
             for at, page in enumerate(cut):
                 more = cut[at + 1][0].slot if at + 1 < len(cut) else 0
                 for turn in range(repeated):
-                    assert watched.core.stage is Stage.PREPARING
+                    assert watched.core.stage is Stage.CANDIDATE
                     said = watched.run(promise(watched, node, page, more, begins=page[0].slot if at else 0))
                     if more:
                         asks = to_acceptor(node, Prepare(ballot, more)) in said
@@ -232,8 +232,8 @@ def test_p10_pending_commands_are_packed_in_order_by_count_and_bytes(
             watched.run(Submit(watched.core.ballot, (command,)))
         found = [entry.commands for _, entry in drain(watched) if isinstance(entry, Batch)]
         assert found == [tuple(batch) for batch in packed], f"{sizes}"
-        assert watched.core.batched_commands == len(commands)
-        assert watched.core.batches == len(packed)
+        assert watched.core.counters.commands == len(commands)
+        assert watched.core.counters.batches == len(packed)
 
 
 def test_a_single_command_is_proposed_at_once_to_all_acceptors() -> None:
@@ -465,10 +465,10 @@ def test_p4_time_stamps_exclude_stalls_and_never_run_ahead_of_the_clock(monkeypa
         ballot = watched.core.ballot
         watched.tick(gaps[0])  # includes time before the end of phase 1, so it does not count
         began_ms = watched.now_ms
-        assert watched.core.elapsed_ms == 0, f"{gaps}"
+        assert watched.core.term.elapsed_ms == 0, f"{gaps}"
         expected = 0
         for gap in gaps[1:]:
-            apply(watched, max(watched.core.next_slot - 1, APPLIED))
+            apply(watched, max(watched.core.term.next_slot - 1, APPLIED))
             watched.run(Nudge())
             stamped = entries([send for send in watched.tick(gap) if send.to == Address(NODE, Role.ACCEPTOR)])
             expected += gap if gap <= STALL else 0
@@ -482,15 +482,15 @@ def test_p4_a_leader_that_is_elected_again_counts_its_time_from_zero() -> None:
     for between_ms in (0, 1, 300, 5_000):
         watched = leader()
         watched.tick(250)
-        assert watched.core.elapsed_ms == 250
+        assert watched.core.term.elapsed_ms == 250
         watched.run(Refuse(watched.core.ballot, 1, NO_BALLOT))
         watched.tick(between_ms)
         lead(watched)
-        assert watched.core.elapsed_ms == 0
+        assert watched.core.term.elapsed_ms == 0
         watched.tick(between_ms)
-        assert watched.core.elapsed_ms == 0, "the time before the first tick may lie before the end of phase 1"
+        assert watched.core.term.elapsed_ms == 0, "the time before the first tick may lie before the end of phase 1"
         watched.tick(17)
-        assert watched.core.elapsed_ms == 17
+        assert watched.core.term.elapsed_ms == 17
 
 
 def test_p4_a_repeated_accept_keeps_its_time_stamp() -> None:
@@ -508,7 +508,7 @@ def test_a_single_node_leads_and_never_steps_down() -> None:
     assert watched.core.stage is Stage.LEADER
     for gap_ms in (0, 100, STALL, 5_000, 10**7):
         watched.tick(gap_ms)
-        apply(watched, max(watched.core.next_slot - 1, APPLIED))
+        apply(watched, max(watched.core.term.next_slot - 1, APPLIED))
         watched.run(Submit(watched.core.ballot, (b"x",)))
         said = watched.tick()
         assert [send.to for send in said] == [Address(NODE, Role.ACCEPTOR)]

@@ -73,7 +73,9 @@ def test_a_follower_hands_nothing_over() -> None:
     assert watched.run(HandOver()) == []
 
 
-@pytest.mark.parametrize(("successor", "stage"), [(0, Stage.ASKING), (NODE, Stage.ASKING), (3, Stage.FOLLOWER)])
+@pytest.mark.parametrize(
+    ("successor", "stage"), [(0, Stage.PRE_CANDIDATE), (NODE, Stage.PRE_CANDIDATE), (3, Stage.FOLLOWER)]
+)
 def test_the_named_successor_stands_for_election_first(successor: int, stage: Stage) -> None:
     """The connection that breaks when the former leader stops does not hurry the others."""
     watched = Watched()
@@ -84,7 +86,7 @@ def test_the_named_successor_stands_for_election_first(successor: int, stage: St
     watched.tick(limits.ELECTION_HINT_SPREAD_MS)
     assert watched.core.stage is stage
     watched.tick(2 * limits.ELECTION_RETRY_SPREAD_MS)
-    assert watched.core.stage is Stage.ASKING, "it does not wait for ever"
+    assert watched.core.stage is Stage.PRE_CANDIDATE, "it does not wait for ever"
 
 
 def propose(watched: Watched) -> None:
@@ -253,15 +255,15 @@ def test_a_candidate_that_keeps_asking_may_try_first_only_once() -> None:
         if asked_while_led:
             watched.run(asks)
         watched.tick(5_000)
-        assert watched.core.stage is Stage.ASKING
+        assert watched.core.stage is Stage.PRE_CANDIDATE
         began_ms = watched.now_ms
-        while watched.core.stage is not Stage.PREPARING and watched.now_ms < began_ms + 5_000:
+        while watched.core.stage is not Stage.CANDIDATE and watched.now_ms < began_ms + 5_000:
             answer = watched.run(asks)[-1]
             assert answer.message == PreVoteAnswer(asks.ballot, NODE, True, watched.core.highest)
             watched.tick(10)
-            if watched.core.stage is Stage.ASKING:
+            if watched.core.stage is Stage.PRE_CANDIDATE:
                 watched.run(PreVoteAnswer(watched.core.ballot, 1, True, NO_BALLOT))
-        assert watched.core.stage is Stage.PREPARING
+        assert watched.core.stage is Stage.CANDIDATE
         assert watched.now_ms - began_ms <= (10 if asked_while_led else 2 * limits.ELECTION_RETRY_SPREAD_MS + 10)
 
 

@@ -8,7 +8,7 @@ from lessor.core.effects import Connection, Direct, Role
 from lessor.core.gateway import Counters, FromClient, Gateway
 from lessor.core.paxos.admission import Admission, NodeFacts
 from lessor.core.paxos.learner import Summary
-from lessor.core.paxos.membership import membership
+from lessor.core.paxos.membership import resolve_membership
 from lessor.core.wire import versions
 from lessor.core.wire.entries import Members, Voter
 from lessor.core.wire.messages import CatchUpFrom, Leadership, RaiseVersion, Tick
@@ -44,7 +44,7 @@ class Site:
 
     def copy(self, gateway):
         facts = gateway.admission.facts
-        now = membership(self.recorded, (), facts.node, facts.incarnation, joined=facts.joined)
+        now = resolve_membership(self.recorded, (), facts.node, facts.incarnation, joined=facts.joined)
         gateway.admission.change_members(now)
         gateway.step(now)
         gateway.step(Summary(100, 100, 0, 0, 0, 0, 0, version=self.version, cluster=5 * (self.version > 1)))

@@ -100,10 +100,10 @@ def leader(members: tuple[int, ...] = (1, 2, 3)) -> Proposer:
     while proposer.stage is not Stage.LEADER:
         now_ms += 50
         proposer.step(Tick(now_ms))
-        if proposer.stage is Stage.ASKING:
-            proposer._granted = dict.fromkeys(members)
-            proposer._count_pre_votes(proposer.step(Tick(now_ms)))
-        if proposer.stage is Stage.PREPARING:
+        if proposer.stage is Stage.PRE_CANDIDATE:
+            proposer.candidacy.pre_votes = dict.fromkeys(members)
+            proposer._count_pre_votes(proposer.candidacy, proposer.step(Tick(now_ms)))
+        if proposer.stage is Stage.CANDIDATE:
             for member in members:
                 proposer.step(Promise(proposer.ballot, member, 1, (), 0, 0))
     proposer.step(Tick(now_ms))

@@ -194,9 +194,9 @@ class Node:
     def _standing(self, before: Stage) -> tuple[int, str]:
         proposer = self.proposer
         match proposer.stage:
-            case Stage.ASKING:
+            case Stage.PRE_CANDIDATE:
                 return SLOTS, f"{self.name} asks who would vote for {proposer.ballot}"
-            case Stage.PREPARING:
+            case Stage.CANDIDATE:
                 return SLOTS, f"{self.name} prepares {proposer.ballot}"
             case Stage.LEADER:
                 return OUTCOMES, f"{self.name} leads under {proposer.ballot}"

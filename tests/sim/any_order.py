@@ -133,7 +133,7 @@ class AnyOrder:
             return
         node.arrive(Role.PROPOSER, [PeerLost(node.proposer.leader.node)])
         world.run_until(world.now_us + 2 * limits.ELECTION_HINT_SPREAD_MS * MS)
-        if node.up and node.proposer.stage is Stage.ASKING:
+        if node.up and node.proposer.stage is Stage.PRE_CANDIDATE:
             ballot, peers = node.proposer.ballot, node.proposer.peers
             node.arrive(Role.PROPOSER, [PreVoteAnswer(ballot, peer, True, NO_BALLOT) for peer in peers])
 

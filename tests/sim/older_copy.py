@@ -10,7 +10,7 @@ import random
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from lessor.core.paxos.membership import membership
+from lessor.core.paxos.membership import resolve_membership
 from lessor.core.paxos.rollback import JournalRolledBack, next_life, was_rolled_back
 from lessor.core.wire.messages import JournalMark
 
@@ -62,7 +62,7 @@ class OlderCopy:
         if node is None or copy is None or world.nodes.get(self.number) is not node:
             return
         members = copy.lease_state().header.members
-        then = membership(members, tuple(node.endpoints), self.number, node.incarnation, joined=node.joined)
+        then = resolve_membership(members, tuple(node.endpoints), self.number, node.incarnation, joined=node.joined)
         if then.nodes == (self.number,):
             return  # it would lead alone, and ask nobody
         world.run_until(world.now_us + SETTLE_MS * MS)

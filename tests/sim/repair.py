@@ -103,10 +103,10 @@ class Repair:
                 return False
             leader = leaders[0].proposer
             return (
-                leader.applied_upto >= leader._lead_slot
+                leader.applied_upto >= leader.term.lead_slot
                 and all(node.acceptor.epoch == self.changes.epoch for node in present)
                 and all(node.admission._planned == NO_CHANGE for node in present)
-                and not (leader._change or leader._closing)
+                and not (leader.term.change or leader.term.sealed)
             )
 
         world.demand("the members follow a leader, and nothing is left of a change", at_rest, COMMAND_MS)

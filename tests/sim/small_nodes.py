@@ -9,10 +9,12 @@ from typing import Any, Final
 from lessor.core.ballot import NO_BALLOT
 from lessor.core.effects import Address, Effects, Role, Send
 from lessor.core.paxos.acceptor import Acceptor
+from lessor.core.paxos.catch_up import CatchUp, SnapshotDownload
+from lessor.core.paxos.leader import LeaderTerm
 from lessor.core.paxos.learner import Learner
-from lessor.core.paxos.progress import Followers, VersionUpgrade
-from lessor.core.paxos.proposer import Proposer, Stage
-from lessor.core.paxos.step_down import LeaderPatience, RoleLiveness
+from lessor.core.paxos.progress import FollowerTracker, VersionUpgrade
+from lessor.core.paxos.proposer import Candidacy, PhaseOne, Proposer, Stage
+from lessor.core.paxos.step_down import ProgressTimeout, RoleLiveness
 from lessor.core.state.machine import LeaseState
 from lessor.core.state.records import StateHeader
 from lessor.core.wire.codec import encode
@@ -94,11 +96,25 @@ class Fire:
 
 # --- keys ------------------------------------------------------------------------------------------------------------
 
-COUNTED = frozenset({"batches", "batched_commands", "_abstention", "_unsaved_bytes", "_reports", "_voters", "_fan_out"})
+COUNTED = frozenset({"counters", "_counters", "_abstention", "_unsaved_bytes", "_reports", "_voters", "fan_out"})
 """What decides nothing here: figures for operators, or far below their limit, and answers that are not delivered.
 
 No learner hears that its node leads, so leaders send each `Accept` to all at once. The network may delay any of
 them."""
+
+
+PARTS = (
+    Candidacy,
+    PhaseOne,
+    LeaderTerm,
+    FollowerTracker,
+    VersionUpgrade,
+    ProgressTimeout,
+    RoleLiveness,
+    CatchUp,
+    SnapshotDownload,
+)
+"""The objects in which a core keeps its state."""
 
 
 def freeze(value: Any) -> Hashable:
@@ -115,33 +131,36 @@ def freeze(value: Any) -> Hashable:
             return bytes(value)
         case LeaseState():
             return value.snapshot()
-        case LeaderPatience() | RoleLiveness() | Followers() | VersionUpgrade():
-            return freeze(vars(value))
+        case _ if isinstance(value, PARTS):
+            return freeze_core(value)
         case _:
             # an object that equals only itself would make every state new, and the search endless
             assert type(value).__hash__ is not object.__hash__ or value is None, f"{value} needs a key"
             return value
 
 
-def freeze_core(core: Proposer | Acceptor | Learner) -> Hashable:
-    """Return the key of a core."""
+def freeze_core(core: Any) -> Hashable:
+    """Return the key of a core, or of one of its parts."""
     return type(core), tuple(freeze(item) for name, item in vars(core).items() if name not in COUNTED)
 
 
 def set_back(core: Proposer | Acceptor | Learner) -> None:
     """Reset a core's clock, and all times that it remembers, to 0."""
     now_ms = core.now_ms if isinstance(core, Proposer) else core._now_ms
-    for part in (core, core._patience, core._roles, core._followers) if isinstance(core, Proposer) else (core,):
-        own = vars(part)
-        for name, item in own.items():
-            if name.endswith("at_ms") and isinstance(item, dict):
-                own[name] = {key: at - now_ms for key, at in item.items()}
-            elif name.endswith(("now_ms", "at_ms", "since_ms")) and item is not None:
-                own[name] = item - now_ms
-    if isinstance(core, Proposer):
-        core._in_flight = {
-            slot: (entry, first - now_ms, last - now_ms) for slot, (entry, first, last) in core._in_flight.items()
-        }
+    _shift_times(core, now_ms)
+
+
+def _shift_times(part: Any, by_ms: int) -> None:
+    own = vars(part)
+    for name, item in own.items():
+        if isinstance(item, PARTS):
+            _shift_times(item, by_ms)
+        elif name == "in_flight":
+            own[name] = {slot: (entry, first - by_ms, last - by_ms) for slot, (entry, first, last) in item.items()}
+        elif name.endswith("at_ms") and isinstance(item, dict):
+            own[name] = {key: at - by_ms for key, at in item.items()}
+        elif name.endswith(("now_ms", "at_ms", "since_ms")) and item is not None:
+            own[name] = item - by_ms
 
 
 # --- stored states ---------------------------------------------------------------------------------------------------
@@ -484,11 +503,11 @@ def _stepped(core: Any, message: Any) -> Effects:
         case Stand():
             before = core.ballot
             for _ in range(PATIENCE):
-                if core.stage in (Stage.ASKING, Stage.PREPARING) and core.ballot != before:
+                if core.stage in (Stage.PRE_CANDIDATE, Stage.CANDIDATE) and core.ballot != before:
                     break
                 step(Tick(core.wake_at_ms, 0.0))
             for peer in core.peers:
-                if core.stage is Stage.ASKING:
+                if core.stage is Stage.PRE_CANDIDATE:
                     step(PreVoteAnswer(core.ballot, peer, True, NO_BALLOT))
             step(Tick(core.now_ms, 0.0))
             set_back(core)

@@ -131,7 +131,7 @@ class Observer(Checker):
         for send in sends:
             message = send.message
             if type(message) is Accept:
-                if node.proposer._backlog and message.slot <= node.learner.applied_upto + 3:
+                if node.proposer.term and node.proposer.term.backlog and message.slot <= node.learner.applied_upto + 3:
                     entry = read(message.entry)
                     if isinstance(entry, NoOp):
                         mark("a no-op in a gap")
@@ -139,7 +139,7 @@ class Observer(Checker):
                         mark("a change of leader with slots open")
             elif type(message) is Prepare:
                 others = [other for other in self.world.nodes.values() if other is not node and other.up]
-                if any(other.proposer.stage is Stage.PREPARING for other in others):
+                if any(other.proposer.stage is Stage.CANDIDATE for other in others):
                     mark("duelling candidates")
                 if len(self.world.leaders()) > 1:
                     mark("two that believe to lead")

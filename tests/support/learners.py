@@ -93,7 +93,7 @@ class CheckedLearner:
                     assert ballot == live.leading != NO_BALLOT, "answered for another node's ballot"
                 case Progress(upto, durable, ballot):
                     assert (upto, ballot) == (live.applied_upto, live.highest)
-                    held = send.to == Address(live.node, Role.ACCEPTOR) and live._log_held_after
+                    held = send.to == Address(live.node, Role.ACCEPTOR) and live._log_retained_after
                     assert durable in (live.saved_upto, min(held or live.saved_upto, live.saved_upto))
                 case NextDeadline():
                     self.heard_deadline = send.message

@@ -99,7 +99,7 @@ class Watched:
         if isinstance(message, Tick):
             if self.core.stage is Stage.LEADER:
                 since_ms = self.now_ms - self.led_from_ms.setdefault(self.core.ballot, self.now_ms)
-                assert self.core.elapsed_ms <= since_ms, "P4: the time of a leader runs ahead of its clock"
+                assert self.core.term.elapsed_ms <= since_ms, "P4: the time of a leader runs ahead of its clock"
             assert self.core.wake_at_ms > self.now_ms, f"spins: wants its tick in the past, in {self.core.stage}"
         if stage is not self.core.stage or isinstance(message, Tick):
             assert self.core.ballot.node in (0, self.node), "it uses another node's ballot"
@@ -162,7 +162,7 @@ class Watched:
             assert slot - 1 <= self.applied, "Lead before every earlier slot was applied"
         elif isinstance(entry, Batch) and entry.term == ballot:
             assert Lead(ballot) in before, "its own batch before its Lead"
-            assert entry.elapsed_ms <= self.core.elapsed_ms, "P4: a stamp ahead of its leader's time"
+            assert entry.elapsed_ms <= self.core.term.elapsed_ms, "P4: a stamp ahead of its leader's time"
 
     def _check_window(self, ballot: Ballot) -> None:
         open_slots = [slot for under, slot in self.values if under == ballot and slot > self.applied]
@@ -195,9 +195,9 @@ def prepare(watched: Watched) -> None:
     """Ask for pre-votes and get just enough of them."""
     ask(watched)
     for peer in watched.core.peers:
-        if watched.core.stage is Stage.ASKING:
+        if watched.core.stage is Stage.PRE_CANDIDATE:
             watched.run(PreVoteAnswer(watched.core.ballot, peer, True, NO_BALLOT))
-    assert watched.core.stage is Stage.PREPARING
+    assert watched.core.stage is Stage.CANDIDATE
 
 
 def lead(watched: Watched, votes: Iterable[Vote] = ()) -> list[Send]:
@@ -205,7 +205,7 @@ def lead(watched: Watched, votes: Iterable[Vote] = ()) -> list[Send]:
     prepare(watched)
     said = watched.run(promise(watched, watched.node, votes))
     for peer in watched.core.peers:
-        if watched.core.stage is Stage.PREPARING:
+        if watched.core.stage is Stage.CANDIDATE:
             said = watched.run(promise(watched, peer))
     assert watched.core.stage is Stage.LEADER
     return said
@@ -320,11 +320,11 @@ SCENES = (
     Scene("follower, silence nearly long enough", Stage.FOLLOWER, _silent(MINIMUM_MS - 1), hears=True),
     Scene("follower, silence just long enough", Stage.FOLLOWER, _silent(MINIMUM_MS)),
     Scene("follower that suspects", Stage.FOLLOWER, _suspecting),
-    Scene("asking", Stage.ASKING, ask),
-    Scene("asking, having followed", Stage.ASKING, _asking_after_a_leader),
-    Scene("preparing, before the own promise", Stage.PREPARING, prepare),
-    Scene("preparing, after a page of the own promise", Stage.PREPARING, _own_first_page),
-    Scene("preparing, after the own promise", Stage.PREPARING, _own_promise, promises=(NODE,)),
+    Scene("asking", Stage.PRE_CANDIDATE, ask),
+    Scene("asking, having followed", Stage.PRE_CANDIDATE, _asking_after_a_leader),
+    Scene("preparing, before the own promise", Stage.CANDIDATE, prepare),
+    Scene("preparing, after a page of the own promise", Stage.CANDIDATE, _own_first_page),
+    Scene("preparing, after the own promise", Stage.CANDIDATE, _own_promise, promises=(NODE,)),
     Scene("leader before its first tick", Stage.LEADER, lead),
     Scene("leader that re-proposes", Stage.LEADER, _found_open),
     Scene("leader with an empty window", Stage.LEADER, establish),

@@ -74,7 +74,7 @@ class Operated(Checker):
             return
         if any(type(send.message) is VersionQuery for send in sends):
             self.first_query_us.setdefault(proposer.ballot, world.now_us)
-        if proposer._version_upgrade._proposed == versions.LATEST:
+        if proposer.term.version_upgrade._proposed == versions.LATEST:
             asked_us = self.first_query_us.get(proposer.ballot, world.now_us)
             for peer in world.member_changes.epochs[proposer.epoch]:
                 if peer is not node and peer.older_since_us is not None and peer.older_since_us < asked_us:

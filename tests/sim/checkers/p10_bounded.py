@@ -86,7 +86,7 @@ class Bounded(Checker):
         acceptor, learner = node.acceptor, node.learner
         unsaved = limits.SAVE_EVERY_SLOTS * limits.SAVE_SLICED_TIMES
         retained = limits.JOURNAL_RETAIN_SLOTS * 5 // 4 + unsaved + APPLIED_AT_ONCE
-        if learner._log_held_after or self._lives.get(node.number) != node.life:
+        if learner._log_retained_after or self._lives.get(node.number) != node.life:
             self._held[node.number] = None  # what was kept before a restart is deleted at the first progress after it
             self._lives[node.number] = node.life
         if len(acceptor.votes) <= retained:

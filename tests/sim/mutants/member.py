@@ -9,7 +9,7 @@ from lessor.core.ballot import quorum
 from lessor.core.effects import Effects, Send
 from lessor.core.paxos.admission import Admission, Origin, Verdict
 from lessor.core.paxos.learner import Learner
-from lessor.core.paxos.membership import membership
+from lessor.core.paxos.membership import resolve_membership
 from lessor.core.wire.entries import Members
 from lessor.core.wire.messages import Membership, Progress
 
@@ -37,11 +37,11 @@ def _former_majority() -> Iterator[None]:
 @_mutant("a new member takes part at once, in the name of the one that it replaced", Agreement, 300, changes=MANY)
 def _new_member_counts_early() -> Iterator[None]:
     def by_number(members: Members, founders: tuple[int, ...], node: int, _: int, *, joined: bool) -> Membership:
-        found = membership(members, founders, node, 0, joined=joined)
+        found = resolve_membership(members, founders, node, 0, joined=joined)
         return replace(found, votes=node in found.nodes)
 
     with (
-        mock.patch("lessor.core.paxos.learner.membership", by_number),
+        mock.patch("lessor.core.paxos.learner.resolve_membership", by_number),
         _replacing(Admission, "judge", judging_by_number),
     ):
         yield

@@ -29,12 +29,12 @@ ANY_ORDER: Final = {"any_order": 1, "one_faulty": 0, "older_copy": 0}
 def _outrun_leader_leads_on() -> Iterator[None]:
     def make(original: Any) -> Any:
         def progress(self: Proposer, message: Progress, effects: Effects) -> None:
-            self._note_ballot(message.ballot)
+            self._observe_ballot(message.ballot)
             original(self, dataclasses.replace(message, ballot=NO_BALLOT), effects)
 
         return progress
 
-    with _replacing(Proposer, "_progress", make):
+    with _replacing(Proposer, "_on_progress", make):
         yield
 
 

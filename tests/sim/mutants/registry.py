@@ -17,8 +17,9 @@ from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Effects
 from lessor.core.paxos.acceptor import Acceptor
+from lessor.core.paxos.leader import LeaderTerm
 from lessor.core.paxos.learner import Learner
-from lessor.core.paxos.proposer import Proposer, Stage
+from lessor.core.paxos.proposer import Candidacy, Proposer, Stage
 from lessor.core.state.claims import Claims
 from lessor.core.state.deadlines import LEASE_ENDS, WAIT_ENDS
 from lessor.core.state.machine import LeaseState
@@ -171,10 +172,10 @@ def _votes_below_a_snapshot() -> Iterator[None]:
 @_mutant("a new ballot without phase 1", Agreement, 100)
 def _no_phase_1() -> Iterator[None]:
     def make(original: Any) -> Any:
-        def count(self: Proposer, effects: Effects) -> None:
-            original(self, effects)
-            if self.stage is Stage.PREPARING:
-                self._lead(effects)
+        def count(self: Proposer, candidacy: Candidacy, effects: Effects) -> None:
+            original(self, candidacy, effects)
+            if candidacy.phase_one is not None:
+                self._become_leader(candidacy.ballot, candidacy.phase_one, effects)
 
         return count
 
@@ -187,10 +188,11 @@ def _lowest_ballot_adopted() -> Iterator[None]:
     def make(original: Any) -> Any:
         def promise(self: Proposer, message: Promise, effects: Effects) -> None:
             # keep the first value found under a lower ballot
+            best = self.candidacy.phase_one.votes if self.stage is Stage.CANDIDATE else {}
             kept = {
-                vote.slot: self._open_votes[vote.slot]
+                vote.slot: best[vote.slot]
                 for vote in message.votes
-                if vote.slot in self._open_votes and self._open_votes[vote.slot].ballot < vote.ballot
+                if vote.slot in best and best[vote.slot].ballot < vote.ballot
             }
             votes = tuple(kept.get(vote.slot, vote) for vote in message.votes)
             changed = Promise(
@@ -200,7 +202,7 @@ def _lowest_ballot_adopted() -> Iterator[None]:
 
         return promise
 
-    with _replacing(Proposer, "_promise", make):
+    with _replacing(Proposer, "_on_promise", make):
         yield
 
 
@@ -216,7 +218,7 @@ def _only_own_votes_adopted() -> Iterator[None]:
 
         return promise
 
-    with _replacing(Proposer, "_promise", make):
+    with _replacing(Proposer, "_on_promise", make):
         yield
 
 
@@ -256,7 +258,7 @@ def _watermark_without_ballot() -> Iterator[None]:
 
         return known
 
-    with _replacing(Learner, "_chosen_value", make):
+    with _replacing(Learner, "_chosen_vote", make):
         yield
 
 
@@ -311,30 +313,30 @@ MANY_LEADERS = {"nodes": 5, "rotate": 8, "fault_every_ms": 100, "duration_ms": 4
 )
 def _lead_does_not_wait() -> Iterator[None]:
     def make(original: Any) -> Any:
-        def propose(self: Proposer, effects: Effects) -> None:
-            original(self, effects)
-            if len(self._backlog) == 1 and self._in_flight:
-                waiting, self._in_flight = self._in_flight, {}
-                original(self, effects)
-                self._in_flight |= waiting
+        def propose(self: LeaderTerm, *arguments: Any) -> None:
+            original(self, *arguments)
+            if len(self.backlog) == 1 and self.in_flight:
+                waiting, self.in_flight = self.in_flight, {}
+                original(self, *arguments)
+                self.in_flight |= waiting
 
         return propose
 
-    with _replacing(Proposer, "_propose", make):
+    with _replacing(LeaderTerm, "propose", make):
         yield
 
 
 @_mutant("a leader's time counts from its phase 1, and its stalls count twice", AtLeast, 200)
 def _clock_runs_fast() -> Iterator[None]:
     def make(original: Any) -> Any:
-        def tick(self: Proposer, gap_ms: int, effects: Effects) -> None:
-            if gap_ms > limits.LEADER_STALL_MS and self._time_counts:
+        def tick(self: LeaderTerm, now_ms: int, gap_ms: int) -> None:
+            if gap_ms > limits.LEADER_STALL_MS and self.clock_started:
                 self.elapsed_ms += 2 * gap_ms
-            original(self, gap_ms, effects)
+            original(self, now_ms, gap_ms)
 
         return tick
 
-    with _replacing(Proposer, "_tick_leader", make):
+    with _replacing(LeaderTerm, "advance_clock", make):
         yield
 
 

@@ -43,7 +43,7 @@ def _deaf_node_let_try_first() -> Iterator[None]:
 
         return pre_vote
 
-    with _replacing(Proposer, "_pre_vote", make):
+    with _replacing(Proposer, "_on_pre_vote", make):
         yield
 
 

@@ -7,6 +7,7 @@ from lessor.core.effects import Effects
 from lessor.core.paxos.learner import Learner
 from lessor.core.state import snapshots
 from lessor.core.state.machine import LeaseState
+from lessor.core.wire.messages import SnapshotChunk
 
 from ..checkers.p1_agreement import Agreement
 from .registry import _mutant
@@ -24,14 +25,14 @@ def _slices_of_two_slots() -> Iterator[None]:
 
 @_mutant("a node that installs a snapshot keeps its own lease clock", Agreement, 300)
 def _snapshot_without_clock() -> Iterator[None]:
-    install = Learner._install
+    install = Learner._on_chunk
 
-    def wrong(self: Learner, slot: int, data: bytearray, effects: Effects) -> None:
+    def wrong(self: Learner, chunk: SnapshotChunk, effects: Effects) -> None:
         before = self.state.header.base_ms
         with mock.patch.object(LeaseState, "restore", _with_base(before)):
-            install(self, slot, data, effects)
+            install(self, chunk, effects)
 
-    with mock.patch.object(Learner, "_install", wrong):
+    with mock.patch.object(Learner, "_on_chunk", wrong):
         yield
 
 

@@ -1,0 +1,150 @@
+"""The state of a leader during one term: its queues, the slots in flight, and the elapsed time."""
+
+from collections import deque
+from dataclasses import dataclass
+
+from .. import limits
+from ..ballot import Ballot
+from ..effects import Effects
+from ..wire.codec import encode
+from ..wire.entries import Batch, Lead, Members
+from ..wire.messages import Accept
+from .fan_out import FanOut
+from .progress import FollowerTracker, VersionUpgrade
+
+
+@dataclass(slots=True)
+class BatchCounters:
+    """How many batches a node has proposed in all its terms, and how many commands they contained."""
+
+    batches: int = 0
+    commands: int = 0
+
+
+class LeaderTerm:
+    """Runs phase 2 under one ballot. It is created when phase 1 completes and discarded when the term ends.
+
+    Each slot is taken from `next_slot` once and retransmitted unchanged, so a ballot never has two values in a slot.
+    """
+
+    def __init__(
+        self,
+        ballot: Ballot,
+        peers: tuple[int, ...],
+        incarnation: int,
+        counters: BatchCounters,
+        *,
+        now_ms: int,
+        from_slot: int,
+        recovered: list[bytes],
+        sealed: bool,
+    ) -> None:
+        """Propose the `recovered` entries from `from_slot` on. `sealed` says that the last one changes the members."""
+        self.ballot = ballot
+        self.next_slot = from_slot
+        self.lead_slot = from_slot + len(recovered)
+        self.backlog = deque(recovered if sealed else [*recovered, encode(Lead(ballot))])
+        self.sealed = sealed  # later slots belong to the next members, so nothing more may be proposed
+        self.change: Members | None = None  # to be proposed once no slot is in flight
+        self.pending: deque[bytes] = deque()  # commands for the next batches
+        self.batch_due = False  # propose a batch even without commands, to advance the lease clock
+        self.in_flight: dict[int, tuple[bytes, int, int]] = {}  # by slot: the entry, when first sent, when last sent
+        self.elapsed_ms = 0
+        self.clock_started = False  # the time before the first tick may predate the end of phase 1
+        self.heartbeat_at_ms = now_ms
+        self.followers = FollowerTracker(now_ms, peers)
+        self.fan_out = FanOut(ballot.node, peers)
+        self.version_upgrade = VersionUpgrade(ballot, incarnation)
+        self._counters = counters
+
+    def submit(self, commands: tuple[bytes, ...]) -> None:
+        """Queue commands for the next batches."""
+        assert max(map(len, commands), default=0) <= limits.BATCH_BYTES_MAX, "the gateway bounds it"
+        self.pending.extend(commands)
+        assert len(self.pending) <= limits.PROPOSER_QUEUE_MAX, "the gateway bounds what is in flight"
+
+    def complete(self, applied_upto: int, voters: tuple[int, ...], now_ms: int, effects: Effects) -> None:
+        """Stop tracking the slots that were applied. `voters` chose the last of them."""
+        if self.in_flight:
+            for slot in [slot for slot in self.in_flight if slot <= applied_upto]:
+                del self.in_flight[slot]
+            self.fan_out.prefer(voters, now_ms, applied_upto, effects)
+
+    def advance_clock(self, now_ms: int, gap_ms: int) -> None:
+        """Add the time since the last tick to the term, unless clients could not have been served in it.
+
+        A lease clock that runs slow only lengthens leases, which is safe (P4). Counting a stall, or time in which
+        nothing is chosen, would expire sessions whose pings are queued behind the time stamp.
+        """
+        stalled = gap_ms > limits.LEADER_STALL_MS
+        for _, first_sent_ms, _ in self.in_flight.values():
+            stalled |= now_ms - first_sent_ms > limits.LEADER_STALL_MS
+        if self.clock_started and not stalled:
+            # Even an idle cluster must record that it is established: see `Admission.age_ms`.
+            self.batch_due |= self.elapsed_ms <= limits.PROVISIONAL_MS < self.elapsed_ms + gap_ms
+            self.elapsed_ms += gap_ms
+        self.clock_started = True
+
+    def retransmit(self, now_ms: int, applied_upto: int, effects: Effects) -> None:
+        """Send overdue slots again, to every acceptor."""
+        for slot, (entry, first_sent_ms, sent_ms) in self.in_flight.items():
+            if now_ms - sent_ms >= limits.RETRANSMIT_MS:
+                self.in_flight[slot] = (entry, first_sent_ms, now_ms)
+                accept = Accept(self.ballot, slot, entry, applied_upto)
+                for acceptor in self.fan_out.everyone:
+                    effects.send(acceptor, accept)
+
+    def propose(self, now_ms: int, wall_ms: int, applied_upto: int, effects: Effects) -> None:
+        """Propose entries until the window is full or none is ready."""
+        while len(self.in_flight) < limits.WINDOW_SLOTS and (entry := self._next_entry(wall_ms)) is not None:
+            slot = self.next_slot
+            self.next_slot += 1
+            if slot > applied_upto:  # otherwise it was open in phase 1, and has been chosen and applied since
+                self.in_flight[slot] = (entry, now_ms, now_ms)
+                self.fan_out.send(Accept(self.ballot, slot, entry, applied_upto), effects)
+
+    def _next_entry(self, wall_ms: int) -> bytes | None:
+        if self.backlog:
+            # `Lead` waits until all earlier slots are chosen. Otherwise a third leader could find it behind a batch of
+            # the previous leader that arrived after our phase 1, and the same time would count twice.
+            return None if len(self.backlog) == 1 and self.in_flight else self.backlog.popleft()
+        if self.sealed:
+            return None
+        if self.change is not None:
+            # The change waits likewise, so once it is chosen, the old members have decided all their slots.
+            if self.in_flight:
+                return None
+            self.sealed = True
+            return encode(self.change)
+        if not self.pending and not self.batch_due:
+            return None
+        self.batch_due = False
+        commands = _take_batch(self.pending)
+        self._counters.batches += 1
+        self._counters.commands += len(commands)
+        # Both ends of the term are rounded down to milliseconds. Without subtracting one, the sum over all terms could
+        # run ahead of real time.
+        return encode(Batch(self.ballot, max(0, self.elapsed_ms - 1), commands, wall_ms))
+
+    @property
+    def has_queued_work(self) -> bool:
+        """Whether anything waits for a slot to complete."""
+        return bool(self.backlog or self.pending or self.batch_due or self.change or self.sealed)
+
+    @property
+    def wake_at_ms(self) -> int:
+        """When the next heartbeat or delayed `Accept` is due."""
+        due_ms = self.fan_out.due_ms
+        return self.heartbeat_at_ms if due_ms is None or due_ms > self.heartbeat_at_ms else due_ms
+
+
+def _take_batch(pending: deque[bytes]) -> tuple[bytes, ...]:
+    """Remove and return as many commands as fit into a batch, and at least one if there are any."""
+    commands: list[bytes] = []
+    size = 0
+    while pending and len(commands) < limits.BATCH_COMMANDS_MAX:
+        size += len(pending[0])
+        if commands and size > limits.BATCH_BYTES_MAX:
+            break
+        commands.append(pending.popleft())
+    return tuple(commands)
