@@ -1,10 +1,10 @@
-"""The acceptor: promises, accepts, and keeps the journal of accepted votes (Paxos Made Simple, §2.2, for many slots).
+"""The acceptor: promises, votes, and keeps its votes in the journal (Paxos Made Simple §2.2, for many slots).
 
-What it guarantees:
-- Its promise never gets lower, and it accepts nothing below it.
-- It answers only after its promise or vote is durable (the shell commits the writes before it sends).
-- It votes only under ballots of the epoch in which its node is a member, as far as the lease state on disk says.
-- In every slot that its learner has applied, its vote contains the chosen value, so it can serve catch-up.
+Invariants:
+- Its promise never decreases, and it accepts nothing below it.
+- It responds only after its promise or vote is durable: the shell commits the writes before it sends.
+- It votes only for ballots of the epoch in which its node is a member, according to the lease state on disk.
+- For every slot that its learner has applied, its vote has the chosen value, so it can serve peers that catch up.
 """
 
 from collections.abc import Iterable
@@ -41,7 +41,7 @@ Message = Prepare | Accept | Fetch | Fetched | Progress | Installed | Membership
 
 
 class Acceptor:
-    """The pure core of one node's acceptor, built from the contents of its journal."""
+    """The pure core of a node's acceptor."""
 
     def __init__(
         self,
@@ -58,7 +58,7 @@ class Acceptor:
         self.node = node
         self.members = members
         self.epoch = 0  # of these members
-        self.voters: tuple[Voter, ...] = ()  # the same as the log has them
+        self.voters: tuple[Voter, ...] = ()  # the members as recorded in the log
         self.votes_here = True  # whether this node is one of them
         self.promised = promised
         self.truncated_upto = truncated_upto
@@ -75,19 +75,19 @@ class Acceptor:
         effects = Effects()
         match message:
             case Accept():
-                self._accept(message, effects)
+                self._on_accept(message, effects)
             case Tick():
                 pass
             case Prepare():
-                self._prepare(message, effects)
+                self._on_prepare(message, effects)
             case Progress():
-                self._progress(message, effects)
+                self._on_progress(message, effects)
                 if message.membership is not None:
                     self._change_members(message.membership, effects)
             case Fetch():
-                self._fetch(message, effects)
+                self._on_fetch(message, effects)
             case Fetched():
-                self._fetched(message, effects)
+                self._on_fetched(message, effects)
             case Installed():
                 self._truncate(message.slot, effects)
                 self.applied_upto = max(self.applied_upto, message.slot)
@@ -100,7 +100,7 @@ class Acceptor:
         return effects
 
     def recover(self) -> Effects:
-        """After a restart, tell the learner what the journal has beyond the lease state."""
+        """After a restart, pass the learner the journal's slots that are not in the saved lease state."""
         effects = Effects()
         for slot in sorted(slot for slot in self.votes if slot > self.applied_upto):
             effects.send(self._learner, Learn(self.votes[slot]))
@@ -111,7 +111,7 @@ class Acceptor:
 
     # --- phases 1 and 2 ----------------------------------------------------------------------------------------------
 
-    def _prepare(self, prepare: Prepare, effects: Effects) -> None:
+    def _on_prepare(self, prepare: Prepare, effects: Effects) -> None:
         ballot = prepare.ballot
         if ballot.node not in self.members:
             return
@@ -121,11 +121,13 @@ class Acceptor:
             return
         if not self._may_vote(ballot):
             return
+        # The promise and the votes are taken in one step. So no vote for a lower ballot can be missing from the
+        # response. Later pages are safe too, because the promise already rules such votes out.
         self._promise(ballot, effects)
-        votes, next_page = self._page(sorted(slot for slot in self.votes if slot >= prepare.from_slot))
+        votes, next_page = self._paginate(sorted(slot for slot in self.votes if slot >= prepare.from_slot))
         effects.send(proposer, Promise(ballot, self.node, prepare.from_slot, votes, next_page, self.truncated_upto))
 
-    def _accept(self, accept: Accept, effects: Effects) -> None:
+    def _on_accept(self, accept: Accept, effects: Effects) -> None:
         ballot = accept.ballot
         if ballot.node not in self.members or accept.slot > self.applied_upto + limits.SLOTS_AHEAD_MAX:
             return
@@ -134,8 +136,8 @@ class Acceptor:
             return
         if not self._may_vote(ballot):
             return
-        self._promise(ballot, effects)
-        # a truncated slot is chosen, so any later ballot proposes the same value: acknowledge it without a vote
+        self._promise(ballot, effects)  # or a delayed `Accept` of a lower ballot could overwrite this vote
+        # A truncated slot is chosen, so any later ballot proposes the same value. Acknowledge it without a vote.
         if accept.slot > self.truncated_upto:
             vote = self.votes.get(accept.slot)
             if vote is None or vote.ballot != ballot:
@@ -144,7 +146,7 @@ class Acceptor:
                 effects.write(WriteVote(vote))
             effects.send(self._learner, Learn(vote))
         if ballot.node != self.node:
-            if accept.slot > accept.chosen_upto:  # otherwise the leader has had enough votes
+            if accept.slot > accept.chosen_upto:  # otherwise the leader already has a majority
                 effects.send(Address(ballot.node, Role.LEARNER), Accepted(ballot, self.node, accept.slot))
             effects.send(self._learner, Watermark(ballot, accept.chosen_upto))
         if (ballot, accept.chosen_upto) > self.watermark:
@@ -152,19 +154,19 @@ class Acceptor:
             effects.write(WriteWatermark(ballot, accept.chosen_upto))
 
     def _may_vote(self, ballot: Ballot) -> bool:
-        """Return whether this node may vote under a ballot that is not below its promise.
+        """Return whether this node may vote for a ballot that is not below its promise.
 
-        A ballot of a later epoch must wait until the lease state here has that epoch, durably. So once the new members
-        have a leader, a majority of them knows the change, and the old ones are no longer needed.
+        A ballot of a later epoch must wait until this node's saved lease state has reached that epoch. So once the new
+        members have a leader, a majority of them has the change on disk, and the old members are no longer needed.
         """
         return self.votes_here and ballot.epoch == self.epoch
 
-    def _change_members(self, changed: Membership, effects: Effects) -> None:
-        """Vote no more under ballots of earlier epochs."""
-        if changed.epoch >= self.epoch:
-            self.epoch, self.members, self.votes_here = changed.epoch, changed.nodes, changed.votes
-            self.voters = changed.voters
-            self._promise(first_ballot(changed.epoch), effects)
+    def _change_members(self, membership: Membership, effects: Effects) -> None:
+        """Adopt a membership, and promise not to vote in earlier epochs."""
+        if membership.epoch >= self.epoch:
+            self.epoch, self.members, self.votes_here = membership.epoch, membership.nodes, membership.votes
+            self.voters = membership.voters
+            self._promise(first_ballot(membership.epoch), effects)
 
     def _promise(self, ballot: Ballot, effects: Effects) -> None:
         if ballot > self.promised:
@@ -173,21 +175,21 @@ class Acceptor:
 
     # --- catch-up ----------------------------------------------------------------------------------------------------
 
-    def _fetch(self, fetch: Fetch, effects: Effects) -> None:
-        # `admission.py` lets only members ask, and a node that is about to be one
+    def _on_fetch(self, fetch: Fetch, effects: Effects) -> None:
+        # `Admission` passes only requests of members and of a node that is joining.
         if fetch.node == self.node or fetch.from_slot > self.applied_upto:
             return
-        run: list[int] = []
+        slots: list[int] = []
         for slot in range(max(fetch.from_slot, 1), self.applied_upto + 1):
-            if slot not in self.votes or len(run) >= limits.PAGE_SLOTS:
+            if slot not in self.votes or len(slots) >= limits.PAGE_SLOTS:
                 break
-            run.append(slot)
-        votes, _ = self._page(run)
-        # a gap below `applied_upto` can only be truncated slots, so the peer needs a snapshot
+            slots.append(slot)
+        votes, _ = self._paginate(slots)
+        # Only truncation leaves a gap below `applied_upto`, so the peer needs a snapshot.
         truncated = self.truncated_upto if votes else max(self.truncated_upto, fetch.from_slot)
         effects.send(Address(fetch.node, Role.ACCEPTOR), Fetched(self.node, votes, truncated))
 
-    def _fetched(self, fetched: Fetched, effects: Effects) -> None:
+    def _on_fetched(self, fetched: Fetched, effects: Effects) -> None:
         if not fetched.votes:
             effects.send(self._learner, SnapshotNeeded(fetched.node))
             return
@@ -195,21 +197,22 @@ class Acceptor:
             if vote.slot <= self.truncated_upto:
                 continue
             if vote.ballot.epoch > self.epoch:
-                break  # apply the change of members first: until then this node may be needed among the old ones
-            mine = self.votes.get(vote.slot)
-            if mine is None or mine.ballot < vote.ballot:
-                # A chosen value may be stored as accepted, since every later ballot proposes the same one. From here on
-                # no lower ballot may replace it.
+                break  # apply the membership change first: until then, the old members may need this node's vote
+            own_vote = self.votes.get(vote.slot)
+            if own_vote is None or own_vote.ballot < vote.ballot:
+                # Storing a chosen value as a vote is safe, because every later ballot proposes the same value. The
+                # promise keeps lower ballots from overwriting it.
                 self._promise(vote.ballot, effects)
                 self._store(vote)
                 effects.write(WriteVote(vote))
             effects.send(self._learner, Chosen(vote))
 
-    def _progress(self, progress: Progress, effects: Effects) -> None:
+    def _on_progress(self, progress: Progress, effects: Effects) -> None:
         self.applied_upto = max(self.applied_upto, progress.applied_upto)
         if len(self.votes) <= limits.JOURNAL_RETAIN_SLOTS * 5 // 4 and self._bytes <= limits.JOURNAL_RETAIN_BYTES:
             return
         upto, count, size = self.truncated_upto, len(self.votes), self._bytes
+        # Only slots in the saved lease state may go: a restart replays all later ones from the journal.
         while upto < progress.saved_upto and (
             count > limits.JOURNAL_RETAIN_SLOTS or size > limits.JOURNAL_RETAIN_BYTES * 3 // 4
         ):
@@ -228,8 +231,8 @@ class Acceptor:
         self.truncated_upto = upto
         effects.write(Truncate(upto))
 
-    def _page(self, slots: list[int]) -> tuple[tuple[Vote, ...], int]:
-        """Return the votes of as many `slots` as fit into a page, and the first slot that did not fit (0: none)."""
+    def _paginate(self, slots: list[int]) -> tuple[tuple[Vote, ...], int]:
+        """Return the votes for as many `slots` as fit into a page, and the first slot that did not fit, or 0."""
         page: list[Vote] = []
         size = 0
         for slot in slots:
@@ -240,8 +243,8 @@ class Acceptor:
         return tuple(page), 0
 
     def _store(self, vote: Vote) -> None:
-        before = self.votes.get(vote.slot)
-        if before is not None:
-            self._bytes -= len(before.entry)
+        previous = self.votes.get(vote.slot)
+        if previous is not None:
+            self._bytes -= len(previous.entry)
         self.votes[vote.slot] = vote
         self._bytes += len(vote.entry)

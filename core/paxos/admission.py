@@ -1,7 +1,8 @@
-"""Decides whose packets a node reads, where it sends its own, and when it must give way to an older cluster.
+"""Decides whose packets a node accepts, where it sends its own, and when it must yield to an older cluster.
 
-A member is a number and the incarnation of a data directory, both recorded in the log. An address proves nothing, so a
-node may try several. Only before version 4 of the state is a founder's incarnation the first one that a peer met.
+A member is identified by its node ID and the incarnation of its data directory, both recorded in the log. An address
+proves nothing, so a node may try several. Before state version 4, each peer instead trusts the first incarnation of a
+founder that it sees.
 """
 
 import enum
@@ -18,10 +19,10 @@ from ..wire.messages import ChangeCheck, ChangeReport, Fetch, Fetched, FetchSnap
 from .membership import voters_of
 
 ESTABLISHED: Final = INT_MAX
-"""The age of a cluster that never gives way."""
+"""The age of a cluster that never yields."""
 
 JOINING: Final = 0
-"""The key in a roster, in place of a node, for the identity of the cluster that a waiting node has begun to copy."""
+"""The roster key, in place of a node ID, under which a joining node stores the cluster that it has begun to copy."""
 
 _COPY_REQUESTS: Final = (Fetch, FetchSnapshot)
 _FROM_CANDIDATES: Final = (*_COPY_REQUESTS, ChangeReport, Probe)
@@ -30,7 +31,7 @@ _BINDING: Final = (ChangeCheck, Fetched, SnapshotChunk)
 
 @value
 class NodeFacts:
-    """What a node knows about itself and its cluster from its configuration and its data directory."""
+    """A node's settings, from its configuration and its data directory."""
 
     node: int
     cluster: str
@@ -43,7 +44,7 @@ class NodeFacts:
 
 @value
 class Origin:
-    """What a packet says about its sender. `alike`: it has this node's cluster name and member numbers."""
+    """What a packet says about its sender. `same_config` means the same cluster name and member IDs as this node."""
 
     node: int
     incarnation: int
@@ -53,39 +54,39 @@ class Origin:
 
 
 class Verdict(enum.Enum):
-    """Who the sender of a packet is."""
+    """The classification of a packet's sender."""
 
     MEMBER = enum.auto()
-    FIRST_CONTACT = enum.auto()  # a founder that was never met: store its incarnation, then judge again
+    FIRST_CONTACT = enum.auto()  # an unknown founder: store its incarnation, then classify it again
     CANDIDATE = enum.auto()  # may only copy the log: a new node, or one that must learn that it was removed
-    SOURCE = enum.auto()  # any node of the cluster that this one, which has no vote, catches up with
-    UNFOUNDED = enum.auto()  # like this one, it belongs to no cluster yet
-    STRANGER = enum.auto()  # it has the number of a member, and another directory
+    SOURCE = enum.auto()  # any node of the cluster from which this non-voting node catches up
+    UNFOUNDED = enum.auto()  # like this node, it belongs to no cluster yet
+    STRANGER = enum.auto()  # it has a member's ID, but a different data directory
     FOREIGN = enum.auto()
 
     def allows(self, message: object) -> bool:
-        """Return whether a role gets this message of such a sender. Only those of members can count as votes."""
+        """Return whether to deliver a message from such a sender. Only messages of members can count as votes."""
         if self is Verdict.SOURCE:
             return not isinstance(message, _COPY_REQUESTS)
         return self is Verdict.MEMBER or (self is Verdict.CANDIDATE and isinstance(message, _FROM_CANDIDATES))
 
     def binds(self, message: object) -> bool:
-        """Return whether a node without a vote must store the sender's cluster before it handles this message.
+        """Return whether a non-voting node must store the sender's cluster before it handles this message.
 
-        Otherwise it could go on with the log of another cluster after a restart.
+        Otherwise it could continue with the log of another cluster after a restart.
         """
         return self is Verdict.SOURCE and isinstance(message, _BINDING)
 
 
 class Admission:
-    """One node's view of its peers. All its roles share it: each attribute has one writer, and is replaced as a whole.
+    """A node's view of its peers, shared by all roles: each attribute has one writer, and is replaced as a whole.
 
-    It may be ahead of a role that has not heard of a change yet. That is safe: an acceptor votes only in the epochs in
+    It may be ahead of a role that has not seen a change yet. That is safe: an acceptor votes only in the epochs in
     which its own directory is a member, and votes count only within their epoch.
     """
 
     def __init__(self, facts: NodeFacts, roster: Mapping[int, int] | None = None) -> None:
-        """Start with the members in `--cluster`. `roster` has the incarnations of founders that this node has met."""
+        """Start with the members in `--cluster`. `roster` has the incarnations of the founders seen so far."""
         self.facts = facts
         self.roster = roster if roster is not None else {}
         self.cluster = 0
@@ -93,26 +94,26 @@ class Admission:
         self.clock_ms = 0
         """The lease clock."""
         self._inherited = False  # the state comes from a backup, or from an earlier release
-        self._called_by = {JOINING: self.roster[JOINING]} if JOINING in self.roster else {}
+        self._binding = {JOINING: self.roster[JOINING]} if JOINING in self.roster else {}
         self._planned = Members()
-        self._former: dict[int, int] = {}  # the incarnations of the members before the last change
+        self._former_incarnations: dict[int, int] = {}  # the incarnations of the members before the last change
         self._view: tuple[Membership, dict[int, int]] = (Membership(0, (), votes=False), {})
         self._routes: tuple[object, object, dict[int, tuple[str, ...]]] = (None, None, {})
         self.change_members(Membership(0, tuple(sorted(facts.endpoints)), votes=not facts.joined))
 
     def follow(self, header: StateHeader) -> None:
-        """Follow the identity and the age of the lease state."""
+        """Update the cluster's identity and age from the lease state."""
         self.cluster, self.clock_ms = header.cluster, header.clock_ms
         restored = header.last_session >= limits.NUMBERS_SKIPPED
         self._inherited |= restored or versions.FIRST < header.version < versions.INCARNATIONS
 
     def change_members(self, new: Membership) -> None:
-        """Follow the durable lease state."""
-        self._former = {node: self.incarnation_of(node) for node in self.membership.nodes}
+        """Adopt the membership in the saved lease state."""
+        self._former_incarnations = {node: self.incarnation_of(node) for node in self.membership.nodes}
         self._view = new, {voter.node: voter.incarnation for voter in voters_of(new, {})}
 
     def plan(self, members: Members) -> None:
-        """Let the new node of this planned change copy the log; `Members()` ends that."""
+        """Allow the node that a planned change adds to copy the log. `Members()` revokes that."""
         if members != self._planned:
             self._planned = members
 
@@ -123,76 +124,76 @@ class Admission:
 
     @property
     def waits(self) -> bool:
-        """Whether this node has no vote, and may be admitted."""
+        """Whether this node has no vote and waits to be admitted."""
         return self.facts.joined and not self.membership.votes
 
     @property
     def called_by(self) -> int:
-        """The identity of the only cluster that this node listens to, 0 if none has contacted it."""
-        return self.cluster or self._called_by.get(JOINING, 0)
+        """The identity of the only cluster that this node accepts packets from, or 0 if none has contacted it."""
+        return self.cluster or self._binding.get(JOINING, 0)
 
     def bind(self, cluster: int) -> bool:
-        """Return whether this node listens to `cluster`. The first one wins, even among threads."""
-        return cluster == (self.cluster or self._called_by.setdefault(JOINING, cluster))
+        """Atomically bind this node to `cluster` unless it is bound. Return whether it is bound to that cluster."""
+        return cluster == (self.cluster or self._binding.setdefault(JOINING, cluster))
 
     def incarnation_of(self, node: int) -> int:
-        """Return the incarnation of a member, 0 if it is not known."""
+        """Return the incarnation of a member, or 0 if it is unknown."""
         recorded = self._view[1].get(node)
         return 0 if recorded is None else recorded or self.roster.get(node, 0)
 
     # --- receiving ---------------------------------------------------------------------------------------------------
 
     def judge(self, origin: Origin) -> Verdict:
-        """Return who has sent a packet."""
-        now, recorded = self._view
+        """Classify the sender of a packet."""
+        membership, recorded = self._view
         node, own = origin.node, self.cluster
         if node == self.facts.node or (own and origin.cluster not in (0, own)):
             return Verdict.FOREIGN
-        if self.facts.joined and not now.votes:
-            # The log that it replays names members of long ago, so it cannot go by those.
+        if self.facts.joined and not membership.votes:
+            # The log that it replays names outdated members, so it cannot rely on them.
             if not origin.cluster:
                 return Verdict.UNFOUNDED if origin.alike else Verdict.FOREIGN
             return Verdict.SOURCE if self.bind(origin.cluster) else Verdict.FOREIGN
         if origin.incarnation and recorded.get(node) == origin.incarnation:
             return Verdict.MEMBER
         planned = self._planned
-        if origin.joined and planned.epoch > now.epoch:
+        if origin.joined and planned.epoch > membership.epoch:
             for voter in planned.voters:
                 if (voter.node, voter.incarnation, voter.since) == (node, origin.incarnation, planned.epoch):
                     return Verdict.CANDIDATE
-        if node not in recorded and origin.cluster and self._former.get(node) == origin.incarnation != 0:
+        if node not in recorded and origin.cluster and self._former_incarnations.get(node) == origin.incarnation != 0:
             return Verdict.CANDIDATE
-        # A founder that has missed the start of its cluster must hear a peer whose --cluster follows a later change.
-        met = self.roster.get(node)
-        if node not in recorded or not (origin.alike or (origin.cluster and (own or met == origin.incarnation))):
+        # A founder that has missed the start of its cluster must accept a peer whose --cluster is newer.
+        first_seen = self.roster.get(node)
+        if node not in recorded or not (origin.alike or (origin.cluster and (own or first_seen == origin.incarnation))):
             return Verdict.FOREIGN
         if recorded[node] or origin.joined or not origin.incarnation:
             return Verdict.STRANGER
-        if met is None:
+        if first_seen is None:
             return Verdict.FIRST_CONTACT
-        return Verdict.MEMBER if met == origin.incarnation else Verdict.STRANGER
+        return Verdict.MEMBER if first_seen == origin.incarnation else Verdict.STRANGER
 
     @property
     def age_ms(self) -> int:
         """The lease clock while this node's cluster may be an accident, and `ESTABLISHED` once it cannot.
 
-        A node that has lost its directory and starts with its old options founds a second cluster, by itself or through
-        a deployment that runs `lessor init` at every start. That is ruled out if this cluster was restored, changed or
-        run by an earlier release, or if three empty founders have all met: a cluster that has lost so many nodes at
-        once has lost its majority, too.
+        A node that has lost its directory and restarts with its old options founds a second cluster, by itself or
+        through a deployment that runs `lessor init` at every start. That is ruled out if this cluster was restored,
+        changed or run by an earlier release, or if three empty founders have all connected: a cluster that has lost so
+        many nodes at once has lost its majority, too.
         """
-        now = self.membership
-        changed = now.epoch > 1 or any(voter.since != now.epoch for voter in now.voters)
-        deliberate = self.waits or self._inherited or changed or len(now.voters) >= 3
+        membership = self.membership
+        changed = membership.epoch > 1 or any(voter.since != membership.epoch for voter in membership.voters)
+        deliberate = self.waits or self._inherited or changed or len(membership.voters) >= 3
         return ESTABLISHED if deliberate or self.clock_ms >= limits.PROVISIONAL_MS else self.clock_ms
 
     def is_disowned(self, cluster_name: str, node: int, incarnation: int) -> bool:
-        """Return whether a peer that has this member on record takes this node for it, with another directory."""
+        """Return whether a peer's record of a member has this node's ID but a different data directory."""
         facts = self.facts
         return (cluster_name, node) == (facts.cluster, facts.node) and incarnation not in (0, facts.incarnation)
 
     def gives_way(self, age_ms: int) -> bool:
-        """Return whether this node must stop for good when a cluster of this age disowns it."""
+        """Return whether this node must stop permanently when a cluster of this age disowns it."""
         own = self.age_ms
         return own != ESTABLISHED and own <= age_ms
 
@@ -202,34 +203,37 @@ class Admission:
     def routes(self) -> dict[int, tuple[str, ...]]:
         """The addresses of each peer: the stored one, a planned one, and that in `--cluster`. Packets go to all.
 
-        It is the same object until they change.
+        The same object is returned until they change.
         """
-        now, planned = self.membership, self._planned
-        of_now, of_planned, routes = self._routes
-        if of_now is not now or of_planned is not planned:
-            routes = self._find_routes(now, planned)
-            self._routes = now, planned, routes
+        membership, planned = self.membership, self._planned
+        cached_membership, cached_plan, routes = self._routes
+        if cached_membership is not membership or cached_plan is not planned:
+            routes = self._find_routes(membership, planned)
+            self._routes = membership, planned, routes
         return routes
 
-    def _find_routes(self, now: Membership, planned: Members) -> dict[int, tuple[str, ...]]:
-        found: dict[int, dict[str, None]] = {}
-        for voter in (*voters_of(now, {}), *planned.voters):
-            found.setdefault(voter.node, {})[voter.endpoint] = None
+    def _find_routes(self, membership: Membership, planned: Members) -> dict[int, tuple[str, ...]]:
+        candidates: dict[int, dict[str, None]] = {}
+        for voter in (*voters_of(membership, {}), *planned.voters):
+            candidates.setdefault(voter.node, {})[voter.endpoint] = None
         for node, endpoint in self.facts.endpoints.items():
-            if node in found or (self.facts.joined and not now.votes):
-                found.setdefault(node, {})[endpoint] = None
-        found.pop(self.facts.node, None)
+            if node in candidates or (self.facts.joined and not membership.votes):
+                candidates.setdefault(node, {})[endpoint] = None
+        candidates.pop(self.facts.node, None)
         own = self.facts.endpoints[self.facts.node]
-        # an earlier release may have stored an invalid address
-        return {node: tuple([at for at in ats if at != own and endpoints.is_valid(at)]) for node, ats in found.items()}
+        # An earlier release may have stored an invalid address.
+        return {
+            node: tuple([to for to in addresses if to != own and endpoints.is_valid(to)])
+            for node, addresses in candidates.items()
+        }
 
     def differences(self) -> list[str]:
-        """Return a line for each member whose address in `--cluster` is not the stored one."""
-        now, configured = self.membership, self.facts.endpoints
+        """Return a warning for each member whose address in `--cluster` differs from the stored one."""
+        membership, configured = self.membership, self.facts.endpoints
         return [
             f"the cluster has stored {voter.endpoint} for node {voter.node}, and --cluster says "
             f"{configured[voter.node]}; both are tried. Correct --cluster, or run `lessor member update {voter.node} "
             f"{configured[voter.node]}`"
-            for voter in (now.voters if now.votes else ())
+            for voter in (membership.voters if membership.votes else ())
             if voter.endpoint and configured.get(voter.node, voter.endpoint) != voter.endpoint
         ]

@@ -1,7 +1,7 @@
 """Founds a cluster explicitly, from nodes that were started with `--join` on empty directories (`lessor init`).
 
-The node with the lowest number writes the first state, which names every member's directory. That one write is the
-whole founding, so it cannot be interrupted or happen twice. The others copy the state like any node that is behind.
+The node with the lowest ID writes the initial state, which names every member's directory. Founding is that single
+write, so it is atomic and cannot happen twice. The other nodes copy the state like any lagging node.
 """
 
 import hashlib
@@ -19,12 +19,12 @@ from .admission import Admission
 
 
 def founders(endpoints: Mapping[int, str], incarnations: Mapping[int, int]) -> Members:
-    """Return the first members of a cluster that an operator founds or restores."""
+    """Return the initial members of a cluster that an operator founds or restores."""
     return Members(1, tuple([Voter(node, endpoints[node], incarnations[node], 1) for node in sorted(endpoints)]))
 
 
 def first_state(found: Found) -> LeaseState:
-    """Return the first state of a new cluster. It stands for slot 1, so that empty nodes are behind it."""
+    """Return the initial state of a new cluster. It counts as slot 1, so that empty nodes are behind it."""
     return LeaseState(
         StateHeader(
             applied_upto=1,
@@ -37,16 +37,15 @@ def first_state(found: Found) -> LeaseState:
 
 
 class Founding:
-    """The greetings of one node: what it tells its peers, and what it knows of those that wait to be founded."""
+    """Exchanges greetings with the peers, to verify that all are empty and configured alike before founding."""
 
     def __init__(self, admission: Admission) -> None:
-        """Start without having heard a peer."""
         self._admission = admission
         self._facts = facts = admission.facts
         members = ",".join(f"{node}={endpoint}" for node, endpoint in sorted(facts.endpoints.items()))
         self._settings = f"--cluster-name {facts.cluster} --cluster {members}" + " --strict-namespaces" * facts.strict
         self._peers = [node for node in sorted(facts.endpoints) if node != facts.node]
-        self._greetings: dict[int, tuple[Greeting, int]] = {}  # the last one of each peer, and when it arrived
+        self._greetings: dict[int, tuple[Greeting, int]] = {}  # by peer: the latest one, and when it arrived
 
     @property
     def waits(self) -> bool:
@@ -57,18 +56,18 @@ class Founding:
         """Return the greeting for a peer."""
         facts, admission = self._facts, self._admission
         if self.waits:
-            obstacle = shortened(self._unheard(now_ms) or self._conflict(now_ms))
+            obstacle = shortened(self._describe_missing_peer(now_ms) or self._describe_conflict(now_ms))
             return Greeting(facts.cluster, peer, 0, 0, facts.incarnation, self._settings, obstacle)
         incarnation = admission.incarnation_of(peer) if admission.membership.votes else 0
         return Greeting(facts.cluster, peer, incarnation, admission.age_ms)
 
     def hear(self, peer: int, greeting: Greeting, now_ms: int) -> None:
-        """Note the greeting of a peer."""
+        """Record a peer's greeting."""
         if peer in self._peers and self.waits:
             self._greetings[peer] = greeting, now_ms
 
     def found(self, tokens_above: int, now_ms: int, uptime_ms: int) -> Found | str:
-        """Return what the learner needs to found the cluster, or what must happen first.
+        """Return the message that founds the cluster, or a description of what it is still waiting for.
 
         Raises:
             BadRequest: an operator must change something first.
@@ -77,41 +76,41 @@ class Founding:
         if tokens_above > limits.TOKENS_ABOVE_MAX:
             raise BadRequest(f"--tokens-above must be at most {limits.TOKENS_ABOVE_MAX}, got {tokens_above}")
         if not facts.joined:
-            raise BadRequest(_not_waiting(facts.node))
+            raise BadRequest(_not_waiting_message(facts.node))
         if facts.node != min(facts.endpoints):
             raise BadRequest(f"only node {min(facts.endpoints)}, which has the lowest number, founds the cluster")
         if not self.waits:
-            raise BadRequest(self._called())
-        if conflict := self._conflict(now_ms):
+            raise BadRequest(self._already_bound_message())
+        if conflict := self._describe_conflict(now_ms):
             raise BadRequest(conflict)
-        greetings = self._current(now_ms)
-        obstacles = [self._unheard(now_ms), *[greeting.obstacle for greeting in greetings.values()]]
+        greetings = self._fresh_greetings(now_ms)
+        obstacles = [self._describe_missing_peer(now_ms), *[greeting.obstacle for greeting in greetings.values()]]
         if uptime_ms < limits.FOUNDING_LISTEN_MS:
             obstacles.append(f"node {facts.node} has just started, and listens for an existing cluster")
         if any(obstacles):
             return next(filter(None, obstacles))
         incarnations = {node: greeting.incarnation for node, greeting in greetings.items()}
         members = founders(facts.endpoints, incarnations | {facts.node: facts.incarnation})
-        # As random as the incarnations. At most 53 bits, which JSON numbers carry exactly.
+        # As random as the incarnations. At most 53 bits, so that a JSON number represents it exactly.
         digest = hashlib.sha256(str([voter.incarnation for voter in members.voters]).encode()).digest()
         cluster = 1 + int.from_bytes(digest[:7], "big") % (2**53 - 1)
         if not self._admission.bind(cluster):
-            raise BadRequest(self._called())
+            raise BadRequest(self._already_bound_message())
         return Found(cluster, members, tokens_above)
 
-    def _called(self) -> str:
+    def _already_bound_message(self) -> str:
         node = self._facts.node
         return (
             f"an existing cluster has contacted node {node} as one of its members: run `lessor member replace {node}` "
             "there. If that cluster is gone for good, start the node again on an empty directory"
         )
 
-    def _current(self, now_ms: int) -> dict[int, Greeting]:
-        last = {peer: self._greetings.get(peer) for peer in self._peers}
-        return {peer: got[0] for peer, got in last.items() if got and now_ms - got[1] < limits.GREETING_VALID_MS}
+    def _fresh_greetings(self, now_ms: int) -> dict[int, Greeting]:
+        latest = sorted(self._greetings.items())
+        return {peer: greeting for peer, (greeting, at_ms) in latest if now_ms - at_ms < limits.GREETING_VALID_MS}
 
-    def _unheard(self, now_ms: int) -> str:
-        current, facts = self._current(now_ms), self._facts
+    def _describe_missing_peer(self, now_ms: int) -> str:
+        current, facts = self._fresh_greetings(now_ms), self._facts
         for peer in self._peers:
             if peer not in current:
                 return (
@@ -120,10 +119,10 @@ class Founding:
                 )
         return ""
 
-    def _conflict(self, now_ms: int) -> str:
-        for peer, greeting in self._current(now_ms).items():
+    def _describe_conflict(self, now_ms: int) -> str:
+        for peer, greeting in self._fresh_greetings(now_ms).items():
             if not greeting.incarnation:
-                return _not_waiting(peer)
+                return _not_waiting_message(peer)
             if greeting.settings != self._settings:
                 return (
                     f"node {self._facts.node} runs with `{self._settings}`, and node {peer} with "
@@ -132,7 +131,7 @@ class Founding:
         return ""
 
 
-def _not_waiting(node: int) -> str:
+def _not_waiting_message(node: int) -> str:
     return (
         f"node {node} does not wait to be initialized: it was started without --join, or belongs to a cluster already. "
         "Start every node with --join on an empty directory"

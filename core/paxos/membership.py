@@ -1,7 +1,7 @@
-"""Who votes: the members of the cluster, which change one at a time through the log.
+"""Cluster membership, which changes one node at a time through the log.
 
-The change is the last entry that the old members decide, and the new ones decide all later slots (docs/protocol.md,
-"Members"). Every ballot has the epoch of its members, so that votes of one epoch never count in another.
+A change is the last entry that the old members decide, and the new members decide all later slots (docs/protocol.md,
+"Members"). Every ballot carries the epoch of its membership, so votes of one epoch never count in another.
 """
 
 from collections.abc import Iterable, Mapping
@@ -19,10 +19,10 @@ from ..wire.requests import Change, ChangeMember
 def resolve_membership(
     members: Members, founders: tuple[int, ...], node: int, incarnation: int, *, joined: bool
 ) -> Membership:
-    """Return what the members in the lease state mean for `node`, which runs on the directory `incarnation`.
+    """Return the membership as seen by `node`, whose data directory is `incarnation`.
 
-    `founders` are the members in its `--cluster`. `joined`: its directory was not made by founding a cluster
-    implicitly, so it votes only if the log names it.
+    `founders` are the members in its `--cluster`. `joined` says that its directory did not come from founding a
+    cluster implicitly, so it votes only if the log names it.
     """
     if not members.voters:
         return Membership(0, founders, votes=not joined)
@@ -31,57 +31,57 @@ def resolve_membership(
 
 
 def names(voter: Voter, node: int, incarnation: int, *, joined: bool) -> bool:
-    """Return whether `voter` is this node with this directory. A founder's directory may not be on record yet."""
+    """Return whether `voter` is this node with this directory. A founder's directory may not be recorded yet."""
     return voter.node == node and (voter.incarnation == incarnation if voter.incarnation else not joined)
 
 
-def voters_of(now: Membership, configured: Mapping[int, str]) -> tuple[Voter, ...]:
+def voters_of(membership: Membership, configured: Mapping[int, str]) -> tuple[Voter, ...]:
     """Return the members, with the endpoints in `--cluster` where the log has none."""
-    voters = now.voters or tuple([Voter(node, "") for node in now.nodes])
+    voters = membership.voters or tuple([Voter(node, "") for node in membership.nodes])
     return tuple([replace(voter, endpoint=voter.endpoint or configured.get(voter.node, "")) for voter in voters])
 
 
 def recover_entries(votes: Mapping[int, Vote], from_slot: int) -> tuple[list[bytes], bool]:
-    """Return the entries that a new leader proposes again from `from_slot` on, and whether they end with `Members`.
+    """Return the entries that a new leader re-proposes from `from_slot` on, and whether they end with `Members`.
 
-    `votes` are those with the highest ballot found in each slot. A leader proposes nothing after `Members`. So
-    - if a later slot has a vote with a higher ballot, its leader knew that the change was not chosen. It never will be,
+    `votes` has the vote with the highest ballot in each slot. A leader proposes nothing after `Members`, so:
+    - If a later slot has a vote with a higher ballot, its leader knew that the change was not chosen. It never will be,
       and a no-op takes its place.
-    - otherwise nothing was chosen in later slots, and what was found there is dropped.
+    - Otherwise nothing was chosen in later slots, and their votes are dropped.
     """
     last = max(votes, default=from_slot - 1)
-    void: dict[int, None] = {}
+    abandoned: dict[int, None] = {}
     highest_after = NO_BALLOT
-    changes = False
+    ends_with_change = False
     for slot in sorted(votes, reverse=True):
         vote = votes[slot]
         if changes_members(vote.entry):
             if vote.ballot > highest_after:
-                last, changes = slot, True
+                last, ends_with_change = slot, True
             else:
-                void[slot] = None
+                abandoned[slot] = None
         highest_after = max(highest_after, vote.ballot)
     no_op = encode(NoOp())
     slots = range(from_slot, last + 1)
-    return [votes[slot].entry if slot in votes and slot not in void else no_op for slot in slots], changes
+    return [votes[slot].entry if slot in votes and slot not in abandoned else no_op for slot in slots], ends_with_change
 
 
-def planned(epoch: int, present: tuple[Voter, ...], request: ChangeMember, leader: int) -> Members | None:
-    """Return the members after one change, None if they are as requested already.
+def planned(epoch: int, current: tuple[Voter, ...], request: ChangeMember, leader: int) -> Members | None:
+    """Return the members after a change, or None if the change is already in effect.
 
-    These are the checks that need no other node; `reconfiguration.py` has the others.
+    Only checks that need no other node are made here; see `reconfiguration.py` for the rest.
 
     Raises:
-        BadRequest: the change makes no sense, or was requested by somebody who does not know the present members.
+        BadRequest: the change is invalid, or is based on an outdated membership.
     """
     if request.kind not in list(Change):
         raise BadRequest(f"there is no change of kind {request.kind}")
     node, kind = request.node, Change(request.kind)
     if not node:
         raise BadRequest("the number of a node must be at least 1")
-    voters = {voter.node: voter for voter in present}
+    voters = {voter.node: voter for voter in current}
     former = voters.pop(node, None)
-    if _is_done(epoch, present, former, request):
+    if _is_in_effect(epoch, current, former, request):
         return None
     if request.epoch != epoch:
         raise BadRequest("the members have changed meanwhile: see `lessor member list`, and try again")
@@ -109,25 +109,26 @@ def planned(epoch: int, present: tuple[Voter, ...], request: ChangeMember, leade
     if len(voters) > limits.NODES_MAX:
         raise BadRequest(f"a cluster has at most {limits.NODES_MAX} members")
     if node in voters:
-        # Only against the changed node: the others may have stale addresses, which are corrected one at a time.
+        # Check only the changed node: the others may have stale addresses, which are corrected one at a time.
         endpoints.parse(voters[node].endpoint)
-        for other in present if kind is not Change.UPDATE else ():
+        for other in current if kind is not Change.UPDATE else ():
             if other.node != node and endpoints.is_valid(other.endpoint):
                 endpoints.check_overlap({node: voters[node].endpoint, other.node: other.endpoint})
-    return Members(epoch + 1, tuple([voters[each] for each in sorted(voters)]))
+    return Members(epoch + 1, tuple([voters[member] for member in sorted(voters)]))
 
 
-def _is_done(epoch: int, present: tuple[Voter, ...], found: Voter | None, request: ChangeMember) -> bool:
+def _is_in_effect(epoch: int, current: tuple[Voter, ...], existing: Voter | None, request: ChangeMember) -> bool:
     if request.kind == Change.REMOVE:
-        # The log keeps no list of former members. But if each change so far admitted a present one, this is a typo.
-        return found is None and epoch > len({voter.since for voter in present if voter.since})
-    if found is None:
+        # The log keeps no list of former members. But if every change so far added a current member, none was
+        # ever removed, and the request has a typo.
+        return existing is None and epoch > len({voter.since for voter in current if voter.since})
+    if existing is None:
         return False
     if request.kind == Change.UPDATE:
-        return found.endpoint == request.endpoint.strip() and epoch > 0
-    return found.incarnation == request.incarnation != 0 and request.endpoint.strip() in ("", found.endpoint)
+        return existing.endpoint == request.endpoint.strip() and epoch > 0
+    return existing.incarnation == request.incarnation != 0 and request.endpoint.strip() in ("", existing.endpoint)
 
 
 def listed(nodes: Iterable[int]) -> str:
-    """Return node numbers for a message."""
+    """Format node IDs for a message."""
     return ", ".join(map(str, sorted(nodes)))

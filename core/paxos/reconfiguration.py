@@ -1,11 +1,11 @@
-"""Checks a change of members with all nodes concerned, before the leader proposes it.
+"""Validates a membership change with all affected nodes before the leader proposes it.
 
-1. The leader sends the planned members to everybody (`ChangeCheck`), again and again.
-2. A new node copies the log, without a vote.
+1. The leader repeatedly sends the planned members to every node (`ChangeCheck`).
+2. A new node copies the log, without voting.
 3. The changed node and the other members probe each other's ports, at the addresses that would be stored.
-4. Everybody reports (`ChangeReport`). Once nothing stands in the way, the leader proposes `Members`.
+4. Every node reports (`ChangeReport`). Once nothing blocks the change, the leader proposes `Members`.
 
-Nothing is stored before that entry. So a change that fails or is interrupted leaves the cluster as it was.
+Nothing is stored before that entry, so a change that fails or is interrupted leaves the cluster as it was.
 """
 
 from dataclasses import dataclass, field, replace
@@ -27,23 +27,22 @@ PEER_ROLES: Final = (Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER)
 
 
 class Participant:
-    """One node's part in the check, whether it is a member, the leader or the new node."""
+    """The side of the check that every node runs: the leader, the other members and the new node."""
 
     def __init__(self, admission: Admission) -> None:
-        """Start without a check."""
         self._admission = admission
         self._attempt = 0
         self._probes: dict[Probe, None] = {}  # received in this attempt
         self._received = False
         self.until_ms: int | None = None
-        """When the plan is forgotten, unless the leader repeats it."""
+        """When the plan expires, unless the leader repeats it."""
 
     def check(self, check: ChangeCheck, applied_upto: int, effects: Effects) -> None:
         """Probe the other side, catch up if this node is new, and report."""
-        facts, now = self._admission.facts, self._admission.membership
+        facts, membership = self._admission.facts, self._admission.membership
         subject = next((voter for voter in check.members.voters if voter.node == check.subject), None)
         is_subject = subject is not None and names(subject, facts.node, facts.incarnation, joined=facts.joined)
-        if check.members.epoch <= now.epoch or not (is_subject or now.votes):
+        if check.members.epoch <= membership.epoch or not (is_subject or membership.votes):
             return
         if check.attempt != self._attempt:
             self._attempt, self._probes = check.attempt, {}
@@ -56,20 +55,20 @@ class Participant:
         is_new = is_subject and subject is not None and subject.since == check.members.epoch
         if is_new and applied_upto < check.applied_upto:
             effects.send(Address(facts.node, Role.LEARNER), CatchUpFrom(check.node, check.applied_upto))
-        about = (facts.incarnation, facts.joined, facts.cluster, now.epoch, applied_upto)
+        state = (facts.incarnation, facts.joined, facts.cluster, membership.epoch, applied_upto)
         others = [voter for voter in check.members.voters if voter.node != facts.node]
         configured = any(facts.endpoints.get(voter.node) == voter.endpoint for voter in others)
-        report = ChangeReport(facts.node, check.attempt, *about, tuple(self._probes), configured)
+        report = ChangeReport(facts.node, check.attempt, *state, tuple(self._probes), configured)
         effects.send(Address(check.node, Role.PROPOSER), report)
 
     def probed(self, probe: Probe) -> None:
-        """Note that a probe has arrived."""
+        """Record a probe."""
         has_room = len(self._probes) < limits.NODES_MAX * len(PEER_ROLES)
         if probe.attempt == self._attempt and probe.role in PEER_ROLES and has_room:
             self._probes[probe] = None
 
     def tick(self, now_ms: int) -> None:
-        """Forget a plan that the leader has given up, or that is in force by now."""
+        """Drop a plan that the leader no longer repeats, because it was abandoned or has taken effect."""
         if self._received:
             self._received, self.until_ms = False, now_ms + limits.CHANGE_SILENT_MS
         elif self.until_ms is not None and now_ms >= self.until_ms:
@@ -83,41 +82,40 @@ class _Attempt:
 
     request: ChangeMember
     members: Members
-    number: int = 0  # drawn at the first tick, like all that follows
-    began_ms: int = 0
+    number: int = 0  # random; set at the first tick, as are the times
+    started_ms: int = 0
     requested: bool = True  # since the last tick
     requested_ms: int = 0
-    unblocked_ms: int = 0  # when it last waited for nothing but a new node's catch-up
+    unblocked_ms: int = 0  # the last time that at most a node's catch-up was outstanding
     check_at_ms: int = 0
     target: int = 0  # the slot that the changed node should reach
     target_ms: int = 0
     arrived: list[ChangeReport] = field(default_factory=list)  # since the last tick
-    reports: dict[int, tuple[ChangeReport, int]] = field(default_factory=dict)  # by node, with their time
+    reports: dict[int, tuple[ChangeReport, int]] = field(default_factory=dict)  # by node, with the time of arrival
     progress: str = "the nodes are checking the change"
     refusal: str = ""
     proposed: bool = False
 
 
 class Coordinator:
-    """The leader's part. It lasts for one term."""
+    """The leader's side of the check. It lasts for one term."""
 
     def __init__(self, admission: Admission) -> None:
-        """Start without a change."""
         self._admission = admission
         self._node = admission.facts.node
         self._attempt: _Attempt | None = None
         self._now_ms = 0
 
     def request(self, request: ChangeMember, client: Connection, *, key_missing: bool = False) -> str:
-        """Begin a change, or go on with it. Return what it waits for, "" if the members are as requested.
+        """Start or continue a change. Return what it is waiting for, or "" once it is in effect.
 
-        `key_missing`: this node uses keys, and has none for the changed node.
+        `key_missing` says that this node uses keys but has none for the changed node.
 
         Raises:
             BadRequest: the change is refused, and nothing has changed.
         """
-        request, now, attempt = replace(request, number=0), self._admission.membership, self._attempt
-        members = planned(now.epoch, voters_of(now, self._admission.facts.endpoints), request, self._node)
+        request, membership, attempt = replace(request, number=0), self._admission.membership, self._attempt
+        members = planned(membership.epoch, voters_of(membership, self._admission.facts.endpoints), request, self._node)
         if members is None:
             return ""
         if key_missing and request.kind != Change.REMOVE:
@@ -139,7 +137,7 @@ class Coordinator:
         return not attempt.proposed and unrequested_ms >= limits.CHANGE_ABANDONED_MS
 
     def receive(self, report: ChangeReport) -> None:
-        """Note a report."""
+        """Record a report for the next tick."""
         attempt = self._attempt
         if attempt is not None and report.attempt == attempt.number and not (attempt.proposed or attempt.refusal):
             attempt.arrived.append(report)
@@ -153,7 +151,7 @@ class Coordinator:
         return attempt.requested_ms + limits.CHANGE_ABANDONED_MS if attempt.refusal else attempt.check_at_ms
 
     def tick(self, now_ms: int, random: float, summary: Summary, effects: Effects) -> None:
-        """Propose the change if it has passed the check, refuse it if it cannot, and otherwise ask again."""
+        """Propose the change if it has passed the check, refuse it if it cannot, and otherwise repeat the check."""
         self._now_ms, attempt = now_ms, self._attempt
         if attempt is None or attempt.proposed:
             return
@@ -161,16 +159,16 @@ class Coordinator:
             attempt.requested, attempt.requested_ms = False, now_ms
         outdated = attempt.members.epoch <= self._admission.membership.epoch
         if outdated or attempt.refusal:
-            if outdated or self._is_abandoned(attempt):  # whoever asks next has had the time to fix the cause
+            if outdated or self._is_abandoned(attempt):  # a later request starts afresh: the cause may be fixed by then
                 self._attempt = None
             return
         if not attempt.number:
             attempt.number = 1 + int(random * 2**53)
-            attempt.began_ms = attempt.unblocked_ms = attempt.target_ms = now_ms
+            attempt.started_ms = attempt.unblocked_ms = attempt.target_ms = now_ms
             attempt.target = summary.applied_upto
-        reports = self._current_reports(attempt)
-        blocker = self._blocker(attempt, reports, summary, effects)
-        attempt.progress = blocker or self._lag(attempt, reports, summary.applied_upto)
+        reports = self._fresh_reports(attempt)
+        blocker = self._describe_blocker(attempt, reports, summary, effects)
+        attempt.progress = blocker or self._describe_lag(attempt, reports, summary.applied_upto)
         if not blocker:
             attempt.unblocked_ms = now_ms
         if not attempt.progress:
@@ -178,7 +176,7 @@ class Coordinator:
             effects.send(Address(self._node, Role.PROPOSER), attempt.members)
         elif (
             now_ms - attempt.unblocked_ms >= limits.CHANGE_BLOCKED_MS
-            or now_ms - attempt.began_ms >= limits.CHANGE_MS_MAX
+            or now_ms - attempt.started_ms >= limits.CHANGE_MS_MAX
         ):
             attempt.refusal = attempt.progress
         elif now_ms >= attempt.check_at_ms:
@@ -190,8 +188,8 @@ class Coordinator:
             for node in dict.fromkeys((*self._admission.membership.nodes, *new)):
                 effects.send(Address(node, Role.PROPOSER), check)
 
-    def _current_reports(self, attempt: _Attempt) -> dict[int, ChangeReport]:
-        """Return the reports of the nodes that respond. That of a node that is being replaced does not count."""
+    def _fresh_reports(self, attempt: _Attempt) -> dict[int, ChangeReport]:
+        """Return the recent reports, except that of a node that is being replaced."""
         voters = {voter.node: voter for voter in attempt.members.voters}
         for report in attempt.arrived:
             voter = voters.get(report.node)
@@ -201,19 +199,21 @@ class Coordinator:
         oldest_ms = self._now_ms - limits.CHANGE_SILENT_MS
         return {node: report for node, (report, at_ms) in attempt.reports.items() if at_ms > oldest_ms}
 
-    def _blocker(self, attempt: _Attempt, reports: dict[int, ChangeReport], summary: Summary, effects: Effects) -> str:
-        """Return what would make the change unsafe now, with the remedy; "" if nothing would."""
-        now, request = self._admission.membership, attempt.request
+    def _describe_blocker(
+        self, attempt: _Attempt, reports: dict[int, ChangeReport], summary: Summary, effects: Effects
+    ) -> str:
+        """Return what makes the change unsafe now, with the remedy; "" if nothing does."""
+        membership, request = self._admission.membership, attempt.request
         others = [voter for voter in attempt.members.voters if voter.node != request.node]
         present = [voter for voter in others if voter.node in reports]
         absent = listed(voter.node for voter in others if voter.node not in reports)
-        settled = self._now_ms - attempt.began_ms >= limits.CHANGE_SILENT_MS
+        settled = self._now_ms - attempt.started_ms >= limits.CHANGE_SILENT_MS
         if summary.version < versions.MEMBERS_CHANGE:
             if settled and not absent and request.kind in (Change.REMOVE, Change.REPLACE):
                 effects.send(Address(self._node, Role.PROPOSER), RaiseVersion(without=request.node))
             return (
                 f"node {absent or request.node} is down or runs an older release: start it with this one"
-                if absent or request.node in now.nodes
+                if absent or request.node in membership.nodes
                 else "the members have not all confirmed yet that they run this release"
             )
         if absent and not settled:
@@ -221,7 +221,7 @@ class Coordinator:
         # A new node does not count: it might fail before it learns that it is a member.
         count = len(present) + (request.kind == Change.UPDATE and request.node in reports)
         needed = quorum(len(attempt.members.voters))
-        if count < needed and count < len(now.nodes) and (absent or request.kind != Change.UPDATE):
+        if count < needed and count < len(membership.nodes) and (absent or request.kind != Change.UPDATE):
             remedy = (
                 f"start node {absent} first (with this release), or remove it" if absent else "add another node first"
             )
@@ -230,21 +230,27 @@ class Coordinator:
                 f"{listed(voter.node for voter in present) or request.node} would: {remedy}"
             )
         for voter in present:
-            if reports[voter.node].epoch < now.epoch:  # after several changes it might know no member any more
+            if reports[voter.node].epoch < membership.epoch:  # after several changes, it might know none of the members
                 return f"node {voter.node} does not know the last change yet: wait until it has caught up, or stop it"
         subject = next((voter for voter in attempt.members.voters if voter.node == request.node), None)
         return (
-            "" if subject is None else self._unreachable(subject, present, reports, new=request.kind != Change.UPDATE)
+            ""
+            if subject is None
+            else self._describe_unreachable(subject, present, reports, new=request.kind != Change.UPDATE)
         )
 
-    def _unreachable(self, subject: Voter, others: list[Voter], reports: dict[int, ChangeReport], *, new: bool) -> str:
-        """Return why the changed node and another member could not work together; "" if all could."""
+    def _describe_unreachable(
+        self, subject: Voter, others: list[Voter], reports: dict[int, ChangeReport], *, new: bool
+    ) -> str:
+        """Return why the changed node and another member could not communicate, or "" if all could."""
         report, name = reports.get(subject.node), self._admission.facts.cluster
         if report is None:
-            how = "with this release and --join on an empty directory" if new else "with this endpoint in its --cluster"
+            options = (
+                "with this release and --join on an empty directory" if new else "with this endpoint in its --cluster"
+            )
             return (
                 f"node {subject.node} does not respond to node {self._node} at {subject.endpoint}: start it there "
-                f"{how}, and check that the two can reach each other"
+                f"{options}, and check that the two can reach each other"
             )
         if report.cluster_name != name:
             return (
@@ -252,29 +258,32 @@ class Coordinator:
                 "on an empty directory"
             )
         for other in others:
-            if role := _unprobed(report, other.node):
-                return _cannot_reach(other.node, subject, role, "give the address at which the other nodes reach it")
-            if new and (role := _unprobed(reports[other.node], subject.node)):
-                return _cannot_reach(
+            if role := _find_unprobed_role(report, other.node):
+                return _cannot_reach_message(
+                    other.node, subject, role, "give the address at which the other nodes reach it"
+                )
+            if new and (role := _find_unprobed_role(reports[other.node], subject.node)):
+                return _cannot_reach_message(
                     subject.node, other, role, f"first run `lessor member update {other.node} ENDPOINT`"
                 )
         if new and not report.configured and not self._admission.membership.epoch:
             # Its state has no addresses yet. After a restart it could not fetch the very entry that admits it.
-            right = ",".join(f"{voter.node}={voter.endpoint}" for voter in (*others, subject))
-            return f"node {subject.node} has other addresses in its --cluster: start it with {right}"
-        if not others and self._admission.facts.endpoints[self._node] != subject.endpoint:  # nobody can probe it
+            expected = ",".join(f"{voter.node}={voter.endpoint}" for voter in (*others, subject))
+            return f"node {subject.node} has other addresses in its --cluster: start it with {expected}"
+        if not others and self._admission.facts.endpoints[self._node] != subject.endpoint:  # no peer can probe it
             return f"node {subject.node} is the only member: first start it with {subject.endpoint} in its --cluster"
         return ""
 
-    def _lag(self, attempt: _Attempt, reports: dict[int, ChangeReport], applied_upto: int) -> str:
-        """Return how far behind the changed node is, "" if it has caught up."""
+    def _describe_lag(self, attempt: _Attempt, reports: dict[int, ChangeReport], applied_upto: int) -> str:
+        """Return how far behind the changed node is, or "" if it has caught up."""
         request, report = attempt.request, reports.get(attempt.request.node)
         if report is None or request.kind == Change.UPDATE:
             return ""
-        if (
-            request.kind == Change.REMOVE
-        ):  # afterwards nobody sends it the log, so it would never learn that it can stop
-            done = report.applied_upto >= attempt.target or self._now_ms - attempt.began_ms >= limits.CHANGE_BLOCKED_MS
+        if request.kind == Change.REMOVE:
+            # Afterwards no node sends it the log, so it would never learn that it can stop.
+            done = (
+                report.applied_upto >= attempt.target or self._now_ms - attempt.started_ms >= limits.CHANGE_BLOCKED_MS
+            )
         else:
             done = report.applied_upto >= attempt.target and report.epoch == self._admission.membership.epoch
             if done and self._now_ms - attempt.target_ms >= limits.CHANGE_CATCH_UP_MS:
@@ -283,12 +292,12 @@ class Coordinator:
         return "" if done else f"node {request.node} is catching up: slot {report.applied_upto} of {applied_upto}"
 
 
-def _unprobed(report: ChangeReport, sender: int) -> Role | None:
+def _find_unprobed_role(report: ChangeReport, sender: int) -> Role | None:
     """Return a port of the reporting node that no probe of `sender` has reached."""
     return next((role for role in PEER_ROLES if Probe(sender, report.attempt, int(role)) not in report.probes), None)
 
 
-def _cannot_reach(node: int, target: Voter, role: Role, remedy: str) -> str:
+def _cannot_reach_message(node: int, target: Voter, role: Role, remedy: str) -> str:
     return (
         f"node {node} cannot reach node {target.node} at {target.endpoint} (that port + {int(role)}), the address that "
         f"would be stored: open the port, or {remedy}"

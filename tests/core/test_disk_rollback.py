@@ -247,7 +247,7 @@ def test_the_node_can_restart_with_its_newest_disk(cluster: Cluster) -> None:
 
 def test_without_the_comparison_two_values_are_chosen(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shows what the tests above protect against."""
-    monkeypatch.setattr(ComparingAcceptor, "_compare", lambda *_: None)
+    monkeypatch.setattr(ComparingAcceptor, "_on_remembered", lambda *_: None)
     monkeypatch.setattr(limits, "COMPARE_MS", 0)
     monkeypatch.setattr(ComparingAcceptor, "comparing", property(lambda _: False, lambda *_: None), raising=False)
     conflicts = 0
@@ -495,4 +495,4 @@ def test_the_number_of_messages_held_back_is_limited() -> None:  # P10
     one.recover()
     for slot in range(1, 1_000):
         one.step(Accept(Ballot(5, 2), slot, b"x", 0))
-    assert len(one._held_back) == limits.HELD_BACK_MAX
+    assert len(one._deferred) == limits.HELD_BACK_MAX

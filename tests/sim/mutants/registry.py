@@ -245,7 +245,7 @@ def _accept_below_promise() -> Iterator[None]:
 
         return accept
 
-    with _replacing(Acceptor, "_accept", make):
+    with _replacing(Acceptor, "_on_accept", make):
         yield
 
 
