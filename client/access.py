@@ -5,11 +5,9 @@ from collections.abc import Iterable
 from ..core import limits
 from ..core.errors import BadRequest
 from ..core.value import frozen
-from ..core.wire.access import AS_BEFORE, EVERYWHERE, Allow, Grant, KeyInfo, ListKeys, Quota, Revoke, Right
-from ..core.wire.results import Done
-from .errors import refused
-from .holders import Steps
-from .operations import Ask
+from ..core.wire.access import AS_BEFORE, EVERYWHERE, Allow, Grant, KeyInfo, KeyPage, ListKeys, Quota, Revoke, Right
+from .errors import expect
+from .operations import PreparedRequest, Steps, parse_changed
 from .plain import plain
 from .resources import Name, path_of
 
@@ -51,17 +49,19 @@ def allow(
     namespace: str | None,
     under: Name | None,
     quota: tuple[int | None, int | None, int | None, int | None],
-) -> Ask[bool]:
+) -> PreparedRequest[bool]:
     """Add a key and a right, and change the quota: sessions, claims, requests a second, and bytes. None: as before."""
     if not key and right is None and quota == (None, None, None, None):
         raise BadRequest("give a key, a right or a quota")
     *counts, bytes_max = [AS_BEFORE if number is None else number for number in quota]
-    return Ask(Allow(name, _key(key), _grants(right, namespace, under), Quota(*counts), bytes_max), _changed)
+    return PreparedRequest(
+        Allow(name, _key(key), _grants(right, namespace, under), Quota(*counts), bytes_max), parse=parse_changed
+    )
 
 
-def revoke(name: str, key: str, right: str | None, namespace: str | None, under: Name | None) -> Ask[bool]:
+def revoke(name: str, key: str, right: str | None, namespace: str | None, under: Name | None) -> PreparedRequest[bool]:
     """Remove a key, a right, or everything."""
-    return Ask(Revoke(name, _key(key), _grants(right, namespace, under)), _changed)
+    return PreparedRequest(Revoke(name, _key(key), _grants(right, namespace, under)), parse=parse_changed)
 
 
 def rules() -> Steps[list[KeyRule]]:
@@ -69,7 +69,7 @@ def rules() -> Steps[list[KeyRule]]:
     found: list[KeyRule] = []
     after = 0
     while True:
-        page = refused((yield ListKeys(after, limits.KEYS_PAGE_MAX)))
+        page = expect((yield ListKeys(after, limits.KEYS_PAGE_MAX)), KeyPage)
         found += [key_rule(info) for info in page.keys]
         after = page.upto
         if not after:
@@ -103,8 +103,3 @@ def _key(text: str) -> bytes:
         return bytes.fromhex(text)
     except (TypeError, ValueError):
         raise BadRequest("a public key must have 64 digits from 0 to f, as in its .pub file") from None
-
-
-def _changed(result: object) -> bool:
-    done: Done = refused(result)
-    return done.changed

@@ -1,7 +1,6 @@
 """Lengths of time as users give them: seconds, or a timedelta."""
 
 import datetime as dt
-from typing import Any
 
 from ..core import limits
 from ..core.errors import BadRequest
@@ -17,7 +16,7 @@ def milliseconds(duration: Duration, what: str = "duration", low_ms: int = 0, hi
     Raises:
         BadRequest: it is none, or out of these bounds; the text says so in seconds, and shows what was given.
     """
-    seconds: Any = duration.total_seconds() if isinstance(duration, dt.timedelta) else duration
+    seconds: object = duration.total_seconds() if isinstance(duration, dt.timedelta) else duration
     if not isinstance(seconds, (int, float)) or isinstance(seconds, bool):
         raise BadRequest(f"a {what} is a number of seconds or a timedelta, not a {type(duration).__name__}")
     if not low_ms / 1000 <= seconds <= high_ms / 1000:
@@ -34,13 +33,12 @@ def ttl_milliseconds(ttl: Duration) -> int:
     return milliseconds(ttl, "ttl", limits.TTL_MS_MIN, limits.TTL_MS_MAX)
 
 
-def checked_gap(gap: dt.timedelta) -> dt.timedelta:
+def checked_gap(gap: object) -> dt.timedelta:
     """Return a safety gap as it is.
 
     Raises:
         BadRequest: it is no timedelta, or a negative one, which would be no gap but a loan.
     """
-    given: Any = gap
-    if not isinstance(given, dt.timedelta) or gap < dt.timedelta(0):
+    if not isinstance(gap, dt.timedelta) or gap < dt.timedelta(0):
         raise BadRequest(f"a safety gap is a timedelta of 0 or more, not {gap!r:.80}")
     return gap

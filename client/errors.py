@@ -1,13 +1,13 @@
-"""The errors of the client. Each says whether the request may still have taken effect (P9)."""
+"""Client errors. Each reports whether the request may have taken effect; a refusal is always definite (P9)."""
 
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final, TypeVar
 
 from ..core.errors import BadRequest, LessorError
 from ..core.wire import results
 from ..core.wire.compat import as_first_release
 from ..core.wire.reasons import in_words
-from ..core.wire.results import ChainLink, Failed
+from ..core.wire.results import ChainLink, Failed, Result
 from .states import Loss
 
 __all__ = [
@@ -22,6 +22,8 @@ __all__ = [
     "ServiceBusy",
     "Unavailable",
 ]
+
+T = TypeVar("T")
 
 
 class AcquireTimeout(LessorError, TimeoutError):
@@ -87,9 +89,6 @@ class ClientClosed(LessorError):
         """Say whether the request may have taken effect."""
         super().__init__(text)
         self.indefinite = indefinite
-
-
-# The errors for requests that the service refuses: one for each reason, all definite (P9).
 
 
 class Refused(LessorError):
@@ -227,7 +226,7 @@ _WITHOUT_TEXTS: Final = (results.ClaimStatus, results.Released, results.Renewed)
 """The most frequent results, which need not go through the cases below."""
 
 
-def readable(result: Any) -> Any:
+def readable(result: Result) -> Result:
     """Return a result with the English texts that people read in it, also if the service told only codes."""
     if type(result) in _WITHOUT_TEXTS:
         return result
@@ -240,8 +239,8 @@ def readable(result: Any) -> Any:
             return result
 
 
-def refused(result: Any) -> Any:
-    """Return a result, or raise what it says was refused."""
+def check_result(result: object) -> None:
+    """Raise the matching error if the result is a refusal."""
     match result:
         case results.NotHeld():
             raise NotHeldError("the grant is not held: it was released, has ended, or never was")
@@ -254,4 +253,19 @@ def refused(result: Any) -> Any:
         case Failed():
             raise refusal(result)
         case _:
-            return result
+            pass
+
+
+def expect(result: object, result_type: type[T]) -> T:
+    """Return the result if it has the expected type; otherwise raise the matching error."""
+    if isinstance(result, result_type):
+        return result
+    check_result(result)
+    raise to_error(result)
+
+
+def to_error(result: object) -> LessorError:
+    """Return an error unchanged, or wrap a result that does not match its request."""
+    if isinstance(result, LessorError):
+        return result
+    return Unavailable(f"unexpected response from the service: {result!r:.80}", indefinite=True)

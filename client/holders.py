@@ -5,22 +5,18 @@ outcome. The service knows a grant only by its token, so the token of a holder i
 uses that token, and so it can never touch the lease of another holder.
 """
 
-from collections.abc import Generator
-from typing import Any, Final, TypeVar
+from typing import Final
 
 from ..core.value import frozen
-from ..core.wire.commands import Claim, Describe, Operation, Release, Renew
+from ..core.wire.commands import Claim, Describe, Release, Renew
 from ..core.wire.resources import Mode, Resource
 from ..core.wire.results import ClaimInfo, ClaimPage, ClaimStatus, Denied, NotHeld, Renewed
 from ..core.wire.validation import check_holder
-from .errors import NotHeldError, Refused, ServiceBusy, refused
+from .errors import NotHeldError, Refused, ServiceBusy, expect
+from .operations import Steps
 
 TRIES: Final = 5
 """How often to try again when the lease changed between the lookup and the operation."""
-
-T = TypeVar("T")
-Steps = Generator[Operation, Any, T]
-"""Operations to carry out one after another; their results are sent back to the generator."""
 
 
 class ClaimDenied(Refused):
@@ -59,21 +55,19 @@ def claim(namespace: str, path: tuple[str, ...], holder: str, ttl_ms: int, data:
     check_holder(holder)
     denied: Denied | None = None
     for _ in range(TRIES):
-        page: ClaimPage = refused((yield Describe(namespace, path)))
+        page = expect((yield Describe(namespace, path)), ClaimPage)
         mine = lease_of(page, path, holder)
         if mine is not None:
-            renewed: Renewed | NotHeld = yield Renew(mine.token, ttl_ms)
+            renewed = yield Renew(mine.token, ttl_ms)
             if not isinstance(renewed, NotHeld):
-                return Held(mine.token, refused(renewed).expires_at_ms)
+                return Held(mine.token, expect(renewed, Renewed).expires_at_ms)
             denied = None
             continue  # it ended meanwhile
         resources = (Resource(path, Mode.WRITE),)
-        answer: ClaimStatus | Denied = refused(
-            (yield Claim(namespace, resources, holder, data, ttl_ms, wait_ms=0, detached=True))
-        )
-        if isinstance(answer, ClaimStatus):
-            return Held(answer.token, answer.expires_at_ms)
-        denied = answer
+        result = yield Claim(namespace, resources, holder, data, ttl_ms, wait_ms=0, detached=True)
+        if isinstance(result, ClaimStatus):
+            return Held(result.token, result.expires_at_ms)
+        denied = expect(result, Denied)
         if denied.holder != holder or not denied.token:
             break  # otherwise the same holder took it meanwhile
     if denied is None:
@@ -93,7 +87,7 @@ def extend(namespace: str, path: tuple[str, ...], holder: str, ttl_ms: int) -> S
         mine = yield from check(namespace, path, holder)
         renewed = yield Renew(mine.token, ttl_ms)
         if not isinstance(renewed, NotHeld):
-            return Held(mine.token, refused(renewed).expires_at_ms)
+            return Held(mine.token, expect(renewed, Renewed).expires_at_ms)
     raise ServiceBusy(f"the lease on {'/'.join(path)!r} changes too quickly; try again soon")
 
 
@@ -106,7 +100,7 @@ def revoke(namespace: str, path: tuple[str, ...], holder: str) -> Steps[bool]:
     """
     check_holder(holder)
     for _ in range(TRIES):
-        page: ClaimPage = refused((yield Describe(namespace, path)))
+        page = expect((yield Describe(namespace, path)), ClaimPage)
         mine = lease_of(page, path, holder)
         if mine is None:
             other = lease_of(page, path)
@@ -125,7 +119,7 @@ def check(namespace: str, path: tuple[str, ...], holder: str) -> Steps[ClaimInfo
         NotHeldError: the holder does not have it.
     """
     check_holder(holder)
-    page: ClaimPage = refused((yield Describe(namespace, path)))
+    page = expect((yield Describe(namespace, path)), ClaimPage)
     mine = lease_of(page, path, holder)
     if mine is None:
         raise NotHeldError(f"{holder!r} does not hold {'/'.join(path)!r}")

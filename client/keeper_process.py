@@ -6,7 +6,6 @@ import os
 import select
 import signal
 import sys
-from typing import Any
 
 from .clock import now_ms
 from .errors import LeaseLost, LessorError
@@ -24,7 +23,7 @@ def main() -> int:
     description = f"keeper of process {facts['parent']}"
     with connect(facts["endpoints"], description=description, key=facts["key"]) as client:
         try:
-            lease = client._resume(read(facts["ticket"]), Terms(), None, adopt=False)  # noqa: SLF001
+            lease = client._resume(read(facts["ticket"]), Terms(), on_lost=None, adopt=False)  # noqa: SLF001
         except LeaseLost:
             lease = None
         except LessorError:
@@ -36,7 +35,7 @@ def main() -> int:
             while not shared[OVER] and not parent.gone(wait_ms):
                 wait_ms = min(LOOK_MS_MAX, record.ttl_ms // LOOKS_IN_TTL)
                 record.auto_renew = not shared[RENEW_WHILE] or now_ms() < shared[RENEW_WHILE]
-                until_ms = 0 if record.over else client._caller.protocol.safe_until_ms(record)  # noqa: SLF001
+                until_ms = 0 if record.over else client._connection.protocol.safe_until_ms(record)  # noqa: SLF001
                 shared[KEPT] = until_ms
                 if now_ms() >= _deadline(until_ms, shared):
                     break
@@ -45,7 +44,7 @@ def main() -> int:
     return 0
 
 
-def _deadline(until_ms: int, shared: Any) -> int:
+def _deadline(until_ms: int, shared: memoryview) -> int:
     until_ms = max(until_ms, shared[OWN])
     return min(until_ms, shared[HOLD_UNTIL]) if shared[HOLD_UNTIL] else until_ms
 

@@ -1,14 +1,15 @@
-"""What else than leases clients can ask for: the request of each call, and what its answer means.
+"""Requests for semaphores, pins, namespaces and registers, each paired with a parser for its result.
 
-There is no I/O here, so both clients share it: each sends the request in its own way.
+There is no I/O here, so the blocking and the asyncio client share this module.
 """
 
-from collections.abc import Callable, Sequence
-from typing import Any, Final, Generic, TypeVar
+from collections.abc import Callable, Generator, Sequence
+from typing import Final, Generic, TypeAlias, TypeVar, cast
 
 from ..core import limits
 from ..core.errors import BadRequest
 from ..core.value import frozen
+from ..core.wire import results
 from ..core.wire.commands import (
     ANY_VERSION,
     KEEP,
@@ -28,6 +29,7 @@ from ..core.wire.commands import (
     NamespaceConfig,
     Operation,
     Pin,
+    PurgeRegisters,
     PutRegister,
     ReadEvents,
     RegisterIs,
@@ -42,25 +44,41 @@ from ..core.wire.commands import (
     UpdateSemaphore,
 )
 from ..core.wire.events import Event
-from ..core.wire.results import Done, EventPage, NamespaceInfo, PinInfo, RegisterInfo, SemaphoreInfo, SessionInfo
+from ..core.wire.results import (
+    ClaimStatus,
+    Done,
+    EventPage,
+    NamespaceInfo,
+    PinInfo,
+    Purged,
+    RecordPage,
+    RegisterInfo,
+    Result,
+    SemaphoreInfo,
+    SessionInfo,
+)
 from ..core.wire.validation import check, check_flag, check_part
 from .durations import Duration, milliseconds, ttl_milliseconds
-from .errors import refused
+from .errors import check_result, expect
 from .plain import plain
 from .resources import Name, path_of
 
 T = TypeVar("T")
+InfoT = TypeVar("InfoT")
+
+Steps: TypeAlias = Generator[Operation, Result, T]
+"""A call that takes several requests: it yields each operation, is sent its result, and returns the outcome."""
 
 LAST: Final = KEEP - 1
 """A revision that is never reached: the answer holds no events, and says which revision is the latest."""
 
 
 @frozen
-class Ask(Generic[T]):
-    """A request, and the function that reads its result, or raises if it was refused."""
+class PreparedRequest(Generic[T]):
+    """An operation, and the function that parses its result or raises if it was refused."""
 
     operation: Operation
-    read: Callable[[Any], T]
+    parse: Callable[[Result], T]
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "operation", plain(self.operation))
@@ -156,25 +174,25 @@ class Events:
 # --- semaphores ------------------------------------------------------------------------------------------------------
 
 
-def create_semaphore(namespace: str, name: Name, limit: int, data: bytes) -> Ask[None]:
+def create_semaphore(namespace: str, name: Name, limit: int, data: bytes) -> PreparedRequest[None]:
     """Make a semaphore."""
-    return Ask(CreateSemaphore(namespace, path_of(name), limit, data), _nothing)
+    return PreparedRequest(CreateSemaphore(namespace, path_of(name), limit, data), parse=check_result)
 
 
-def update_semaphore(namespace: str, name: Name, data: bytes) -> Ask[bool]:
+def update_semaphore(namespace: str, name: Name, data: bytes) -> PreparedRequest[bool]:
     """Replace a semaphore's data."""
-    return Ask(UpdateSemaphore(namespace, path_of(name), data), _changed)
+    return PreparedRequest(UpdateSemaphore(namespace, path_of(name), data), parse=parse_changed)
 
 
-def resize_semaphore(namespace: str, name: Name, limit: int) -> Ask[bool]:
+def resize_semaphore(namespace: str, name: Name, limit: int) -> PreparedRequest[bool]:
     """Change a semaphore's limit."""
-    return Ask(ResizeSemaphore(namespace, path_of(name), limit), _changed)
+    return PreparedRequest(ResizeSemaphore(namespace, path_of(name), limit), parse=parse_changed)
 
 
-def delete_semaphore(namespace: str, name: Name, *, force: bool) -> Ask[None]:
+def delete_semaphore(namespace: str, name: Name, *, force: bool) -> PreparedRequest[None]:
     """Remove a semaphore."""
     check_flag("force", force)
-    return Ask(DeleteSemaphore(namespace, path_of(name), force), _nothing)
+    return PreparedRequest(DeleteSemaphore(namespace, path_of(name), force), parse=check_result)
 
 
 def semaphore(info: SemaphoreInfo) -> Semaphore:
@@ -182,34 +200,38 @@ def semaphore(info: SemaphoreInfo) -> Semaphore:
     return Semaphore("/".join(info.path), info.path, info.namespace, info.limit, info.units, info.waiting, info.data)
 
 
-def shrink(claim: int, count: int) -> Ask[Any]:
+def shrink(claim: int, count: int) -> PreparedRequest[ClaimStatus]:
     """Hold fewer units."""
     operation = Amend(claim, plain(count), to_read=False, wait_ms=KEEP, new_data=False, data=b"")
     check(operation)  # before the lease counts less as held
-    return Ask(operation, refused)
+    return PreparedRequest(operation, parse=_parse_claim_status)
 
 
-def share(claim: int) -> Ask[Any]:
+def share(claim: int) -> PreparedRequest[ClaimStatus]:
     """Hold only to read what is held to write."""
-    return Ask(Amend(claim, KEEP, to_read=True, wait_ms=KEEP, new_data=False, data=b""), refused)
+    return PreparedRequest(
+        Amend(claim, KEEP, to_read=True, wait_ms=KEEP, new_data=False, data=b""), parse=_parse_claim_status
+    )
 
 
-def update(claim: int, data: bytes) -> Ask[Any]:
+def update(claim: int, data: bytes) -> PreparedRequest[ClaimStatus]:
     """Replace the data of a claim."""
-    return Ask(Amend(claim, KEEP, to_read=False, wait_ms=KEEP, new_data=True, data=data), refused)
+    return PreparedRequest(
+        Amend(claim, KEEP, to_read=False, wait_ms=KEEP, new_data=True, data=data), parse=_parse_claim_status
+    )
 
 
 # --- pins ------------------------------------------------------------------------------------------------------------
 
 
-def pin(namespace: str, name: Name, entity: str) -> Ask[bool]:
+def pin(namespace: str, name: Name, entity: str) -> PreparedRequest[bool]:
     """Have the leases on a path not expire."""
-    return Ask(Pin(namespace, path_of(name), entity), _changed)
+    return PreparedRequest(Pin(namespace, path_of(name), entity), parse=parse_changed)
 
 
-def unpin(namespace: str, name: Name, entity: str) -> Ask[bool]:
+def unpin(namespace: str, name: Name, entity: str) -> PreparedRequest[bool]:
     """Take an entity's pin away."""
-    return Ask(Unpin(namespace, path_of(name), entity), _changed)
+    return PreparedRequest(Unpin(namespace, path_of(name), entity), parse=parse_changed)
 
 
 def pinned(info: PinInfo) -> Pinned:
@@ -220,25 +242,23 @@ def pinned(info: PinInfo) -> Pinned:
 # --- namespaces ------------------------------------------------------------------------------------------------------
 
 
-def create_namespace(name: str, **config: Any) -> Ask[None]:
-    """Make a namespace."""
-    return Ask(CreateNamespace(name, _config(0, config)), _nothing)
+def create_namespace(name: str, config: NamespaceConfig) -> PreparedRequest[None]:
+    return PreparedRequest(CreateNamespace(name, config), parse=check_result)
 
 
-def alter_namespace(name: str, **config: Any) -> Ask[bool]:
-    """Change the settings of a namespace that are given."""
-    return Ask(AlterNamespace(name, _config(KEEP, config)), _changed)
+def alter_namespace(name: str, config: NamespaceConfig) -> PreparedRequest[bool]:
+    return PreparedRequest(AlterNamespace(name, config), parse=parse_changed)
 
 
-def drop_namespace(name: str, *, force: bool) -> Ask[None]:
+def drop_namespace(name: str, *, force: bool) -> PreparedRequest[None]:
     """Remove a namespace."""
     check_flag("force", force)
-    return Ask(DropNamespace(name, force), _nothing)
+    return PreparedRequest(DropNamespace(name, force), parse=check_result)
 
 
-def describe_namespace(name: str) -> Ask[Namespace]:
+def describe_namespace(name: str) -> PreparedRequest[Namespace]:
     """Look at a namespace."""
-    return Ask(DescribeNamespace(name), lambda result: namespace(refused(result)))
+    return PreparedRequest(DescribeNamespace(name), parse=lambda result: namespace(expect(result, NamespaceInfo)))
 
 
 def namespace(info: NamespaceInfo) -> Namespace:
@@ -257,18 +277,26 @@ def namespace(info: NamespaceInfo) -> Namespace:
     )
 
 
-def _config(otherwise: int, config: dict[str, Any]) -> NamespaceConfig:
-    def duration(name: str) -> int:
-        value = config.get(name)
-        return otherwise if value is None else milliseconds(value, name)
+def namespace_config(
+    *,
+    unset: int,
+    default_ttl: Duration | None,
+    ttl_max: Duration | None,
+    session_grace: Duration | None,
+    lock_delay: Duration | None,
+    claims_max: int | None,
+) -> NamespaceConfig:
+    """Convert settings to their wire form, in which `unset` stands for None."""
 
-    claims_max = config.get("claims_max")
+    def to_ms(duration: Duration | None, name: str) -> int:
+        return unset if duration is None else milliseconds(duration, name)
+
     return NamespaceConfig(
-        default_ttl_ms=duration("default_ttl"),
-        ttl_max_ms=duration("ttl_max"),
-        session_grace_ms=duration("session_grace"),
-        lock_delay_ms=duration("lock_delay"),
-        claims_max=otherwise if claims_max is None else claims_max,
+        default_ttl_ms=to_ms(default_ttl, "default_ttl"),
+        ttl_max_ms=to_ms(ttl_max, "ttl_max"),
+        session_grace_ms=to_ms(session_grace, "session_grace"),
+        lock_delay_ms=to_ms(lock_delay, "lock_delay"),
+        claims_max=unset if claims_max is None else claims_max,
     )
 
 
@@ -282,22 +310,37 @@ def session(info: SessionInfo) -> Session:
 # --- registers and transactions --------------------------------------------------------------------------------------
 
 
-def read_register(namespace: str, name: Name) -> Ask[Register]:
+def read_register(namespace: str, name: Name) -> PreparedRequest[Register]:
     """Read a register."""
-    return Ask(GetRegister(namespace, path_of(name)), _register)
+    return PreparedRequest(GetRegister(namespace, path_of(name)), parse=_parse_register)
 
 
-def write_register(namespace: str, name: Name, token: int, data: bytes, version: int | None) -> Ask[Register]:
+def write_register(
+    namespace: str, name: Name, token: int, data: bytes, version: int | None
+) -> PreparedRequest[Register]:
     """Write a register under a token."""
     expected = ANY_VERSION if version is None else version
     operation = PutRegister(namespace, path_of(name), token, expected, data)
-    return Ask(operation, lambda result: Register(refused(result).version, plain(token), plain(data)))
+    return PreparedRequest(
+        operation, parse=lambda result: Register(_parse_register(result).version, plain(token), plain(data))
+    )
 
 
-def erase_register(namespace: str, name: Name, token: int, version: int | None) -> Ask[bool]:
+def erase_register(namespace: str, name: Name, token: int, version: int | None) -> PreparedRequest[bool]:
     """Remove a register under a token."""
     expected = ANY_VERSION if version is None else version
-    return Ask(EraseRegister(namespace, path_of(name), token, expected), _changed)
+    return PreparedRequest(EraseRegister(namespace, path_of(name), token, expected), parse=parse_changed)
+
+
+def purge_registers(namespace: str, path: tuple[str, ...], *, below: bool, version: int | None) -> Steps[int]:
+    """Erase a register without a lease, and with `below` all under it; return how many were erased."""
+    expected = ANY_VERSION if version is None else version
+    count = after = 0
+    while True:
+        page = expect((yield PurgeRegisters(namespace, path, below, expected, after)), Purged)
+        count, after = count + page.count, page.upto
+        if not after:
+            return count
 
 
 def register(info: RegisterInfo) -> RegisterView:
@@ -311,15 +354,14 @@ def everywhere(namespace: str, *, all_namespaces: bool) -> str:
     return "" if all_namespaces else namespace
 
 
-def carried_out(transaction: "Transaction") -> Ask[None]:
-    """Return a transaction as what can be asked.
+def transact(transaction: object) -> PreparedRequest[None]:
+    """Return the request for a transaction.
 
     Raises:
-        BadRequest: it is none.
+        BadRequest: the argument is not a transaction.
     """
-    given: Any = transaction
-    if not isinstance(given, Transaction):
-        raise BadRequest(f"a transaction is made by client.transaction(), not {given!r:.80}")
+    if not isinstance(transaction, Transaction):
+        raise BadRequest(f"a transaction is made by client.transaction(), not {transaction!r:.80}")
     return transaction.ask()
 
 
@@ -376,9 +418,9 @@ class Transaction:
         """Replace a semaphore's data."""
         return self._step(update_semaphore(self._namespace, name, data).operation)
 
-    def ask(self) -> Ask[None]:
+    def ask(self) -> PreparedRequest[None]:
         """Return it as what can be asked."""
-        return Ask(Transact(tuple(self._checks), tuple(self._steps)), _nothing)
+        return PreparedRequest(Transact(tuple(self._checks), tuple(self._steps)), parse=check_result)
 
     def _check(self, check: Check) -> "Transaction":
         check = plain(check)
@@ -386,64 +428,65 @@ class Transaction:
         self._checks.append(check)
         return self
 
-    def _step(self, step: Any) -> "Transaction":
+    def _step(self, step: Operation) -> "Transaction":
         step = plain(step)
         check_part(step, Step)
-        self._steps.append(step)
+        self._steps.append(cast(Step, step))
         return self
 
 
 # --- the operator ----------------------------------------------------------------------------------------------------
 
 
-def break_lease(token: int, reason: str) -> Ask[None]:
+def break_lease(token: int, reason: str) -> PreparedRequest[None]:
     """End a lease, and tell its holder why."""
-    return Ask(Break(token, reason), _nothing)
+    return PreparedRequest(Break(token, reason), parse=check_result)
 
 
 # --- listings and events ---------------------------------------------------------------------------------------------
 
 
-def page_of(kind: str, namespace: str, after: int, view: Callable[[Any], T]) -> Ask[tuple[list[T], int]]:
-    """Return a page of a listing, and after which number the next one begins (0: there is none)."""
+def list_records(kind: str, namespace: str, info_type: type[InfoT], *, view: Callable[[InfoT], T]) -> Steps[list[T]]:
+    """Fetch every page of a listing, and convert each record with `view`."""
+    views: list[T] = []
+    after = 0
+    while True:
+        page = expect((yield ListRecords(kind, namespace, after, limits.LIST_PAGE_MAX)), RecordPage)
+        views += [view(expect(record, info_type)) for record in page.records]
+        after = page.upto
+        if not after:
+            return views
 
-    def read(result: Any) -> tuple[list[T], int]:
-        page = refused(result)
-        return [view(record) for record in page.records], page.upto
 
-    return Ask(ListRecords(kind, namespace, after, limits.LIST_PAGE_MAX), read)
-
-
-def events_since(namespace: str, name: Name | None, revision: int, *, below: bool) -> Ask[Events]:
+def events_since(namespace: str, name: Name | None, revision: int, *, below: bool) -> PreparedRequest[Events]:
     """Return what happened to a name after a revision."""
     check_flag("below", below)
     path: Sequence[str] = () if name is None else path_of(name)
     operation = ReadEvents(namespace, tuple(path), below or name is None, revision, limits.EVENT_PAGE_MAX)
 
-    def read(result: Any) -> Events:
-        page: EventPage = refused(result)
+    def parse(result: Result) -> Events:
+        page = expect(result, EventPage)
         return Events(page.events, page.upto, page.missed_upto)
 
-    return Ask(operation, read)
+    return PreparedRequest(operation, parse=parse)
 
 
-def latest_revision() -> Ask[Events]:
+def latest_revision() -> PreparedRequest[Events]:
     """Return no event, and the revision of the last thing that has happened anywhere."""
     return events_since("", None, LAST, below=True)
 
 
-# --- parts -----------------------------------------------------------------------------------------------------------
+# --- result parsers --------------------------------------------------------------------------------------------------
 
 
-def _nothing(result: Any) -> None:
-    refused(result)
+def parse_changed(result: Result) -> bool:
+    return expect(result, Done).changed
 
 
-def _changed(result: Any) -> bool:
-    done: Done = refused(result)
-    return done.changed
+def _parse_claim_status(result: Result) -> ClaimStatus:
+    return expect(result, ClaimStatus)
 
 
-def _register(result: Any) -> Register:
-    found = refused(result)
-    return Register(found.version, found.token, found.data)
+def _parse_register(result: Result) -> Register:
+    stored = expect(result, results.Register)
+    return Register(stored.version, stored.token, stored.data)

@@ -1,12 +1,14 @@
 """How a caller says what is wanted: a name, a path, and for reading, writing or so many units of a semaphore."""
 
 from collections.abc import Iterable, Sequence
-from typing import Any
+from typing import Any, TypeGuard, TypeVar
 
 from ..core.errors import BadRequest
 from ..core.wire.resources import WRITE, Mode, Resource
 from ..core.wire.validation import check_resource
 from .plain import plain
+
+T = TypeVar("T")
 
 Name = str | Sequence[str]
 """A plain name, or a path of segments."""
@@ -52,7 +54,7 @@ def units(name: Name, count: int = 1, limit: int | None = None) -> Resource:
     return wanted
 
 
-def path_of(name: Any) -> tuple[str, ...]:
+def path_of(name: object) -> tuple[str, ...]:
     """Return the path that a name stands for.
 
     Raises:
@@ -68,7 +70,7 @@ def path_of(name: Any) -> tuple[str, ...]:
     return plain(tuple(name))
 
 
-def resources_of(want: Any) -> tuple[Resource, ...]:
+def resources_of(want: object) -> tuple[Resource, ...]:
     """Return the resources that one argument asks for: a name, a path, or the result of `read`, `write` or `units`.
 
     Raises:
@@ -78,7 +80,7 @@ def resources_of(want: Any) -> tuple[Resource, ...]:
         return (Resource((want,), WRITE),)
     if isinstance(want, Resource):
         return (plain(want),)
-    if isinstance(want, Iterable) and not isinstance(want, str | bytes):
+    if _is_collection(want):
         wants = list(want)
         if not wants:
             # a computed list may be empty by mistake, so it never stands for the whole namespace
@@ -94,7 +96,7 @@ def resources_of(want: Any) -> tuple[Resource, ...]:
     return (Resource(path_of(want), Mode.WRITE),)
 
 
-def all_resources(wants: Any) -> list[Resource]:
+def all_resources(wants: Iterable[Want]) -> list[Resource]:
     """Return the resources that several arguments ask for.
 
     Raises:
@@ -103,12 +105,21 @@ def all_resources(wants: Any) -> list[Resource]:
     return [resource for want in several(wants) for resource in resources_of(want)]
 
 
-def several(names: Any) -> list[Any]:
+def several(names: Iterable[T]) -> list[T]:
     """Return several names or resources as a list.
 
     Raises:
         BadRequest: `names` is a single text, or not iterable.
     """
-    if isinstance(names, str | bytes) or not isinstance(names, Iterable):
+    if not _is_collection(names):
         raise BadRequest(f"names must be a list, got {names!r:.80}")
     return list(names)
+
+
+def format_resources(resources: Iterable[Resource]) -> str:
+    """Format the names of resources for a message."""
+    return ", ".join(repr("/".join(resource.path)) for resource in resources)
+
+
+def _is_collection(value: object) -> TypeGuard[Iterable[Any]]:
+    return isinstance(value, Iterable) and not isinstance(value, str | bytes)

@@ -3,7 +3,6 @@
 import time
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any
 
 import zmq
 
@@ -26,7 +25,7 @@ from ..transport import sockets
 from ..transport.clock import awake_ns
 from ..transport.packets import decode_packet, encode_packet
 from .sansio.cluster import UNKNOWN_KIND
-from .shared.credentials import credentials_of
+from .shared.credentials import KeyFile, credentials_of
 
 Question = StatusRequest | TransferLeadership | ChangeMember | InitCluster
 """What a node answers with its status."""
@@ -94,7 +93,7 @@ class ClusterStatus:
         return diagnose_cluster({node.endpoint: node.answer for node in self.nodes})
 
 
-def ask_status(endpoints: Sequence[str], timeout: float = 2.0, key: Any = None) -> ClusterStatus:
+def ask_status(endpoints: Sequence[str], timeout: float = 2.0, key: KeyFile = None) -> ClusterStatus:
     """Ask every endpoint, in parallel, and return what came within `timeout` seconds. `key` is that of `connect`."""
     return _ask(list(endpoints), StatusRequest(1), timeout, key)
 
@@ -156,7 +155,7 @@ class _Asked:
             self.found = NodeStatus(self.endpoint, None, "it broke the connection off")
 
 
-def _ask(endpoints: list[str], question: Question, timeout: float, key: Any = None) -> ClusterStatus:
+def _ask(endpoints: list[str], question: Question, timeout: float, key: KeyFile = None) -> ClusterStatus:
     context = sockets.make_context(credentials_of(key))
     try:
         return _ask_all(context, endpoints, question, timeout)

@@ -38,7 +38,7 @@ class Ticket:
         return pack(VERSION, fields)
 
 
-def read(text: Any) -> Ticket:
+def read(text: str) -> Ticket:
     """Return the content of a ticket.
 
     Raises:
@@ -51,13 +51,13 @@ def read(text: Any) -> Ticket:
     return Ticket(namespace, tuple(path), token, claim, ttl_ms, holder, detached)
 
 
-def pack(version: int, fields: list[Any]) -> str:
+def pack(version: int, fields: list[object]) -> str:
     """Return these fields as text."""
     body = bytes([version]) + cbor2.dumps(fields)
     return base64.urlsafe_b64encode(body + zlib.crc32(body).to_bytes(4, "big")).decode().rstrip("=")
 
 
-def unpack(version: int, text: Any, kinds: tuple[type, ...], giver: str) -> list[Any]:
+def unpack(version: int, text: object, kinds: tuple[type, ...], giver: str) -> list[Any]:
     """Return the fields of a ticket that is of this version, and of these kinds.
 
     Raises:

@@ -82,6 +82,11 @@ class Description:
         return self.lapse.closed_for if self.lapse is not None else 0.0
 
 
+def claim_view(info: ClaimInfo, anchor: clock.Anchor) -> LeaseView:
+    """Return the public view of a claim as of the anchor's latest response."""
+    return lease_view(info, anchor.clock_ms, anchor.over_after_ms(info.expires_at_ms))
+
+
 def lease_view(info: ClaimInfo, clock_ms: int, over_after_ms: int) -> LeaseView:
     """Return a claim as users see it, with times on this client's clock."""
     held = info.phase == ClaimPhase.HELD

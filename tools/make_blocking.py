@@ -43,6 +43,7 @@ NAMES = {
     "__anext__": "__next__",
     "anext": "next",
     "asyncio": "threading",  # of which only `Event` is used
+    "AsyncConnection": "BlockingConnection",
     "AsyncExitStack": "ExitStack",
     "enter_async_context": "enter_context",
     "StopAsyncIteration": "StopIteration",

@@ -1,26 +1,37 @@
-"""What else than leases an asyncio client can ask for: semaphores, pins, namespaces, registers, events.
+"""Client calls that keep no local state: semaphores, pins, namespaces, registers, events and keys."""
 
-Each method sends what `operations` or `holders` says, and returns what that makes of the answer.
-"""
+from functools import partial
 
-from collections.abc import Callable
-
-from .. import access, holders, operations, purging
+from ...core.wire.commands import KEEP, Operation
+from ...core.wire.results import NamespaceInfo, PinInfo, RegisterInfo, Result, SemaphoreInfo, SessionInfo
+from ...core.wire.validation import check
+from .. import access, holders, operations
 from ..access import KeyRule
 from ..durations import Duration, ttl_milliseconds
-from ..holders import Steps
-from ..operations import Ask, Events, Namespace, Pinned, Register, RegisterView, Semaphore, Session, T, Transaction
+from ..operations import (
+    Events,
+    Namespace,
+    Pinned,
+    PreparedRequest,
+    Register,
+    RegisterView,
+    Semaphore,
+    Session,
+    Steps,
+    T,
+    Transaction,
+)
 from ..plain import plain
 from ..resources import Name, path_of
+from .connection import AsyncConnection
 
 
-class Model:
-    """The calls that send one request and read its answer."""
+class AdminClient:
+    """Sends the requests that `operations`, `holders` and `access` prepare, and returns their parsed results."""
 
-    namespace: str
-
-    async def _run(self, ask: Ask[T]) -> T:
-        raise NotImplementedError
+    def __init__(self, connection: AsyncConnection, namespace: str) -> None:
+        self.namespace = namespace
+        self._connection = connection
 
     async def create_semaphore(self, name: Name, limit: int, data: bytes = b"") -> None:
         """Make a semaphore of `limit` units that stays until it is deleted.
@@ -119,7 +130,7 @@ class Model:
         True
         True
         """
-        held = await self._walk(
+        held = await self._run_steps(
             holders.claim(self.namespace, path_of(name), plain(holder), ttl_milliseconds(duration), data)
         )
         return held.token
@@ -130,7 +141,7 @@ class Model:
         Raises:
             NotHeldError: the holder does not hold it.
         """
-        held = await self._walk(
+        held = await self._run_steps(
             holders.extend(self.namespace, path_of(name), plain(holder), ttl_milliseconds(duration))
         )
         return held.token
@@ -141,7 +152,7 @@ class Model:
         Raises:
             NotHeldError: somebody else holds it.
         """
-        return await self._walk(holders.revoke(self.namespace, path_of(name), plain(holder)))
+        return await self._run_steps(holders.revoke(self.namespace, path_of(name), plain(holder)))
 
     async def check_holder(self, name: Name, holder: str) -> int:
         """Return the token of the holder's lease (Juju's Token.Check).
@@ -149,7 +160,7 @@ class Model:
         Raises:
             NotHeldError: the holder does not hold it.
         """
-        found = await self._walk(holders.check(self.namespace, path_of(name), plain(holder)))
+        found = await self._run_steps(holders.check(self.namespace, path_of(name), plain(holder)))
         return found.token
 
     async def create_namespace(
@@ -188,16 +199,15 @@ class Model:
         60.0
         ['reports']
         """
-        await self._run(
-            operations.create_namespace(
-                name,
-                default_ttl=default_ttl,
-                ttl_max=ttl_max,
-                session_grace=session_grace,
-                lock_delay=lock_delay,
-                claims_max=claims_max,
-            )
+        config = operations.namespace_config(
+            unset=0,
+            default_ttl=default_ttl,
+            ttl_max=ttl_max,
+            session_grace=session_grace,
+            lock_delay=lock_delay,
+            claims_max=claims_max,
         )
+        await self._run(operations.create_namespace(name, config))
 
     async def alter_namespace(
         self,
@@ -214,16 +224,15 @@ class Model:
         Raises:
             NoSuchNamespace: it was not created.
         """
-        return await self._run(
-            operations.alter_namespace(
-                name,
-                default_ttl=default_ttl,
-                ttl_max=ttl_max,
-                session_grace=session_grace,
-                lock_delay=lock_delay,
-                claims_max=claims_max,
-            )
+        config = operations.namespace_config(
+            unset=KEEP,
+            default_ttl=default_ttl,
+            ttl_max=ttl_max,
+            session_grace=session_grace,
+            lock_delay=lock_delay,
+            claims_max=claims_max,
         )
+        return await self._run(operations.alter_namespace(name, config))
 
     async def drop_namespace(self, name: str, *, force: bool = False) -> None:
         """Remove a namespace; with `force` also what is in it.
@@ -281,7 +290,9 @@ class Model:
         >>> run(example)
         1
         """
-        return await self._walk(purging.purge_registers(self.namespace, path_of(name), below=below, version=version))
+        return await self._run_steps(
+            operations.purge_registers(self.namespace, path_of(name), below=below, version=version)
+        )
 
     async def transact(self, transaction: Transaction) -> None:
         """Carry out a transaction: all of it, or nothing.
@@ -297,7 +308,7 @@ class Model:
         >>> run(example)
         b'day 5'
         """
-        await self._run(operations.carried_out(transaction))
+        await self._run(operations.transact(transaction))
 
     async def break_lease(self, token: int, reason: str) -> None:
         """End the lease of this token as an operator; its holder is told the reason.
@@ -345,15 +356,15 @@ class Model:
 
     async def semaphores(self, *, all_namespaces: bool = False) -> list[Semaphore]:
         """Return every semaphore of the namespace that was created, or of all of them."""
-        return await self._every(
-            "semaphores", operations.everywhere(self.namespace, all_namespaces=all_namespaces), operations.semaphore
+        namespace = operations.everywhere(self.namespace, all_namespaces=all_namespaces)
+        return await self._run_steps(
+            operations.list_records("semaphores", namespace, SemaphoreInfo, view=operations.semaphore)
         )
 
     async def pins(self, *, all_namespaces: bool = False) -> list[Pinned]:
         """Return every name of the namespace that is pinned, and by whom, or of all of them."""
-        return await self._every(
-            "pins", operations.everywhere(self.namespace, all_namespaces=all_namespaces), operations.pinned
-        )
+        namespace = operations.everywhere(self.namespace, all_namespaces=all_namespaces)
+        return await self._run_steps(operations.list_records("pins", namespace, PinInfo, view=operations.pinned))
 
     async def registers(self, *, all_namespaces: bool = False) -> list[RegisterView]:
         """Return every register of the namespace, without its data, or of all of them.
@@ -365,13 +376,16 @@ class Model:
         >>> run(example)
         True
         """
-        return await self._every(
-            "registers", operations.everywhere(self.namespace, all_namespaces=all_namespaces), operations.register
+        namespace = operations.everywhere(self.namespace, all_namespaces=all_namespaces)
+        return await self._run_steps(
+            operations.list_records("registers", namespace, RegisterInfo, view=operations.register)
         )
 
     async def namespaces(self) -> list[Namespace]:
         """Return every namespace, also those that are used but were never created."""
-        return await self._every("namespaces", "", operations.namespace)
+        return await self._run_steps(
+            operations.list_records("namespaces", "", NamespaceInfo, view=operations.namespace)
+        )
 
     async def sessions(self, *, all_namespaces: bool = False) -> list[Session]:
         """Return every session of the namespace, or of all of them.
@@ -382,8 +396,9 @@ class Model:
         >>> run(example)
         [1]
         """
-        return await self._every(
-            "sessions", operations.everywhere(self.namespace, all_namespaces=all_namespaces), operations.session
+        namespace = operations.everywhere(self.namespace, all_namespaces=all_namespaces)
+        return await self._run_steps(
+            operations.list_records("sessions", namespace, SessionInfo, view=operations.session)
         )
 
     async def allow_key(
@@ -443,21 +458,24 @@ class Model:
 
     async def keys(self) -> list[KeyRule]:
         """Return the keys that the state knows, and what they may do. Those in files of the nodes may do everything."""
-        return await self._walk(access.rules())
+        return await self._run_steps(access.rules())
 
-    async def _every(self, kind: str, namespace: str, view: Callable[..., T]) -> list[T]:
-        found, upto = await self._run(operations.page_of(kind, namespace, 0, view))
-        while upto:
-            page, upto = await self._run(operations.page_of(kind, namespace, upto, view))
-            found += page
-        return found
+    async def _execute(self, operation: Operation) -> Result:
+        """Validate and send an operation, and return its raw result."""
+        operation = plain(operation)
+        check(operation)
+        result: Result = await self._connection.request(partial(self._connection.protocol.dispatch, operation))
+        return result
 
-    async def _walk(self, steps: Steps[T]) -> T:
+    async def _run(self, request: PreparedRequest[T]) -> T:
+        return request.parse(await self._execute(request.operation))
+
+    async def _run_steps(self, steps: Steps[T]) -> T:
         operation = next(steps)
         while True:
-            result = await self._run(Ask(operation, lambda answer: answer))
+            result = await self._execute(operation)
             try:
                 operation = steps.send(result)
-            except StopIteration as done:
-                value: T = done.value
-                return value
+            except StopIteration as stop:
+                outcome: T = stop.value
+                return outcome

@@ -5,7 +5,7 @@ from typing import ParamSpec, TypeVar, Unpack
 
 from ..durations import Duration
 from ..resources import Name
-from ..shared.client import Options
+from ..shared.client import Options, check_option_names
 from ..shared.recipes import Skipped
 from .lease import Lease, OnLost
 from .lease_client import LeaseClient
@@ -94,4 +94,5 @@ def connect(
     >>> run(example)
     []
     """
+    check_option_names(options)
     return Client(endpoints, namespace, **options)

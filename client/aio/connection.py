@@ -1,4 +1,4 @@
-"""How a task asks and waits: the bridge between coroutines and the protocol, which the loop's engine runs."""
+"""The bridge between coroutines and the protocol, which runs in the event loop."""
 
 import asyncio
 import inspect
@@ -9,37 +9,39 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
-from ...core.wire.commands import FOREVER, Claim
+from ...core.wire.commands import Claim
 from ..clock import now_ms
-from ..errors import ClientClosed
-from ..sansio.protocol import Protocol, give_back
-from ..sansio.records import LeaseRecord, Terms
-from ..shared.callbacks import Calls, call
-from ..shared.connection import CLOSE_TIMEOUT_MS, BaseCaller
+from ..errors import ClientClosed, LessorError
+from ..sansio.protocol import Protocol
+from ..sansio.records import AcquireResult, LeaseRecord, Terms
+from ..shared.callbacks import Callbacks, call
+from ..shared.connection import CLOSE_TIMEOUT_MS, BaseConnection, Starter
 from ..shared.process import check_fork, finalize, leave_to_parent
 from ..shared.process_exit import END_TIMEOUT_MS, end_at_exit
 from ..shared.waiting import Wait
 from .engine import LoopEngine
 from .loop import call_soon, refuse_trio, running_loop, runs_here
 
+R = TypeVar("R")
+H = TypeVar("H")
 T = TypeVar("T")
 
 
-class Caller(BaseCaller):
-    """Asks on behalf of any task of one event loop. The engine is started with the first question."""
+class AsyncConnection(BaseConnection):
+    """Sends requests for the tasks of one event loop. The first request starts the engine."""
 
     awaits_callbacks = True
 
-    def __init__(self, make_protocol: Callable[[], Protocol], request_timeout_ms: int) -> None:
+    def __init__(self, *, make_protocol: Callable[[], Protocol], request_timeout_ms: int) -> None:
         """Start without a socket.
 
         Raises:
             RuntimeError: trio runs the caller.
         """
         refuse_trio()
-        super().__init__(make_protocol, request_timeout_ms)
+        super().__init__(make_protocol=make_protocol, request_timeout_ms=request_timeout_ms)
         self._own_engine: LoopEngine | None = None
-        self._callback_tasks: set[asyncio.Future[Any]] = set()  # the loop holds only weak references to tasks
+        self._callback_tasks: set[asyncio.Future[object]] = set()  # the loop holds only weak references to tasks
         self._closing: asyncio.Future[None] | None = None
         self._finalizer: weakref.finalize[..., Any] | None = None
 
@@ -49,61 +51,49 @@ class Caller(BaseCaller):
         check_fork()
         return self._own_engine
 
-    async def ask(
-        self,
-        begin: Callable[[Callable[[Any], None], int], T],
-        abandon: Callable[[T], None] | None = None,
-        take: Callable[[Any], Any] | None = None,
-    ) -> Any:
-        """Have `begin` begin a request, and return its result; raise it if it is an error.
+    async def request(self, start: Starter[R, object]) -> R:
+        """Start a request, and return its result or raise its error."""
+        engine = self._running()
+        future: asyncio.Future[R | LessorError] = engine.loop.create_future()
+        self._protocol.now_ms = now_ms()
+        start(on_done=partial(_resolve, future), deadline_ms=self.request_deadline_ms())
+        engine.wake()
+        return _unwrap(await future)
+
+    async def request_leases(
+        self, start: Starter[R, H], *, convert: Callable[[R], T], on_abandon: Callable[[H], None]
+    ) -> T:
+        """Like `request`, for a result that must be given back if it does not reach the caller.
 
         Args:
-            begin: begins the request.
-            abandon: called with what `begin` returned if this call ends with an error, such as a cancellation.
-            take: makes of the result what is returned. An error in it is one of this call.
+            start: starts the request.
+            convert: turns the result into the return value.
+            on_abandon: receives the handle from `start` if this call or `convert` raises, as on cancellation.
         """
         engine = self._running()
-        outcome = engine.loop.create_future()
-        now = self.protocol.now_ms = now_ms()
-        begun = begin(lambda value: _set(outcome, value), now + self.request_timeout_ms)
+        future: asyncio.Future[R | LessorError] = engine.loop.create_future()
+        self._protocol.now_ms = now_ms()
+        handle = start(on_done=partial(_resolve, future), deadline_ms=self.request_deadline_ms())
         engine.wake()
         try:
-            value = _told(await outcome)
-            return value if take is None else take(value)
+            return convert(_unwrap(await future))
         except BaseException:
-            if abandon is not None:
-                self.protocol.now_ms = now_ms()
-                abandon(begun)
-                engine.wake()
-            raise
-
-    async def acquire(
-        self, operation: Claim, terms: Terms, take: Callable[[Any], Any], wait: Wait | None = None
-    ) -> Any:
-        """Return what `take` makes of a LeaseRecord or a Denied, or raise: then nothing is held by this call."""
-        wait = wait or Wait()
-        engine = self._running()
-        outcome = engine.loop.create_future()
-        wait_ms = operation.wait_ms
-        now = self.protocol.now_ms = now_ms()
-        deadline = None if wait_ms == FOREVER else now + (wait_ms or self.request_timeout_ms)
-        wait.begin(self.protocol, operation, lambda value: _set(outcome, value), deadline, terms)
-        engine.wake()
-        try:
-            return take(_told(await outcome))
-        except BaseException:
-            # a task that is cancelled while it waits leaves no ghost in the queue, nor a grant that nobody took
             self.protocol.now_ms = now_ms()
-            wait.abandon()
+            on_abandon(handle)
             engine.wake()
             raise
 
-    def do(self, step: Callable[[], T]) -> T:
-        """Do something with the protocol that needs no answer."""
-        result = super().do(step)
+    async def acquire(
+        self, claim: Claim, terms: Terms, *, convert: Callable[[AcquireResult], T], wait: Wait | None = None
+    ) -> T:
+        """Acquire, and return the converted result. If this raises, the claim is withdrawn or released."""
+        start = partial(self._start_acquire, claim, terms, wait or Wait())
+        return await self.request_leases(start, convert=convert, on_abandon=Wait.abandon)
+
+    def do(self, step: Callable[[], object]) -> None:
+        super().do(step)
         if self._engine is not None:
             self._engine.wake()
-        return result
 
     def tell(self, step: Callable[[], object]) -> None:
         """Do something with the protocol that needs no answer, from any thread."""
@@ -115,7 +105,7 @@ class Caller(BaseCaller):
     def give_back(self, record: LeaseRecord) -> None:
         """Release a lease if it is not over, from any thread, without waiting for the answer."""
         protocol = self.protocol
-        self.tell(lambda: give_back(protocol, record))
+        self.tell(lambda: protocol.give_back(record))
 
     def release_with(self, entered: object, record: LeaseRecord) -> None:
         """Do nothing: only a thread can be interrupted so that the end of its `with` does not run."""
@@ -124,25 +114,25 @@ class Caller(BaseCaller):
         """Suspend the calling task."""
         await asyncio.sleep(seconds)
 
-    def post(self, calls: Calls) -> bool:
+    def post(self, callbacks: Callbacks) -> bool:
         """Have the event loop run user code."""
-        return self._engine is not None and call_soon(self._engine.loop, partial(self._run_calls, iter(calls)))
+        return self._engine is not None and call_soon(self._engine.loop, partial(self._run_callbacks, iter(callbacks)))
 
-    def _run_calls(self, calls: Iterator[Callable[[], object]]) -> None:
-        for callback in calls:
+    def _run_callbacks(self, callbacks: Iterator[Callable[[], object]]) -> None:
+        for callback in callbacks:
             result = call(callback)
             # a future runs by itself, and whoever returns one from a plain callback does not expect a wait for it
             if inspect.isawaitable(result) and not asyncio.isfuture(result):
                 task = asyncio.ensure_future(result)
                 self._callback_tasks.add(task)
-                task.add_done_callback(partial(self._callback_done, calls))
+                task.add_done_callback(partial(self._callback_done, callbacks))
                 return
 
-    def _callback_done(self, rest: Iterator[Callable[[], object]], task: "asyncio.Future[Any]") -> None:
+    def _callback_done(self, rest: Iterator[Callable[[], object]], task: "asyncio.Future[object]") -> None:
         self._callback_tasks.discard(task)
         if not task.cancelled():
             call(task.result)  # logs its error
-        self._run_calls(rest)
+        self._run_callbacks(rest)
 
     def make_event(self) -> asyncio.Event:
         """Return an event for tasks."""
@@ -163,7 +153,7 @@ class Caller(BaseCaller):
         deadline = engine.loop.time() + CLOSE_TIMEOUT_MS / 1000
         if self._closing is None and not engine.ended:
             ended = engine.loop.create_future()
-            engine.end_session(CLOSE_TIMEOUT_MS, partial(_set, ended, None))
+            engine.end_session(CLOSE_TIMEOUT_MS, on_ended=partial(_resolve, ended, None))
             self._closing = asyncio.create_task(_stop_after(ended, engine), name="lessor-close")
         if self._closing is not None:
             await asyncio.shield(self._closing)
@@ -240,19 +230,21 @@ async def _stop_after(ended: "asyncio.Future[None]", engine: LoopEngine) -> None
         engine.protocol.end_calls()
 
 
-def _set(outcome: "asyncio.Future[Any]", value: Any) -> None:
-    def step() -> None:
-        if not outcome.done():
-            outcome.set_result(value)
+def _resolve(future: "asyncio.Future[T]", result: T) -> None:
+    """Set the result of a future from any thread, unless it is already done."""
 
-    loop = outcome.get_loop()
+    def step() -> None:
+        if not future.done():
+            future.set_result(result)
+
+    loop = future.get_loop()
     if runs_here(loop):
         step()
     else:
         call_soon(loop, step)
 
 
-def _told(value: Any) -> Any:
-    if isinstance(value, BaseException):
-        raise value
-    return value
+def _unwrap(result: R | LessorError) -> R:
+    if isinstance(result, LessorError):
+        raise result
+    return result

@@ -1,4 +1,4 @@
-"""The engine of the asyncio face: the sockets are read in the event loop's own thread, without any other.
+"""The engine of the asyncio client. It reads the sockets in the event loop's thread, and starts no thread for that.
 
 Requests that tasks make in one turn of the loop travel together. ZeroMQ's descriptors tell of changes, not of what is
 there: an event that was not looked for is not told of again. So each turn reads all that has come, and looks once more
@@ -38,9 +38,9 @@ class LoopEngine:
         self._over = green.Event()
         self._turning = False
         self._retire_ms = 0
-        self._pump = Pump(protocol, self._watch, self._unwatch)
+        self._pump = Pump(protocol, watch=self._watch, unwatch=self._unwatch)
         self._called = False
-        self._readers = Readers(self.loop, self._on_readable)
+        self._readers = Readers(self.loop, on_readable=self._on_readable)
         self._timer: asyncio.Handle | None = None
         self._timer_at = 0.0  # uvloop's handle of a timer that is already due has no `when`
         self._closing = False
@@ -62,7 +62,7 @@ class LoopEngine:
             self._called = True
             self.loop.call_soon(self._turn_as_called)
 
-    def end_session(self, within_ms: int, on_ended: Callable[[], object] = lambda: None) -> None:
+    def end_session(self, within_ms: int, *, on_ended: Callable[[], object] = lambda: None) -> None:
         """Begin to end the session, unless that has begun. If the loop stops first, `retire` finishes it."""
         if self._closing:
             return
@@ -73,7 +73,7 @@ class LoopEngine:
             on_ended()
 
         now = self.protocol.now_ms = clock.now_ms()
-        self.protocol.close(done, now + within_ms)
+        self.protocol.close(on_done=done, deadline_ms=now + within_ms)
         self.wake()
 
     def stop(self) -> None:

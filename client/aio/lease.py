@@ -5,21 +5,21 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from types import TracebackType
-from typing import Final, Literal, Self
+from typing import Final, Literal, NoReturn, Self, cast
 
-from ...core.wire.results import Released
+from ...core.wire.commands import Renew
+from ...core.wire.results import Released, Result
 from ...core.wire.validation import check, check_flag
 from .. import operations
-from ..durations import Duration
+from ..durations import Duration, ttl_milliseconds
 from ..errors import ClientClosed, ServiceBusy, Unavailable
-from ..operations import Ask, Register, T
+from ..operations import PreparedRequest, Register, T
 from ..plain import plain
 from ..resources import Name
-from ..shared.client import renewal_milliseconds
 from ..shared.lease import BaseLease
-from ..shared.process import LEASE, OfOneProcess
+from ..shared.process import pickling_error
 from ..states import LeaseState
-from .connection import Caller
+from .connection import AsyncConnection
 
 OnLost = Callable[["Lease"], object] | Literal["terminate", "kill"]
 """What is done when a lease is lost: a call, by the event loop; or SIGTERM or SIGKILL to this process."""
@@ -28,7 +28,7 @@ KEEPER_POLL_S: Final = 0.005
 """How often an acquire checks whether its keeper is ready."""
 
 
-class Lease(BaseLease, OfOneProcess):
+class Lease(BaseLease):
     """A lease that this client holds. Use it in `async with`, or call `release` when the work is done.
 
     >>> async def example(client):
@@ -41,20 +41,20 @@ class Lease(BaseLease, OfOneProcess):
     True False released
     """
 
-    _instead = LEASE
-    _caller: Caller
+    _connection: AsyncConnection
+
+    def __reduce__(self) -> NoReturn:
+        raise pickling_error(self, "hand over lease.ticket(), and go on there with client.resume(ticket)")
 
     @property
     def lost(self) -> asyncio.Event:
         """An event that is set when the lease is lost; not when it is released."""
-        event: asyncio.Event = self._event()
-        return event
+        return cast(asyncio.Event, self._event())
 
     @property
     def ended(self) -> asyncio.Event:
         """An event that is set when the lease ends, whether it is lost or released."""
-        event: asyncio.Event = self._end_event()
-        return event
+        return cast(asyncio.Event, self._end_event())
 
     def on_change(self, callback: Callable[["Lease", LeaseState], object]) -> None:
         """Have `callback(lease, state)` called with each change of `state` from now on.
@@ -80,10 +80,11 @@ class Lease(BaseLease, OfOneProcess):
             Unavailable: no answer came; indefinite, but the lease is held at least as long as before.
             BadRequest: the ttl is out of bounds, or the lease has none.
         """
-        ttl_ms = renewal_milliseconds(self.token, ttl)
+        ttl_ms = 0 if ttl is None else ttl_milliseconds(ttl)
+        check(Renew(self.token, ttl_ms))
         self._check_ours()
         if not self._record.over:
-            await self._caller.ask(lambda done, deadline: self._protocol.renew(self._record, ttl_ms, done, deadline))
+            await self._connection.request(partial(self._protocol.renew, self._record, ttl_ms))
         if self._record.over:
             raise self._is_lost()
 
@@ -105,11 +106,11 @@ class Lease(BaseLease, OfOneProcess):
             if self._is_not_ours():
                 return False
             held = self.held
-            if not (wait and self._caller.can_wait()):
+            if not (wait and self._connection.can_wait()):
                 self._let_go |= held
                 self._give_back()
                 return held
-            result = await self._caller.ask(partial(self._protocol.release, self._own_record))
+            result: Result = await self._connection.request(partial(self._protocol.release, self._own_record))
             return held and isinstance(result, Released)
         except BaseException:
             self._give_back()  # an exception from elsewhere may have come before the request was made
@@ -119,7 +120,7 @@ class Lease(BaseLease, OfOneProcess):
         """Release the lease in the background, unless that has begun."""
         self._given_back = True
         if not self._is_not_ours():
-            self._caller.give_back(self._record)
+            self._connection.give_back(self._record)
 
     async def _wait_for_keeper(self) -> None:
         """Wait until the keeper renews: the caller may hold the GIL from its first statement on.
@@ -134,7 +135,7 @@ class Lease(BaseLease, OfOneProcess):
             self._keeper.check_starting()
             if self._record.progress_ms:
                 self.progress()  # the work has not begun, so it cannot be stuck
-            await self._caller.sleep(KEEPER_POLL_S)
+            await self._connection.sleep(KEEPER_POLL_S)
         self.check()
 
     async def shrink(self, count: int) -> None:
@@ -151,9 +152,9 @@ class Lease(BaseLease, OfOneProcess):
         >>> run(example)
         1
         """
-        ask = operations.shrink(self._record.claim, count)
+        request = operations.shrink(self._record.claim, count)
         with self._shrinking(count, to_read=False):
-            self._take_status(await self._asked(ask))
+            self._take_status(await self._run(request))
 
     async def share(self) -> None:
         """Hold only to read from now on what was held to write; readers who wait are granted at once.
@@ -168,9 +169,9 @@ class Lease(BaseLease, OfOneProcess):
         >>> run(example)
         True
         """
-        ask = operations.share(self._record.claim)
+        request = operations.share(self._record.claim)
         with self._shrinking(None, to_read=True):
-            self._take_status(await self._asked(ask))
+            self._take_status(await self._run(request))
 
     async def update(self, data: bytes) -> None:
         """Replace the data that is kept with the lease, for others to see.
@@ -185,7 +186,7 @@ class Lease(BaseLease, OfOneProcess):
         >>> run(example)
         b'step 2'
         """
-        self._take_status(await self._asked(operations.update(self._record.claim, data)))
+        self._take_status(await self._run(operations.update(self._record.claim, data)))
         self._record.data = plain(data)
 
     async def write(self, data: bytes, name: Name | None = None, *, version: int | None = None) -> Register:
@@ -210,18 +211,18 @@ class Lease(BaseLease, OfOneProcess):
         True
         """
         path = self._record.path if name is None else name
-        return await self._asked(operations.write_register(self.namespace, path, self.token, data, version))
+        return await self._run(operations.write_register(self.namespace, path, self.token, data, version))
 
     async def erase(self, name: Name | None = None, *, version: int | None = None) -> bool:
         """Remove the fenced register of `name`; False if there was none. The errors are those of `write`."""
         path = self._record.path if name is None else name
-        return await self._asked(operations.erase_register(self.namespace, path, self.token, version))
+        return await self._run(operations.erase_register(self.namespace, path, self.token, version))
 
-    async def _asked(self, ask: Ask[T]) -> T:
-        check(ask.operation)
+    async def _run(self, request: PreparedRequest[T]) -> T:
+        check(request.operation)
         self._check_ours()
-        result = await self._caller.ask(lambda done, deadline: self._protocol.call(ask.operation, done, deadline))
-        return ask.read(result)
+        result: Result = await self._connection.request(partial(self._protocol.call, request.operation))
+        return request.parse(result)
 
     async def __aenter__(self) -> Self:
         """Return the lease itself.
@@ -231,7 +232,7 @@ class Lease(BaseLease, OfOneProcess):
         """
         try:
             self.check()
-            self._caller.release_with(self, self._record)
+            self._connection.release_with(self, self._record)
         except BaseException:
             self._give_back()
             raise

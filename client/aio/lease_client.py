@@ -1,44 +1,45 @@
-"""What an asyncio client can do with leases, sessions and watches; `client.py` adds the recipes."""
+"""Client calls for leases, queries, watches and the session. The recipes build on these, and `client.py` adds them."""
 
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from os import PathLike
 from types import TracebackType
-from typing import Any, Literal, Self
+from typing import Literal, NoReturn, Self
 
 from ...core import limits
-from ...core.wire.commands import Release
+from ...core.wire.commands import Claim, Describe, ListClaims, Release, Validate
 from ...core.wire.resources import Mode, Resource
-from ...core.wire.results import FREE, Denied, Released
+from ...core.wire.results import FREE, ClaimPage, ClaimStatus, Denied, Released, Valid
 from ...core.wire.validation import check_flag
 from ..clock import now_ms
 from ..durations import Duration, milliseconds, ttl_milliseconds
-from ..errors import AcquireTimeout, refused
-from ..operations import Ask, T
-from ..resources import Name, Want, all_resources, path_of, read, resources_of, write
-from ..sansio.records import LeaseRecord, Terms
-from ..sansio.renew_many import renew_many
-from ..sansio.resume import Resuming
-from ..shared.client import BaseClient, Wish, checked_terms, shown
+from ..errors import AcquireTimeout, expect
+from ..operations import everywhere
+from ..resources import Name, Want, all_resources, format_resources, path_of, read, write
+from ..sansio.records import AcquireResult, LeaseRecord, Terms, Waiting
+from ..sansio.resume import LeaseResumer
+from ..sansio.watch import WatchState
+from ..shared.acquire_options import AcquireOptions, acquire_options, lease_terms
+from ..shared.client import ClientConfig
 from ..shared.lease import leases_of, records_to_renew
 from ..shared.notify import check_on_lost, teller
+from ..shared.process import pickling_error
 from ..shared.waiting import Wait
 from ..states import LeaseState
 from ..ticket import Ticket
 from ..ticket import read as read_ticket_text
-from .admin import Model
-from .connection import Caller
+from ..views import Description, LeaseView, claim_view, description
+from .admin import AdminClient
+from .connection import AsyncConnection
 from .lease import Lease, OnLost
 from .lock import Lock
 from .loop import running_loop  # asyncio only
-from .queries import Queries
-from .task_id import flow_number
-from .watch import Watches
+from .task_id import current_task_id
+from .watch import Watch, WatchSet
 
 
-class LeaseClient(BaseClient, Queries, Model, Watches):
+class LeaseClient(AdminClient):
     """A client without recipes. All tasks of an event loop may use it."""
-
-    _caller: Caller
 
     def __init__(
         self,
@@ -76,19 +77,33 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
         Raises:
             BadRequest: an argument is out of bounds; the message says which.
         """
-        super().__init__(
+        self._config = config = ClientConfig(
             endpoints,
             namespace,
-            holder,
-            session_timeout,
-            request_timeout,
-            description,
+            holder=holder,
+            session_timeout=session_timeout,
+            request_timeout=request_timeout,
+            description=description,
             detect_deadlocks=detect_deadlocks,
             session=session,
             auto_ping=auto_ping,
             key=key,
         )
-        self._caller = Caller(self._make_protocol, self._request_timeout_ms)
+        connection = AsyncConnection(make_protocol=config.make_protocol, request_timeout_ms=config.request_timeout_ms)
+        super().__init__(connection, config.namespace)
+        self._watches = WatchSet()
+
+    def __repr__(self) -> str:
+        endpoints = ", ".join(self._config.endpoints)
+        return f"<{type(self).__name__} {self.namespace!r} holder={self.holder!r} of {endpoints}>"
+
+    def __reduce__(self) -> NoReturn:
+        raise pickling_error(self, "connect in the other process, with lessor.connect(...)")
+
+    @property
+    def holder(self) -> str:
+        """The holder name that others see, unless an acquire specifies a different one."""
+        return self._config.holder
 
     # --- leases ------------------------------------------------------------------------------------------------------
 
@@ -123,17 +138,28 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
         >>> run(example)
         nightly-report True
         """
-        how: dict[str, Any] = {"data": data, "holder": holder, "detached": detached, "auto_renew": auto_renew}
-        how |= {"max_hold": max_hold, "progress_timeout": progress_timeout, "on_lost": on_lost, "keeper": keeper}
         check_flag("wait_for_release", wait_for_release)
         check_flag("cancel_on_loss", cancel_on_loss)  # asyncio only
-        arguments = {"name": resources_of(name), "ttl": ttl, "timeout": timeout, **how}
-        self._wish(**arguments, begins=False)  # what is wrong is refused here, and not where it is entered
+        options = acquire_options(
+            name,
+            ttl,
+            timeout,
+            data=data,
+            holder=holder,
+            detached=detached,
+            auto_renew=auto_renew,
+            max_hold=max_hold,
+            progress_timeout=progress_timeout,
+            on_lost=on_lost,
+            keeper=keeper,
+            awaited=True,
+        )
+        self._config.make_claim(self.namespace, options)  # so that invalid arguments fail here, not on entry
         return Lock(
-            self._caller,
-            self._acquire,
-            self._is_held,
-            arguments,
+            self._connection,
+            options,
+            acquire=self._acquire,
+            is_held=self._is_held,
             wait_for_release=wait_for_release,
             cancel_on_loss=cancel_on_loss,  # asyncio only
         )
@@ -271,9 +297,21 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
         >>> run(example)
         True
         """
-        how: dict[str, Any] = {"data": data, "holder": holder, "detached": detached, "auto_renew": auto_renew}
-        how |= {"max_hold": max_hold, "progress_timeout": progress_timeout, "on_lost": on_lost, "keeper": keeper}
-        return await self._acquire({"name": name, "ttl": ttl, "timeout": timeout, **how})
+        options = acquire_options(
+            name,
+            ttl,
+            timeout,
+            data=data,
+            holder=holder,
+            detached=detached,
+            auto_renew=auto_renew,
+            max_hold=max_hold,
+            progress_timeout=progress_timeout,
+            on_lost=on_lost,
+            keeper=keeper,
+            awaited=True,
+        )
+        return await self._acquire(options)
 
     async def try_acquire(
         self,
@@ -300,9 +338,21 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
         >>> run(example)
         None
         """
-        how: dict[str, Any] = {"data": data, "holder": holder, "detached": detached, "auto_renew": auto_renew}
-        how |= {"max_hold": max_hold, "progress_timeout": progress_timeout, "on_lost": on_lost, "keeper": keeper}
-        return await self._try_acquire({"name": name, "ttl": ttl, **how})
+        options = acquire_options(
+            name,
+            ttl,
+            0,
+            data=data,
+            holder=holder,
+            detached=detached,
+            auto_renew=auto_renew,
+            max_hold=max_hold,
+            progress_timeout=progress_timeout,
+            on_lost=on_lost,
+            keeper=keeper,
+            awaited=True,
+        )
+        return await self._try_acquire(options)
 
     async def resume(
         self,
@@ -337,10 +387,10 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
         """
         check_on_lost(on_lost, awaited=True)
         read_ticket = read_ticket_text(ticket)
-        terms = checked_terms(
+        terms = lease_terms(
             read_ticket.ttl_ms, auto_renew=auto_renew, max_hold=max_hold, progress_timeout=progress_timeout
         )
-        return await self._resume(read_ticket, terms, on_lost, adopt=True)
+        return await self._resume(read_ticket, terms, on_lost=on_lost, adopt=True)
 
     async def release(self, token: int | Lease) -> bool:
         """Release the lease of this token, whoever holds it, such as a detached lease of another client.
@@ -359,7 +409,7 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
         """
         if isinstance(token, Lease):
             return await token.release()
-        return isinstance(await self._ask(Release(token)), Released)
+        return isinstance(await self._execute(Release(token)), Released)
 
     async def renew_all(self, leases: Iterable[Lease], ttl: Duration | None = None) -> list[Lease]:
         """Extend many leases to `ttl` from now (None: each by its own ttl) in one request; return those that are lost.
@@ -377,10 +427,10 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
         >>> run(example)
         ['x']
         """
-        ttl_ms, protocol = 0 if ttl is None else ttl_milliseconds(ttl), self._caller.protocol
-        leases = leases_of(self._caller, leases)
+        ttl_ms, protocol = 0 if ttl is None else ttl_milliseconds(ttl), self._connection.protocol
+        leases = leases_of(self._connection, leases)
         records = records_to_renew(leases)
-        await self._caller.ask(lambda done, deadline: renew_many(protocol, records, ttl_ms, done, deadline))
+        await self._connection.request(partial(protocol.renew_all, records, ttl_ms))
         return [lease for lease in leases if lease.state in (LeaseState.LOST, LeaseState.RELEASED)]
 
     async def wait_free(self, name: Name, timeout: Duration | None = None) -> bool:  # noqa: ASYNC109 - as `acquire`
@@ -399,12 +449,125 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
         False
         True
         """
-        wish = self._wish(Resource(path_of(name), Mode.OBSERVE), None, timeout)
+
+        def is_free(result: AcquireResult) -> bool:
+            return not isinstance(result, Denied) and expect(result, ClaimStatus).why == FREE
+
+        options: AcquireOptions[Lease] = acquire_options(
+            Resource(path_of(name), Mode.OBSERVE), None, timeout, awaited=True
+        )
         try:
-            outcome = await self._caller.acquire(wish.claim, wish.terms, refused)
+            return await self._connection.acquire(self._make_claim(options), options.terms, convert=is_free)
         except AcquireTimeout:
             return False
-        return bool(outcome.why == FREE)
+
+    # --- queries -----------------------------------------------------------------------------------------------------
+
+    async def describe(self, name: Name) -> list[LeaseView]:
+        """Return who holds `name`, then who waits for it, in order, then who holds or wants something that overlaps it.
+
+        Raises:
+            Unavailable, BadRequest: as `acquire`.
+
+        >>> async def example(client):
+        ...     async with client.lock("x", holder="me"):
+        ...         print([(lease.holder, lease.waiting) for lease in await client.describe("x")])
+        >>> run(example)
+        [('me', False)]
+        """
+        path = path_of(name)
+        views, page = await self._fetch_claims(Describe(self.namespace, path))
+        return views + await self._rest_of_queue(path, page)
+
+    async def about(self, name: Name) -> Description:
+        """Return everything about `name`: its leases, semaphore, pins and register, and the last lease that lapsed.
+
+        Raises:
+            Unavailable, BadRequest: as `acquire`.
+
+        >>> async def example(client):
+        ...     async with client.lock(lessor.units("workers", 3, limit=4)):
+        ...         about = await client.about("workers")
+        ...     print(about.units, about.limit, [lease.waiting for lease in about.leases])
+        >>> run(example)
+        3 4 [False]
+        """
+        path = path_of(name)
+        views, page = await self._fetch_claims(Describe(self.namespace, path))
+        clock_ms = self._connection.protocol.anchor.clock_ms
+        views += await self._rest_of_queue(path, page)
+        (about,) = page.about
+        return description(views, about, clock_ms)
+
+    async def leases(self, *, all_namespaces: bool = False) -> list[LeaseView]:
+        """Return every lease and every waiting claim of the namespace, or of all of them, oldest first.
+
+        Raises:
+            Unavailable, BadRequest: as `acquire`.
+
+        >>> async def example(client):
+        ...     async with client.lock("x"), client.lock("y"):
+        ...         print([lease.name for lease in await client.leases()])
+        >>> run(example)
+        ['x', 'y']
+        """
+        return await self._list_claims(everywhere(self.namespace, all_namespaces=all_namespaces), 0)
+
+    async def waiting(self) -> list[Waiting]:
+        """Return what this client waits for now, in the order of its requests, with the position in each queue.
+
+        Raises:
+            Unavailable: as `acquire`.
+
+        >>> async def example(client):
+        ...     async with client.lock("x"):
+        ...         later = asyncio.create_task(client.acquire("x"))
+        ...         while not (line := await client.waiting()):
+        ...             await asyncio.sleep(0.01)
+        ...     print([(one.name, one.position) for one in line])
+        ...     await (await later).release()
+        >>> run(example)
+        [('x', 1)]
+        """
+        return await self._connection.request(self._connection.protocol.waiting)
+
+    async def validate(self, token: int) -> LeaseView | None:
+        """Return the lease of this token if it is held, None if it is not (Chubby's CheckSequencer).
+
+        Raises:
+            Unavailable, BadRequest: as `acquire`.
+
+        >>> async def example(client):
+        ...     async with client.lock("x") as lease:
+        ...         print((await client.validate(lease.token)).name)
+        ...     print(await client.validate(lease.token))
+        >>> run(example)
+        x
+        None
+        """
+        result = await self._execute(Validate(token))
+        return claim_view(result.claim, self._connection.protocol.anchor) if isinstance(result, Valid) else None
+
+    def watch(self, name: Name | None = None, *, below: bool = False, since: int | None = None) -> Watch:
+        """Return an iterator over what happens to a name: its owners, its data, its end (`event.kind`).
+
+        Args:
+            name: or path; None: everything, in any namespace.
+            below: also what happens to names below it.
+            since: tell what happened after this revision, of an event or of `revision()`; None: from now on.
+
+        Events that the service no longer keeps are reported as `Missed`.
+
+        >>> async def example(client):
+        ...     async with client.watch("x") as watch:
+        ...         _ = await (await client.acquire("x")).release()
+        ...         print([(await anext(watch)).kind for _ in range(2)])
+        >>> run(example)
+        ['granted', 'released']
+        """
+        watch = Watch(self._connection, WatchState(self.namespace, name, since, below=below))
+        self._watches.add(watch)
+        return watch
 
     # --- the session -------------------------------------------------------------------------------------------------
 
@@ -421,9 +584,11 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
         >>> run(example)
         True
         """
-        timeout_ms = self._request_timeout_ms if timeout is None else milliseconds(timeout, "timeout", 1)
-        protocol, began_ms = self._caller.protocol, now_ms()
-        await self._caller.ask(lambda done, _: protocol.ping(done, protocol.now_ms + timeout_ms))
+        timeout_ms = self._config.request_timeout_ms if timeout is None else milliseconds(timeout, "timeout", 1)
+        protocol, began_ms = self._connection.protocol, now_ms()
+        await self._connection.request(
+            lambda on_done, **_: protocol.ping(on_done=on_done, deadline_ms=protocol.now_ms + timeout_ms)
+        )
         return (now_ms() - began_ms) / 1000
 
     def on_session_end(self, callback: Callable[[str], object]) -> None:
@@ -440,7 +605,7 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
         ...     client.on_session_end(lambda why: print("the session ended:", why))
         >>> run(example)
         """
-        self._on_session_end.append(teller(self._caller, callback))
+        self._config.on_session_end.append(teller(self._connection, callback))
 
     async def session_ticket(self) -> str:
         """Return a short text with which a later client can take over this client's session.
@@ -451,7 +616,7 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
         Raises:
             Unavailable, ServiceBusy: as `acquire`.
         """
-        return str(await self._caller.ask(self._caller.protocol.session_ticket))
+        return str(await self._connection.request(self._connection.protocol.session_ticket))
 
     async def recover(self, *, on_lost: OnLost | None = None) -> list[Lease]:
         """Return the leases that this client took over with the session and that are still held; each only once.
@@ -476,13 +641,14 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
         True
         """
         check_on_lost(on_lost, awaited=True)
-        protocol = self._caller.protocol
+        protocol = self._connection.protocol
 
-        def take(found: list[LeaseRecord]) -> list[Lease]:
-            return [self._lease(record, on_lost) for record in found]
+        def to_leases(records: list[LeaseRecord]) -> list[Lease]:
+            return [Lease(self._connection, record, on_lost=on_lost) for record in records]
 
-        leases: list[Lease] = await self._caller.ask(protocol.recover, protocol.abandon_recovery, take)
-        return leases
+        return await self._connection.request_leases(
+            protocol.recover, convert=to_leases, on_abandon=protocol.abandon_recovery
+        )
 
     # --- the end -----------------------------------------------------------------------------------------------------
 
@@ -497,8 +663,8 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
         >>> run(example)
         released []
         """
-        self._end_watches()
-        await self._caller.close()
+        self._watches.close_all()
+        await self._connection.close()
 
     async def __aenter__(self) -> Self:
         """Return the client itself.
@@ -507,7 +673,7 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
             ClientClosed: it was closed.
         """
         running_loop()  # asyncio only
-        self._caller.check_open()
+        self._connection.check_open()
         return self
 
     async def __aexit__(
@@ -516,68 +682,89 @@ class LeaseClient(BaseClient, Queries, Model, Watches):
         """Close the client."""
         await self.close()
 
-    # --- parts -------------------------------------------------------------------------------------------------------
-
-    def _lease(self, record: Any, on_lost: Any, keeper: str | None = None) -> Lease:
-        return Lease(self._caller, record, on_lost, keeper)
+    # --- internals ---------------------------------------------------------------------------------------------------
 
     async def _acquire(
-        self, arguments: dict[str, Any], keep: Callable[[Lease], object] | None = None, wait: Wait | None = None
+        self,
+        options: AcquireOptions[Lease],
+        *,
+        on_acquired: Callable[[Lease], object] | None = None,
+        wait: Wait | None = None,
     ) -> Lease:
-        """Acquire with the arguments of `acquire`. If `keep` is interrupted, or fails, the lease is given back."""
-        wish = self._wish(**arguments)
-
-        def take(outcome: Any) -> Lease:
-            if type(outcome) is not LeaseRecord and isinstance(refused(outcome), Denied):  # without any time to wait
-                raise AcquireTimeout(f"{shown(wish.claim.resources)} is not free{outcome.why and f': {outcome.why}'}")
-            return self._kept(outcome, wish, keep)
-
-        lease: Lease = await self._claim(wish, take, wait)
+        """Acquire a lease. If `on_acquired` fails or is interrupted, the lease is released."""
+        lease = await self._claim(options, on_acquired=on_acquired, wait=wait, required=True)
+        assert lease is not None
         return lease
 
-    async def _claim(self, wish: Wish, take: Callable[[Any], Lease | None], wait: Wait | None = None) -> Any:
-        """Return what `take` makes of the outcome, once the keeper of the lease, if any, is ready."""
-        lease = await self._caller.acquire(wish.claim, wish.terms, take, wait)
-        if lease is not None and wish.keeper is not None:
+    async def _try_acquire(
+        self, options: AcquireOptions[Lease], *, on_acquired: Callable[[Lease], object] | None = None
+    ) -> Lease | None:
+        return await self._claim(options, on_acquired=on_acquired, wait=None, required=False)
+
+    async def _claim(
+        self,
+        options: AcquireOptions[Lease],
+        *,
+        on_acquired: Callable[[Lease], object] | None,
+        wait: Wait | None,
+        required: bool,
+    ) -> Lease | None:
+        """Send a claim, and wait for the lease and its keeper process. A denial is an error if `required`.
+
+        Once the lease exists, no function may be called outside a `try`: an exception from a signal handler at that
+        point would leak the lease.
+        """
+
+        def to_lease(result: AcquireResult) -> "Lease | None":
+            if isinstance(result, LeaseRecord):
+                lease = Lease(self._connection, result, on_lost=options.on_lost, keeper=options.keeper)
+                if on_acquired is not None:
+                    on_acquired(lease)
+                return lease
+            reason = expect(result, Denied).why  # only a claim with a timeout of 0 is denied
+            if required:
+                raise AcquireTimeout(f"{format_resources(options.resources)} is not free{reason and f': {reason}'}")
+            return None
+
+        lease = await self._connection.acquire(self._make_claim(options), options.terms, convert=to_lease, wait=wait)
+        if lease is not None and options.keeper:
             try:
-                await lease._wait_for_keeper()  # noqa: SLF001 - a part of the client
+                await lease._wait_for_keeper()  # noqa: SLF001 - internal to the client
             except BaseException:
-                lease._give_back()  # noqa: SLF001 - a part of the client
+                lease._give_back()  # noqa: SLF001 - internal to the client
                 raise
         return lease
 
+    def _make_claim(self, options: AcquireOptions[Lease]) -> Claim:
+        task_id = current_task_id() if self._config.detect_deadlocks and options.wait_ms else 0
+        return self._config.make_claim(self.namespace, options, task_id)
+
+    async def _resume(self, ticket: Ticket, terms: Terms, *, on_lost: OnLost | None, adopt: bool) -> Lease:
+        def to_lease(record: LeaseRecord) -> Lease:
+            return Lease(self._connection, record, on_lost=on_lost)
+
+        start = partial(LeaseResumer, self._connection.protocol, ticket, terms, adopt=adopt)
+        return await self._connection.request_leases(start, convert=to_lease, on_abandon=LeaseResumer.abandon)
+
     async def _is_held(self, resources: Sequence[Resource]) -> bool:
-        """Return whether anybody holds one of these resources, a part of it, or what it is a part of."""
-        found = [view for resource in resources for view in await self.describe(resource.path)]
-        return any(not view.waiting for view in found)
+        """Return whether anyone holds one of these resources, or a path above or below it."""
+        views = [view for resource in resources for view in await self.describe(resource.path)]
+        return any(not view.waiting for view in views)
 
-    async def _try_acquire(
-        self, arguments: dict[str, Any], keep: Callable[[Lease], object] | None = None
-    ) -> Lease | None:
-        """Do the same without waiting; None if it is not free."""
-        wish = self._wish(**arguments, timeout=0)
+    async def _fetch_claims(self, operation: Describe | ListClaims) -> tuple[list[LeaseView], ClaimPage]:
+        page = expect(await self._execute(operation), ClaimPage)
+        anchor = self._connection.protocol.anchor
+        return [claim_view(info, anchor) for info in page.claims], page
 
-        def take(outcome: Any) -> Lease | None:
-            return None if isinstance(refused(outcome), Denied) else self._kept(outcome, wish, keep)
+    async def _list_claims(self, namespace: str, after: int) -> list[LeaseView]:
+        views, page = await self._fetch_claims(ListClaims(namespace, after, limits.LIST_PAGE_MAX))
+        while page.upto:
+            more, page = await self._fetch_claims(ListClaims(namespace, page.upto, limits.LIST_PAGE_MAX))
+            views += more
+        return views
 
-        lease: Lease | None = await self._claim(wish, take)
-        return lease
-
-    def _kept(self, record: Any, wish: Wish, keep: Callable[[Lease], object] | None) -> Lease:
-        lease = self._lease(record, wish.on_lost, wish.keeper)
-        if keep is not None:
-            keep(lease)
-        return lease
-
-    async def _run(self, ask: Ask[T]) -> T:
-        return ask.read(await self._ask(ask.operation))
-
-    def _chain(self) -> int:
-        return flow_number()
-
-    async def _resume(self, ticket: Ticket, terms: Terms, on_lost: Any, *, adopt: bool) -> Lease:
-        def begin(done: Callable[[Any], None], deadline_ms: int) -> Resuming:
-            return Resuming(self._caller.protocol, ticket, terms, done, deadline_ms, adopt=adopt)
-
-        lease: Lease = await self._caller.ask(begin, Resuming.abandon, lambda record: self._lease(record, on_lost))
-        return lease
+    async def _rest_of_queue(self, path: tuple[str, ...], page: ClaimPage) -> list[LeaseView]:
+        """Fetch the claims that did not fit on a `Describe` page. The namespace lists them in the same order."""
+        if not page.upto:
+            return []
+        return [view for view in await self._list_claims(self.namespace, page.upto) if view.path == path]

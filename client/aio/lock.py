@@ -2,36 +2,40 @@
 
 import functools
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from types import TracebackType
-from typing import Any, ParamSpec, TypeVar
+from typing import NoReturn, ParamSpec, Protocol, TypeVar
 
-from ...core.wire.resources import Mode
+from ...core.wire.commands import FOREVER
+from ...core.wire.resources import Mode, Resource
 from ...core.wire.validation import check_flag
 from ..durations import Duration
 from ..errors import AcquireTimeout, BadRequest, ClientClosed, LockMisused, ServiceBusy, Unavailable
-from ..shared.client import patience, shown
+from ..resources import format_resources
+from ..shared.acquire_options import AcquireOptions
 from ..shared.functions import check_decorated, finished
 from ..shared.lease import gone
-from ..shared.process import LOCK, OfOneProcess
+from ..shared.process import pickling_error
 from ..shared.waiting import Wait
 from ..shared.with_statement import Place, With, entering, for_each_with
-from .connection import Caller
+from .connection import AsyncConnection
 from .lease import Lease
 from .scope import Scope
-from .task_id import flow_number
+from .task_id import current_task_id
 
 log = logging.getLogger("lessor.client.lock")
 
 P = ParamSpec("P")
 R = TypeVar("R")
 
-Acquire = Callable[[dict[str, Any], Callable[[Lease], object], Wait], Awaitable[Lease]]
-"""How a lock acquires: with the arguments of `acquire`, a step that keeps the lease, and a wait to cancel."""
 
-IsHeld = Callable[[Any], Awaitable[bool]]
-"""How a lock asks whether somebody holds one of these resources."""
+class AcquireFunction(Protocol):
+    """The client method through which a lock acquires its lease."""
+
+    async def __call__(
+        self, options: AcquireOptions[Lease], *, on_acquired: Callable[[Lease], object], wait: Wait
+    ) -> Lease: ...
 
 
 class Entered:
@@ -42,7 +46,7 @@ class Entered:
 
     def __init__(self, place: Place | None = None, *, by_hand: bool = False) -> None:
         """Begin in this task, without the lease. `by_hand`: see `With`."""
-        self.flow = flow_number()
+        self.task_id = current_task_id()
         self.place = place
         self.by_hand = by_hand
         self.left = False
@@ -93,7 +97,7 @@ class Entered:
         """Have the lease."""
         self._lease = lease
         if self.scoped:
-            lease._caller.release_with(self, lease._record)  # noqa: SLF001 - a part of the lease
+            lease._connection.release_with(self, lease._record)  # noqa: SLF001 - a part of the lease
 
     def leave(self) -> None:
         """End with an error: the lease is released in the background, if it is not yet."""
@@ -102,7 +106,7 @@ class Entered:
             self._lease._give_back()  # noqa: SLF001 - a part of the lease
 
 
-class Lock(OfOneProcess):
+class Lock:
     """A lock by name. Use it in `async with`, which returns the lease, or call `acquire` and `release`.
 
     >>> async def example(client):
@@ -118,23 +122,21 @@ class Lock(OfOneProcess):
     False
     """
 
-    _instead = LOCK
-
     def __init__(
         self,
-        caller: Caller,
-        acquire: Acquire,
-        is_held: IsHeld,
-        arguments: dict[str, Any],
+        connection: AsyncConnection,
+        options: AcquireOptions[Lease],
         *,
+        acquire: AcquireFunction,
+        is_held: Callable[[Sequence[Resource]], Awaitable[bool]],
         wait_for_release: bool = True,
         cancel_on_loss: bool,  # asyncio only
     ) -> None:
         """Made by `Client.lock`."""
-        self._caller = caller
+        self._connection = connection
         self._acquire = acquire
         self._is_held = is_held
-        self._arguments = arguments
+        self._options = options
         self._wait_for_release = wait_for_release
         self._cancel_on_loss = cancel_on_loss  # asyncio only
         self._entered: list[Entered] = []
@@ -142,7 +144,10 @@ class Lock(OfOneProcess):
 
     def __repr__(self) -> str:
         """Show what it acquires."""
-        return f"<Lock {shown(self._arguments['name'])}>"
+        return f"<Lock {format_resources(self._options.resources)}>"
+
+    def __reduce__(self) -> NoReturn:
+        raise pickling_error(self, "make it in the other process, with client.lock(...) of a client there")
 
     def __call__(self, function: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R]]:
         """Decorate a function, so that each call runs in an `async with` of this lock.
@@ -201,11 +206,11 @@ class Lock(OfOneProcess):
         """
         if self._cancel_on_loss:  # asyncio only
             raise BadRequest("cancel_on_loss needs `async with`: it cancels the body")
-        wait_for = patience(self._arguments["timeout"], blocking=blocking, timeout=timeout)
-        self._check_not_held_here(forever=wait_for is None)
+        options = self._options.with_timeout(blocking=blocking, timeout=timeout)
+        self._check_not_held_here(forever=options.wait_ms == FOREVER)
         entered, wait = Entered(), Wait()
         try:
-            await self._enter(entered, wait, self._arguments | {"timeout": wait_for})
+            await self._enter(entered, wait, options)
         except BaseException as error:
             self._leave(entered, wait)
             if isinstance(error, AcquireTimeout) and not error.indefinite:
@@ -233,7 +238,7 @@ class Lock(OfOneProcess):
             entered = self._to_release()
             while not entered.take_release():  # another thread was faster
                 entered = self._to_release()
-            if entered.scoped and entered.flow != flow_number():
+            if entered.scoped and entered.task_id != current_task_id():
                 log.warning("%r was released while somebody else is in its `with`, which goes on without it", self)
             lost = entered.lease._lost_before("it was released")  # noqa: SLF001 - a part of the lease
             with suppress(Unavailable, ServiceBusy, ClientClosed):
@@ -253,7 +258,7 @@ class Lock(OfOneProcess):
         Raises:
             Unavailable: as `Client.acquire`.
         """
-        return await self._is_held(self._arguments["name"])
+        return await self._is_held(self._options.resources)
 
     def owned(self) -> bool:
         """Return whether a lease acquired through this object is certainly held now. The service is not asked."""
@@ -272,7 +277,7 @@ class Lock(OfOneProcess):
         """
         waits = [wait for wait in list(self._waits) if not wait.over]
         for wait in waits:
-            self._caller.tell(wait.cancel)
+            self._connection.tell(wait.cancel)
         return bool(waits)
 
     async def __aenter__(self) -> Lease:
@@ -286,11 +291,11 @@ class Lock(OfOneProcess):
         return await self._begin(*entering())
 
     async def _begin(self, this: With, place: Place) -> Lease:
-        self._check_not_held_here(forever=self._arguments["timeout"] is None, scoped=True)
+        self._check_not_held_here(forever=self._options.wait_ms == FOREVER, scoped=True)
         entered, wait = Entered(place, by_hand=this.by_hand), Wait()
         this.begun = entered
         try:
-            lease = await self._enter(entered, wait, self._arguments)
+            lease = await self._enter(entered, wait, self._options)
             if self._cancel_on_loss:  # asyncio only
                 lease.check()  # a body that would be cancelled at once is not entered
                 entered.scope = Scope(lease)
@@ -326,10 +331,10 @@ class Lock(OfOneProcess):
 
     __aexit__ = for_each_with(_end)
 
-    async def _enter(self, entered: Entered, wait: Wait, arguments: dict[str, Any]) -> Lease:
+    async def _enter(self, entered: Entered, wait: Wait, options: AcquireOptions[Lease]) -> Lease:
         self._waits.append(wait)
         self._entered.append(entered)
-        lease = await self._acquire(arguments, entered.keep, wait)
+        lease = await self._acquire(options, on_acquired=entered.keep, wait=wait)
         self._forget()
         return lease
 
@@ -348,10 +353,11 @@ class Lock(OfOneProcess):
         """
         while this.begun is None:
             bodies = [each for each in list(self._entered) if each.by_hand and each.inside and each.may_end(this)]
-            mine = [each for each in bodies if each.flow == flow_number()]
+            mine = [each for each in bodies if each.task_id == current_task_id()]
             if not mine and len(bodies) != 1:
+                name = format_resources(self._options.resources)
                 raise LockMisused(
-                    f"{shown(self._arguments['name'])} was entered {len(bodies)} times without a `with`, and "
+                    f"{name} was entered {len(bodies)} times without a `with`, and "
                     "not by whoever leaves it now, so nothing was released; use a lock object for each time"
                 )
             last = (mine or bodies)[-1]
@@ -368,14 +374,14 @@ class Lock(OfOneProcess):
         """
         found = self._last()
         if found is None:
-            name = shown(self._arguments["name"])
+            name = format_resources(self._options.resources)
             raise LockMisused(f"{name} is not acquired through this lock, or was released before")
         return found
 
     def _last(self) -> Entered | None:
         """Return what can be released: the last entry of this task, else of another one, bodies last."""
         found = [each for each in list(self._entered) if each.to_release]
-        mine = [each for each in found if each.flow == flow_number()]
+        mine = [each for each in found if each.task_id == current_task_id()]
         return next(reversed(mine or [each for each in found if not each.scoped] or found), None)
 
     def _check_not_held_here(self, *, forever: bool, scoped: bool = False) -> None:
@@ -386,15 +392,16 @@ class Lock(OfOneProcess):
         Raises:
             LockMisused: it would wait forever.
         """
-        mine = [each for each in list(self._entered) if each.to_release and each.flow == flow_number()]
-        alone = Mode.WRITE in [resource.mode for resource in self._arguments["name"]]
+        mine = [each for each in list(self._entered) if each.to_release and each.task_id == current_task_id()]
+        alone = Mode.WRITE in [resource.mode for resource in self._options.resources]
         for entered in mine:
             if not entered.lease.held:
                 if not entered.scoped and not scoped:
                     entered.leave()  # it was lost, and this task begins anew
             elif alone and forever and not (scoped and entered.place and not entered.place.is_around()):
+                name = format_resources(self._options.resources)
                 raise LockMisused(
-                    f"{shown(self._arguments['name'])} is acquired already by whoever asks, who would wait forever; "
+                    f"{name} is acquired already by whoever asks, who would wait forever; "
                     "release it first, or use client.reentrant_lock if the same caller is to enter again"
                 )
 

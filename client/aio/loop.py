@@ -68,7 +68,7 @@ def call_soon(loop: asyncio.AbstractEventLoop, step: Callable[[], object]) -> bo
 class Readers:
     """Calls a function in a loop with those of some descriptors that are readable, or were a moment ago."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, on_readable: Callable[..., object]) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, *, on_readable: Callable[..., object]) -> None:
         self._loop = loop
         self._on_readable = on_readable
         self._in_loop: list[int] = []
@@ -80,7 +80,7 @@ class Readers:
             try:
                 self._loop.add_reader(descriptor, self._on_readable, descriptor)
             except NotImplementedError:  # the Proactor loop, the default on Windows
-                self._thread = _PollingThread(self._loop, self._on_readable)
+                self._thread = _PollingThread(self._loop, on_readable=self._on_readable)
             else:
                 self._in_loop.append(descriptor)
                 return
@@ -100,7 +100,7 @@ class Readers:
 class _PollingThread:
     """Polls descriptors for a loop. It never reads them, so the sockets stay with the loop's thread."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, on_readable: Callable[..., object]) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, *, on_readable: Callable[..., object]) -> None:
         self._loop = loop
         self._on_readable = on_readable
         self._descriptors: list[int] = []

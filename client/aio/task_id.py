@@ -2,15 +2,14 @@
 
 import asyncio
 import weakref
-from typing import Any
 
 from ..shared.task_ids import numbers
 from .loop import running_loop
 
-_tasks: "weakref.WeakKeyDictionary[asyncio.Task[Any], int]" = weakref.WeakKeyDictionary()
+_tasks: "weakref.WeakKeyDictionary[asyncio.Task[object], int]" = weakref.WeakKeyDictionary()
 
 
-def flow_number() -> int:
+def current_task_id() -> int:
     """Return the number of the task that runs now, which no other one has had or will have; 0 if there is none."""
     task = asyncio.current_task(running_loop())
     if task is None:

@@ -3,7 +3,6 @@
 import asyncio
 import functools
 import weakref
-from collections.abc import Callable
 from types import TracebackType
 from typing import Any, Self
 
@@ -11,16 +10,16 @@ from ...core.wire.validation import check
 from ...transport import sockets
 from ..clock import now_ms
 from ..durations import Duration, milliseconds
-from ..errors import ClientClosed, ServiceBusy, Unavailable
-from ..resources import Name
-from ..sansio.watch import READ_S, RETRY_S, Course, Told
+from ..errors import ClientClosed, LessorError, ServiceBusy, Unavailable
+from ..sansio.requests import ResultCallback
+from ..sansio.watch import READ_S, RETRY_S, WatchEvent, WatchState
 from ..shared.feed import Feed
-from ..shared.process import check_fork, finalize, leave_to_parent, start_anew_after_fork
-from .connection import Caller
+from ..shared.process import check_fork, finalize, leave_to_parent, register_fork_reset
+from .connection import AsyncConnection
 from .loop import Readers, running_loop
 
 
-class _Closed(Exception):
+class _Closed(LessorError):
     """The watch was closed while somebody waited for it."""
 
 
@@ -31,36 +30,36 @@ class Watch:
     entered or first asked. One task reads it; any task may close it.
     """
 
-    def __init__(self, caller: Caller, course: Course) -> None:
+    def __init__(self, connection: AsyncConnection, state: WatchState) -> None:
         """Made by `Client.watch`."""
-        self._caller = caller
-        self._course = course
+        self._connection = connection
+        self._state = state
         self._feed: Feed | None = None
         self._readers: Readers | None = None
         self._closed = False
         self._over: BaseException | None = None
-        self._interrupt: Callable[[Any], None] | None = None
+        self._interrupt: ResultCallback | None = None
         self._news = asyncio.Event()
         self._reading = asyncio.Lock()
         self._finalizer: weakref.finalize[..., Any] | None = None
         self._look_at = 0.0
-        start_anew_after_fork(self, Watch._start_anew)
+        register_fork_reset(self, reset=Watch._reset_after_fork)
 
     def __repr__(self) -> str:
         """Show what it watches, and where it stands."""
-        return f"<Watch {self._course} revision={self.revision}{' closed' if self._closed else ''}>"
+        return f"<Watch {self._state} revision={self.revision}{' closed' if self._closed else ''}>"
 
     @property
     def revision(self) -> int:
         """Where to continue: `client.watch(..., since=revision)` tells what happened after what this watch has told."""
-        return self._course.revision
+        return self._state.revision
 
     @property
     def closed(self) -> bool:
         """Whether it was closed."""
         return self._closed
 
-    async def next(self, timeout: Duration | None = None) -> Told | None:  # noqa: ASYNC109 - as in the other face
+    async def next(self, timeout: Duration | None = None) -> WatchEvent | None:  # noqa: ASYNC109 - as in the blocking API
         """Return the next event; None if there was none in time, or if the watch was closed.
 
         While the service does not answer, a call may take half a second even with a shorter timeout.
@@ -97,7 +96,7 @@ class Watch:
         if feed is not None and self._finalizer is not None and self._finalizer.detach():  # else it was collected
             _leave(feed)
 
-    def _start_anew(self) -> None:
+    def _reset_after_fork(self) -> None:
         """Continue in the child of a fork, from where the parent's watch was."""
         if self._feed is not None:
             leave_to_parent(self._feed)
@@ -110,7 +109,7 @@ class Watch:
         """Return the watch itself."""
         return self
 
-    async def __anext__(self) -> Told:
+    async def __anext__(self) -> WatchEvent:
         """Wait for the next event; only closing ends the watch."""
         told = await self.next()
         if told is None:
@@ -127,7 +126,7 @@ class Watch:
         async with self._reading:
             try:
                 self._open()
-                if not self._course.begun:
+                if not self._state.begun:
                     await self._read()
             except _Closed:
                 pass  # it was closed meanwhile
@@ -139,16 +138,16 @@ class Watch:
         """Close the watch."""
         await self.close()
 
-    async def _next(self, until: float | None) -> Told | None:
+    async def _next(self, until: float | None) -> WatchEvent | None:
         feed = self._open()
         loop = asyncio.get_running_loop()
         while True:
-            told = self._course.next()
+            told = self._state.next()
             if told is not None:
                 return told
             if self._closed:
                 raise self._over or _Closed
-            if self._course.due:
+            if self._state.due:
                 try:
                     await self._read(until)
                 except (Unavailable, ServiceBusy):
@@ -160,34 +159,34 @@ class Watch:
                 return None
             await self._wait_for(feed, min(self._look_at, until or self._look_at))
             if not self._closed:
-                feed.read(self._course)
+                feed.read(self._state)
             if loop.time() >= self._look_at:
-                self._course.look()
+                self._state.look()
 
     async def _read(self, until: float | None = None) -> None:
-        ask = self._course.ask()
-        check(ask.operation)
+        request = self._state.next_request()
+        check(request.operation)
 
-        def begin(done: Callable[[Any], None], deadline: int) -> None:
-            self._interrupt = done
+        def start(*, on_done: ResultCallback, deadline_ms: int) -> None:
+            self._interrupt = on_done
             if until is not None:
                 left_s = max(READ_S, until - asyncio.get_running_loop().time())
-                deadline = min(deadline, now_ms() + int(1000 * left_s))
-            self._caller.protocol.call(ask.operation, done, deadline)
+                deadline_ms = min(deadline_ms, now_ms() + int(1000 * left_s))
+            self._connection.protocol.call(request.operation, on_done=on_done, deadline_ms=deadline_ms)
 
         try:
-            self._course.take(ask.read(await self._caller.ask(begin)))
+            self._state.take(request.parse(await self._connection.request(start)))
         except _Closed:
             raise (self._over or _Closed()) from None
         finally:
             self._interrupt = None
-        self._look_at = asyncio.get_running_loop().time() + self._course.look_after()
+        self._look_at = asyncio.get_running_loop().time() + self._state.look_after()
 
     async def _wait_for(self, feed: Feed, until: float) -> None:
         """Wait for the feed. Only this method reads its descriptor."""
         if feed.readable:
             return
-        readers = self._readers = Readers(asyncio.get_running_loop(), lambda *_: self._news.set())
+        readers = self._readers = Readers(asyncio.get_running_loop(), on_readable=lambda *_: self._news.set())
         readers.add(feed.fileno())
         try:
             await self._wait(until)
@@ -207,45 +206,23 @@ class Watch:
         if self._closed:
             raise self._over or _Closed
         if self._feed is None:
-            self._feed = Feed(self._caller, self._course)
+            self._feed = Feed(self._connection, self._state)
             self._finalizer = finalize(self, functools.partial(_leave, self._feed))
         return self._feed
 
 
-class Watches:
-    """The method of a client that makes watches, which end with the client."""
+class WatchSet:
+    """The watches of a client, which are closed with it."""
 
-    namespace: str
-    _caller: Caller
+    def __init__(self) -> None:
+        self._watches: weakref.WeakSet[Watch] = weakref.WeakSet()
 
-    @functools.cached_property
-    def _watches(self) -> "weakref.WeakSet[Watch]":
-        return weakref.WeakSet()
-
-    def watch(self, name: Name | None = None, *, below: bool = False, since: int | None = None) -> Watch:
-        """Return an iterator over what happens to a name: its owners, its data, its end (`event.kind`).
-
-        Args:
-            name: or path; None: everything, in any namespace.
-            below: also what happens to names below it.
-            since: tell what happened after this revision, of an event or of `revision()`; None: from now on.
-
-        Events that the service no longer keeps are reported as `Missed`.
-
-        >>> async def example(client):
-        ...     async with client.watch("x") as watch:
-        ...         await (await client.acquire("x")).release()
-        ...         print([(await anext(watch)).kind for _ in range(2)])
-        >>> run(example)
-        ['granted', 'released']
-        """
-        watch = Watch(self._caller, Course(self.namespace, name, since, below=below))
+    def add(self, watch: Watch) -> None:
         self._watches.add(watch)
-        return watch
 
-    def _end_watches(self) -> None:
+    def close_all(self) -> None:
         for watch in list(self._watches):
-            watch._end(ClientClosed("the client was closed"))  # noqa: SLF001 - so that its reader is told why
+            watch._end(ClientClosed("the client was closed"))  # noqa: SLF001 - so that its reader gets the reason
 
 
 def _leave(feed: Feed) -> None:

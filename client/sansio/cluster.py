@@ -94,14 +94,12 @@ class Origin:
         return verdict
 
 
-# Which endpoint the leader is asked at: one of the client's own, if any of them is that node, else where it is named.
-#
-# Nodes know each other by addresses that a client outside of their network may not reach, as in containers whose ports
-# are published. A redirect names such an address; the same node may answer at an endpoint that the client was given.
+class LeaderLocator:
+    """Chooses the endpoint for the leader: a configured one that reaches it, or else the address in the redirect.
 
-
-class Targets:
-    """What a client has learnt of where each node is. It holds no clock."""
+    Nodes know each other by addresses that may be unreachable from outside their network, as with containers that
+    publish their ports. A redirect contains such an address, but the same node may respond at a configured endpoint.
+    """
 
     def __init__(self, own: Sequence[str]) -> None:
         """Start with the endpoints that the user gave."""
@@ -120,8 +118,9 @@ class Targets:
         leader: int,
         named: str,
         told_by: str,
-        broken: Callable[[str], bool],
-        silent: Callable[[str], bool] = lambda _: False,
+        *,
+        is_broken: Callable[[str], bool],
+        is_silent: Callable[[str], bool] = lambda _: False,
     ) -> str:
         """Return where to ask next, since the node at `told_by` says that `leader` leads, and names its address.
 
@@ -139,11 +138,11 @@ class Targets:
         if self._known.get(leader) in self._others:
             del self._known[leader]
         places = [self._known[leader]] if leader in self._known else []
-        places += [endpoint for endpoint in self._own if endpoint not in self._others and not broken(endpoint)]
+        places += [endpoint for endpoint in self._own if endpoint not in self._others and not is_broken(endpoint)]
         if not places:
             self._others.clear()  # if it is not there either, the own ones have their turn again
             places = [named]
-        self._sent_to = min(places, key=silent)  # the first of equals
+        self._sent_to = min(places, key=is_silent)  # the first of equals
         return self._sent_to
 
     def silent(self, endpoint: str) -> None:

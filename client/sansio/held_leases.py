@@ -8,16 +8,17 @@ Laws it keeps:
 """
 
 from collections.abc import Callable, Iterable
-from typing import Any, Final
+from typing import Final
 
 from ...core.wire import causes
-from ...core.wire.commands import Operation, Renew
+from ...core.wire.commands import Cancel, Release, Renew
 from ...core.wire.events import KINDS
 from ...core.wire.reasons import in_words
-from ...core.wire.results import HELD_LONG, OVERDUE, TAKEN_OVER, ClaimPhase, ClaimStatus, NotHeld, Renewed
+from ...core.wire.results import HELD_LONG, OVERDUE, TAKEN_OVER, Cancelled, ClaimPhase, ClaimStatus, NotHeld, Renewed
 from ..states import LeaseState, Loss
 from .records import LeaseRecord
-from .requests import Calls
+from .requests import RequestTable, ResultCallback, ResultOrError, ignore_result
+from .session import RETRYABLE, SessionManager
 
 NOT_HELD = "the service says that it is not held any more"
 
@@ -42,8 +43,6 @@ RETRY_SHARE = 20
 
 RENEWAL_STEPS = 100
 """Renewals begin at multiples of the ttl divided by this, so that many leases share packets and log entries."""
-
-Ask = Callable[[Operation, Callable[[Any], None], int | None], Any]
 
 
 def why_gone(told: ClaimStatus | NotHeld) -> tuple[Loss, str]:
@@ -70,34 +69,12 @@ def _why_gone_in_words(why: str) -> tuple[Loss, str]:
 class Leases:
     """What a client holds, by token."""
 
-    def __init__(
-        self,
-        calls: Calls,
-        ask: Ask,
-        give_up: Callable[[LeaseRecord], None],
-        luck: Callable[[], float],
-        session_timeout_ms: int,
-        session_until: Callable[[LeaseRecord], int],
-    ) -> None:
-        """Start with nothing.
-
-        Args:
-            calls: knows the time and the anchor, and when to wake.
-            ask: begins a request.
-            give_up: gives back a grant that was this client's, unless it is somebody else's by now.
-            luck: draws a number in [0, 1), to jitter renewals.
-            session_timeout_ms: stands for the ttl of a lease without one.
-            session_until: when, on the lease clock, the session of a lease ends (0: it is not this client's any more).
-        """
+    def __init__(self, requests: RequestTable, session: SessionManager, *, random: Callable[[], float]) -> None:
         self.held: dict[int, LeaseRecord] = {}
-        self.renewing = True  # until the client is closed
-        self._calls = calls
+        self._requests = requests
+        self._session = session
+        self._random = random
         self._laid_down: dict[int, LeaseRecord] = {}
-        self._ask = ask
-        self._give_up = give_up
-        self._luck = luck
-        self._session_timeout_ms = session_timeout_ms
-        self._session_until = session_until
         self._suspended_at_ms = -1
 
     def every(self) -> list[LeaseRecord]:
@@ -118,7 +95,7 @@ class Leases:
 
     def add(self, lease: LeaseRecord, max_hold_ms: int, progress_ms: int) -> None:
         """Begin to hold a lease."""
-        now_ms = self._calls.now_ms
+        now_ms = self._requests.now_ms
         lease.renewed_ms = lease.progress_at_ms = now_ms
         lease.hold_until_ms = now_ms + max_hold_ms if max_hold_ms else 0
         lease.progress_ms = progress_ms
@@ -133,14 +110,14 @@ class Leases:
         return _safe_until_ms(lease, self._granted_until_ms(lease))
 
     def _granted_until_ms(self, lease: LeaseRecord) -> int:
-        until_ms = self._calls.anchor.safe_until_ms(self.expires_at_ms(lease))
+        until_ms = self._requests.anchor.safe_until_ms(self.expires_at_ms(lease))
         return until_ms if lease.kept_until is None else lease.kept_until(until_ms)
 
     def expires_at_ms(self, lease: LeaseRecord) -> int:
         """Return when it ends on the lease clock if it is not renewed."""
         expires_at_ms = lease.expires_at_ms
         if not lease.ttl_ms:
-            expires_at_ms = max(expires_at_ms, self._session_until(lease))
+            expires_at_ms = max(expires_at_ms, self._session.expires_at_ms(lease.session))
         return min(expires_at_ms, lease.bound_ms) if lease.bound_ms else expires_at_ms
 
     def _jeopardy_from_ms(self, lease: LeaseRecord, until_ms: int) -> int:
@@ -152,7 +129,7 @@ class Leases:
             return lease.hold_until_ms
         if not lease.kept_alive and lease.ttl_ms:
             return until_ms
-        return until_ms - (lease.ttl_ms or self._session_timeout_ms) // 3
+        return until_ms - (lease.ttl_ms or self._session.timeout_ms) // 3
 
     def wake_for(self, lease: LeaseRecord) -> None:
         """Have the client wake in time for the next change of a lease."""
@@ -160,35 +137,35 @@ class Leases:
         granted_ms = self._granted_until_ms(lease)
         first_ms = _safe_until_ms(lease, granted_ms)
         if lease.laid_down:
-            self._calls.wake_by(first_ms)
+            self._requests.wake_by(first_ms)
             return
         if lease.state is LeaseState.HELD:
             first_ms = min(first_ms, self._jeopardy_from_ms(lease, granted_ms))
         if lease.renew_at_ms < first_ms and self._is_to_be_renewed(lease, granted_ms):
             first_ms = lease.renew_at_ms
-        self._calls.wake_by(first_ms)
+        self._requests.wake_by(first_ms)
 
     # --- what happens ------------------------------------------------------------------------------------------------
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Let time pass."""
         for lease in self.every():
             granted_ms = self._granted_until_ms(lease)
-            if self._calls.now_ms >= _safe_until_ms(lease, granted_ms):
+            if self._requests.now_ms >= _safe_until_ms(lease, granted_ms):
                 self._lose(lease)
             elif not lease.laid_down:
                 self._settle(lease, granted_ms)
 
     def suspended(self) -> None:
         """Take note that the machine was asleep until now: leases that are still held are renewed at once."""
-        self._suspended_at_ms = self._calls.now_ms
+        self._suspended_at_ms = self._requests.now_ms
         for lease in self.held.values():
-            lease.renew_at_ms = min(lease.renew_at_ms, self._calls.now_ms)
-        self._calls.wake_by(self._calls.now_ms)
+            lease.renew_at_ms = min(lease.renew_at_ms, self._requests.now_ms)
+        self._requests.wake_by(self._requests.now_ms)
 
     def progress(self, lease: LeaseRecord) -> None:
         """Take note that the work makes progress."""
-        lease.progress_at_ms = self._calls.now_ms
+        lease.progress_at_ms = self._requests.now_ms
         if not lease.over:
             self.wake_for(lease)
 
@@ -216,7 +193,7 @@ class Leases:
         if lease is None:
             return
         if status.pinned and not lease.kept_alive:
-            lease.renew_at_ms = self._calls.now_ms  # from now on it is renewed, and not late with it
+            lease.renew_at_ms = self._requests.now_ms  # from now on it is renewed, and not late with it
         lease.pinned = status.pinned
         self._prolong(lease, status.expires_at_ms)
         self.wake_for(lease)
@@ -226,8 +203,8 @@ class Leases:
             lease.vanished = True  # by the transaction, or before it: its answer will say
             return
         # after its deadline it is no news that the service has ended it
-        over = self._calls.now_ms >= self.safe_until_ms(lease)
-        loss, reason = self.why_over(lease, self._calls.now_ms) if over else why_gone(told)
+        over = self._requests.now_ms >= self.safe_until_ms(lease)
+        loss, reason = self.why_over(lease, self._requests.now_ms) if over else why_gone(told)
         self.end(lease, LeaseState.LOST, reason, loss)
 
     def end(self, lease: LeaseRecord, state: LeaseState, reason: str, loss: Loss | None = None) -> None:
@@ -242,10 +219,10 @@ class Leases:
 
     def let_go(self, lease: LeaseRecord, reason: str) -> None:
         """Count a lease as released, unless its deadline has passed and the loss has not been reported yet."""
-        if self._calls.now_ms < self.safe_until_ms(lease):
+        if self._requests.now_ms < self.safe_until_ms(lease):
             self.end(lease, LeaseState.RELEASED, reason)
         else:
-            loss, why = self.why_over(lease, self._calls.now_ms)
+            loss, why = self.why_over(lease, self._requests.now_ms)
             self.end(lease, LeaseState.LOST, why, loss)
 
     def lay_down(self, tokens: Iterable[int]) -> list[LeaseRecord]:
@@ -283,10 +260,10 @@ class Leases:
                     self._gone(lease, NotHeld())
                 else:
                     self.wake_for(lease)
-        self.look()
+        self.tick()
 
     def _lose(self, lease: LeaseRecord) -> None:
-        loss, reason = self.why_over(lease, self._calls.now_ms)
+        loss, reason = self.why_over(lease, self._requests.now_ms)
         self.end(lease, LeaseState.LOST, reason, loss)
         if lease.pinned and lease.ttl_ms:
             return  # the pin keeps its name for it, and it ends by itself when that is removed
@@ -296,12 +273,12 @@ class Leases:
 
     def why_over(self, lease: LeaseRecord, now_ms: int) -> tuple[Loss, str]:
         """Return why a lease was not renewed in time, whose deadline has passed at that moment."""
-        bounded = lease.bound_ms and now_ms >= self._calls.anchor.safe_until_ms(lease.bound_ms)
+        bounded = lease.bound_ms and now_ms >= self._requests.anchor.safe_until_ms(lease.bound_ms)
         if bounded or (lease.hold_until_ms and now_ms >= lease.hold_until_ms):
             return Loss.MAX_HOLD, "it was held for as long as it may be held (max_hold)"
         if self._suspended_at_ms >= lease.renewed_ms:
             return Loss.SUSPENDED, "it expired while the machine was suspended"
-        wake_ms = self._calls.wake_ms  # a user's thread looks without the lock
+        wake_ms = self._requests.wake_ms  # a user's thread looks without the lock
         if wake_ms is not None and now_ms - wake_ms >= STALL_MS:
             return Loss.EXPIRED, "it expired while this process stood still"
         if not lease.kept_alive:
@@ -312,12 +289,59 @@ class Leases:
 
     def _settle(self, lease: LeaseRecord, granted_ms: int) -> None:
         """Change whether a lease is in jeopardy."""
-        late = self._calls.now_ms >= self._jeopardy_from_ms(lease, granted_ms)
+        late = self._requests.now_ms >= self._jeopardy_from_ms(lease, granted_ms)
         _move(lease, LeaseState.JEOPARDY if late else LeaseState.HELD)
+
+    # --- release -----------------------------------------------------------------------------------------------------
+
+    def release(self, lease: LeaseRecord, *, on_done: ResultCallback, deadline_ms: int | None) -> None:
+        """Release a lease. It counts as released at once; a failed request is retried in the background."""
+        if lease.over:
+            self._release_ended(lease, on_done=on_done, deadline_ms=deadline_ms)
+            return
+
+        def done(result: ResultOrError) -> None:
+            if isinstance(result, RETRYABLE):
+                result.indefinite = True  # because of the retry
+                self._session.give_back(lease.token)
+            else:
+                self._session.confirm_release(lease.token)
+            on_done(result)
+
+        if lease.detached:
+            self._session.expect_release(lease.token)
+        self.let_go(lease, "released")
+        self._session.call(Release(lease.token), on_done=done, deadline_ms=deadline_ms)
+
+    def _release_ended(self, lease: LeaseRecord, *, on_done: ResultCallback, deadline_ms: int | None) -> None:
+        """Cancel the claim instead of releasing the token, which another client may have resumed from a ticket."""
+
+        def done(result: ResultOrError) -> None:
+            on_done(NotHeld() if isinstance(result, Cancelled) else result)
+
+        if self._session.owns(lease):
+            self._session.call(Cancel(lease.claim), on_done=done, deadline_ms=deadline_ms)
+        else:
+            on_done(NotHeld())
+
+    def _give_up(self, lease: LeaseRecord) -> None:
+        """Release a lease that was lost locally, unless another client has taken it over."""
+        if self._session.owns(lease):
+            self._session.cancel_claim(lease.claim)
+        elif lease.loss is Loss.MAX_HOLD:
+            self._session.give_back(lease.token)
+
+    def close(self, deadline_ms: int) -> None:
+        """Release all but the detached leases. Only those from an earlier session need a request of their own."""
+        for lease in self.every():
+            if not lease.detached:
+                self.let_go(lease, "the client was closed")
+                if not self._session.owns(lease):
+                    self._session.call(Release(lease.token), on_done=ignore_result, deadline_ms=deadline_ms)
 
     # --- renewal -----------------------------------------------------------------------------------------------------
 
-    def renewed(self, lease: LeaseRecord, result: Any) -> None:
+    def renewed(self, lease: LeaseRecord, result: ResultOrError) -> None:
         """Take the answer to a renewal."""
         if isinstance(result, Renewed):
             self._prolong(lease, result.expires_at_ms)
@@ -326,42 +350,42 @@ class Leases:
 
     def _prolong(self, lease: LeaseRecord, expires_at_ms: int) -> None:
         lease.expires_at_ms = max(lease.expires_at_ms, expires_at_ms)
-        lease.renewed_ms = self._calls.now_ms
-        if not lease.over and not lease.laid_down and self._calls.now_ms < self.safe_until_ms(lease):
+        lease.renewed_ms = self._requests.now_ms
+        if not lease.over and not lease.laid_down and self._requests.now_ms < self.safe_until_ms(lease):
             self._settle(lease, self._granted_until_ms(lease))
 
     def renew_what_is_due(self) -> None:
         """Begin the renewals that are due."""
         for lease in list(self.held.values()):
-            due = self._calls.now_ms >= lease.renew_at_ms
+            due = self._requests.now_ms >= lease.renew_at_ms
             if due and self._is_to_be_renewed(lease, self._granted_until_ms(lease)):
                 self._renew(lease)
 
     def _is_to_be_renewed(self, lease: LeaseRecord, granted_ms: int) -> bool:
-        if not self.renewing or not lease.kept_alive or not lease.ttl_ms or lease.renewing:
+        if self._session.closed or not lease.kept_alive or not lease.ttl_ms or lease.renewing:
             return False
-        if not _works(lease, self._calls.now_ms):
+        if not _works(lease, self._requests.now_ms):
             return False
         return not lease.hold_until_ms or granted_ms < lease.hold_until_ms
 
     def _renew(self, lease: LeaseRecord) -> None:
-        def done(result: Any) -> None:
+        def done(result: ResultOrError) -> None:
             lease.renewing = False
             self._schedule(lease)
             if not isinstance(result, Renewed):
-                soon_ms = self._calls.now_ms + max(1, lease.ttl_ms // RETRY_SHARE)
+                soon_ms = self._requests.now_ms + max(1, lease.ttl_ms // RETRY_SHARE)
                 lease.renew_at_ms = min(lease.renew_at_ms, soon_ms)
             self.renewed(lease, result)
             if not lease.over:
                 self.wake_for(lease)
 
         lease.renewing = True
-        lease.lateness_ms = self._calls.now_ms - lease.renew_at_ms
-        self._ask(Renew(lease.token, 0), done, self.safe_until_ms(lease))
+        lease.lateness_ms = self._requests.now_ms - lease.renew_at_ms
+        self._session.call(Renew(lease.token, 0), on_done=done, deadline_ms=self.safe_until_ms(lease))
 
     def _schedule(self, lease: LeaseRecord) -> None:
         # after a third of the ttl there is time for two more tries; the jitter spreads the renewals of many leases
-        due_ms = self._calls.now_ms + int(lease.ttl_ms / 3 * (0.93 + 0.07 * self._luck()))
+        due_ms = self._requests.now_ms + int(lease.ttl_ms / 3 * (0.93 + 0.07 * self._random()))
         lease.renew_at_ms = due_ms - due_ms % (lease.ttl_ms // RENEWAL_STEPS or 1)
 
 

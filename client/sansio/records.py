@@ -2,14 +2,14 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import Any, Final
+from typing import Final, TypeAlias
 
 from ...core.value import value
 from ...core.wire.commands import Claim
 from ...core.wire.resources import Mode, Resource
-from ...core.wire.results import ClaimStatus
+from ...core.wire.results import ClaimInfo, ClaimStatus, Result
 from ..states import LeaseState, Loss
-from .requests import Call
+from .requests import Call, Callback
 
 __all__ = ["Acquire", "LeaseRecord", "LeaseState", "Terms", "granted"]
 
@@ -26,6 +26,9 @@ class Terms:
     auto_renew: bool = True
     max_hold_ms: int = 0
     progress_ms: int = 0
+
+
+DEFAULT_TERMS: Final = Terms()
 
 
 @dataclass(slots=True, eq=False)
@@ -73,12 +76,18 @@ class LeaseRecord:
         return self.auto_renew or self.pinned
 
 
+AcquireResult: TypeAlias = LeaseRecord | Result
+"""The lease if it was granted, otherwise the service's response, such as `Denied`."""
+
+AcquireCallback: TypeAlias = Callback[AcquireResult]
+
+
 @dataclass(slots=True, eq=False)
 class Acquire:
-    """An acquire under way. `on_done` gets a LeaseRecord, a Denied, or an error."""
+    """An acquire in progress."""
 
     operation: Claim
-    on_done: Callable[[Any], None]
+    on_done: AcquireCallback
     deadline_ms: int | None
     terms: Terms
     claim: int = 0  # once it stands in the queue
@@ -142,3 +151,22 @@ def granted(acquire: Acquire, status: ClaimStatus, session: int) -> LeaseRecord:
     lease.resources = (replace(claim.resources[0], count=status.units),) if status.units else claim.resources
     lease.bound_ms, lease.pinned = status.hold_until_ms, status.pinned
     return lease
+
+
+def record_from_claim(info: ClaimInfo, session: int) -> LeaseRecord:
+    """Build the record of a lease that was granted to another client."""
+    return LeaseRecord(
+        namespace=info.namespace,
+        path=info.resources[0].path if info.resources else info.path,
+        resources=info.resources,
+        holder=info.holder,
+        data=info.data,
+        claim=info.claim,
+        token=info.token,
+        ttl_ms=info.ttl_ms,
+        bound_ms=info.hold_until_ms,
+        expires_at_ms=info.expires_at_ms,
+        auto_renew=True,
+        detached=info.detached,
+        session=session,
+    )

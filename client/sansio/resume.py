@@ -4,19 +4,16 @@ It asks the service what the lease is, and then to move it to this client's sess
 caller no longer waits, it sends no further request, and releases what it has taken over.
 """
 
-from collections.abc import Callable
-from typing import Any
-
 from ...core.wire.commands import Adopt, Validate
 from ...core.wire.results import ClaimPhase, ClaimStatus, NotHeld, Valid
-from ..errors import LeaseLost
+from ..errors import LeaseLost, to_error
 from ..ticket import Ticket
 from .protocol import Protocol
-from .records import LeaseRecord, Terms
-from .session import record_of
+from .records import LeaseRecord, Terms, record_from_claim
+from .requests import Callback, ResultOrError
 
 
-class Resuming:
+class LeaseResumer:
     """One lease being resumed."""
 
     def __init__(
@@ -24,12 +21,12 @@ class Resuming:
         protocol: Protocol,
         ticket: Ticket,
         terms: Terms,
-        on_done: Callable[[Any], None],
-        deadline_ms: int,
         *,
+        on_done: Callback[LeaseRecord],
+        deadline_ms: int,
         adopt: bool = True,
     ) -> None:
-        """Begin; `on_done` gets a LeaseRecord, or an error. Without `adopt` the lease stays with whoever has it."""
+        """Send the first request. With `adopt=False`, the lease stays in its current session."""
         self._protocol = protocol
         self._ticket = ticket
         self._terms = terms
@@ -38,15 +35,15 @@ class Resuming:
         self._adopt = adopt
         self._abandoned = False
         self._lease: LeaseRecord | None = None
-        protocol.call(Validate(ticket.token), self._validated, deadline_ms).foreign_token = True
+        protocol.call(Validate(ticket.token), on_done=self._validated, deadline_ms=deadline_ms).foreign_token = True
 
     def abandon(self) -> None:
         """The caller no longer waits for the result."""
         self._abandoned = True
         if self._lease is not None and self._adopt:
-            self._protocol.release(self._lease, _ignore, None)
+            self._protocol.release(self._lease)
 
-    def _validated(self, result: Any) -> None:
+    def _validated(self, result: ResultOrError) -> None:
         if self._abandoned:
             return
         if not isinstance(result, Valid):
@@ -55,17 +52,17 @@ class Resuming:
             self._info = result.claim
             self._take_over()
         else:
-            self._hold(record_of(result.claim, 0))
+            self._hold(record_from_claim(result.claim, 0))
 
     def _take_over(self) -> None:
-        call = self._protocol.call(Adopt(self._ticket.token), self._adopted, self._deadline_ms)
+        call = self._protocol.call(Adopt(self._ticket.token), on_done=self._adopted, deadline_ms=self._deadline_ms)
         call.foreign_token = True
 
-    def _adopted(self, result: Any) -> None:
+    def _adopted(self, result: ResultOrError) -> None:
         if not isinstance(result, ClaimStatus) or result.phase != ClaimPhase.HELD:
             self._over(result)
             return
-        lease = record_of(self._info, self._protocol.session_number)
+        lease = record_from_claim(self._info, self._protocol.session_number)
         lease.expires_at_ms, lease.pinned = result.expires_at_ms, result.pinned
         protocol = self._protocol
         late = protocol.now_ms >= protocol.safe_until_ms(lease)
@@ -83,12 +80,8 @@ class Resuming:
         else:
             self._on_done(lease)
 
-    def _over(self, result: Any) -> None:
+    def _over(self, result: ResultOrError) -> None:
         if isinstance(result, NotHeld | ClaimStatus):
             ticket = self._ticket
             result = LeaseLost(f"{ticket.name!r} is not held any more: its ticket is of token {ticket.token}")
-        self._on_done(result)
-
-
-def _ignore(_: Any) -> None:
-    """Ignore a result that nobody waits for."""
+        self._on_done(to_error(result))

@@ -1,36 +1,64 @@
-"""The pings of one client's session, without any I/O. They also ask about its claims, since a push may be lost.
+"""The session state machine: opens or attaches a session on demand, and restarts requests when it is lost.
 
-Laws it keeps:
-- every ping asks about waiting claims. On a new connection or with a new leader, all of them are asked about at once;
-- if the user pings by hand, none is sent by itself, except while a claim waits;
-- every `LOOK_PINGS`-th ping, and one on a new connection or to a new leader, also asks about leases that are held. So a
-  client learns of a broken or taken over lease even if the push was lost.
+A request that needs a session is blocked until one is open. Request numbers are never reused across sessions, so a late
+response from an old session matches nothing.
 """
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from typing import Final
 
 from ...core import limits
 from ...core.value import value
-from ...core.wire.causes import TAKEN_OVER
-from ...core.wire.commands import AttachSession, ListClaims, Operation, Ping, Validate
-from ...core.wire.results import ClaimInfo, ClaimPage, ClaimPhase, ClaimStatus, Pong, SessionOpened, Valid
-from ..errors import BadRequest
+from ...core.wire import commands
+from ...core.wire.commands import (
+    SESSIONLESS,
+    Adopt,
+    AttachSession,
+    Cancel,
+    Claim,
+    CloseSession,
+    ListClaims,
+    OpenSession,
+    Operation,
+    Ping,
+    Release,
+    Renew,
+    Validate,
+)
+from ...core.wire.results import Cancelled, ClaimInfo, ClaimPage, ClaimPhase, NotHeld, SessionClosed, SessionOpened
+from ..errors import BadRequest, ClientClosed, LessorError, ServiceBusy, Unavailable, to_error
 from ..ticket import pack, unpack
-from .held_leases import Leases
-from .records import Acquire, LeaseRecord
-from .requests import Call, Calls
+from .records import LeaseRecord, record_from_claim
+from .requests import Call, Callback, RequestTable, ResultCallback, ResultOrError, ignore_result
 
-# Hands a session or lease to another client.
+SESSION_VERSION: Final = 129
+"""Distinguishes session tickets from lease tickets."""
 
-SESSION_VERSION = 129
-"""Distinguishes the tickets of sessions from those of leases."""
+CLOSED: Final = "the client was closed while it waited"
+
+RETRYABLE: Final = (ServiceBusy, Unavailable)
+
+_ALWAYS_RESENT: Final = (OpenSession, AttachSession, Claim, *commands.QUERIES)
+"""Requests that are resent to a replacement cluster whether or not the old one executed them."""
+
+_ADDRESSED_BY_NAME: Final = (
+    commands.CreateSemaphore,
+    commands.UpdateSemaphore,
+    commands.ResizeSemaphore,
+    commands.DeleteSemaphore,
+    commands.Pin,
+    commands.Unpin,
+    commands.CreateNamespace,
+    commands.AlterNamespace,
+    commands.DropNamespace,
+)
+"""Requests that mean the same in any cluster, unlike those that refer to a session, a claim or a token."""
 
 
 @value
 class SessionTicket:
-    """What another client needs to take over a session. The key is a secret."""
+    """The credentials that another client needs to take over a session. The key is a secret."""
 
     session: int
     key: bytes
@@ -39,23 +67,15 @@ class SessionTicket:
     timeout_ms: int
 
     def __str__(self) -> str:
-        """Return the ticket as text that may stand in an environment variable or a file."""
+        """Encode the ticket as text that is safe for an environment variable or a file."""
         return pack(SESSION_VERSION, [self.session, self.key, self.attach, self.namespace, self.timeout_ms])
 
 
-@dataclass(slots=True)
-class Recovery:
-    """The leases of a session that was taken over, as they were returned to one call of `recover`."""
-
-    leases: list[LeaseRecord] = field(default_factory=list)
-    abandoned: bool = False
-
-
-def read_session(text: Any) -> SessionTicket:
-    """Return what stands in a ticket of a session.
+def read_session(text: str) -> SessionTicket:
+    """Decode a session ticket.
 
     Raises:
-        BadRequest: it is none, or was damaged on its way.
+        BadRequest: the text is not a session ticket, or is corrupt.
     """
     ticket = SessionTicket(*unpack(SESSION_VERSION, text, (int, bytes, int, str, int), "client.session_ticket()"))
     if not (ticket.session > 0 and 0 <= ticket.attach < limits.ATTACHES_MAX):
@@ -63,230 +83,361 @@ def read_session(text: Any) -> SessionTicket:
     return ticket
 
 
-def record_of(info: ClaimInfo, session: int) -> LeaseRecord:
-    """Return the record of a lease that somebody else was granted."""
-    return LeaseRecord(
-        namespace=info.namespace,
-        path=info.resources[0].path if info.resources else info.path,
-        resources=info.resources,
-        holder=info.holder,
-        data=info.data,
-        claim=info.claim,
-        token=info.token,
-        ttl_ms=info.ttl_ms,
-        bound_ms=info.hold_until_ms,
-        expires_at_ms=info.expires_at_ms,
-        auto_renew=True,
-        detached=info.detached,
-        session=session,
-    )
-
-
-@value
-class Heritage:
-    """A session that was attached, and the claims that it had then."""
-
-    opened: SessionOpened
-    claims: tuple[ClaimInfo, ...]
-
-
-class Attaching:
-    """Takes over a session, and reads what it holds before sending other requests in it.
-
-    Once it is attached, requests of its former owner have no effect any more. So the answer, with the listing that
-    follows it, is complete.
-    """
-
-    def __init__(
-        self, calls: Calls, ticket: SessionTicket, key: bytes, description: str, on_done: Callable[[Any], None]
-    ) -> None:
-        """Begin; `on_done` gets a Heritage, or an error.
-
-        Args:
-            calls: send what is asked.
-            ticket: of the session.
-            key: the new one, so that a second client with the same ticket is refused.
-            description: of the session, for operators.
-            on_done: is told of the outcome.
-        """
-        self.ticket = ticket
-        self.call: Call
-        self._calls = calls
-        self._key = key
-        self._on_done = on_done
-        self._found: list[ClaimInfo] = []
-        self._ask(
-            AttachSession(ticket.session, ticket.key, ticket.attach + 1, ticket.timeout_ms, description, key),
-            self._attached,
-        )
-
-    def _ask(self, operation: Operation, then: Callable[[Any], None]) -> None:
-        self.call = Call(operation, then, None)
-        self._calls.begin(self.call)
-
-    def _attached(self, result: Any) -> None:
-        if not isinstance(result, SessionOpened):
-            self._on_done(result)
-            return
-        old = self.ticket
-        self.ticket = SessionTicket(old.session, self._key, result.attach, old.namespace, old.timeout_ms)
-        self._opened = result
-        self._found += result.claims
-        self._go_on(result.upto)
-
-    def _go_on(self, upto: int) -> None:
-        """Ask for what did not fit on the page; the numbers of a session's claims are in no order of namespaces."""
-        if upto:
-            self._ask(ListClaims("", upto, limits.LIST_PAGE_MAX), self._listed)
-        else:
-            self._on_done(Heritage(self._opened, tuple(self._found)))
-
-    def _listed(self, result: Any) -> None:
-        if not isinstance(result, ClaimPage):
-            self._on_done(result)
-            return
-        self._found += [info for info in result.claims if info.session == self.ticket.session]
-        self._go_on(result.upto)
-
-
-def parted(heritage: Heritage) -> tuple[list[LeaseRecord], list[int]]:
-    """Return the leases of a session that was attached, and the claims of it that still wait."""
-    session = heritage.opened.session
-    held = [record_of(info, session) for info in heritage.claims if info.phase == ClaimPhase.HELD]
-    return held, [info.claim for info in heritage.claims if info.phase == ClaimPhase.WAITING]
-
-
-T = TypeVar("T")
-
-LOOK_PINGS = 10
-"""A ping without questions is batched with those of others, and costs almost nothing; one with questions is not."""
-
-
 @dataclass(slots=True)
 class Session:
-    """The session of a client. `expires_at_ms` is on the lease clock."""
+    """An open session. `expires_at_ms` is on the lease clock."""
 
     number: int
     expires_at_ms: int
     ticket: SessionTicket
 
 
-class Pings:
-    """When the next ping is due, and what it asks."""
+class SessionManager:
+    """Routes requests through the current session. It knows nothing about the leases that the session holds."""
 
     def __init__(
         self,
-        calls: Calls,
-        timeout_ms: int,
-        waiting: dict[int, Acquire],
-        leases: Leases,
-        on_pong: Callable[[Pong], None],
+        requests: RequestTable,
         *,
-        auto: bool = True,
+        namespace: str,
+        timeout_ms: int,
+        description: str,
+        ticket: SessionTicket | None,
+        generate_key: Callable[[], bytes],
+        on_opened: Callable[[], None],
+        on_attached: Callable[[list[LeaseRecord]], None],
     ) -> None:
-        """Start without a session.
+        self.current: Session | None = None
+        self.closed = False
+        self.failure = ""  # why the client was closed, if not by its user
+        self.timeout_ms = timeout_ms
+        self._requests = requests
+        self._namespace = namespace
+        self._description = description
+        self._ticket = ticket
+        self._generate_key = generate_key
+        self._on_opened = on_opened
+        self._on_attached = on_attached
+        self._blocked: list[Call] = []
+        self._open_call: Call | None = None
+        self._close_call: Call | None = None
+        self._attacher: SessionAttacher | None = None
+        self._unconfirmed_releases: set[int] = set()  # tokens of detached leases
 
-        Args:
-            calls: knows the time and the session.
-            timeout_ms: of the session.
-            waiting: what waits in a queue, by claim.
-            leases: what is held.
-            on_pong: is told of each answer.
-            auto: whether to ping without being asked to.
+    def owns(self, lease: LeaseRecord) -> bool:
+        return self.current is not None and lease.session == self.current.number
+
+    def expires_at_ms(self, number: int) -> int:
+        """Return when a session expires on the lease clock; 0 if it is not the current one."""
+        session = self.current  # user threads call this without a lock, and the session may end at any time
+        return session.expires_at_ms if session is not None and session.number == number else 0
+
+    # --- requests ----------------------------------------------------------------------------------------------------
+
+    def call(self, operation: Operation, *, on_done: ResultCallback, deadline_ms: int | None = None) -> Call:
+        """Start a request. `on_done` is called exactly once."""
+        call = Call(operation, on_done=on_done, deadline_ms=deadline_ms)
+        self._requests.wake_by(deadline_ms)
+        if self.closed:
+            on_done(ClientClosed("the client is closed" + (self.failure and f": {self.failure}")))
+        else:
+            self._submit(call)
+        return call
+
+    def _submit(self, call: Call) -> None:
+        if self.current is None and not isinstance(call.operation, SESSIONLESS):
+            self._blocked.append(call)
+            self._open()
+        else:
+            self._requests.begin(call)
+
+    def give_back(self, token: int) -> None:
+        """Release an unwanted grant in the background, retrying while the service is busy or unavailable."""
+
+        def done(result: ResultOrError) -> None:
+            if isinstance(result, RETRYABLE):
+                self._retry_later(Release(token), on_done=done)
+            else:
+                self.confirm_release(token)
+
+        self.call(Release(token), on_done=done)
+
+    def cancel_claim(self, claim: int, *, on_done: ResultCallback = ignore_result) -> None:
+        """Withdraw a claim, retrying while the service is busy or unavailable."""
+
+        def done(result: ResultOrError) -> None:
+            if isinstance(result, RETRYABLE):
+                self._retry_later(Cancel(claim), on_done=done)
+            else:
+                on_done(result)
+
+        self._submit(Call(Cancel(claim), on_done=done))
+
+    def _retry_later(self, operation: Operation, *, on_done: ResultCallback) -> None:
+        if self.current is None:
+            self.call(operation, on_done=on_done)  # blocked until a session is open
+        elif not self.closed:
+            self._requests.begin_later(Call(operation, on_done=on_done))
+
+    def forget(self, call: Call) -> bool:
+        """Drop a request without calling its callback. Return False if it had already finished."""
+        if call in self._blocked:
+            self._blocked.remove(call)
+            return True
+        return self._requests.forget(call)
+
+    def delay_reason(self, call: Call) -> str:
+        """Explain why a request has no response; for a blocked request, why the session has not opened."""
+        return self._open_call.why if self._open_call is not None and not call.number else call.why
+
+    def fail_overdue_calls(self) -> None:
+        now_ms = self._requests.now_ms
+        for call in [*self._requests.under_way(), *self._blocked]:
+            if call.deadline_ms is not None and now_ms >= call.deadline_ms and self.forget(call):
+                call.on_done(Unavailable(self.delay_reason(call), indefinite=call.indefinite))
+
+    def fail_blocked_calls_on_conflict(self) -> None:
+        """Fail the blocked requests that cannot be sent while the endpoints belong to different clusters."""
+        if self._blocked and (conflict := self._requests.probes.conflict()):
+            for call in [call for call in self._blocked if call.needs_one_cluster]:
+                if self.forget(call):
+                    call.on_done(Unavailable(conflict, indefinite=call.indefinite))
+
+    def fail_calls(self, error: LessorError | None = None) -> None:
+        """Fail every pending request, by default with ClientClosed."""
+        for call in self._take_calls():
+            call.on_done(error or ClientClosed(CLOSED, indefinite=call.indefinite))
+
+    def _take_calls(self) -> list[Call]:
+        calls, self._blocked = [*self._requests.forget_all(), *self._blocked], []
+        return calls
+
+    def schedule_wake(self) -> None:
+        for call in self._blocked:
+            self._requests.wake_by(call.deadline_ms)
+
+    # --- opening -----------------------------------------------------------------------------------------------------
+
+    def _open(self) -> None:
+        if self._open_call is not None or self._attacher is not None:
+            return
+        key = self._generate_key()
+        if self._ticket is not None:
+            self._attacher = SessionAttacher(
+                self._requests, self._ticket, key, self._description, on_done=self._finish_attach
+            )
+            return
+        operation = OpenSession(key, self.timeout_ms, self._description, self._namespace)
+        self._open_call = Call(operation, on_done=lambda result: self._finish_open(result, key))
+        self._requests.begin(self._open_call)
+
+    def _finish_attach(self, result: "AttachResult | LessorError") -> None:
+        assert self._attacher is not None
+        self._ticket, self._attacher = self._attacher.ticket, None
+        if isinstance(result, LessorError):
+            self._finish_open(result, self._ticket.key)
+            return
+        leases, waiting = result.split_claims()
+        # If the client was closed meanwhile, the leases end with the session and must not count as held (P3).
+        self._on_attached([] if self.closed else leases)
+        for claim in waiting:
+            self._blocked.insert(0, Call(Cancel(claim), on_done=ignore_result))  # its waiter was the previous owner
+        self._finish_open(result.opened, self._ticket.key)
+        self._ticket = None
+
+    def _finish_open(self, result: ResultOrError, key: bytes) -> None:
+        self._open_call = None
+        blocked, self._blocked = self._blocked, []
+        if not isinstance(result, SessionOpened):
+            for call in blocked:
+                call.on_done(Unavailable(str(result), indefinite=True) if call.doubtful else result)
+            return
+        ticket = SessionTicket(result.session, key, result.attach, self._namespace, self.timeout_ms)
+        self.current = Session(result.session, result.expires_at_ms, ticket)
+        self._requests.enter(result.session, result.attach, key)
+        self._on_opened()
+        for call in blocked:
+            self._requests.begin(call)
+
+    # --- closing -----------------------------------------------------------------------------------------------------
+
+    def close(self, *, on_done: ResultCallback, deadline_ms: int) -> None:
+        """Reject new requests, and close the session as soon as no detached claim could outlive it."""
+
+        def done(result: ResultOrError) -> None:
+            self.fail_calls()
+            on_done(result)
+
+        self.closed = True
+        call = Call(CloseSession(), on_done=done, deadline_ms=deadline_ms)
+        self._requests.wake_by(deadline_ms)
+        may_exist = self.current is not None or (self._open_call is not None and self._open_call.indefinite)
+        if not may_exist and not any(isinstance(other.operation, Release) for other in self._blocked):
+            done(SessionClosed(0))
+        elif self._must_defer_close():
+            self._close_call = call
+            self._blocked.append(call)
+        else:
+            self._submit(call)
+
+    def expect_release(self, token: int) -> None:
+        """Defer closing until the release of this detached lease is confirmed."""
+        self._unconfirmed_releases.add(token)
+
+    def confirm_release(self, token: int) -> None:
+        if token in self._unconfirmed_releases:
+            self._unconfirmed_releases.remove(token)
+            self.resume_close()
+
+    def resume_close(self) -> None:
+        """Send a deferred close request if nothing holds it back any more."""
+        if self._close_call is not None and not self._must_defer_close() and self.forget(self._close_call):
+            self._submit(self._close_call)
+
+    def _must_defer_close(self) -> bool:
+        claims = (call.operation for call in self._requests.under_way() if isinstance(call.operation, Claim))
+        return bool(self._unconfirmed_releases) or any(claim.detached for claim in claims)
+
+    # --- expiry ------------------------------------------------------------------------------------------------------
+
+    def expire(self) -> list[Call]:
+        """Drop the session, which the service has ended, and return the requests that were pending in it."""
+        self.current, self._requests.session = None, 0
+        return [call for call in self._requests.under_way() if not isinstance(call.operation, SESSIONLESS)]
+
+    def restart_after_expiry(self, calls: list[Call]) -> None:
+        """Complete each request of an expired session, or block it until the next session is open.
+
+        Expiry does not reveal whether a request took effect: an earlier copy may have arrived in time.
         """
-        self.at_ms = 0
-        self.call: Call | None = None
-        self._calls = calls
-        self._timeout_ms = timeout_ms
-        self._waiting = waiting
-        self._leases = leases
-        self._on_pong = on_pong
-        self._auto = auto
-        self._count = 0
-        self._turns = [0, 0]
-        self._look = False
-        self._doubted: dict[int, None] = {}  # waiting claims whose grant may have been announced in vain
+        for call in _close_last(calls):
+            self._requests.forget(call)
+            match call.operation:
+                case Ping():
+                    call.on_done(Unavailable("the session ended", indefinite=False))
+                case Cancel():
+                    call.on_done(Cancelled(ClaimPhase.GONE))
+                case CloseSession():
+                    call.on_done(SessionClosed(0))
+                case operation if call.indefinite and not isinstance(operation, Claim | Renew | Release | Adopt):
+                    # A retry could apply it twice: the service's cached responses ended with the session.
+                    call.on_done(Unavailable("the session ended before an answer came", indefinite=True))
+                case _:
+                    call.doubtful = call.indefinite
+                    call.start_over()
+                    self._blocked.append(call)
 
-    def session_begins(self) -> None:
-        """Begin to count."""
-        self.at_ms = self._calls.now_ms + self._timeout_ms // 3
-        self._calls.wake_by(self.at_ms)
+    def reopen(self, *, has_leases: bool) -> None:
+        """Open a new session if a request or a surviving lease needs one."""
+        if not self.closed and (self._blocked or has_leases):
+            self._open()
 
-    def ask_soon(self) -> None:
-        """Ask about the claims on a new connection, since pushes may have been lost with the old one."""
-        self._look = True
-        self._doubted = dict.fromkeys(self._waiting)
-        self._hurry()
+    # --- cluster replacement -----------------------------------------------------------------------------------------
 
-    def doubt(self, claim: int) -> None:
-        """Ask about a waiting claim soon, since its state may be outdated."""
-        self._doubted[claim] = None
-        self._hurry()
+    def reset(self) -> list[Call]:
+        """Drop the session, because a different cluster is responding, and return all pending requests."""
+        self.current, self._requests.session = None, 0
+        calls = self._take_calls()
+        if self._attacher is not None:
+            calls.remove(self._attacher.call)
+            self._attacher = None
+        return calls
 
-    def _hurry(self) -> None:
-        """Ping now if there is something to ask. A ping in flight was composed too early: another one follows it."""
-        if self.call is None and (self._doubted or (self._look and self._held())):
-            self.at_ms = self._calls.now_ms
-            self._calls.wake_by(self.at_ms)
+    def restart_after_reset(self, calls: list[Call], reason: str) -> None:
+        """Resend the requests that are meaningful in the new cluster, and complete the others."""
+        for call in _close_last(calls):
+            if self.closed or not _can_resend(call):
+                call.on_done(_result_after_reset(call, reason))
+                continue
+            if isinstance(call.operation, Claim):
+                call.doubtful = call.indefinite
+            call.start_over()
+            self._submit(call)
 
-    def send_if_due(self) -> None:
-        """Send a ping, if it is time."""
-        if self.call is not None or self._calls.now_ms < self.at_ms:
+
+def _close_last(calls: list[Call]) -> list[Call]:
+    """Move the close request to the end, since its completion fails every other request."""
+    return sorted(calls, key=lambda call: isinstance(call.operation, CloseSession))
+
+
+def _can_resend(call: Call) -> bool:
+    operation = call.operation
+    if isinstance(operation, Validate):
+        return False
+    return isinstance(operation, _ALWAYS_RESENT) or (isinstance(operation, _ADDRESSED_BY_NAME) and not call.indefinite)
+
+
+def _result_after_reset(call: Call, reason: str) -> ResultOrError:
+    match call.operation:
+        # A foreign token, such as one from a ticket, may belong to the new cluster and may still be held.
+        case Release() | Renew() | Adopt() | Validate() if not call.foreign_token:
+            return NotHeld()
+        case Cancel():
+            return Cancelled(ClaimPhase.GONE)
+        case CloseSession():
+            return SessionClosed(0)
+        case _:
+            return Unavailable(reason, indefinite=call.indefinite)
+
+
+@value
+class AttachResult:
+    """An attached session, and the claims that it had at that moment."""
+
+    opened: SessionOpened
+    claims: tuple[ClaimInfo, ...]
+
+    def split_claims(self) -> tuple[list[LeaseRecord], list[int]]:
+        """Return the held leases, and the numbers of the waiting claims."""
+        held = [record_from_claim(info, self.opened.session) for info in self.claims if info.phase == ClaimPhase.HELD]
+        return held, [info.claim for info in self.claims if info.phase == ClaimPhase.WAITING]
+
+
+class SessionAttacher:
+    """Takes over a session, and lists its claims before any other request is sent in it.
+
+    Once the session is attached, requests from its previous owner have no effect, so the listing is complete. The
+    session gets a new key, which makes the service refuse a second client with the same ticket.
+    """
+
+    def __init__(
+        self,
+        requests: RequestTable,
+        ticket: SessionTicket,
+        key: bytes,
+        description: str,
+        *,
+        on_done: Callback[AttachResult],
+    ) -> None:
+        self.ticket = ticket
+        self._requests = requests
+        self._key = key
+        self._on_done = on_done
+        self._claims: list[ClaimInfo] = []
+        operation = AttachSession(ticket.session, ticket.key, ticket.attach + 1, ticket.timeout_ms, description, key)
+        self.call = Call(operation, on_done=self._on_attached)
+        requests.begin(self.call)
+
+    def _on_attached(self, result: ResultOrError) -> None:
+        if not isinstance(result, SessionOpened):
+            self._on_done(to_error(result))
             return
-        doubted, self._doubted = [claim for claim in self._doubted if claim in self._waiting], {}
-        if not self._auto and not self._waiting:
-            self.session_begins()  # look again later
+        self.ticket = replace(self.ticket, key=self._key, attach=result.attach)
+        self._opened = result
+        self._claims += result.claims
+        self._continue_after(result.upto)
+
+    def _on_page(self, result: ResultOrError) -> None:
+        if not isinstance(result, ClaimPage):
+            self._on_done(to_error(result))
             return
-        self._count += 1
-        held: list[LeaseRecord] = []
-        if self._count % LOOK_PINGS == 0 and self._calls.origin.cluster:
-            self._calls.origin.tell_again(self._calls.target)  # a node remembers only so many clients
-        if self._look or self._count % LOOK_PINGS == 0:
-            held = self._in_turn(1, self._held(), limits.CLAIMS_PER_PING_MAX // 2)
-            self._look = False
-            self._look_at_outlived()
-        # a session with more waiting claims than fit into a ping asks about them in turns
-        room = limits.CLAIMS_PER_PING_MAX - len(held)
-        waiting = doubted[:room] or self._in_turn(0, list(self._waiting), room)
-        self._doubted = dict.fromkeys(doubted[room:])
+        self._claims += [info for info in result.claims if info.session == self.ticket.session]
+        self._continue_after(result.upto)
 
-        def done(result: Any) -> None:
-            self.call = None
-            self.session_begins()
-            if isinstance(result, Pong):
-                self.take(result, held)
-                self._hurry()
-
-        self.call = Call(Ping((*waiting, *[lease.claim for lease in held])), done, None)
-        self._calls.begin(self.call)
-
-    def held_to_ask_about(self) -> list[LeaseRecord]:
-        """Return the leases that a ping by hand asks about: none if others do."""
-        by_hand = not self._auto and self._calls.session
-        return self._in_turn(1, self._held(), limits.CLAIMS_PER_PING_MAX // 2) if by_hand else []
-
-    def take(self, pong: Pong, held: list[LeaseRecord]) -> None:
-        """Take the answer to a ping that asked about these leases."""
-        self._on_pong(pong)
-        self._leases.claims_told(held, pong.claims)
-
-    def _held(self) -> list[LeaseRecord]:
-        return [lease for lease in self._leases.every() if lease.session == self._calls.session]
-
-    def _look_at_outlived(self) -> None:
-        """Ask about leases that have outlived their session, since the service sends no push about them."""
-        outlived = [lease for lease in self._leases.every() if lease.session not in (0, self._calls.session)]
-        for lease in outlived[: limits.CLAIMS_PER_PING_MAX // 2]:
-            self._calls.begin(Call(Validate(lease.token), self._looked, None))
-
-    def _looked(self, result: Any) -> None:
-        if isinstance(result, Valid) and result.claim.session not in (0, self._calls.session):
-            info = result.claim
-            gone = ClaimStatus(info.claim, ClaimPhase.GONE, info.token, 0, 0, cause=TAKEN_OVER, by=info.session)
-            self._leases.gone(gone)
-
-    def _in_turn(self, which: int, items: Sequence[T], most: int) -> list[T]:
-        start = self._turns[which] % len(items) if items else 0
-        asked = [*items, *items][start : start + min(len(items), most)]
-        self._turns[which] += len(asked)
-        return asked
+    def _continue_after(self, claim: int) -> None:
+        """Fetch the next page, if any. It covers all namespaces, since a session's claims may be in any of them."""
+        if claim:
+            self.call = Call(ListClaims("", claim, limits.LIST_PAGE_MAX), on_done=self._on_page)
+            self._requests.begin(self.call)
+        else:
+            self._on_done(AttachResult(self._opened, tuple(self._claims)))

@@ -13,7 +13,7 @@ from ...core.value import value
 from ...core.wire.events import Event
 from ...core.wire.validation import check, check_flag
 from .. import operations
-from ..operations import Ask, Events
+from ..operations import Events, PreparedRequest
 from ..plain import plain
 from ..resources import Name, path_of
 
@@ -31,8 +31,8 @@ class Missed:
         return self.last - self.first + 1
 
 
-Told = Event | Missed
-"""What a watch tells."""
+WatchEvent = Event | Missed
+"""An item that a watch yields."""
 
 LOOK_AGAIN_S: Final = 5.0
 """How often the service is asked while the feed is silent: the feed port of the only living node may not be
@@ -50,7 +50,7 @@ READ_S: Final = 0.5
 would never return an event."""
 
 
-class Course:
+class WatchState:
     """The state of a watch. Everything that happened up to `revision` was returned to the user."""
 
     def __init__(self, namespace: str, name: Name | None, since: int | None, *, below: bool) -> None:
@@ -62,12 +62,12 @@ class Course:
         self.below = below or name is None
         self._name = name
         self._read = since  # up to where it was read; None before it is known what now is
-        self._untold: deque[Told] = deque()
+        self._untold: deque[WatchEvent] = deque()
         self._hinted = 0
         self._catching_up = True
         self._look_after = LOOK_FIRST_S
         self.revision = since or 0
-        check(self._ask_since(0 if since is None else since).operation)  # refused before anything is begun
+        check(self._request_since(0 if since is None else since).operation)  # refused before anything is begun
 
     def __str__(self) -> str:
         """Say what is watched."""
@@ -84,11 +84,10 @@ class Course:
         """Whether it is known from where on it tells."""
         return self._read is not None
 
-    def ask(self) -> Ask[Events]:
-        """Return what is to be asked."""
-        return operations.latest_revision() if self._read is None else self._ask_since(self._read)
+    def next_request(self) -> PreparedRequest[Events]:
+        return operations.latest_revision() if self._read is None else self._request_since(self._read)
 
-    def _ask_since(self, revision: int) -> Ask[Events]:
+    def _request_since(self, revision: int) -> PreparedRequest[Events]:
         return operations.events_since(self.namespace, self._name, revision, below=self.below)
 
     def take(self, page: Events) -> None:
@@ -123,7 +122,7 @@ class Course:
         self._look_after = min(2 * after, LOOK_AGAIN_S)
         return after
 
-    def next(self) -> Told | None:
+    def next(self) -> WatchEvent | None:
         """Return what to report next; None if there is nothing."""
         if not self._untold:
             self.revision = self.revision if self._read is None else self._read

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 
 log = logging.getLogger("lessor.client.shared.notify")
 
-Calls = Iterable[Callable[[], object]]
+Callbacks = Iterable[Callable[[], object]]
 """Callbacks with their arguments. The next one is taken only when the last one has finished."""
 
 
@@ -19,9 +19,9 @@ def call(callback: Callable[[], object]) -> object:
         return None
 
 
-def run_calls(calls: Calls) -> None:
+def run_callbacks(callbacks: Callbacks) -> None:
     """Run callbacks where there is no event loop."""
-    for callback in calls:
+    for callback in callbacks:
         result = call(callback)
         if inspect.iscoroutine(result):  # a lambda or a wrapper has hidden it from `check_callback`
             result.close()

@@ -2,7 +2,7 @@
 
 import os
 from pathlib import Path
-from typing import Any, Final
+from typing import Final, TypeAlias
 
 from ...transport.security.keys import Credentials, read_client
 from ..errors import BadRequest
@@ -11,8 +11,10 @@ from ..plain import plain
 KEY: Final = "LESSOR_KEY"
 """The environment variable that names the file with the client's private key."""
 
+KeyFile: TypeAlias = str | os.PathLike[str] | None
 
-def credentials_of(key: Any = None) -> Credentials | None:
+
+def credentials_of(key: KeyFile = None) -> Credentials | None:
     """Return what a client proves itself with, None if it has no key.
 
     Args:
@@ -21,7 +23,7 @@ def credentials_of(key: Any = None) -> Credentials | None:
     Raises:
         BadRequest: the file cannot be used; the message says why.
     """
-    given = os.environ.get(KEY, "") if key is None else key
+    given: object = os.environ.get(KEY, "") if key is None else key
     path = os.fspath(given) if isinstance(given, os.PathLike) else plain(given)
     if not isinstance(path, str) or "\0" in path:  # without its text, which may be the key itself
         raise BadRequest("a key is the path of its private file, as `lessor keys new` writes it")

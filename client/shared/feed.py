@@ -8,8 +8,8 @@ from ...transport import native, sockets
 from ...transport.feed import FeedSubscriber
 from ...transport.security.keys import Credentials
 from ..sansio.protocol import Protocol
-from ..sansio.watch import Course
-from .connection import BaseCaller
+from ..sansio.watch import WatchState
+from .connection import BaseConnection
 from .process import replace_after_fork
 
 
@@ -36,9 +36,9 @@ replace_after_fork(_replace_lock)
 class Feed:
     """A subscription at every node, to be read by one thread."""
 
-    def __init__(self, caller: BaseCaller, course: Course) -> None:
-        """Subscribe to what the course is about."""
-        self._protocol = caller.protocol  # which a fork replaces: the child shares nothing with its parent
+    def __init__(self, connection: BaseConnection, state: WatchState) -> None:
+        """Subscribe to the watched namespace and path."""
+        self._protocol = connection.protocol  # which a fork replaces: the child shares nothing with its parent
         endpoints = self._protocol.endpoints
         feeds = [of_role(endpoint, Role.FEED) for endpoint in endpoints]
         with _lock:
@@ -47,7 +47,7 @@ class Feed:
                 shared = _shared[self._protocol] = _Shared(self._protocol.credentials)
             shared.users += 1
         self._from: _Shared | None = shared
-        self._subscriber = FeedSubscriber(shared.context, *feeds, namespace=course.namespace, path=course.path)
+        self._subscriber = FeedSubscriber(shared.context, *feeds, namespace=state.namespace, path=state.path)
 
     def fileno(self) -> int:
         """Return the descriptor that tells of changes."""
@@ -58,13 +58,12 @@ class Feed:
         """Whether something has arrived; the descriptor need not tell of it again."""
         return self._subscriber.readable
 
-    def read(self, course: Course) -> bool:
-        """Pass what has arrived to the course; True if anything has."""
+    def read(self, state: WatchState) -> None:
+        """Pass the events that have arrived to the watch."""
         events, garbled = self._subscriber.arrived()
-        course.hint(events)
+        state.hint(events)
         if garbled:  # a node of another version sent it; it may have been an event for this watch
-            course.look()
-        return garbled or bool(events)
+            state.look()
 
     def close(self) -> sockets.Context | None:
         """Leave the feeds; return the context if nobody uses it any more: to end it takes a moment."""

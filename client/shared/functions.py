@@ -4,7 +4,7 @@ import functools
 import inspect
 from collections.abc import Callable
 from contextlib import AsyncContextDecorator, ContextDecorator
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from ..errors import BadRequest
 
@@ -28,7 +28,7 @@ def check_callback(callback: Callable[..., object], *, awaited: bool, arguments:
         )
 
 
-def check_decorated(function: Callable[..., Any], *, awaited: bool) -> None:
+def check_decorated(function: Callable[..., object], *, awaited: bool) -> None:
     """Refuse a function that this client cannot run under a lease, on the line that decorates it.
 
     Raises:
@@ -87,15 +87,15 @@ def _takes(function: Callable[..., object], arguments: int) -> bool:
     return True
 
 
-def _is_coroutine_function(function: Any) -> bool:
+def _is_coroutine_function(function: object) -> bool:
     return _is_kind(function, inspect.iscoroutinefunction)
 
 
-def _is_generator_function(function: Any) -> bool:
+def _is_generator_function(function: object) -> bool:
     return _is_kind(function, inspect.isgeneratorfunction) or _is_kind(function, inspect.isasyncgenfunction)
 
 
-def _is_kind(function: Any, test: Callable[[Any], bool]) -> bool:
+def _is_kind(function: object, test: Callable[[object], bool]) -> bool:
     while isinstance(function, functools.partial):
         function = function.func
     return test(function) or test(type(function).__call__)

@@ -5,21 +5,22 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Final, Self, TypeVar
 
 from ...core.errors import BadRequest, LessorError
 from ...core.wire.resources import Mode, Resource
-from ...core.wire.results import ClaimPhase, ClaimStatus
+from ...core.wire.results import ClaimPhase, ClaimStatus, NotHeld
 from .. import clock
 from ..durations import checked_gap
 from ..errors import LeaseLost
 from ..plain import plain
 from ..sansio.records import LeaseRecord
+from ..sansio.requests import ResultCallback, ignore_result
 from ..states import LeaseState, Loss
 from ..ticket import Ticket
-from .connection import BaseCaller
+from .connection import BaseConnection, SettableEvent
 from .functions import check_callback
-from .notify import SIGNALS, News, on_loss, post
+from .notify import SIGNALS, LeaseNotifier, LossAction, on_loss, post
 from .process import check_fork
 
 if TYPE_CHECKING:
@@ -35,20 +36,27 @@ def _sentence(loss: Loss | None, reason: str) -> str:
 class BaseLease:
     """What the leases of both clients have in common."""
 
-    def __init__(self, caller: BaseCaller, record: LeaseRecord, on_lost: Any = None, keeper: str | None = None) -> None:
+    def __init__(
+        self,
+        connection: BaseConnection,
+        record: LeaseRecord,
+        *,
+        on_lost: LossAction[Self] | None = None,
+        keeper: bool = False,
+    ) -> None:
         """Made by the client. `on_lost` says what to do when it is lost; a `keeper` process renews it too."""
-        self._caller: Any = caller
-        self._protocol = caller.protocol
+        self._connection = connection
+        self._protocol = connection.protocol
         self._own_record = record
-        self._lost: Any = None
-        self._ended: Any = None
+        self._lost: SettableEvent | None = None
+        self._ended: SettableEvent | None = None
         self._given_back = False
         self._let_go = False  # released while it was held, though the protocol may not know that yet
         self._keeper: Keeper | None = None
         if on_lost is not None:
-            self._tell_first(on_loss(caller, on_lost, type(self)))
-        if keeper is not None:
-            self._keep(on_lost)
+            self._tell_first(on_loss(connection, on_lost=on_lost, make_lease=type(self)))
+        if keeper:
+            self._start_keeper(SIGNALS[plain(on_lost)] if isinstance(on_lost, str) else 0)
 
     def __repr__(self) -> str:
         """Show the name, the token and the state."""
@@ -186,7 +194,7 @@ class BaseLease:
         """
         if self._is_of_a_parent():
             return
-        self._caller.do(lambda: self._protocol.progress(self._record))
+        self._connection.do(lambda: self._protocol.progress(self._record))
         if self._keeper is not None:
             self._keeper.share_progress()
 
@@ -196,9 +204,9 @@ class BaseLease:
         place = (record.namespace, record.path, record.token, record.claim)
         return str(Ticket(*place, record.ttl_ms, record.holder, record.detached))
 
-    def _take_status(self, status: Any) -> None:
+    def _take_status(self, status: ClaimStatus) -> None:
         """Take the new state of the claim after an amendment."""
-        if isinstance(status, ClaimStatus) and status.phase == ClaimPhase.HELD:
+        if status.phase == ClaimPhase.HELD:
             self._record.expires_at_ms = max(self._record.expires_at_ms, status.expires_at_ms)
 
     @contextmanager
@@ -220,66 +228,72 @@ class BaseLease:
                 record.resources = before
             raise
 
-    def _on_change(self, callback: Callable[[Any, LeaseState], object]) -> None:
+    def _on_change(self, callback: Callable[[Self, LeaseState], object]) -> None:
         if not callable(callback):
             raise BadRequest(f"the callback must be a function, got {callback!r:.80}")
-        check_callback(callback, awaited=self._caller.awaits_callbacks, arguments=2)
-        self._watch(lambda news: news.tell(callback), lambda: post(self._caller, [partial(callback, self, self.state)]))
+        check_callback(callback, awaited=self._connection.awaits_callbacks, arguments=2)
+        self._subscribe(
+            register=lambda notifier: notifier.tell(callback),
+            if_ended=lambda: post(self._connection, [partial(callback, self, self.state)]),
+        )
 
     def _tell_first(self, step: Callable[[LeaseRecord], None]) -> None:
         """Call a step with each change as soon as it is noticed; the step must neither wait nor fail."""
-        self._watch(lambda news: news.tell_first(step), lambda: step(self._record))
+        self._subscribe(register=lambda notifier: notifier.tell_first(step), if_ended=lambda: step(self._record))
 
-    def _event(self) -> Any:
+    def _event(self) -> SettableEvent:
         """Return the event, for threads or for tasks, that is set when the lease is lost."""
         check_fork()
         if self._lost is None:
-            event = self._lost = self._caller.make_event()
-            self._watch(lambda news: news.set_on_loss(event), lambda: self._set_if_lost(event))
+            event = self._lost = self._connection.make_event()
+            self._subscribe(
+                register=lambda notifier: notifier.set_on_loss(event), if_ended=lambda: self._set_if_lost(event)
+            )
         return self._lost
 
-    def _end_event(self) -> Any:
+    def _end_event(self) -> SettableEvent:
         """Return the event, for threads or for tasks, that is set when the lease is lost or released."""
         check_fork()
         if self._ended is None:
-            event = self._ended = self._caller.make_event()
-            self._watch(lambda news: news.set_on_end(event), event.set)
+            event = self._ended = self._connection.make_event()
+            self._subscribe(register=lambda notifier: notifier.set_on_end(event), if_ended=event.set)
         return self._ended
 
-    def _begin_release(self, done: Callable[[Any], None]) -> None:
-        """Begin to release the lease, without waiting; `done` is called once, with the answer or an error."""
+    def _begin_release(self, *, on_done: ResultCallback) -> None:
+        """Begin to release the lease, without waiting; `on_done` is called once, with the answer or an error."""
         self._given_back = True
         if self._record.over or self._is_not_ours():
-            done(None)
+            on_done(NotHeld())
             return
-        caller, protocol = self._caller, self._protocol
-        caller.do(lambda: protocol.release(self._record, done, protocol.now_ms + caller.request_timeout_ms))
+        connection, protocol = self._connection, self._protocol
+        connection.do(
+            lambda: protocol.release(self._record, on_done=on_done, deadline_ms=connection.request_deadline_ms())
+        )
 
-    def _keep(self, on_lost: Any) -> None:
-        """Start a helper process that renews the lease too, and sends the signal that `on_lost` names."""
+    def _start_keeper(self, signal: int) -> None:
+        """Start a helper process that also renews the lease, and sends this signal (0: none) if it is lost."""
         from .keeper import Keeper  # noqa: PLC0415 - few need it, and it needs much
 
-        signal = SIGNALS[plain(on_lost)] if isinstance(on_lost, str) else 0
         try:
             keeper = self._keeper = Keeper(self._protocol, self.ticket(), self._record, signal)
         except BaseException:  # for instance because no process can be started; nobody would ever release the lease
-            self._begin_release(lambda _: None)
+            self._begin_release(on_done=ignore_result)
             raise
         self._tell_first(keeper.changed)
         self._record.kept_until = keeper.until
 
-    def _set_if_lost(self, event: Any) -> None:
+    def _set_if_lost(self, event: SettableEvent) -> None:
         if self._record.state is LeaseState.LOST:
             event.set()
 
-    def _watch(self, ask: Callable[[News], None], at_once: Callable[[], None]) -> None:
+    def _subscribe(self, *, register: "Callable[[LeaseNotifier[Self]], None]", if_ended: Callable[[], None]) -> None:
         def step() -> None:
             if self._record.over:
-                at_once()
+                if_ended()
             else:
-                ask(News.of(self._caller, self._record, type(self)))
+                register(LeaseNotifier.of(self._connection, self._record, make_lease=type(self)))
 
-        self._caller.do(step)
+        self._connection.do(step)
 
     def _is_not_ours(self) -> bool:
         """Return whether there is nothing to release: it was released before, or belongs to another client now."""
@@ -288,7 +302,7 @@ class BaseLease:
 
     def _is_of_a_parent(self) -> bool:
         """Return whether this process was forked after the lease was acquired: its protocol does not run here."""
-        return self._protocol is not self._caller.protocol
+        return self._protocol is not self._connection.protocol
 
     def _check_ours(self) -> None:
         """Return if this process may send requests about the lease.
@@ -332,7 +346,7 @@ class BaseLease:
 L = TypeVar("L", bound=BaseLease)
 
 
-def leases_of(caller: BaseCaller, leases: Iterable[L]) -> list[L]:
+def leases_of(connection: BaseConnection, leases: Iterable[L]) -> list[L]:
     """Return several leases of one client as a list.
 
     Raises:
@@ -341,9 +355,9 @@ def leases_of(caller: BaseCaller, leases: Iterable[L]) -> list[L]:
     wrong = "leases must be a list of leases of this client, got"
     if not isinstance(leases, Iterable):
         raise BadRequest(f"{wrong} {leases!r:.80}")
-    found: list[Any] = list(leases)
-    for each in found:
-        if not isinstance(each, BaseLease) or each._caller is not caller:  # noqa: SLF001 - for our client, not users
+    found = list(leases)
+    for each in list[object](found):
+        if not isinstance(each, BaseLease) or each._connection is not connection:  # noqa: SLF001 - for our client, not users
             raise BadRequest(f"{wrong} {each!r:.80}")
     return found
 

@@ -1,4 +1,4 @@
-"""Reports changes of a lease: it sets events, calls callbacks, or sends a signal to this process."""
+"""Reports changes of a lease: it sets events, runs callbacks, or sends a signal to this process."""
 
 import logging
 import os
@@ -8,15 +8,15 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any, Final
+from typing import Final, Generic, Literal, TypeAlias, TypeVar
 
 from ...transport import native
 from ..errors import BadRequest
 from ..plain import plain
 from ..sansio.records import LeaseRecord
 from ..states import LeaseState, Loss
-from .callbacks import Calls
-from .connection import BaseCaller
+from .callbacks import Callbacks
+from .connection import BaseConnection, SettableEvent
 from .functions import check_callback
 
 log = logging.getLogger(__name__)
@@ -24,45 +24,51 @@ log = logging.getLogger(__name__)
 SIGNALS: Final = {"terminate": signal.SIGTERM, "kill": getattr(signal, "SIGKILL", signal.SIGTERM)}
 """What `on_lost` may name. Windows has no SIGKILL: see `_signal_this_process`."""
 
+L = TypeVar("L")
 
-class News:
+LossAction: TypeAlias = Callable[[L], object] | Literal["terminate", "kill"]
+"""What to do when a lease is lost: call a function with the lease, or send SIGTERM or SIGKILL to this process."""
+
+MakeLease: TypeAlias = Callable[[BaseConnection, LeaseRecord], L]
+
+
+class LeaseNotifier(Generic[L]):
     """Reports the changes of one lease. The protocol calls it with each change. It keeps no client alive.
 
     Signals and events come first, where the change was noticed. Callbacks run where they cannot delay the client, for
     each lease one after the other in the order of its changes.
     """
 
-    def __init__(self, caller: BaseCaller, record: LeaseRecord, lease_of: Callable[[Any, LeaseRecord], Any]) -> None:
-        """Tell nothing yet."""
-        self._caller = weakref.ref(caller)
-        self._lease_of = lease_of
-        self._callbacks: list[Callable[[Any, LeaseState], object]] = []
+    def __init__(self, connection: BaseConnection, record: LeaseRecord, *, make_lease: MakeLease[L]) -> None:
+        self._connection = weakref.ref(connection)
+        self._make_lease = make_lease
+        self._callbacks: list[Callable[[L, LeaseState], object]] = []
         self._first: list[Callable[[LeaseRecord], None]] = []
-        self._events: list[Any] = []
-        self._ends: list[Any] = []
+        self._events: list[SettableEvent] = []
+        self._ends: list[SettableEvent] = []
         self._untold: deque[LeaseState] = deque()
         self._telling = False
         self._lock = native.allocate_lock()
         record.on_change = self
 
     @classmethod
-    def of(cls, caller: BaseCaller, record: LeaseRecord, lease_of: Callable[[Any, LeaseRecord], Any]) -> "News":
+    def of(cls, connection: BaseConnection, record: LeaseRecord, *, make_lease: MakeLease[L]) -> "LeaseNotifier[L]":
         """Return what tells of this record."""
-        return record.on_change if isinstance(record.on_change, cls) else cls(caller, record, lease_of)
+        return record.on_change if isinstance(record.on_change, cls) else cls(connection, record, make_lease=make_lease)
 
     def tell_first(self, step: Callable[[LeaseRecord], None]) -> None:
         """Have a step done at once with each change; it must neither wait nor fail."""
         self._first.append(step)
 
-    def set_on_loss(self, event: Any) -> None:
+    def set_on_loss(self, event: SettableEvent) -> None:
         """Have an event set when the lease is lost."""
         self._events.append(event)
 
-    def set_on_end(self, event: Any) -> None:
+    def set_on_end(self, event: SettableEvent) -> None:
         """Have an event set when the lease is lost or released."""
         self._ends.append(event)
 
-    def tell(self, callback: Callable[[Any, LeaseState], object]) -> None:
+    def tell(self, callback: Callable[[L, LeaseState], object]) -> None:
         """Have a callback called with the lease and its new state."""
         self._callbacks.append(callback)
 
@@ -78,23 +84,23 @@ class News:
             for event in self._ends:
                 _at_once(event.set)
         for step in self._first:
-            _at_once(lambda step=step: step(record))  # type: ignore[misc]
-        caller = self._caller()
-        if not self._callbacks or caller is None:
+            _at_once(partial(step, record))
+        connection = self._connection()
+        if not self._callbacks or connection is None:
             return
         with self._lock:
             self._untold.append(record.state)
             begin, self._telling = not self._telling, True
         if begin:
-            lease = self._lease_of(caller, record)
-            post(caller, self._calls(lease))
+            lease = self._make_lease(connection, record)
+            post(connection, self._pending_callbacks(lease))
 
     def _forked(self) -> None:
         """Set the events in the child of a fork; callbacks and signals are for the parent alone."""
         for event in (*self._events, *self._ends):
             _at_once(event.set)
 
-    def _calls(self, lease: Any) -> Iterator[Callable[[], object]]:
+    def _pending_callbacks(self, lease: L) -> Iterator[Callable[[], object]]:
         while True:
             with self._lock:
                 if not self._untold:
@@ -112,15 +118,17 @@ def _at_once(step: Callable[[], object]) -> None:
         log.debug("a change of a lease could not be told", exc_info=True)
 
 
-def post(caller: BaseCaller, calls: Calls) -> None:
+def post(connection: BaseConnection, callbacks: Callbacks) -> None:
     """Have user code called where it cannot delay the client; if that is impossible now, the client tries again."""
-    if not caller.post(calls):
-        caller.protocol.untold.append(lambda: post(caller, calls))
+    if not connection.post(callbacks):
+        connection.protocol.deferred_callbacks.append(lambda: post(connection, callbacks))
 
 
-def on_loss(caller: BaseCaller, on_lost: Any, lease_of: Callable[[Any, LeaseRecord], Any]) -> Callable[[Any], None]:
+def on_loss(
+    connection: BaseConnection, *, on_lost: LossAction[L], make_lease: MakeLease[L]
+) -> Callable[[LeaseRecord], None]:
     """Return the step that does what `on_lost` says once a lease is lost."""
-    reference = weakref.ref(caller)
+    reference = weakref.ref(connection)
 
     def step(record: LeaseRecord) -> None:
         if record.state is not LeaseState.LOST:
@@ -131,7 +139,7 @@ def on_loss(caller: BaseCaller, on_lost: Any, lease_of: Callable[[Any, LeaseReco
             return
         found = reference()
         if found is not None:
-            lease = lease_of(found, record)
+            lease = make_lease(found, record)
             post(found, [partial(on_lost, lease)])
 
     return step
@@ -144,7 +152,7 @@ def _signal_this_process(action: str) -> None:
         os.kill(os.getpid(), SIGNALS[action])
 
 
-def teller(caller: BaseCaller, callback: Callable[[str], object]) -> Callable[[str], None]:
+def teller(connection: BaseConnection, callback: Callable[[str], object]) -> Callable[[str], None]:
     """Return the step that has a callback called with a text. It does not keep the caller alive.
 
     Raises:
@@ -152,8 +160,8 @@ def teller(caller: BaseCaller, callback: Callable[[str], object]) -> Callable[[s
     """
     if not callable(callback):
         raise BadRequest(f"a callback must be callable, got {callback!r:.80}")
-    check_callback(callback, awaited=caller.awaits_callbacks)
-    reference = weakref.ref(caller)
+    check_callback(callback, awaited=connection.awaits_callbacks)
+    reference = weakref.ref(connection)
 
     def tell(text: str) -> None:
         found = reference()
@@ -163,7 +171,7 @@ def teller(caller: BaseCaller, callback: Callable[[str], object]) -> Callable[[s
     return tell
 
 
-def check_on_lost(on_lost: Any, *, awaited: bool) -> None:
+def check_on_lost(on_lost: object, *, awaited: bool) -> None:
     """Refuse an invalid `on_lost`; `awaited`: the client runs coroutines.
 
     Raises:

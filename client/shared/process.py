@@ -1,4 +1,4 @@
-"""What happens to a client and its leases after a fork: the parent keeps them, and the child starts anew.
+"""What happens to a client and its leases after a fork: the parent keeps them, and the child starts afresh.
 
 In the child every lease of the client is lost, with `Loss.FORK`; no callback or signal that the parent asked for tells
 of it there. The child can use the client: it starts again with a session and sockets of its own. A watch continues from
@@ -11,7 +11,7 @@ client, lease or watch calls `check_fork` first.
 import os
 import weakref
 from collections.abc import Callable
-from typing import Any, ClassVar, TypeVar
+from typing import Any, TypeVar
 
 from ...transport import native, resolver
 from ..sansio.protocol import Protocol
@@ -22,7 +22,7 @@ W = TypeVar("W")
 _replacing: list[Callable[[], None]] = [resolver.reset_after_fork]
 """Steps that replace locks, since a thread of the parent may have held them."""
 
-_starting_anew: "weakref.WeakKeyDictionary[Any, Callable[[Any], None]]" = weakref.WeakKeyDictionary()
+_fork_resets: "weakref.WeakKeyDictionary[Any, Callable[[Any], None]]" = weakref.WeakKeyDictionary()
 
 _of_parent: list[object] = []
 """What belongs to the parent process. If the child freed it, that would close what the parent still uses."""
@@ -49,8 +49,8 @@ def check_fork() -> None:
         try:
             for replace in _replacing:
                 replace()
-            for owner, start_anew in list(_starting_anew.items()):
-                start_anew(owner)
+            for owner, reset in list(_fork_resets.items()):
+                reset(owner)
             _pid = pid
         finally:
             _resetting_pid = 0
@@ -75,14 +75,14 @@ def lose_leases(protocol: Protocol) -> None:
     protocol.lose_all("this process was forked from the one that holds it", Loss.FORK)
 
 
-def start_anew_after_fork(owner: W, start_anew: Callable[[W], None]) -> None:
-    """Call `start_anew(owner)` in the child of each fork, as long as the owner lives."""
+def register_fork_reset(owner: W, *, reset: Callable[[W], None]) -> None:
+    """Call `reset(owner)` in the child of each fork, as long as the owner lives."""
     check_fork()  # or an owner made in the child would be taken for the parent's
-    _starting_anew[owner] = start_anew
+    _fork_resets[owner] = reset
 
 
 def replace_after_fork(replace: Callable[[], None]) -> None:
-    """Call `replace` in the child of each fork, before anything there starts anew."""
+    """Call `replace` in the child of each fork, before anything there is reset."""
     _replacing.append(replace)
 
 
@@ -101,25 +101,6 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_after_fork)
 
 
-# Refuses to pickle objects that belong to one process, and says what to pass to another process instead.
-
-
-class OfOneProcess:
-    """Refuses to be pickled or copied."""
-
-    _instead: ClassVar[str]
-
-    def __reduce__(self) -> Any:
-        """Refuse.
-
-        Raises:
-            TypeError: always; it says what to do instead.
-        """
-        raise TypeError(
-            f"a {type(self).__name__.lower()} belongs to its process and cannot be pickled: {self._instead}"
-        )
-
-
-CLIENT = "connect in the other process, with lessor.connect(...)"
-LEASE = "hand over lease.ticket(), and go on there with client.resume(ticket)"
-LOCK = "make it in the other process, with client.lock(...) of a client there"
+def pickling_error(owner: object, hint: str) -> TypeError:
+    """Return the error for an attempt to pickle or copy an object that is bound to its process."""
+    return TypeError(f"a {type(owner).__name__.lower()} belongs to its process and cannot be pickled: {hint}")

@@ -55,7 +55,7 @@ def _oldest(protocol: Protocol) -> Call | None:
     """Return the request of a caller that has waited longest, None if no caller waits."""
     asked = [
         call
-        for call in protocol._calls.under_way()  # noqa: SLF001 - a part of the client
+        for call in protocol._requests.under_way()  # noqa: SLF001 - a part of the client
         if call.first_sent_ms is not None and not isinstance(call.operation, Ping | Renew)
     ]
     return min(asked, key=lambda call: call.first_sent_ms or 0, default=None)

@@ -5,7 +5,7 @@ import random
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from typing import Any, Final, Generic, Literal, TypeVar
+from typing import Final, Generic, Literal, TypeVar
 
 from ...core import limits
 from ...core.errors import BadRequest, LessorError
@@ -16,11 +16,12 @@ from ..durations import Duration, milliseconds, ttl_milliseconds
 from ..errors import LockMisused
 from ..plain import plain
 from ..resources import Name, path_of, several
-from ..sansio.watch import Told
+from ..sansio.watch import WatchEvent
 from ..views import LeaseView
+from .lease import BaseLease
 from .notify import check_on_lost
 
-L = TypeVar("L")
+L = TypeVar("L", bound=BaseLease)
 
 LOOK_S: Final = 1.0
 """How often a party that waits for an event checks that its own lease is still held."""
@@ -116,7 +117,7 @@ def check_ttl(ttl: Duration | None) -> None:
 
 
 def check_job(
-    name: Name, ttl: Duration | None, timeout: Duration | None, min_hold: Duration, on_lost: Any, *, awaited: bool
+    name: Name, ttl: Duration | None, timeout: Duration | None, min_hold: Duration, on_lost: object, *, awaited: bool
 ) -> None:
     """Refuse an invalid job on the line that defines it, instead of when it runs first.
 
@@ -188,12 +189,12 @@ def _held(views: Iterable[LeaseView], path: tuple[str, ...]) -> list[LeaseView]:
     return [view for view in views if not view.waiting and view.path == path]
 
 
-def owners_may_differ(told: Told) -> bool:
+def owners_may_differ(told: WatchEvent) -> bool:
     """Return whether the holders may have changed, so that they must be read again."""
     return not isinstance(told, Event) or told.kind in OWNERS_CHANGED
 
 
-def may_open(told: Told | None) -> bool:
+def may_open(told: WatchEvent | None) -> bool:
     """Return whether the gate of a barrier may have opened, so that it must be read again."""
     return told is not None and (not isinstance(told, Event) or told.kind in DELETED)
 
@@ -203,7 +204,7 @@ def arrived(views: Iterable[LeaseView], name: Name, round_: bytes) -> int:
     return sum(member.data == round_ for member in members_of(views, name))
 
 
-def check_parties(parties: Any) -> int:
+def check_parties(parties: object) -> int:
     """Return how many parties a barrier is for.
 
     Raises:
@@ -212,7 +213,7 @@ def check_parties(parties: Any) -> int:
     return _count("the parties of a barrier are", parties)
 
 
-def _count(what: str, number: Any) -> int:
+def _count(what: str, number: object) -> int:
     if not isinstance(number, int) or isinstance(number, bool) or number < 1:
         raise BadRequest(f"{what} a whole number from 1 on, not {number!r}")
     return plain(number)
@@ -242,13 +243,13 @@ class Deadline:
 
 
 class Entry(Generic[L]):
-    """A lease that a thread or task (a flow) has taken; `scoped`: until the end of a `with`."""
+    """A lease that a thread or task has taken; `scoped`: until the end of a `with`."""
 
-    __slots__ = ("__weakref__", "flow", "lease", "left", "releasers", "scoped")
+    __slots__ = ("__weakref__", "lease", "left", "releasers", "scoped", "task_id")
 
-    def __init__(self, flow: Any, lease: L, *, scoped: bool) -> None:
+    def __init__(self, task_id: int, lease: L, *, scoped: bool) -> None:
         """Begin."""
-        self.flow = flow
+        self.task_id = task_id
         self.lease = lease
         self.scoped = scoped
         self.left = False
@@ -260,67 +261,58 @@ class Entry(Generic[L]):
         return self.releasers[0] is releaser
 
 
-class Kept(Generic[L]):
-    """The leases that threads or tasks have taken through one object, each flow its own.
+class LeaseStack(Generic[L]):
+    """The leases that threads or tasks have taken through one object, each task its own.
 
     Those of a `with` are kept until its end. Others no longer count once they were released in another way, such as by
     the lease's own `with` or `release`.
     """
 
-    def __init__(self, gone: Callable[[L], bool]) -> None:
-        """Start with none; `gone` returns whether a lease was released."""
-        self._gone = gone
+    def __init__(self, *, is_released: Callable[[L], bool]) -> None:
+        self._is_released = is_released
         self._entries: list[Entry[L]] = []
 
-    def push(self, flow: Any, lease: L, *, scoped: bool = False) -> None:
+    def push(self, task_id: int, lease: L, *, scoped: bool = False) -> None:
         """Keep a lease; `scoped`: until the end of a `with`."""
-        self.add(Entry(flow, lease, scoped=scoped))
+        self.add(Entry(task_id, lease, scoped=scoped))
 
     def add(self, entry: Entry[L]) -> None:
         """Keep a lease until the entry is marked as left, or taken from here."""
         self._forget()
         self._entries.append(entry)
 
-    def top(self, flow: Any) -> L | None:
-        """Return the last lease of a flow that it has not released."""
-        entries = [entry for entry in self._entries if entry.flow == flow and not entry.left]
-        leases = [entry.lease for entry in entries if not self._gone(entry.lease)]
+    def top(self, task_id: int) -> L | None:
+        """Return the last lease of a task that it has not released."""
+        entries = [entry for entry in self._entries if entry.task_id == task_id and not entry.left]
+        leases = [entry.lease for entry in entries if not self._is_released(entry.lease)]
         return leases[-1] if leases else None
 
-    def pop(self, flow: Any) -> L:
-        """Forget what a flow has acquired last, and return it; the errors are those of `acquired`."""
-        return self._take(self.acquired(flow))
-
-    def acquired(self, flow: Any) -> Entry[L]:
-        """Return what a flow has acquired last, other than by a `with`, which releases its own.
+    def acquired(self, task_id: int) -> Entry[L]:
+        """Return what a task has acquired last, other than by a `with`, which releases its own.
 
         Raises:
             BadRequest: it has acquired nothing here.
         """
         self._forget()
-        return _last([entry for entry in self._entries if entry.flow == flow and not entry.scoped])
+        return _last([entry for entry in self._entries if entry.task_id == task_id and not entry.scoped])
 
     def releasable(self) -> list[Entry[L]]:
-        """Return what any flow has acquired, other than by a `with`, and nobody has begun to release."""
+        """Return what any task has acquired, other than by a `with`, and nobody has begun to release."""
         self._forget()
         return [entry for entry in list(self._entries) if not entry.scoped and not entry.releasers]
 
-    def leave(self, flow: Any) -> L:
-        """Forget and return the lease of the `with` that this flow leaves now."""
-        return self._take(self.entered(flow))
-
-    def entered(self, flow: Any) -> Entry[L]:
-        """Return the entry of the `with` that this flow leaves now; if it has none, one of another flow."""
-        scoped = [entry for entry in list(self._entries) if entry.scoped and not entry.left]
-        return _last([entry for entry in scoped if entry.flow == flow] or scoped)
-
-    def _take(self, entry: Entry[L]) -> L:
+    def leave(self, entry: Entry[L]) -> bool:
+        """Mark an entry as left. Return whether to release its lease, because its task has no other entry for it."""
         entry.left = True
-        self._forget()
-        return entry.lease
+        return self.top(entry.task_id) is not entry.lease
+
+    def entered(self, task_id: int) -> Entry[L]:
+        """Return the entry of the `with` that this task leaves now; if it has none, one of another task."""
+        scoped = [entry for entry in list(self._entries) if entry.scoped and not entry.left]
+        return _last([entry for entry in scoped if entry.task_id == task_id] or scoped)
 
     def _forget(self) -> None:
-        gone = [entry for entry in self._entries if entry.left or (self._gone(entry.lease) and not entry.scoped)]
+        gone = [entry for entry in self._entries if entry.left or (self._is_released(entry.lease) and not entry.scoped)]
         for entry in gone:
             with suppress(ValueError):  # in place, since other threads change the list at the same time
                 self._entries.remove(entry)
@@ -332,10 +324,10 @@ def _last(entries: list[Entry[L]]) -> Entry[L]:
     return entries[-1]
 
 
-class Share:
+class Share(Generic[L]):
     """Decides which tasks to try for, to hold up to `capacity` of them, and which grants are too many."""
 
-    def __init__(self, names: Iterable[Name], capacity: int, chance: random.Random | None = None) -> None:
+    def __init__(self, names: Iterable[Name], capacity: int, rng: random.Random | None = None) -> None:
         """Start with nothing. The tasks are tried in random order, so that workers get different ones."""
         self.capacity = _count("the capacity of a worker is", capacity)
         self._names = {path_of(name): name for name in several(names)}
@@ -344,10 +336,10 @@ class Share:
         for path in self._names:
             check_path(path)
         order = list(self._names)
-        (chance or random.SystemRandom()).shuffle(order)
+        (rng or random.SystemRandom()).shuffle(order)
         self._open = deque(order)  # as far as is known, nobody holds them
-        self.held: list[Any] = []
-        self.won: deque[Any] = deque()
+        self.held: list[L] = []
+        self.won: deque[L] = deque()
 
     def prune(self) -> None:
         """Forget what is not held any more."""
@@ -366,7 +358,7 @@ class Share:
         self._open.clear()
         return [self._names[path] for path in paths]
 
-    def take(self, leases: Sequence[Any]) -> list[Any]:
+    def take(self, leases: Sequence[L]) -> list[L]:
         """Keep grants up to the capacity, and return the others."""
         extra = []
         for lease in leases:
@@ -378,7 +370,7 @@ class Share:
                 self._reopen(lease.path)
         return extra
 
-    def told(self, told: Told | None) -> None:
+    def told(self, told: WatchEvent | None) -> None:
         """Take what the watch has told, and note which tasks may be free now; None: any of them may be."""
         if not isinstance(told, Event):
             for path in self._names:

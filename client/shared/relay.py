@@ -32,7 +32,7 @@ class Waiter(Latch):
 class Relay:
     """Belongs to the client's thread. Other threads change nothing here, so an interrupt cannot damage it."""
 
-    def __init__(self, on_finish: Callable[[], None]) -> None:
+    def __init__(self, *, on_finish: Callable[[], None]) -> None:
         """The last of several threads calls `on_finish`."""
         self.ready: list[Waiter] = []
         """Whom the next `start` wakes."""

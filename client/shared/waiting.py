@@ -1,15 +1,13 @@
 """An acquire that waits, and that other threads or tasks may cancel; both clients use it."""
 
-from collections.abc import Callable
-from typing import Any
-
 from ...core.wire.commands import Claim
 from ..clock import now_ms
-from ..errors import AcquireCancelled, AcquireTimeout, Unavailable
+from ..errors import AcquireCancelled, AcquireTimeout, LessorError, Unavailable
+from ..resources import format_resources
 from ..sansio.acquire import WITHDRAW_GRACE_MS
 from ..sansio.protocol import Protocol
-from ..sansio.records import Acquire, Terms
-from .client import shown
+from ..sansio.records import Acquire, AcquireCallback, AcquireResult, Terms
+from ..sansio.requests import ignore_result
 
 
 class Wait:
@@ -21,21 +19,15 @@ class Wait:
         """Begin nothing yet."""
         self._protocol: Protocol | None = None
         self._acquire: Acquire | None = None
-        self._on_done: Callable[[Any], None] | None = None
+        self._on_done: AcquireCallback | None = None
         self.cancelled = False
         self.over = False
 
     def begin(
-        self,
-        protocol: Protocol,
-        operation: Claim,
-        on_done: Callable[[Any], None],
-        deadline_ms: int | None,
-        terms: Terms,
+        self, protocol: Protocol, claim: Claim, terms: Terms, *, on_done: AcquireCallback, deadline_ms: int | None
     ) -> None:
-        """Begin to acquire; `on_done` gets a LeaseRecord, a Denied or an error."""
         self._protocol, self._on_done = protocol, on_done
-        self._acquire = protocol.acquire(operation, self._done, deadline_ms, terms)
+        self._acquire = protocol.acquire(claim, terms, on_done=self._done, deadline_ms=deadline_ms)
         if self.cancelled:
             self._withdraw()
 
@@ -66,17 +58,13 @@ class Wait:
     def _is_finished(self) -> bool:
         return self._acquire is not None and self._acquire.finished
 
-    def _done(self, value: Any) -> None:
+    def _done(self, result: AcquireResult | LessorError) -> None:
         self.over = True
-        if self.cancelled and isinstance(value, AcquireTimeout | Unavailable) and self._acquire is not None:
-            name = shown(self._acquire.operation.resources)
-            value = AcquireCancelled(f"the wait for {name} was cancelled", indefinite=value.indefinite)
+        if self.cancelled and isinstance(result, AcquireTimeout | Unavailable) and self._acquire is not None:
+            name = format_resources(self._acquire.operation.resources)
+            result = AcquireCancelled(f"the wait for {name} was cancelled", indefinite=result.indefinite)
         on_done, self._on_done = self._on_done, None  # so that this object does not keep the caller alive
         if self._acquire is not None:
-            self._acquire.on_done = _ignore
+            self._acquire.on_done = ignore_result
         if on_done is not None:
-            on_done(value)
-
-
-def _ignore(_: Any) -> None:
-    """Ignore a result that nobody waits for."""
+            on_done(result)

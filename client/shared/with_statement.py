@@ -11,7 +11,7 @@ import weakref
 from collections.abc import Callable
 from functools import partial
 from types import CodeType, FrameType, MethodType, TracebackType
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeAlias, TypeVar, cast
 
 S = TypeVar("S")
 R = TypeVar("R")
@@ -73,16 +73,15 @@ def entering() -> tuple[With, Place]:
 
 def for_each_with(method: Callable[[S, Kind, Error, Trace, With], R]) -> Callable[[S, Kind, Error, Trace], R]:
     """Let an `__exit__` know the `with` that it ends, as its last argument `this`."""
-    found: Any = _Exit(method)
-    return found  # type: ignore[no-any-return]
+    return cast(Callable[[S, Kind, Error, Trace], R], _Exit(method))
 
 
 class _Exit:
-    def __init__(self, method: Callable[..., Any]) -> None:
+    def __init__(self, method: Callable[..., object]) -> None:
         self.__doc__ = method.__doc__
         self._method = method
 
-    def __get__(self, found: object, kind: type | None = None) -> Callable[..., Any]:
+    def __get__(self, found: object, kind: type | None = None) -> Callable[..., object]:
         this = With(sys._getframe(1).f_code)  # noqa: SLF001
         _loaded.last = weakref.ref(this)
         leave = partial(self._method, this=this)

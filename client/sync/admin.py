@@ -1,27 +1,38 @@
 # Generated from client/aio/admin.py by tools/make_blocking.py: edit that file, then run `make format`.
-"""What else than leases a blocking client can ask for: semaphores, pins, namespaces, registers, events.
+"""Client calls that keep no local state: semaphores, pins, namespaces, registers, events and keys."""
 
-Each method sends what `operations` or `holders` says, and returns what that makes of the answer.
-"""
+from functools import partial
 
-from collections.abc import Callable
-
-from .. import access, holders, operations, purging
+from ...core.wire.commands import KEEP, Operation
+from ...core.wire.results import NamespaceInfo, PinInfo, RegisterInfo, Result, SemaphoreInfo, SessionInfo
+from ...core.wire.validation import check
+from .. import access, holders, operations
 from ..access import KeyRule
 from ..durations import Duration, ttl_milliseconds
-from ..holders import Steps
-from ..operations import Ask, Events, Namespace, Pinned, Register, RegisterView, Semaphore, Session, T, Transaction
+from ..operations import (
+    Events,
+    Namespace,
+    Pinned,
+    PreparedRequest,
+    Register,
+    RegisterView,
+    Semaphore,
+    Session,
+    Steps,
+    T,
+    Transaction,
+)
 from ..plain import plain
 from ..resources import Name, path_of
+from .connection import BlockingConnection
 
 
-class Model:
-    """The calls that send one request and read its answer."""
+class AdminClient:
+    """Sends the requests that `operations`, `holders` and `access` prepare, and returns their parsed results."""
 
-    namespace: str
-
-    def _run(self, ask: Ask[T]) -> T:
-        raise NotImplementedError
+    def __init__(self, connection: BlockingConnection, namespace: str) -> None:
+        self.namespace = namespace
+        self._connection = connection
 
     def create_semaphore(self, name: Name, limit: int, data: bytes = b"") -> None:
         """Make a semaphore of `limit` units that stays until it is deleted.
@@ -112,7 +123,9 @@ class Model:
         >>> print(client.revoke("redis", "redis/0"))
         True
         """
-        held = self._walk(holders.claim(self.namespace, path_of(name), plain(holder), ttl_milliseconds(duration), data))
+        held = self._run_steps(
+            holders.claim(self.namespace, path_of(name), plain(holder), ttl_milliseconds(duration), data)
+        )
         return held.token
 
     def extend(self, name: Name, holder: str, duration: Duration) -> int:
@@ -121,7 +134,7 @@ class Model:
         Raises:
             NotHeldError: the holder does not hold it.
         """
-        held = self._walk(holders.extend(self.namespace, path_of(name), plain(holder), ttl_milliseconds(duration)))
+        held = self._run_steps(holders.extend(self.namespace, path_of(name), plain(holder), ttl_milliseconds(duration)))
         return held.token
 
     def revoke(self, name: Name, holder: str) -> bool:
@@ -130,7 +143,7 @@ class Model:
         Raises:
             NotHeldError: somebody else holds it.
         """
-        return self._walk(holders.revoke(self.namespace, path_of(name), plain(holder)))
+        return self._run_steps(holders.revoke(self.namespace, path_of(name), plain(holder)))
 
     def check_holder(self, name: Name, holder: str) -> int:
         """Return the token of the holder's lease (Juju's Token.Check).
@@ -138,7 +151,7 @@ class Model:
         Raises:
             NotHeldError: the holder does not hold it.
         """
-        found = self._walk(holders.check(self.namespace, path_of(name), plain(holder)))
+        found = self._run_steps(holders.check(self.namespace, path_of(name), plain(holder)))
         return found.token
 
     def create_namespace(
@@ -175,16 +188,15 @@ class Model:
         ['reports']
         >>> client.drop_namespace("reports")
         """
-        self._run(
-            operations.create_namespace(
-                name,
-                default_ttl=default_ttl,
-                ttl_max=ttl_max,
-                session_grace=session_grace,
-                lock_delay=lock_delay,
-                claims_max=claims_max,
-            )
+        config = operations.namespace_config(
+            unset=0,
+            default_ttl=default_ttl,
+            ttl_max=ttl_max,
+            session_grace=session_grace,
+            lock_delay=lock_delay,
+            claims_max=claims_max,
         )
+        self._run(operations.create_namespace(name, config))
 
     def alter_namespace(
         self,
@@ -201,16 +213,15 @@ class Model:
         Raises:
             NoSuchNamespace: it was not created.
         """
-        return self._run(
-            operations.alter_namespace(
-                name,
-                default_ttl=default_ttl,
-                ttl_max=ttl_max,
-                session_grace=session_grace,
-                lock_delay=lock_delay,
-                claims_max=claims_max,
-            )
+        config = operations.namespace_config(
+            unset=KEEP,
+            default_ttl=default_ttl,
+            ttl_max=ttl_max,
+            session_grace=session_grace,
+            lock_delay=lock_delay,
+            claims_max=claims_max,
         )
+        return self._run(operations.alter_namespace(name, config))
 
     def drop_namespace(self, name: str, *, force: bool = False) -> None:
         """Remove a namespace; with `force` also what is in it.
@@ -264,7 +275,7 @@ class Model:
         >>> print(client.purge_registers("jobs", below=True))
         1
         """
-        return self._walk(purging.purge_registers(self.namespace, path_of(name), below=below, version=version))
+        return self._run_steps(operations.purge_registers(self.namespace, path_of(name), below=below, version=version))
 
     def transact(self, transaction: Transaction) -> None:
         """Carry out a transaction: all of it, or nothing.
@@ -278,7 +289,7 @@ class Model:
         >>> print(client.read_register("ledger").data)
         b'day 5'
         """
-        self._run(operations.carried_out(transaction))
+        self._run(operations.transact(transaction))
 
     def break_lease(self, token: int, reason: str) -> None:
         """End the lease of this token as an operator; its holder is told the reason.
@@ -320,15 +331,15 @@ class Model:
 
     def semaphores(self, *, all_namespaces: bool = False) -> list[Semaphore]:
         """Return every semaphore of the namespace that was created, or of all of them."""
-        return self._every(
-            "semaphores", operations.everywhere(self.namespace, all_namespaces=all_namespaces), operations.semaphore
+        namespace = operations.everywhere(self.namespace, all_namespaces=all_namespaces)
+        return self._run_steps(
+            operations.list_records("semaphores", namespace, SemaphoreInfo, view=operations.semaphore)
         )
 
     def pins(self, *, all_namespaces: bool = False) -> list[Pinned]:
         """Return every name of the namespace that is pinned, and by whom, or of all of them."""
-        return self._every(
-            "pins", operations.everywhere(self.namespace, all_namespaces=all_namespaces), operations.pinned
-        )
+        namespace = operations.everywhere(self.namespace, all_namespaces=all_namespaces)
+        return self._run_steps(operations.list_records("pins", namespace, PinInfo, view=operations.pinned))
 
     def registers(self, *, all_namespaces: bool = False) -> list[RegisterView]:
         """Return every register of the namespace, without its data, or of all of them.
@@ -338,13 +349,12 @@ class Model:
         >>> print("x" in [register.name for register in client.registers()])
         True
         """
-        return self._every(
-            "registers", operations.everywhere(self.namespace, all_namespaces=all_namespaces), operations.register
-        )
+        namespace = operations.everywhere(self.namespace, all_namespaces=all_namespaces)
+        return self._run_steps(operations.list_records("registers", namespace, RegisterInfo, view=operations.register))
 
     def namespaces(self) -> list[Namespace]:
         """Return every namespace, also those that are used but were never created."""
-        return self._every("namespaces", "", operations.namespace)
+        return self._run_steps(operations.list_records("namespaces", "", NamespaceInfo, view=operations.namespace))
 
     def sessions(self, *, all_namespaces: bool = False) -> list[Session]:
         """Return every session of the namespace, or of all of them.
@@ -353,9 +363,8 @@ class Model:
         ...     print([session.held for session in client.sessions()])
         [1]
         """
-        return self._every(
-            "sessions", operations.everywhere(self.namespace, all_namespaces=all_namespaces), operations.session
-        )
+        namespace = operations.everywhere(self.namespace, all_namespaces=all_namespaces)
+        return self._run_steps(operations.list_records("sessions", namespace, SessionInfo, view=operations.session))
 
     def allow_key(
         self,
@@ -412,21 +421,24 @@ class Model:
 
     def keys(self) -> list[KeyRule]:
         """Return the keys that the state knows, and what they may do. Those in files of the nodes may do everything."""
-        return self._walk(access.rules())
+        return self._run_steps(access.rules())
 
-    def _every(self, kind: str, namespace: str, view: Callable[..., T]) -> list[T]:
-        found, upto = self._run(operations.page_of(kind, namespace, 0, view))
-        while upto:
-            page, upto = self._run(operations.page_of(kind, namespace, upto, view))
-            found += page
-        return found
+    def _execute(self, operation: Operation) -> Result:
+        """Validate and send an operation, and return its raw result."""
+        operation = plain(operation)
+        check(operation)
+        result: Result = self._connection.request(partial(self._connection.protocol.dispatch, operation))
+        return result
 
-    def _walk(self, steps: Steps[T]) -> T:
+    def _run(self, request: PreparedRequest[T]) -> T:
+        return request.parse(self._execute(request.operation))
+
+    def _run_steps(self, steps: Steps[T]) -> T:
         operation = next(steps)
         while True:
-            result = self._run(Ask(operation, lambda answer: answer))
+            result = self._execute(operation)
             try:
                 operation = steps.send(result)
-            except StopIteration as done:
-                value: T = done.value
-                return value
+            except StopIteration as stop:
+                outcome: T = stop.value
+                return outcome

@@ -6,7 +6,7 @@ from typing import ParamSpec, TypeVar, Unpack
 
 from ..durations import Duration
 from ..resources import Name
-from ..shared.client import Options
+from ..shared.client import Options, check_option_names
 from ..shared.recipes import Skipped
 from .lease import Lease, OnLost
 from .lease_client import LeaseClient
@@ -93,4 +93,5 @@ def connect(
     ...     print(client.leases())
     []
     """
+    check_option_names(options)
     return Client(endpoints, namespace, **options)

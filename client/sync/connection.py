@@ -1,28 +1,31 @@
-"""How a thread asks and waits: it hands its question over to the client's thread, which alone runs the protocol."""
+"""The bridge between user threads and the engine thread, which alone runs the protocol."""
 
 import logging
 import sys
 import threading
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Generic, TypeVar
 
-from ...core.wire.commands import FOREVER, Claim
+from ...core.wire.commands import Claim
 from ...transport import native
 from ...transport.internal_threads import in_own_thread
 from ..errors import ClientClosed, LessorError, Unavailable
-from ..sansio.protocol import Protocol, give_back
-from ..sansio.records import LeaseRecord, Terms
+from ..sansio.protocol import Protocol
+from ..sansio.records import AcquireResult, LeaseRecord, Terms
 from ..shared import green
-from ..shared.callbacks import Calls, run_calls
-from ..shared.connection import CLOSE_TIMEOUT_MS, BaseCaller
+from ..shared.callbacks import Callbacks, run_callbacks
+from ..shared.connection import CLOSE_TIMEOUT_MS, BaseConnection, Starter
 from ..shared.process import check_fork, finalize, leave_to_parent
 from ..shared.process_exit import END_TIMEOUT_MS, end_at_exit
 from ..shared.relay import Waiter
 from ..shared.waiting import Wait
 from .engine import Engine
 
+R = TypeVar("R")
+H = TypeVar("H")
 T = TypeVar("T")
+
 JOIN_S = 5.0
 """How long whoever closes a client waits for its thread, beyond the time that this has for ending the session."""
 
@@ -34,23 +37,18 @@ On Windows, Ctrl-C takes effect only between two waits for a lock."""
 log = logging.getLogger("lessor.client.sync.caller")
 
 
-class Outcome(Waiter):
-    """What a caller waits for: set from the client's thread, or by whoever ends a watch."""
+class PendingResult(Waiter, Generic[R]):
+    """A result that one thread waits for. The engine thread sets it, or a thread that closes a watch."""
 
     __slots__ = ("value",)
+    value: R | Exception
 
-    def __init__(self) -> None:
-        """Start unset."""
-        super().__init__()
-        self.value: Any = None
-
-    def set(self, value: Any) -> None:
-        """Take the outcome, and wake the caller."""
+    def set(self, value: R | Exception) -> None:
         self.value = value
         self.open()
 
-    def wait(self, engine: Engine) -> Any:
-        """Return the outcome; raise it if it is an error."""
+    def wait(self, engine: Engine) -> R:
+        """Return the result, or raise it if it is an error."""
         while not self.wait_open(LOOK_S):
             if engine.gone:
                 self.value = Unavailable("the client's thread has failed", indefinite=True)
@@ -58,149 +56,131 @@ class Outcome(Waiter):
         self.awake = True
         if self.wake_next is not None:
             self.wake_next()
-        if isinstance(self.value, BaseException):
+        if isinstance(self.value, Exception):
             raise self.value
         return self.value
 
 
-class Question(Outcome):
-    """What a thread asks. The client's thread calls it: to begin, and again if nobody waits for the answer any more."""
+class RequestJob(PendingResult[R], Generic[R, H]):
+    """A request for the engine thread, which calls it once to start it, and again if the caller abandons it."""
 
-    __slots__ = ("_abandon", "_begin", "_begun", "_is_begun", "given_up", "wake")
+    __slots__ = ("_connection", "_handle", "_on_abandon", "_start", "_started", "abandoned", "wake")
+    _handle: H
 
-    def __init__(self, begin: Callable[[Callable[[Any], None]], Any], abandon: Callable[[Any], None] | None) -> None:
-        """Ask nothing yet."""
+    def __init__(
+        self, connection: BaseConnection, start: Starter[R, H], *, on_abandon: Callable[[H], None] | None = None
+    ) -> None:
         super().__init__()
-        self._begin = begin
-        self._abandon = abandon
-        self._begun: Any = None
-        self._is_begun = False
-        self.given_up = False
+        self._connection = connection
+        self._start = start
+        self._on_abandon = on_abandon
+        self._started = False
+        self.abandoned = False
         self.wake: Callable[[Waiter], None] = Waiter.open
 
-    def set(self, value: Any) -> None:
-        """Take the outcome, and have the caller woken."""
+    def set(self, value: R | Exception) -> None:
         self.value = value
         self.wake(self)
 
     def __call__(self) -> None:
-        """Begin, unless it was given up before; abandon what was begun, if it is given up now."""
         try:
-            if not self._is_begun and not self.given_up:
-                self._is_begun = True
-                self._begun = self._begin(self.set)
-            if self._is_begun and self.given_up and self._abandon is not None:
-                abandon, self._abandon = self._abandon, None
-                abandon(self._begun)
-        except Exception as error:  # noqa: BLE001 - it is told to whoever asks, and harms nobody else
+            if not self._started and not self.abandoned:
+                self._handle = self._start(on_done=self.set, deadline_ms=self._connection.request_deadline_ms())
+                self._started = True
+            if self._started and self.abandoned and self._on_abandon is not None:
+                on_abandon, self._on_abandon = self._on_abandon, None
+                on_abandon(self._handle)
+        except Exception as error:  # noqa: BLE001 - raised in the caller's thread, so that the engine survives
             self.set(error)
 
 
-class Caller(BaseCaller):
-    """Asks on behalf of any thread. The engine is started with the first question."""
+class BlockingConnection(BaseConnection):
+    """Sends requests for any thread. The first request starts the engine."""
 
-    def __init__(self, make_protocol: Callable[[], Protocol], request_timeout_ms: int) -> None:
+    def __init__(self, *, make_protocol: Callable[[], Protocol], request_timeout_ms: int) -> None:
         """Start without a thread or a socket.
 
         Raises:
             LessorError: threads are no threads in this process.
         """
         green.check_threads()
-        super().__init__(make_protocol, request_timeout_ms)
+        super().__init__(make_protocol=make_protocol, request_timeout_ms=request_timeout_ms)
         self._ending = False
-        self._hub: Any = None
+        self._hub: object = None
         self._make_engine()
 
-    def ask(
-        self,
-        begin: Callable[[Callable[[Any], None], int], T],
-        abandon: Callable[[T], None] | None = None,
-        take: Callable[[Any], Any] | None = None,
-    ) -> Any:
-        """Have `begin` begin a request, and return its result; raise it if it is an error.
+    def request(self, start: Starter[R, object]) -> R:
+        """Start a request in the engine thread, and return its result or raise its error."""
+        return self._run(RequestJob(self, start), convert=_identity)
+
+    def request_leases(self, start: Starter[R, H], *, convert: Callable[[R], T], on_abandon: Callable[[H], None]) -> T:
+        """Like `request`, for a result that must be given back if it does not reach the caller.
 
         Args:
-            begin: called by the client's thread.
-            abandon: called there, with what `begin` returned, if this call ends with an error, be it one that a signal
-                handler has raised.
-            take: makes of the result what is returned. An error in it is one of this call.
+            start: starts the request, in the engine thread.
+            convert: turns the result into the return value.
+            on_abandon: receives the handle from `start`, in the engine thread, if this call or `convert` raises. That
+                includes exceptions from signal handlers.
         """
+        return self._run(RequestJob(self, start, on_abandon=on_abandon), convert=convert)
 
-        def step(done: Callable[[Any], None]) -> T:
-            return begin(done, self._protocol.now_ms + self.request_timeout_ms)
+    def acquire(
+        self, claim: Claim, terms: Terms, *, convert: Callable[[AcquireResult], T], wait: Wait | None = None
+    ) -> T:
+        """Acquire, and return the converted result. If this raises, the claim is withdrawn or released."""
+        return self._run(self._acquire_job(claim, terms, wait or Wait()), convert=convert)
 
-        return self._ask(Question(step, abandon), take)
-
-    def acquire(self, operation: Claim, terms: Terms, take: Callable[[Any], Any], wait: Wait | None = None) -> Any:
-        """Return what `take` makes of a LeaseRecord or a Denied, or raise: then nothing is held by this call."""
-        wait = wait or Wait()
-
-        def step(done: Callable[[Any], None]) -> Wait:
-            wait.begin(self._protocol, operation, done, self.deadline(operation), terms)
-            return wait
-
-        return self._ask(Question(step, Wait.abandon), take)
-
-    def acquire_each(self, operations: Sequence[Claim], terms: Terms, take: Callable[[list[Any]], T]) -> T:
-        """Begin to acquire all at once; return what `take` makes of their outcomes, which may be errors of ours."""
-        protocol = self.protocol
-
-        def asks(operation: Claim) -> Question:
-            def step(done: Callable[[Any], None]) -> Wait:
-                wait = Wait()
-                wait.begin(protocol, operation, done, self.deadline(operation), terms)
-                return wait
-
-            return Question(step, Wait.abandon)
-
-        questions = [asks(operation) for operation in operations]
+    def acquire_each(
+        self, claims: Sequence[Claim], terms: Terms, *, convert: Callable[[list[AcquireResult | LessorError]], T]
+    ) -> T:
+        """Send all claims concurrently, and pass the result or error of each to `convert`."""
+        jobs = [self._acquire_job(claim, terms, Wait()) for claim in claims]
         engine = self._running()
         try:
-            for question in questions:
-                engine.hand_over(question)
-            return take([self._outcome(question) for question in questions])
+            for job in jobs:
+                engine.hand_over(job)
+            return convert([self._result_or_error(job) for job in jobs])
         except BaseException:
-            for question in questions:
-                question.given_up = True
-                engine.hand_over(question)
+            for job in jobs:
+                job.abandoned = True
+                engine.hand_over(job)
             raise
 
-    def _outcome(self, question: Question) -> Any:
+    def _acquire_job(self, claim: Claim, terms: Terms, wait: Wait) -> RequestJob[AcquireResult, Wait]:
+        return RequestJob(self, partial(self._start_acquire, claim, terms, wait), on_abandon=Wait.abandon)
+
+    def _result_or_error(self, pending: PendingResult[R]) -> R | LessorError:
         try:
-            return self.wait(question)
+            return self.wait(pending)
         except LessorError as error:
             return error
 
-    def deadline(self, operation: Claim) -> int | None:
-        """Return when a claim is given up."""
-        wait_ms = operation.wait_ms
-        return None if wait_ms == FOREVER else self._protocol.now_ms + (wait_ms or self.request_timeout_ms)
-
-    def _ask(self, question: Question, take: Callable[[Any], Any] | None = None) -> Any:
+    def _run(self, job: RequestJob[R, H], *, convert: Callable[[R], T]) -> T:
         engine = self._running()
-        question.wake = engine.wake_waiter
+        job.wake = engine.wake_waiter
         try:
-            engine.hand_over(question)
-            value = self.wait(question, engine)
-            return value if take is None else take(value)
+            engine.hand_over(job)
+            return convert(self.wait(job, engine))
         except BaseException:
-            # Ctrl-C while waiting leaves no ghost in the queue, nor a grant that nobody took
-            question.given_up = True
-            engine.hand_over(question)
+            # Ctrl-C must leave neither a claim in the queue nor a grant without an owner.
+            job.abandoned = True
+            engine.hand_over(job)
             raise
 
     def can_wait(self) -> bool:
         """Return whether this is not the thread of a client or node: see `own_threads`."""
         return not in_own_thread()
 
-    def do(self, step: Callable[[], Any]) -> Any:
-        """Have the client's thread do something with the protocol, and return the result, or None if it cannot wait."""
+    def do(self, step: Callable[[], object]) -> None:
+        """Run a step in the engine thread, and wait for it if this thread may block."""
         engine = self._engine
         if not engine.started:
-            return super().do(step)
-        question = Question(lambda done: done(step()), None)
-        engine.hand_over(question)
-        return self.wait(question) if self.can_wait() else None
+            super().do(step)
+            return
+        job: RequestJob[object, None] = RequestJob(self, lambda on_done, **_: on_done(step()))
+        engine.hand_over(job)
+        if self.can_wait():
+            self.wait(job)
 
     def tell(self, step: Callable[[], object]) -> None:
         """Have the client's thread do something soon, which cannot fail."""
@@ -209,7 +189,7 @@ class Caller(BaseCaller):
     def give_back(self, record: LeaseRecord) -> None:
         """Have a lease released if it is not over, and wait for nothing."""
         protocol = self.protocol
-        self._engine.hand_over(lambda: give_back(protocol, record))
+        self._engine.hand_over(lambda: protocol.give_back(record))
 
     def release_with(self, entered: object, record: LeaseRecord) -> None:
         """Have a lease released if it is not over once nothing refers to `entered` any more."""
@@ -219,13 +199,13 @@ class Caller(BaseCaller):
         """Block the calling thread or greenlet."""
         green.sleep(seconds)
 
-    def post(self, calls: Calls) -> bool:
+    def post(self, callbacks: Callbacks) -> bool:
         """Run user code in a thread of its own, or in a greenlet if the program's threads are greenlets."""
         # such a program's sockets and queues do not work in other real threads
-        if self._hub is not None and green.spawn(self._hub, partial(run_calls, calls)):
+        if self._hub is not None and green.spawn(self._hub, partial(run_callbacks, callbacks)):
             return True
         try:
-            native.start_thread(partial(run_calls, calls), "lessor-tell")
+            native.start_thread(partial(run_callbacks, callbacks), "lessor-tell")
         except RuntimeError:
             log.exception("a change of a lease cannot be told now: there is no thread for it")
             return False
@@ -250,10 +230,10 @@ class Caller(BaseCaller):
         """Wait for the end to be over, but no longer than this."""
         self._engine.join(timeout_ms / 1000)
 
-    def wait(self, outcome: Outcome, engine: Engine | None = None) -> Any:
-        """Return an outcome that the client's thread sets; raise it if it is an error."""
+    def wait(self, pending: PendingResult[R], engine: Engine | None = None) -> R:
+        """Wait for a result from the engine thread, and raise it if it is an error."""
         try:
-            return outcome.wait(engine or self._engine)
+            return pending.wait(engine or self._engine)
         except ClientClosed:
             if self._ending and threading.current_thread().daemon:
                 # it stands still until it is gone, instead of complaining; what atexit calls, though, is told
@@ -283,9 +263,13 @@ class Caller(BaseCaller):
         check_fork()
         return self._own_engine
 
-    def start_anew(self) -> None:
+    def reset_after_fork(self) -> None:
         """Be the client of a new process, with a thread of its own."""
         self._finalizer.detach()
         leave_to_parent((self._engine, self.protocol))
-        super().start_anew()
+        super().reset_after_fork()
         self._make_engine()
+
+
+def _identity(result: R) -> R:
+    return result

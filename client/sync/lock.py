@@ -3,35 +3,39 @@
 
 import functools
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from types import TracebackType
-from typing import Any, ParamSpec, TypeVar
+from typing import NoReturn, ParamSpec, Protocol, TypeVar
 
-from ...core.wire.resources import Mode
+from ...core.wire.commands import FOREVER
+from ...core.wire.resources import Mode, Resource
 from ...core.wire.validation import check_flag
 from ..durations import Duration
 from ..errors import AcquireTimeout, ClientClosed, LockMisused, ServiceBusy, Unavailable
-from ..shared.client import patience, shown
+from ..resources import format_resources
+from ..shared.acquire_options import AcquireOptions
 from ..shared.functions import check_decorated, finished
 from ..shared.lease import gone
-from ..shared.process import LOCK, OfOneProcess
+from ..shared.process import pickling_error
 from ..shared.waiting import Wait
 from ..shared.with_statement import Place, With, entering, for_each_with
-from .connection import Caller
+from .connection import BlockingConnection
 from .lease import Lease
-from .task_id import flow_number
+from .task_id import current_task_id
 
 log = logging.getLogger("lessor.client.lock")
 
 P = ParamSpec("P")
 R = TypeVar("R")
 
-Acquire = Callable[[dict[str, Any], Callable[[Lease], object], Wait], Lease]
-"""How a lock acquires: with the arguments of `acquire`, a step that keeps the lease, and a wait to cancel."""
 
-IsHeld = Callable[[Any], bool]
-"""How a lock asks whether somebody holds one of these resources."""
+class AcquireFunction(Protocol):
+    """The client method through which a lock acquires its lease."""
+
+    def __call__(
+        self, options: AcquireOptions[Lease], *, on_acquired: Callable[[Lease], object], wait: Wait
+    ) -> Lease: ...
 
 
 class Entered:
@@ -42,7 +46,7 @@ class Entered:
 
     def __init__(self, place: Place | None = None, *, by_hand: bool = False) -> None:
         """Begin in this thread, without the lease. `by_hand`: see `With`."""
-        self.flow = flow_number()
+        self.task_id = current_task_id()
         self.place = place
         self.by_hand = by_hand
         self.left = False
@@ -92,7 +96,7 @@ class Entered:
         """Have the lease."""
         self._lease = lease
         if self.scoped:
-            lease._caller.release_with(self, lease._record)  # noqa: SLF001 - a part of the lease
+            lease._connection.release_with(self, lease._record)  # noqa: SLF001 - a part of the lease
 
     def leave(self) -> None:
         """End with an error: the lease is released in the background, if it is not yet."""
@@ -101,7 +105,7 @@ class Entered:
             self._lease._give_back()  # noqa: SLF001 - a part of the lease
 
 
-class Lock(OfOneProcess):
+class Lock:
     """A lock by name. Use it in `with`, which returns the lease, or call `acquire` and `release`.
 
     >>> lock = client.lock("x", ttl=30)
@@ -115,29 +119,30 @@ class Lock(OfOneProcess):
     False
     """
 
-    _instead = LOCK
-
     def __init__(
         self,
-        caller: Caller,
-        acquire: Acquire,
-        is_held: IsHeld,
-        arguments: dict[str, Any],
+        connection: BlockingConnection,
+        options: AcquireOptions[Lease],
         *,
+        acquire: AcquireFunction,
+        is_held: Callable[[Sequence[Resource]], bool],
         wait_for_release: bool = True,
     ) -> None:
         """Made by `Client.lock`."""
-        self._caller = caller
+        self._connection = connection
         self._acquire = acquire
         self._is_held = is_held
-        self._arguments = arguments
+        self._options = options
         self._wait_for_release = wait_for_release
         self._entered: list[Entered] = []
         self._waits: list[Wait] = []
 
     def __repr__(self) -> str:
         """Show what it acquires."""
-        return f"<Lock {shown(self._arguments['name'])}>"
+        return f"<Lock {format_resources(self._options.resources)}>"
+
+    def __reduce__(self) -> NoReturn:
+        raise pickling_error(self, "make it in the other process, with client.lock(...) of a client there")
 
     def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
         """Decorate a function, so that each call runs in a `with` of this lock.
@@ -190,11 +195,11 @@ class Lock(OfOneProcess):
         True False False
         >>> lock.release()
         """
-        wait_for = patience(self._arguments["timeout"], blocking=blocking, timeout=timeout)
-        self._check_not_held_here(forever=wait_for is None)
+        options = self._options.with_timeout(blocking=blocking, timeout=timeout)
+        self._check_not_held_here(forever=options.wait_ms == FOREVER)
         entered, wait = Entered(), Wait()
         try:
-            self._enter(entered, wait, self._arguments | {"timeout": wait_for})
+            self._enter(entered, wait, options)
         except BaseException as error:
             self._leave(entered, wait)
             if isinstance(error, AcquireTimeout) and not error.indefinite:
@@ -222,7 +227,7 @@ class Lock(OfOneProcess):
             entered = self._to_release()
             while not entered.take_release():  # another thread was faster
                 entered = self._to_release()
-            if entered.scoped and entered.flow != flow_number():
+            if entered.scoped and entered.task_id != current_task_id():
                 log.warning("%r was released while somebody else is in its `with`, which goes on without it", self)
             lost = entered.lease._lost_before("it was released")  # noqa: SLF001 - a part of the lease
             with suppress(Unavailable, ServiceBusy, ClientClosed):
@@ -242,7 +247,7 @@ class Lock(OfOneProcess):
         Raises:
             Unavailable: as `Client.acquire`.
         """
-        return self._is_held(self._arguments["name"])
+        return self._is_held(self._options.resources)
 
     def owned(self) -> bool:
         """Return whether a lease acquired through this object is certainly held now. The service is not asked."""
@@ -259,7 +264,7 @@ class Lock(OfOneProcess):
         """
         waits = [wait for wait in list(self._waits) if not wait.over]
         for wait in waits:
-            self._caller.tell(wait.cancel)
+            self._connection.tell(wait.cancel)
         return bool(waits)
 
     def __enter__(self) -> Lease:
@@ -273,11 +278,11 @@ class Lock(OfOneProcess):
         return self._begin(*entering())
 
     def _begin(self, this: With, place: Place) -> Lease:
-        self._check_not_held_here(forever=self._arguments["timeout"] is None, scoped=True)
+        self._check_not_held_here(forever=self._options.wait_ms == FOREVER, scoped=True)
         entered, wait = Entered(place, by_hand=this.by_hand), Wait()
         this.begun = entered
         try:
-            lease = self._enter(entered, wait, self._arguments)
+            lease = self._enter(entered, wait, self._options)
         except BaseException:
             self._leave(entered, wait)
             raise
@@ -308,10 +313,10 @@ class Lock(OfOneProcess):
 
     __exit__ = for_each_with(_end)
 
-    def _enter(self, entered: Entered, wait: Wait, arguments: dict[str, Any]) -> Lease:
+    def _enter(self, entered: Entered, wait: Wait, options: AcquireOptions[Lease]) -> Lease:
         self._waits.append(wait)
         self._entered.append(entered)
-        lease = self._acquire(arguments, entered.keep, wait)
+        lease = self._acquire(options, on_acquired=entered.keep, wait=wait)
         self._forget()
         return lease
 
@@ -330,10 +335,11 @@ class Lock(OfOneProcess):
         """
         while this.begun is None:
             bodies = [each for each in list(self._entered) if each.by_hand and each.inside and each.may_end(this)]
-            mine = [each for each in bodies if each.flow == flow_number()]
+            mine = [each for each in bodies if each.task_id == current_task_id()]
             if not mine and len(bodies) != 1:
+                name = format_resources(self._options.resources)
                 raise LockMisused(
-                    f"{shown(self._arguments['name'])} was entered {len(bodies)} times without a `with`, and "
+                    f"{name} was entered {len(bodies)} times without a `with`, and "
                     "not by whoever leaves it now, so nothing was released; use a lock object for each time"
                 )
             last = (mine or bodies)[-1]
@@ -350,14 +356,14 @@ class Lock(OfOneProcess):
         """
         found = self._last()
         if found is None:
-            name = shown(self._arguments["name"])
+            name = format_resources(self._options.resources)
             raise LockMisused(f"{name} is not acquired through this lock, or was released before")
         return found
 
     def _last(self) -> Entered | None:
         """Return what can be released: the last entry of this thread, else of another one, bodies last."""
         found = [each for each in list(self._entered) if each.to_release]
-        mine = [each for each in found if each.flow == flow_number()]
+        mine = [each for each in found if each.task_id == current_task_id()]
         return next(reversed(mine or [each for each in found if not each.scoped] or found), None)
 
     def _check_not_held_here(self, *, forever: bool, scoped: bool = False) -> None:
@@ -368,15 +374,16 @@ class Lock(OfOneProcess):
         Raises:
             LockMisused: it would wait forever.
         """
-        mine = [each for each in list(self._entered) if each.to_release and each.flow == flow_number()]
-        alone = Mode.WRITE in [resource.mode for resource in self._arguments["name"]]
+        mine = [each for each in list(self._entered) if each.to_release and each.task_id == current_task_id()]
+        alone = Mode.WRITE in [resource.mode for resource in self._options.resources]
         for entered in mine:
             if not entered.lease.held:
                 if not entered.scoped and not scoped:
                     entered.leave()  # it was lost, and this thread begins anew
             elif alone and forever and not (scoped and entered.place and not entered.place.is_around()):
+                name = format_resources(self._options.resources)
                 raise LockMisused(
-                    f"{shown(self._arguments['name'])} is acquired already by whoever asks, who would wait forever; "
+                    f"{name} is acquired already by whoever asks, who would wait forever; "
                     "release it first, or use client.reentrant_lock if the same caller is to enter again"
                 )
 

@@ -2,7 +2,6 @@
 
 import threading
 import weakref
-from typing import Any
 
 from ..shared.green import spawned_greenlet
 from ..shared.task_ids import numbers
@@ -15,10 +14,10 @@ class _Thread(threading.local):
 
 
 _thread = _Thread()
-_greenlets: "weakref.WeakKeyDictionary[Any, int]" = weakref.WeakKeyDictionary()
+_greenlets: "weakref.WeakKeyDictionary[object, int]" = weakref.WeakKeyDictionary()
 
 
-def flow_number() -> int:
+def current_task_id() -> int:
     """Return the number of this thread or greenlet, which no other one of this process has had or will have."""
     greenlet = spawned_greenlet()
     return _thread.number if greenlet is None else _greenlets.setdefault(greenlet, next(numbers))

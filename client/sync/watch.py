@@ -1,10 +1,8 @@
 """The watch of the blocking client: an iterator over the events of a name or a prefix."""
 
 import _thread
-import functools
 import time
 import weakref
-from collections.abc import Callable
 from types import TracebackType
 from typing import Any, Self
 
@@ -13,16 +11,16 @@ from ...transport import native, sockets
 from ...transport.waker import make_waker
 from ..clock import now_ms
 from ..durations import Duration, milliseconds
-from ..errors import ClientClosed, ServiceBusy, Unavailable
-from ..resources import Name
-from ..sansio.watch import READ_S, RETRY_S, Course, Told
+from ..errors import ClientClosed, LessorError, ServiceBusy, Unavailable
+from ..sansio.requests import ResultCallback
+from ..sansio.watch import READ_S, RETRY_S, WatchEvent, WatchState
 from ..shared import green
 from ..shared.feed import Feed
-from ..shared.process import check_fork, finalize, leave_to_parent, replace_after_fork, start_anew_after_fork
-from .connection import Caller
+from ..shared.process import check_fork, finalize, leave_to_parent, register_fork_reset, replace_after_fork
+from .connection import BlockingConnection
 
 
-class _Closed(Exception):
+class _Closed(LessorError):
     """The watch was closed while somebody waited for it."""
 
 
@@ -33,35 +31,35 @@ class Watch:
     entered or first asked. One thread reads it; any thread may close it.
     """
 
-    def __init__(self, caller: Caller, course: Course) -> None:
+    def __init__(self, connection: BlockingConnection, state: WatchState) -> None:
         """Made by `Client.watch`."""
-        self._caller = caller
-        self._course = course
+        self._connection = connection
+        self._state = state
         self._line: _Line | None = None
         self._closed = False
         self._over: BaseException | None = None
-        self._interrupt: Callable[[Any], None] | None = None
+        self._interrupt: ResultCallback | None = None
         self._reading = native.allocate_lock()
-        self._state = native.allocate_rlock()
+        self._lock = native.allocate_rlock()
         self._finalizer: weakref.finalize[..., Any] | None = None
         self._look_at = 0.0
-        start_anew_after_fork(self, Watch._start_anew)
+        register_fork_reset(self, reset=Watch._reset_after_fork)
 
     def __repr__(self) -> str:
         """Show what it watches, and where it stands."""
-        return f"<Watch {self._course} revision={self.revision}{' closed' if self._closed else ''}>"
+        return f"<Watch {self._state} revision={self.revision}{' closed' if self._closed else ''}>"
 
     @property
     def revision(self) -> int:
         """Where to continue: `client.watch(..., since=revision)` tells what happened after what this watch has told."""
-        return self._course.revision
+        return self._state.revision
 
     @property
     def closed(self) -> bool:
         """Whether it was closed."""
         return self._closed
 
-    def next(self, timeout: Duration | None = None) -> Told | None:
+    def next(self, timeout: Duration | None = None) -> WatchEvent | None:
         """Return the next event; None if there was none in time, or if the watch was closed.
 
         While the service does not answer, a call may take half a second even with a shorter timeout.
@@ -87,7 +85,7 @@ class Watch:
     def _end(self, error: BaseException | None) -> None:
         """Close the watch; the reader gets the error."""
         check_fork()
-        with self._state:
+        with self._lock:
             if self._closed:
                 return
             self._closed, self._over = True, error
@@ -108,20 +106,20 @@ class Watch:
         green.yield_while(self._reading.locked)
         return self._reading
 
-    def _start_anew(self) -> None:
+    def _reset_after_fork(self) -> None:
         """Continue in the child of a fork, from where the parent's watch was."""
         if self._line is not None:
             leave_to_parent(self._line)
         if self._finalizer is not None:
             self._finalizer.detach()
         self._line = self._interrupt = self._finalizer = None
-        self._reading, self._state = native.allocate_lock(), native.allocate_rlock()
+        self._reading, self._lock = native.allocate_lock(), native.allocate_rlock()
 
     def __iter__(self) -> Self:
         """Return the watch itself."""
         return self
 
-    def __next__(self) -> Told:
+    def __next__(self) -> WatchEvent:
         """Wait for the next event; only closing ends the watch."""
         told = self.next()
         if told is None:
@@ -137,7 +135,7 @@ class Watch:
         with self._turn_to_read():
             try:
                 self._open()
-                if not self._course.begun:
+                if not self._state.begun:
                     self._read()
             except _Closed:
                 pass  # it was closed meanwhile
@@ -149,15 +147,15 @@ class Watch:
         """Close the watch."""
         self.close()
 
-    def _next(self, until: float | None) -> Told | None:
+    def _next(self, until: float | None) -> WatchEvent | None:
         line = self._open()
         while True:
-            told = self._course.next()
+            told = self._state.next()
             if told is not None:
                 return told
             if self._closed:
                 raise self._over or _Closed
-            if self._course.due:
+            if self._state.due:
                 try:
                     self._read(until)
                 except (Unavailable, ServiceBusy):
@@ -167,44 +165,44 @@ class Watch:
             if until is not None and time.monotonic() >= until:
                 return None
             line.wait(min(self._look_at, until or self._look_at))
-            line.feed.read(self._course)
+            line.feed.read(self._state)
             if time.monotonic() >= self._look_at:
-                self._course.look()
+                self._state.look()
 
     def _read(self, until: float | None = None) -> None:
-        ask = self._course.ask()
-        check(ask.operation)
+        request = self._state.next_request()
+        check(request.operation)
 
-        def begin(done: Callable[[Any], None], deadline: int) -> None:
-            with self._state:
-                self._interrupt, closed = done, self._closed
+        def start(*, on_done: ResultCallback, deadline_ms: int) -> None:
+            with self._lock:
+                self._interrupt, closed = on_done, self._closed
             if until is not None:
-                deadline = min(deadline, now_ms() + int(1000 * max(READ_S, until - time.monotonic())))
+                deadline_ms = min(deadline_ms, now_ms() + int(1000 * max(READ_S, until - time.monotonic())))
             if closed:
-                done(_Closed())
+                on_done(_Closed())
             else:
-                self._caller.protocol.call(ask.operation, done, deadline)
+                self._connection.protocol.call(request.operation, on_done=on_done, deadline_ms=deadline_ms)
 
         try:
-            self._course.take(ask.read(self._caller.ask(begin)))
+            self._state.take(request.parse(self._connection.request(start)))
         except _Closed:
             raise (self._over or _Closed()) from None
         finally:
             self._interrupt = None
-        self._look_at = time.monotonic() + self._course.look_after()
+        self._look_at = time.monotonic() + self._state.look_after()
 
     def _open(self) -> "_Line":
-        with self._state:
+        with self._lock:
             if self._closed:
                 raise self._over or _Closed
             if self._line is None:
-                self._line = _Line(Feed(self._caller, self._course))
+                self._line = _Line(Feed(self._connection, self._state))
                 # not at the interpreter's end: a daemon thread may still be reading
                 self._finalizer = finalize(self, self._line.close)
             return self._line
 
     def _free(self) -> None:
-        with self._state:
+        with self._lock:
             line, self._line = self._line, None
         if line is not None:
             line.close()
@@ -221,42 +219,21 @@ def _replace_lock() -> None:
 replace_after_fork(_replace_lock)
 
 
-class Watches:
-    """The method of a client that makes watches, which end with the client."""
+class WatchSet:
+    """The watches of a client, which are closed with it."""
 
-    namespace: str
-    _caller: Caller
+    def __init__(self) -> None:
+        self._watches: weakref.WeakSet[Watch] = weakref.WeakSet()
 
-    @functools.cached_property
-    def _watches(self) -> "weakref.WeakSet[Watch]":
-        return weakref.WeakSet()
-
-    def watch(self, name: Name | None = None, *, below: bool = False, since: int | None = None) -> Watch:
-        """Return an iterator over what happens to a name: its owners, its data, its end (`event.kind`).
-
-        Args:
-            name: or path; None: everything, in any namespace.
-            below: also what happens to names below it.
-            since: tell what happened after this revision, of an event or of `revision()`; None: from now on.
-
-        Events that the service no longer keeps are reported as `Missed`.
-
-        >>> with client.watch("x") as watch:
-        ...     client.acquire("x").release()
-        ...     [next(watch).kind for _ in range(2)]
-        True
-        ['granted', 'released']
-        """
-        watch = Watch(self._caller, Course(self.namespace, name, since, below=below))
+    def add(self, watch: Watch) -> None:
         with _watches_lock:
             self._watches.add(watch)
-        return watch
 
-    def _end_watches(self) -> None:
+    def close_all(self) -> None:
         with _watches_lock:
             watches = list(self._watches)
         for watch in watches:
-            watch._end(ClientClosed("the client was closed"))  # noqa: SLF001 - so that its reader is told why
+            watch._end(ClientClosed("the client was closed"))  # noqa: SLF001 - so that its reader gets the reason
 
 
 class _Line:

@@ -1,4 +1,4 @@
-"""The asyncio face of the client: the same names as in `lessor`, awaited."""
+"""The asyncio client. It has the same API as the blocking client in `lessor`, with coroutines."""
 
 from .client.aio.client import Client, Lease, Lock, connect
 from .client.aio.watch import Watch

@@ -1,4 +1,4 @@
-"""The recipes of the blocking face, which its clients have as methods; `aio` has the same names for `lessor.aio`."""
+"""Recipes for the blocking client, which also offers them as methods. `aio` has the same ones for `lessor.aio`."""
 
 from .client.aio.recipes import names as aio
 from .client.shared.recipes import (

@@ -1,4 +1,4 @@
-"""`about` shows everything known about a name; registers can be written with a token alone. Both faces."""
+"""`about` shows everything known about a name; registers can be written with a token alone. Both APIs."""
 
 from collections.abc import Callable
 

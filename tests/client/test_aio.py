@@ -202,7 +202,7 @@ def test_concurrent_requests_travel_in_one_packet(
         async with lessor.aio.connect(node.endpoints, unused.namespace, session_timeout=600) as client:
             await client.describe("x")
             sent: list[int] = []
-            pump = client._caller._engine._pump  # type: ignore[union-attr]
+            pump = client._connection._engine._pump  # type: ignore[union-attr]
             really = pump.send
 
             def send(packets: Any) -> Any:
@@ -228,7 +228,7 @@ def test_the_engine_reads_all_answers_when_zmq_signals_only_once(
 
     async def ask_in_many_packets(client: Client) -> None:
         await client.describe("x")
-        pump = client._caller._engine._pump  # type: ignore[union-attr]
+        pump = client._connection._engine._pump  # type: ignore[union-attr]
         at_a_time = sockets.receive
         sent: list[int] = []
         really = pump.send
@@ -369,7 +369,7 @@ def test_a_suspended_machine_loses_its_leases_on_resume(
     async def main() -> None:
         client = lessor.aio.connect(node.endpoints, "suspended by a loop", session_timeout=300)
         lease = await client.acquire("x", ttl=300)  # without the suspend, nothing would be due for a minute
-        protocol = client._caller.protocol
+        protocol = client._connection.protocol
         while (protocol.wake_at_ms() or 0) < clock.now_ms() + 20_000:  # noqa: ASYNC110 - so that nothing is due
             await asyncio.sleep(0)
         really = clock._read_ns
@@ -407,7 +407,7 @@ def test_a_failing_engine_fails_all_calls_and_loses_its_leases(
     async def body(unused: Client) -> None:
         client = lessor.aio.connect(node.endpoints, unused.namespace, session_timeout=600)
         lease = await client.acquire("x", ttl=600)  # so that the only answer to come is the one asked for here
-        monkeypatch.setattr(client._caller.protocol, "receive", lambda *_: 1 / 0)
+        monkeypatch.setattr(client._connection.protocol, "receive", lambda *_: 1 / 0)
         with pytest.raises(Unavailable, match="division by zero") as caught:
             await client.describe("x")
         assert caught.value.indefinite

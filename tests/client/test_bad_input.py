@@ -1,4 +1,4 @@
-"""Both faces refuse invalid arguments at the call itself and send nothing."""
+"""Both APIs refuse invalid arguments at the call itself and send nothing."""
 
 import asyncio
 import functools
@@ -11,8 +11,8 @@ import pytest
 
 import lessor
 from lessor import BadRequest, recipes
-from lessor.client.aio.connection import Caller as LoopCaller
-from lessor.client.sync.connection import Caller
+from lessor.client.aio.connection import AsyncConnection
+from lessor.client.sync.connection import BlockingConnection
 
 ENDPOINT = "tcp://127.0.0.1:7411"
 
@@ -70,19 +70,19 @@ INVALID: list[tuple[Callable[[Any], Any], str]] = [
 ]
 
 
-@pytest.mark.parametrize("face", ["blocking", "asyncio"])
+@pytest.mark.parametrize("api", ["blocking", "asyncio"])
 @pytest.mark.parametrize(("call", "text"), INVALID, ids=[str(number) for number in range(len(INVALID))])
 def test_invalid_arguments_are_refused_at_the_call(
-    face: str, call: Callable[[Any], Any], text: str, monkeypatch: pytest.MonkeyPatch
+    api: str, call: Callable[[Any], Any], text: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P10: the error shows the bound or the value; a recipe is refused when it is created, not when it is used."""
 
     def send(*_: object, **__: object) -> Any:
         raise AssertionError("this is sent")
 
-    for caller in (Caller, LoopCaller):
-        monkeypatch.setattr(caller, "ask", send)
-        monkeypatch.setattr(caller, "acquire", send)
+    for connection in (BlockingConnection, AsyncConnection):
+        for method in ("request", "request_leases", "acquire"):
+            monkeypatch.setattr(connection, method, send)
 
     def block() -> None:
         with lessor.connect(ENDPOINT) as client:
@@ -95,7 +95,7 @@ def test_invalid_arguments_are_refused_at_the_call(
                 await answer
 
     with pytest.raises(BadRequest) as caught:
-        block() if face == "blocking" else asyncio.run(play())
+        block() if api == "blocking" else asyncio.run(play())
     assert text in str(caught.value)
 
 
@@ -177,8 +177,8 @@ def test_singleton_accepts_any_callable_of_the_right_kind() -> None:
         recipes.singleton("x")(plain)
 
 
-@pytest.mark.parametrize("face", ["blocking", "asyncio"])
-def test_updating_a_lease_with_none_is_refused(face: str) -> None:
+@pytest.mark.parametrize("api", ["blocking", "asyncio"])
+def test_updating_a_lease_with_none_is_refused(api: str) -> None:
     """None used to count as no change, and the lease then showed None as its data."""
     with lessor.embedded() as node:
 
@@ -193,7 +193,7 @@ def test_updating_a_lease_with_none_is_refused(face: str) -> None:
                     await lease.shrink("1")  # type: ignore[arg-type]
                 assert (lease.data, lease.resources[0].count) == (b"mine", 2)
 
-        if face == "asyncio":
+        if api == "asyncio":
             return asyncio.run(play())
         with lessor.connect(node.endpoints) as client:
             lease = client.acquire(lessor.units("x", 2, 3), data=b"mine")

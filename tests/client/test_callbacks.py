@@ -96,7 +96,7 @@ def test_the_asyncio_client_runs_coroutine_callbacks(node: Embedded, client: les
         lease = await client.acquire("x", ttl=None, on_lost=functools.partial(record, "lost"))
         lease.on_change(lambda *_: record("change"))
         async with lessor.aio.connect(node.endpoints) as operator:
-            await operator._ask(EndSession(lease._record.session))
+            await operator._execute(EndSession(lease._record.session))
         await client.try_acquire("y")
         assert {await calls.get() for _ in range(3)} == {"session", "lost", "change"}
         lease.on_change(functools.partial(record, "late"))

@@ -14,7 +14,7 @@ from ..support.fake_service import FakeClient, Outcome, World
 
 
 def open_requests(client: FakeClient) -> int:
-    return len(client.protocol._calls._open)
+    return len(client.protocol._requests._open)
 
 
 def acquire_many(client: FakeClient, count: int) -> list[Outcome]:
@@ -79,9 +79,9 @@ def test_an_answer_to_an_unsent_request_is_ignored() -> None:  # P11
     client = world.client()
     first = client.acquire("first", 3_000)
     world.finish(first)
-    calls = client.protocol._calls
+    calls = client.protocol._requests
     answers: list[Any] = []
-    client.protocol.call(Describe("default", ("first",)), answers.append, None)  # created, not sent
+    client.protocol.call(Describe("default", ("first",)), on_done=answers.append)  # created, not sent
     (unsent,) = calls.under_way()
     for number in (unsent.number, 10**6):
         calls.receive(calls.target, encode_packet([Answer(number, 5, NotHeld())]))
@@ -97,7 +97,7 @@ def test_a_new_request_does_not_overtake_queued_ones() -> None:  # P7
     world.finish(client.acquire("first"))
     world.fate = lambda hop: ()
     waiting = acquire_many(client, WINDOW + 1)
-    calls = client.protocol._calls
+    calls = client.protocol._requests
     assert calls.forget(calls.under_way()[0])  # makes room for one
     late = client.acquire("late")
     held_back, newcomer = waiting[-1].acquire, late.acquire

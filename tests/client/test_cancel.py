@@ -82,7 +82,7 @@ async def acquire_and_release(client: Client) -> None:
 
 async def wait_in_queue(client: Client) -> None:
     async with (
-        lessor.aio.connect(client._caller.protocol.endpoints, client.namespace) as other,
+        lessor.aio.connect(client._connection.protocol.endpoints, client.namespace) as other,
         contended(other, "x"),
         client.lock("x", timeout=30),
     ):
@@ -152,7 +152,7 @@ async def cancelled_at(
 
 async def knows_no_lease(client: Client) -> bool:
     await asyncio.sleep(0)
-    return not client._caller.protocol.leases
+    return not client._connection.protocol.leases
 
 
 async def nothing_held(observer: Client) -> bool:

@@ -73,7 +73,7 @@ def end_in_thread_of(client: lessor.Client, job: Iterator[object]) -> threading.
         job.close()  # type: ignore[attr-defined]
         ended.set()
 
-    client._caller.tell(end)
+    client._connection.tell(end)
     return ended
 
 
@@ -131,7 +131,7 @@ def test_a_question_in_a_clients_own_thread_fails_instead_of_waiting(client: les
             told.append(error)
 
     with client.acquire("y"):
-        client._caller.tell(ask)
+        client._connection.tell(ask)
         until(lambda: told, "the question has failed")
     assert "garbage collector" in str(told[0])
     assert client.describe("x") == []

@@ -116,7 +116,7 @@ def test_a_lock_refuses_a_function_for_the_other_client(client: lessor.Client) -
     with pytest.raises(lessor.BadRequest, match=r"coroutine is no plain function; .*lessor\.aio"):
         client.lock("x")(coroutine)
     with pytest.raises(lessor.BadRequest, match="print is no coroutine function"):
-        lessor.aio.connect(client._nodes).lock("x")(print)
+        lessor.aio.connect(client._config.endpoints).lock("x")(print)
     with pytest.raises(lessor.BadRequest, match="only a function can be decorated"):
         client.lock("x")(5)
 

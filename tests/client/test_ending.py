@@ -50,7 +50,7 @@ def run_with_normal_exit(program: str, *arguments: str) -> str:
 def test_a_collected_client_releases_its_leases(node: Embedded, observer: lessor.Client) -> None:
     client = lessor.connect(node.endpoints, observer.namespace, session_timeout=600)
     lease = client.acquire("x", ttl=600)
-    engine = client._caller._engine
+    engine = client._connection._engine
     del client
     gc.collect()
     assert lease.held, "a lease keeps its client alive"
@@ -126,7 +126,7 @@ def test_an_asyncio_client_collected_during_a_turn_finishes_the_turn_first(
     async def main() -> None:
         client = lessor.aio.connect(node.endpoints, observer.namespace)
         await client.acquire("x", ttl=60)
-        engine = client._caller._engine
+        engine = client._connection._engine
         assert engine is not None
         take_turn, ended = engine._take_turn, []
 
@@ -299,12 +299,12 @@ def handler(*_):
         assert client.acquire("y", timeout=60).release()
     seen.append("handled")
 signal.signal(signal.SIGTERM, handler)
-protocol = client._caller.protocol
-ask = protocol.ask
-def interrupted(*arguments):
+protocol = client._connection.protocol
+dispatch = protocol.dispatch
+def interrupted(*arguments, **options):
     signal.raise_signal(signal.SIGTERM)
-    return ask(*arguments)
-protocol.ask = interrupted
+    return dispatch(*arguments, **options)
+protocol.dispatch = interrupted
 try:
     client.describe("x")
 except lessor.ClientClosed:
@@ -323,7 +323,7 @@ def test_a_signal_handler_can_use_the_client_it_interrupted(node: Embedded, obse
 
 GONE = """
 import atexit, time
-calls = client._caller.protocol._calls
+calls = client._connection.protocol._requests
 calls.endpoints, calls.target = [sys.argv[3]], sys.argv[3]
 began = time.monotonic()
 atexit._run_exitfuncs()
@@ -347,7 +347,7 @@ async def main():
         await client.acquire(f"x{number}", ttl=60)
 asyncio.run(main())
 for client in clients:
-    calls = client._caller.protocol._calls
+    calls = client._connection.protocol._requests
     calls.endpoints, calls.target = [sys.argv[3]], sys.argv[3]
 """
 

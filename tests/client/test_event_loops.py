@@ -30,7 +30,7 @@ def test_a_timer_that_is_already_due_can_be_replaced(node: Embedded) -> None:
     async def body(client: Client) -> None:
         async with client.lock("x") as lease:
             for wait_ms in (0, 0, 500):
-                client._caller._engine._set_timer(wait_ms)
+                client._connection._engine._set_timer(wait_ms)
             await lease.renew()
             assert lease.held
 
@@ -132,7 +132,7 @@ def test_a_loss_passes_through_the_scopes_of_anyio(node: Embedded) -> None:
 
 
 USES: dict[str, Callable[[Client], Any]] = {
-    "connect": lambda client: lessor.aio.connect(client._nodes),
+    "connect": lambda client: lessor.aio.connect(client._config.endpoints),
     "enter": lambda client: client.__aenter__(),
     "acquire": lambda client: client.acquire("x"),
     "lock": lambda client: client.lock("x").__aenter__(),

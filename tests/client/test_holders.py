@@ -40,7 +40,7 @@ def test_a_claim_extends_for_the_same_holder_and_is_denied_to_others(client: Cli
 def test_a_claim_that_extends_a_lease_reaches_its_client(client: Client, by: str, *, detached: bool) -> None:  # P4
     """Two programs with the same holder name count as one holder, and each may claim again."""
     lease = client.acquire("x", ttl=60, auto_renew=False, detached=detached)
-    with lessor.connect(client._nodes, client.namespace) as other:
+    with lessor.connect(client._config.endpoints, client.namespace) as other:
         claimer = client if by == "its own client" else other
         assert claimer.claim("x", lease.holder, 600) == lease.token
         until(lambda: lease.remaining() > 300, "the holder to know")

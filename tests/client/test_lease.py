@@ -9,10 +9,11 @@ import pytest
 from lessor.client import clock
 from lessor.client.clock import as_datetime, wall_ms
 from lessor.client.errors import LeaseLost
-from lessor.client.sansio.protocol import LeaseRecord, LeaseState, Protocol
-from lessor.client.shared.connection import BaseCaller
+from lessor.client.sansio.protocol import Protocol
+from lessor.client.sansio.records import LeaseRecord
+from lessor.client.shared.connection import BaseConnection
 from lessor.client.shared.lease import BaseLease
-from lessor.client.states import Loss
+from lessor.client.states import LeaseState, Loss
 from lessor.client.views import LeaseView, lease_view
 from lessor.core.errors import BadRequest
 from lessor.core.wire.resources import Mode, Resource
@@ -35,8 +36,17 @@ def frozen(monkeypatch: pytest.MonkeyPatch) -> dict[str, int]:
 
 def lease(ttl_ms: int = 30_000) -> BaseLease:
     """Return a lease whose grant arrived without delay."""
-    caller = BaseCaller(lambda: Protocol(["tcp://node:7411"], lambda: bytes(16), 10_000, "", lambda: 0.5), 10_000)
-    caller.protocol.anchor.learn(NOW_MS, NOW_MS, CLOCK_MS)
+    connection = BaseConnection(
+        make_protocol=lambda: Protocol(
+            ["tcp://node:7411"],
+            generate_key=lambda: bytes(16),
+            session_timeout_ms=10_000,
+            description="",
+            random=lambda: 0.5,
+        ),
+        request_timeout_ms=10_000,
+    )
+    connection.protocol.anchor.learn(NOW_MS, NOW_MS, CLOCK_MS)
     record = LeaseRecord(
         namespace="default",
         path=("nightly", "report"),
@@ -50,7 +60,7 @@ def lease(ttl_ms: int = 30_000) -> BaseLease:
         detached=False,
         session=1,
     )
-    return BaseLease(caller, record)
+    return BaseLease(connection, record)
 
 
 def described(**changes: object) -> ClaimInfo:

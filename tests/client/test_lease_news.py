@@ -51,7 +51,7 @@ def test_a_change_is_delivered_later_when_no_thread_can_start(
 
     with monkeypatch.context() as patched:
         patched.setattr(threading.Thread, "start", refuse_thread)
-        client._caller.do(lambda: held_leases._move(lease._record, LeaseState.JEOPARDY))
+        client._connection.do(lambda: held_leases._move(lease._record, LeaseState.JEOPARDY))
     client.break_lease(lease.token, "in the way")
     until(lambda: LeaseState.LOST in told, "the loss was told")
     # in between, the client may have found the lease healthy again
@@ -166,7 +166,7 @@ def test_a_suspended_machine_loses_its_leases_on_resume(node: Embedded, monkeypa
     with lessor.connect(node.endpoints, "suspended", session_timeout=300) as client:
         lease = client.acquire("x", ttl=300)  # without the suspend, nothing would be due for a minute
         lost = lease.lost
-        protocol = client._caller.protocol
+        protocol = client._connection.protocol
         until(lambda: (protocol.wake_at_ms() or 0) > clock.now_ms() + 20_000, "nothing is due")
         really = clock._read_ns
         with monkeypatch.context() as asleep:

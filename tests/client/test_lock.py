@@ -237,8 +237,8 @@ def test_a_release_that_does_not_wait_returns_before_the_response(client: lessor
     lock = client.lock("x", wait_for_release=how != "with")
     lease = lock.__enter__() if how == "with" else lock.acquire() and lock.lease
     with monkeypatch.context() as patch:
-        patch.setattr(client._caller.protocol, "receive", lambda *_: None)  # no response arrives
-        patch.setattr(client._caller, "ask", None)
+        patch.setattr(client._connection.protocol, "receive", lambda *_: None)  # no response arrives
+        patch.setattr(client._connection, "request", None)
         if how == "with":
             lock.__exit__(None, None, None)
         else:

@@ -37,8 +37,8 @@ def test_entering_a_lock_while_another_thread_leaves_it_works(holder: lessor.Cli
     lock = holder.lock("x")
     acquire = lock._acquire
 
-    def acquire_as_another_leaves(*arguments: Any) -> lessor.Lease:
-        lease = acquire(*arguments)
+    def acquire_as_another_leaves(*arguments: Any, **options: Any) -> lessor.Lease:
+        lease = acquire(*arguments, **options)
         lock._forget()
         return lease
 

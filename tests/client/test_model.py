@@ -16,7 +16,7 @@ import pytest
 import lessor
 from lessor import LeaseState, Loss
 from lessor.actors.embedded import Embedded
-from lessor.client.errors import refused
+from lessor.client.errors import check_result
 from lessor.core.wire.results import ChainLink, DeadlockDetected
 
 from ..support.patience import free_in_time, timed_out_awaited
@@ -497,7 +497,7 @@ def _deadlock_of_threads(client: lessor.Client, looker: lessor.Client) -> Any:
 def test_a_deadlock_too_large_to_report_says_how_much_is_left_out() -> None:
     own = ChainLink("me", "n", ("a", "b"), 1)
     with pytest.raises(lessor.DeadlockDetected, match="for ever: 7 more <- 'a/b' of me") as caught:
-        refused(DeadlockDetected((own,), 7))
+        check_result(DeadlockDetected((own,), 7))
     assert (caught.value.circle, caught.value.left_out) == ((own,), 7)
 
 

@@ -14,7 +14,9 @@ def told(protocol: Protocol, epoch: int, *members: str) -> list[str]:
 
 
 def test_a_client_knows_the_latest_members_and_the_endpoints_that_it_was_given() -> None:
-    protocol = Protocol([A], lambda: bytes(16), 1_000, "c", lambda: 0.5)
+    protocol = Protocol(
+        [A], generate_key=lambda: bytes(16), session_timeout_ms=1_000, description="c", random=lambda: 0.5
+    )
     assert told(protocol, 0) == [A]
     assert told(protocol, 2, B, C) == [A, B, C]
     assert told(protocol, 1, A, B) == [A, B, C], "from a node that missed the last change"

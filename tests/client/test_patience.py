@@ -19,11 +19,11 @@ QUESTION = OpenSession(b"", 1, "", "")
 
 def client_with(calls: list[Call]) -> Any:
     under_way = SimpleNamespace(under_way=lambda: calls)
-    return SimpleNamespace(closed=False, endpoints=["tcp://h1:1", "tcp://h2:1"], _calls=under_way)
+    return SimpleNamespace(closed=False, endpoints=["tcp://h1:1", "tcp://h2:1"], _requests=under_way)
 
 
 def asked(operation: Operation, sent_ms: int) -> Call:
-    call = Call(operation, lambda _: None, None)
+    call = Call(operation, on_done=lambda _: None)
     call.first_sent_ms = sent_ms
     return call
 

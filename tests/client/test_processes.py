@@ -38,7 +38,7 @@ def run(program: str, observer: lessor.Client, tmp_path: Path) -> str:
         env={
             **os.environ,
             "PYTHONFAULTHANDLER": "1",
-            "LESSOR_ENDPOINTS": ",".join(observer._nodes),
+            "LESSOR_ENDPOINTS": ",".join(observer._config.endpoints),
             "IN": observer.namespace,
         },
     )
@@ -117,7 +117,7 @@ def test_pickling_a_client_lock_or_lease_is_refused_with_a_remedy(observer: less
         (observer.lock("x"), "a lock belongs .* make it in the other process"),
         (lease, "a lease belongs .* hand over lease.ticket"),
         (observer.semaphore("x", 1), "a client belongs"),
-        (lessor.aio.connect(observer._nodes), "a client belongs"),
+        (lessor.aio.connect(observer._config.endpoints), "a client belongs"),
     ]
     for found, match in told:
         with pytest.raises(TypeError, match=match):
@@ -183,7 +183,7 @@ def test_busy_daemon_threads_end_silently_with_the_program(observer: lessor.Clie
 @pytest.mark.parametrize("connect", [lessor.connect, lessor.aio.connect], ids=["blocking", "asyncio"])
 def test_endpoints_default_to_the_environment_variable(connect: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LESSOR_ENDPOINTS", "tcp://h1:7411, tcp://h2:7411")
-    assert connect()._nodes == ["tcp://h1:7411", "tcp://h2:7411"]
+    assert connect()._config.endpoints == ["tcp://h1:7411", "tcp://h2:7411"]
     for unset in ("", " ", None):
         if unset is None:
             monkeypatch.delenv("LESSOR_ENDPOINTS")

@@ -6,7 +6,9 @@ from collections.abc import Sequence
 import pytest
 
 from lessor.client.errors import AcquireTimeout, BadRequest, Unavailable
-from lessor.client.sansio.protocol import NOT_HELD, WITHDRAW_GRACE_MS, LeaseState
+from lessor.client.sansio.acquire import WITHDRAW_GRACE_MS
+from lessor.client.sansio.held_leases import NOT_HELD
+from lessor.client.states import LeaseState
 from lessor.core.wire.commands import Describe, Release
 from lessor.core.wire.requests import Answer, Busy, Redirect
 from lessor.core.wire.results import ClaimPage, ClaimStatus, Denied, NotHeld, Released, Renewed

@@ -13,9 +13,10 @@ from lessor.client.errors import (
     Unavailable,
     WrongKey,
 )
-from lessor.client.sansio.protocol import LeaseRecord, LeaseState, Protocol
+from lessor.client.sansio.protocol import Protocol
+from lessor.client.sansio.records import LeaseRecord
 from lessor.client.sansio.session import SessionTicket, read_session
-from lessor.client.states import Loss
+from lessor.client.states import LeaseState, Loss
 from lessor.core import limits
 from lessor.core.wire.commands import ATTACH_STEP, Claim, Describe
 from lessor.core.wire.requests import Busy
@@ -30,7 +31,7 @@ def acquired(client: FakeClient, name: str = "x", ttl_ms: int = 30_000, **option
 
 
 def ticket_of(client: FakeClient) -> SessionTicket:
-    told = client.begin(lambda done: client.protocol.session_ticket(done, client.now_ms + 10_000))
+    told = client.begin(lambda done: client.protocol.session_ticket(on_done=done, deadline_ms=client.now_ms + 10_000))
     client.world.finish(told)
     assert isinstance(told.value, SessionTicket)
     return read_session(str(told.value))
@@ -40,13 +41,21 @@ def successor(world: World, ticket: SessionTicket) -> FakeClient:
     client = world.client()
     keys = iter(bytes([client.number, number] * 8) for number in range(1, 99))
     endpoints = list(world.service.endpoints.values())
-    client.protocol = Protocol(endpoints, lambda: next(keys), ticket.timeout_ms, "", lambda: 0.5, "default", ticket)
+    client.protocol = Protocol(
+        endpoints,
+        generate_key=lambda: next(keys),
+        session_timeout_ms=ticket.timeout_ms,
+        description="",
+        random=lambda: 0.5,
+        namespace="default",
+        ticket=ticket,
+    )
     client.protocol.now_ms = client.now_ms
     return client
 
 
 def recover(client: FakeClient) -> Any:
-    told = client.begin(lambda done: client.protocol.recover(done, client.now_ms + 10_000))
+    told = client.begin(lambda done: client.protocol.recover(on_done=done, deadline_ms=client.now_ms + 10_000))
     client.world.finish(told)
     return told.value
 
@@ -86,17 +95,17 @@ def test_leases_not_returned_by_one_recover_are_returned_by_the_next(how: str) -
     dead.die()
     heir = successor(world, ticket)
     protocol = heir.protocol
-    told = heir.begin(lambda done: protocol.session_ticket(done, heir.now_ms + 10_000))
+    told = heir.begin(lambda done: protocol.session_ticket(on_done=done, deadline_ms=heir.now_ms + 10_000))
     world.finish(told)
     if how == "timed out":
         world.fate = lambda hop: ()
-        told = heir.begin(lambda done: protocol.recover(done, heir.now_ms + 500))
+        told = heir.begin(lambda done: protocol.recover(on_done=done, deadline_ms=heir.now_ms + 500))
         world.finish(told)
         assert isinstance(told.value, Unavailable)
         world.heal()
     else:
         begun = []
-        told = heir.begin(lambda done: begun.append(protocol.recover(done, heir.now_ms + 10_000)))
+        told = heir.begin(lambda done: begun.append(protocol.recover(on_done=done, deadline_ms=heir.now_ms + 10_000)))
         if how == "interrupted after it":
             world.finish(told)
         protocol.abandon_recovery(begun[0])
@@ -302,7 +311,7 @@ def test_a_takeover_is_retried_while_the_service_is_busy() -> None:
     dead.die()
     world.service.reply = lambda node, request: Busy(request.number)
     heir = successor(world, ticket)
-    told = heir.begin(lambda done: heir.protocol.recover(done, heir.now_ms + 10_000))
+    told = heir.begin(lambda done: heir.protocol.recover(on_done=done, deadline_ms=heir.now_ms + 10_000))
     world.run(500)
     world.heal()
     world.finish(told)
@@ -390,7 +399,7 @@ def test_closing_the_new_owner_during_a_takeover_ends_the_session(close_after_ms
     ticket = ticket_of(dead)
     dead.die()
     heir = successor(world, ticket)
-    told = heir.begin(lambda done: heir.protocol.recover(done, heir.now_ms + 10_000))
+    told = heir.begin(lambda done: heir.protocol.recover(on_done=done, deadline_ms=heir.now_ms + 10_000))
     world.run(close_after_ms)
     closed = heir.close()
     world.finish(closed, told)

@@ -5,8 +5,8 @@ from collections.abc import Callable
 import pytest
 
 from lessor.client.errors import Refused, Unavailable
-from lessor.client.sansio.protocol import LeaseRecord, LeaseState
-from lessor.client.states import Loss
+from lessor.client.sansio.records import LeaseRecord
+from lessor.client.states import LeaseState, Loss
 from lessor.core.wire.commands import (
     FOREVER,
     Break,
@@ -28,7 +28,9 @@ from ..support.fake_service import FakeClient, Outcome, World
 
 def ask(client: FakeClient, operation: Operation, within_ms: int = 10_000) -> Outcome:
     """Send an operation as the public clients do."""
-    return client.begin(lambda done: client.protocol.ask(operation, done, client.now_ms + within_ms))
+    return client.begin(
+        lambda done: client.protocol.dispatch(operation, on_done=done, deadline_ms=client.now_ms + within_ms)
+    )
 
 
 def acquire_unit(client: FakeClient, namespace: str) -> LeaseRecord:
@@ -39,7 +41,7 @@ def acquire_unit(client: FakeClient, namespace: str) -> LeaseRecord:
     ):
         client.world.finish(ask(client, made))
     claim = Claim(namespace, (Resource(("x",), Mode.COUNT, 1),), "me", b"", 30_000, FOREVER, detached=False)
-    outcome = client.begin(lambda done: client.protocol.acquire(claim, done, None))
+    outcome = client.begin(lambda done: client.protocol.acquire(claim, on_done=done))
     client.world.finish(outcome)
     return outcome.lease
 

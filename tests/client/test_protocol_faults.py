@@ -8,7 +8,8 @@ from collections.abc import Callable
 import pytest
 
 from lessor.client.errors import AcquireTimeout, LessorError, Unavailable
-from lessor.client.sansio.protocol import LeaseRecord, LeaseState
+from lessor.client.sansio.records import LeaseRecord
+from lessor.client.states import LeaseState
 from lessor.core.wire.commands import FOREVER, Ping
 from lessor.core.wire.results import Denied, Released, Renewed
 
@@ -37,7 +38,7 @@ def assert_settled(world: World, claims: int = 0) -> None:
     world.run(SETTLE_MS)
     assert not world.leftovers(), world.story()
     assert len(world.claims()) == claims, world.story()
-    calls = [call.operation for client in world.clients for call in client.protocol._calls.under_way()]
+    calls = [call.operation for client in world.clients for call in client.protocol._requests.under_way()]
     assert all(isinstance(operation, Ping) for operation in calls), "all is answered"
 
 

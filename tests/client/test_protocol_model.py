@@ -5,9 +5,9 @@ from typing import Any
 import pytest
 
 from lessor.client.errors import LeaseLost, Unavailable
-from lessor.client.sansio.protocol import LeaseRecord, LeaseState, Terms
-from lessor.client.sansio.resume import Resuming
-from lessor.client.states import Loss
+from lessor.client.sansio.records import LeaseRecord, Terms
+from lessor.client.sansio.resume import LeaseResumer
+from lessor.client.states import LeaseState, Loss
 from lessor.client.ticket import Ticket
 from lessor.core.wire.commands import FOREVER, Break, Claim, PutRegister, Release, TokenHeld, Transact, Unheld
 from lessor.core.wire.requests import Busy
@@ -25,19 +25,23 @@ def acquired(client: FakeClient, name: str = "x", ttl_ms: int = 30_000, **option
 
 def transact(client: FakeClient, *steps: Any, checks: tuple[Any, ...] = (), within_ms: int = 10_000) -> Outcome:
     operation = Transact(checks, steps)
-    return client.begin(lambda done: client.protocol.ask(operation, done, client.now_ms + within_ms))
+    return client.begin(
+        lambda done: client.protocol.dispatch(operation, on_done=done, deadline_ms=client.now_ms + within_ms)
+    )
 
 
 def observe(client: FakeClient, name: str = "x", timeout_ms: int = FOREVER) -> Outcome:
     claim = Claim("default", (Resource((name,), Mode.OBSERVE),), "observer", b"", 0, timeout_ms, detached=False)
     deadline = None if timeout_ms == FOREVER else client.now_ms + timeout_ms
-    return client.begin(lambda done: client.protocol.acquire(claim, done, deadline))
+    return client.begin(lambda done: client.protocol.acquire(claim, on_done=done, deadline_ms=deadline))
 
 
 def resume(client: FakeClient, lease: LeaseRecord) -> Outcome:
     place = (lease.namespace, lease.path, lease.token, lease.claim)
     ticket = Ticket(*place, lease.ttl_ms, lease.holder, lease.detached)
-    return client.begin(lambda done: Resuming(client.protocol, ticket, Terms(), done, client.now_ms + 10_000))
+    return client.begin(
+        lambda done: LeaseResumer(client.protocol, ticket, Terms(), on_done=done, deadline_ms=client.now_ms + 10_000)
+    )
 
 
 def cut(world: World, client: FakeClient, *, up: bool = True, down: bool = True) -> None:
@@ -226,7 +230,7 @@ def test_releasing_by_token_ends_the_lease_object() -> None:  # P3
     world = World()
     client = world.client()
     lease = acquired(client)
-    done = client.begin(lambda told: client.protocol.ask(Release(lease.token), told, None))
+    done = client.begin(lambda told: client.protocol.dispatch(Release(lease.token), on_done=told))
     assert not client.believes()
     world.finish(done)
     assert done.value == Released()
@@ -527,11 +531,11 @@ def test_an_interrupted_resume_releases_the_lease_or_never_takes_it(ms: float) -
     owner, heir = world.client(), world.client()
     acquired(heir, "warm")
     lease = acquired(owner)
-    begun: list[Resuming] = []
+    begun: list[LeaseResumer] = []
     ticket = Ticket("default", ("x",), lease.token, lease.claim, 30_000, "", detached=False)
     told: list[Any] = []
     heir.protocol.now_ms = heir.now_ms
-    begun.append(Resuming(heir.protocol, ticket, Terms(), told.append, heir.now_ms + 10_000))
+    begun.append(LeaseResumer(heir.protocol, ticket, Terms(), on_done=told.append, deadline_ms=heir.now_ms + 10_000))
     heir.turn()
     world.run(ms)
     heir.protocol.now_ms = heir.now_ms

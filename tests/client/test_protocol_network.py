@@ -8,15 +8,15 @@ from typing import Any
 import pytest
 
 from lessor.client.errors import BadRequest, Unavailable
-from lessor.client.sansio.protocol import LeaseRecord
+from lessor.client.sansio.records import LeaseRecord
 from lessor.client.sansio.requests import (
     RETRY_MS_MAX,
     SILENCE_AGAIN_MS,
     SILENCE_MS,
     UNREACHED_MS,
     Call,
-    Calls,
-    Hooks,
+    RequestHooks,
+    RequestTable,
 )
 from lessor.core import limits
 from lessor.core.wire.commands import Claim, Describe
@@ -56,9 +56,11 @@ def test_every_request_that_is_sent_to_a_dead_leader_is_soon_asked_elsewhere() -
     """P5: a node that has not missed the leader yet sends clients back to it, all of them in one packet."""
     dead, late, new = endpoints = ["tcp://dead:1", "tcp://late:1", "tcp://new:1"]
     ignored: Any = lambda *_: None  # noqa: E731
-    calls = Calls(endpoints, lambda: 0.5, Hooks(ignored, ignored, lambda: None, ignored, ignored))
+    calls = RequestTable(
+        endpoints, random=lambda: 0.5, hooks=RequestHooks(ignored, ignored, lambda: None, ignored, ignored)
+    )
     for _ in range(3):
-        calls.begin(Call(READ, ignored, None))
+        calls.begin(Call(READ, on_done=ignored))
     assert [packet.endpoint for packet in calls.take_output()] == [dead]
     calls.disconnected(dead)
     calls.now_ms += RETRY_MS_MAX
@@ -75,8 +77,10 @@ def test_after_the_death_of_the_leader_addresses_that_only_the_nodes_name_come_l
     """Clients outside of a network of containers cannot reach them, and would lose a quarter of a second."""
     endpoints = ["tcp://published:1", "tcp://published:2", "tcp://published:3"]
     ignored: Any = lambda *_: None  # noqa: E731
-    calls = Calls([*endpoints], lambda: 0.5, Hooks(ignored, ignored, lambda: None, ignored, ignored))
-    calls.begin(Call(READ, ignored, None))
+    calls = RequestTable(
+        [*endpoints], random=lambda: 0.5, hooks=RequestHooks(ignored, ignored, lambda: None, ignored, ignored)
+    )
+    calls.begin(Call(READ, on_done=ignored))
     calls.take_output()
     members = ("tcp://node1:1", "tcp://node2:1", "tcp://node3:1")
     calls.receive(endpoints[0], encode_packet([Redirect(1, 3, members[2], indefinite=False, epoch=1, members=members)]))
@@ -123,7 +127,7 @@ def test_a_node_that_knows_no_leader_does_not_keep_the_client_from_the_others(ca
     world = World(leader=2)
     world.believe(1, 0)
     client = world.client()
-    client.protocol._calls._luck = lambda: 0.5  # they all retry in step
+    client.protocol._requests._random = lambda: 0.5  # they all retry in step
     reads = [client.call(READ) for _ in range(callers)]
     world.finish(*reads, within_ms=300)
 

@@ -64,7 +64,7 @@ def test_a_cluster_that_gets_an_identity_counts_as_the_same() -> None:
     header.cluster = IDENTITY
     world.run(20_000)
     assert client.believes() == [lease.lease]
-    assert client.protocol._calls.origin.cluster == IDENTITY
+    assert client.protocol._requests.origin.cluster == IDENTITY
 
 
 def judged(origin: Origin, cluster: int, sent_ms: int) -> Verdict:
@@ -153,7 +153,9 @@ def test_requests_by_token_are_not_repeated_to_a_new_cluster() -> None:
     renewed = client.renew(leases[1].lease)
     broken = client.call(Break(tokens[2], "why not"))
     transacted = client.begin(
-        lambda done: client.protocol.ask(Transact((), (Release(tokens[3]),)), done, client.now_ms + 10_000)
+        lambda done: client.protocol.dispatch(
+            Transact((), (Release(tokens[3]),)), on_done=done, deadline_ms=client.now_ms + 10_000
+        )
     )
     semaphore = client.call(CreateSemaphore("default", ("s",), 2, b""))
     since = len(world.hops)
@@ -171,7 +173,7 @@ def test_requests_by_token_are_not_repeated_to_a_new_cluster() -> None:
         for hop in world.hops[since:]
         if hop.up and hop.client == client.number
         for message in hop.messages
-        if message.session == client.protocol.session_number and message.proof == client.protocol._calls._proof
+        if message.session == client.protocol.session_number and message.proof == client.protocol._requests._proof
     ]
     assert not [one for one in in_new_session if isinstance(one, Release | Break | Transact)]
     assert {one.token for one in in_new_session if isinstance(one, Renew)} <= {waiting.lease.token}
@@ -189,7 +191,9 @@ def test_a_token_from_elsewhere_may_be_of_the_new_cluster() -> None:
     world.finish(theirs)
     token = theirs.lease.token
     asked = [
-        client.begin(lambda done, one=one: client.protocol.ask(one, done, client.now_ms + 10_000))
+        client.begin(
+            lambda done, one=one: client.protocol.dispatch(one, on_done=done, deadline_ms=client.now_ms + 10_000)
+        )
         for one in (Release(token), Renew(token, 0), Validate(token))
     ]
     world.finish(*asked)
@@ -197,7 +201,9 @@ def test_a_token_from_elsewhere_may_be_of_the_new_cluster() -> None:
         assert isinstance(outcome.value, Unavailable), outcome
     assert other.believes() == [theirs.lease]
     world.broken.add(token)
-    again = client.begin(lambda done: client.protocol.ask(Release(token), done, client.now_ms + 10_000))
+    again = client.begin(
+        lambda done: client.protocol.dispatch(Release(token), on_done=done, deadline_ms=client.now_ms + 10_000)
+    )
     world.finish(again)
     assert isinstance(again.value, Released)
 
@@ -210,7 +216,7 @@ def test_one_answer_shows_that_all_of_a_packet_are_from_an_earlier_state() -> No
     world.fate = lambda hop: ()
     first = client.call(CreateSemaphore("default", ("s",), 2, b""))
     world.run(10)
-    calls = client.protocol._calls
+    calls = client.protocol._requests
     (asked,) = calls.under_way()
     second = client.call(CreateSemaphore("default", ("t",), 2, b""))
     world.run(10)

@@ -6,13 +6,14 @@ from typing import Any
 import pytest
 
 from lessor.client.errors import AcquireTimeout, ClientClosed, ServiceBusy, Unavailable
-from lessor.client.sansio.protocol import LeaseRecord, LeaseState
+from lessor.client.sansio.records import LeaseRecord
 from lessor.client.shared.connection import CLOSE_TIMEOUT_MS
 from lessor.client.shared.process_exit import END_TIMEOUT_MS
+from lessor.client.states import LeaseState
 from lessor.core import limits
 from lessor.core.wire.commands import CreateSemaphore, Describe, OpenSession, Release
 from lessor.core.wire.requests import Answer, Busy
-from lessor.core.wire.results import ClaimStatus, Failed, Released
+from lessor.core.wire.results import ClaimStatus, Failed, Released, SessionClosed
 
 from ..support.fake_service import FakeClient, Fate, Hop, Outcome, World
 
@@ -503,7 +504,7 @@ def test_closing_a_client_with_an_expired_session_is_no_error() -> None:
     acquired(client, ttl_ms=0)
     outlive_the_session(world, client)
     world.finish(closed := client.close())
-    assert closed.value is None
+    assert closed.value == SessionClosed(released=0)
     assert not _sessions(world)
 
 

@@ -7,7 +7,7 @@ outcomes do not change. Packets are lost, delayed and reordered, but not repeate
 import random
 from collections.abc import Callable, Sequence
 
-from lessor.client.sansio.protocol import LeaseRecord
+from lessor.client.sansio.records import LeaseRecord
 
 from ..support.fake_service import FakeClient, Hop, Outcome, World
 

@@ -6,8 +6,7 @@ import pytest
 
 from lessor.client.errors import readable, refusal
 from lessor.client.sansio.held_leases import NOT_HELD, why_gone
-from lessor.client.sansio.protocol import LeaseState
-from lessor.client.states import Loss
+from lessor.client.states import LeaseState, Loss
 from lessor.core.wire import causes
 from lessor.core.wire.commands import Break, Operation, Pin, Renew, Transact, Unpin
 from lessor.core.wire.reasons import ENDS
@@ -19,7 +18,9 @@ from ..support.fake_service import FakeClient, Outcome, World
 
 def ask(client: FakeClient, operation: Operation) -> Outcome:
     """Send an operation as the public clients do, and wait for the answer."""
-    outcome = client.begin(lambda done: client.protocol.ask(operation, done, client.now_ms + 10_000))
+    outcome = client.begin(
+        lambda done: client.protocol.dispatch(operation, on_done=done, deadline_ms=client.now_ms + 10_000)
+    )
     client.world.finish(outcome)
     return outcome
 
@@ -120,12 +121,12 @@ def test_an_outdated_notice_neither_shortens_nor_revives_a_lease() -> None:
     record = lease.lease
     until_ms = client.protocol.safe_until_ms(record)
     older = ClaimStatus(record.claim, ClaimPhase.HELD, record.token, record.expires_at_ms - 1_000, 0, 3_000)
-    client.protocol._notice(Notice(record.session, 0, older))
+    client.protocol._on_notice(Notice(record.session, 0, older))
     assert client.protocol.safe_until_ms(record) == until_ms
     world.run(5_000)
     assert record.over
     later = ClaimStatus(record.claim, ClaimPhase.HELD, record.token, record.expires_at_ms + 60_000, 0, 3_000)
-    client.protocol._notice(Notice(record.session, 0, later))
+    client.protocol._on_notice(Notice(record.session, 0, later))
     assert record.over
     assert not client.believes()
 

@@ -7,7 +7,8 @@ import pytest
 
 from lessor.client.errors import Unavailable
 from lessor.client.sansio.endpoint_probes import CONNECT_WAIT_MS, RESPONSE_WAIT_MS, ROUND_MS, EndpointProbes
-from lessor.client.sansio.protocol import LeaseRecord, Protocol
+from lessor.client.sansio.protocol import Protocol
+from lessor.client.sansio.records import LeaseRecord
 from lessor.client.states import Loss
 from lessor.core.effects import Connection
 from lessor.core.wire.commands import FOREVER, Claim, Release, Validate
@@ -45,7 +46,14 @@ class Network:
         self.sockets: dict[str, int | None] = {}  # when each tries to connect; None: it is connected
         self.probes = dict.fromkeys(ENDPOINTS, 0)
         self.responses: list[tuple[int, str, bytes]] = []
-        self.protocol = Protocol(ENDPOINTS, lambda: bytes(16), 10_000, "", lambda: 0.5, probe=True)
+        self.protocol = Protocol(
+            ENDPOINTS,
+            generate_key=lambda: bytes(16),
+            session_timeout_ms=10_000,
+            description="",
+            random=lambda: 0.5,
+            probe=True,
+        )
 
     def put(self, endpoint: str, service: Service | None) -> None:
         """Stop the node at an endpoint, and perhaps start one of another cluster there."""
@@ -105,7 +113,7 @@ class Network:
     def result(self, method: Any, argument: Any) -> Any:
         results: list[Any] = []
         self.protocol.now_ms = self.now
-        method(argument, results.append, self.now + 10_000)
+        method(argument, on_done=results.append, deadline_ms=self.now + 10_000)
         self._send()
         self.run(11_000, until=results)
         (result,) = results
@@ -136,7 +144,7 @@ def test_the_first_acquire_reports_two_clusters(connect_ms: int, respond_ms: int
 def test_a_token_is_not_sent_to_a_guessed_cluster(operation: Any) -> None:
     network = Network(a=cluster(7, 1), c=cluster(8, 3))
     for _ in ("without a session", "with one"):
-        assert is_conflict(network.result(network.protocol.ask, operation), A, C)
+        assert is_conflict(network.result(network.protocol.dispatch, operation), A, C)
 
 
 def test_two_clusters_without_a_leader_are_reported_at_once() -> None:

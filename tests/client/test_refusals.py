@@ -4,7 +4,7 @@ import pytest
 
 import lessor
 from lessor.client import errors as refusals
-from lessor.client.errors import BadRequest, LessorError, Refused, ServiceBusy, Unavailable, refusal, refused
+from lessor.client.errors import BadRequest, LessorError, Refused, ServiceBusy, Unavailable, expect, refusal
 from lessor.core.wire.results import FAILURES, STALE_NUMBER, TOO_MANY, Failed, NotHeld, Released, VersionDiffers
 
 BUSY = {TOO_MANY, STALE_NUMBER}
@@ -31,17 +31,23 @@ def test_a_refusal_after_an_unanswered_request_is_indefinite(code: str) -> None:
 
 
 def test_refusals_are_raised_and_other_results_returned() -> None:
-    assert refused(Released()) == Released()
+    assert expect(Released(), Released) == Released()
     with pytest.raises(refusals.NotHeldError):
-        refused(NotHeld())
+        expect(NotHeld(), Released)
     with pytest.raises(refusals.VersionConflict, match="has version 7") as caught:
-        refused(VersionDiffers(7))
+        expect(VersionDiffers(7), Released)
     assert caught.value.version == 7
     with pytest.raises(refusals.VersionConflict, match="no such register"):
-        refused(VersionDiffers(0))
+        expect(VersionDiffers(0), Released)
 
 
 def test_every_refusal_is_exported() -> None:
     errors = {name for name, found in vars(refusals).items() if isinstance(found, type) and issubclass(found, Refused)}
     assert errors <= set(lessor.__all__)
     assert all(issubclass(getattr(lessor, name), LessorError) for name in errors)
+
+
+def test_a_result_of_the_wrong_type_is_an_indefinite_error() -> None:
+    with pytest.raises(Unavailable, match="unexpected response") as caught:
+        expect(Released(), VersionDiffers)
+    assert caught.value.indefinite

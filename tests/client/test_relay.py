@@ -18,7 +18,7 @@ def wake_up(waiter):
 
 def started(count):
     finished = []
-    relay, waiters = Relay(lambda: finished.append(True)), [Waiter() for _ in range(count)]
+    relay, waiters = Relay(on_finish=lambda: finished.append(True)), [Waiter() for _ in range(count)]
     relay.ready += waiters
     return relay, waiters, relay.start(0), finished
 
@@ -53,7 +53,9 @@ def test_at_the_end_of_the_client_everybody_is_woken():
 
 
 def test_an_engine_is_freed_without_the_cycle_collector():  # and with it the descriptor of its waker
-    engine = Engine(Protocol(["tcp://127.0.0.1:1"], bytes, 10_000, "", float))
+    engine = Engine(
+        Protocol(["tcp://127.0.0.1:1"], generate_key=bytes, session_timeout_ms=10_000, description="", random=float)
+    )
     reference = weakref.ref(engine)
     del engine
     assert reference() is None

@@ -11,7 +11,7 @@ from lessor.actors.embedded import Embedded
 
 def test_a_hundred_leases_are_renewed_in_one_packet(client: lessor.Client, monkeypatch: pytest.MonkeyPatch) -> None:
     leases = [client.acquire(f"name {number}", ttl=60, auto_renew=False) for number in range(100)]
-    protocol = client._caller.protocol
+    protocol = client._connection.protocol
     sent, take = [], protocol.take_output
 
     def take_output() -> Any:

@@ -8,7 +8,7 @@ import pytest
 
 import lessor
 from lessor.client.errors import Unavailable
-from lessor.client.sansio.protocol import LeaseState
+from lessor.client.states import LeaseState
 from lessor.core.wire.commands import Ping
 
 from ..support.fake_service import FakeClient, World
@@ -19,7 +19,7 @@ SESSION_MS = 1_000
 
 
 def ping(client: FakeClient) -> Any:
-    outcome = client.begin(lambda done: client.protocol.ping(done, client.now_ms + 10_000))
+    outcome = client.begin(lambda done: client.protocol.ping(on_done=done, deadline_ms=client.now_ms + 10_000))
     client.world.finish(outcome)
     return outcome.value
 

@@ -96,7 +96,7 @@ def test_a_client_that_fails_for_lack_of_memory_tells_everybody_once_there_is_so
     client: lessor.Client, monkeypatch: pytest.MonkeyPatch, error: type[BaseException]
 ) -> None:
     lease = client.acquire("x", ttl=600, timeout=60)
-    let_fail(monkeypatch, client._caller.protocol, error)
+    let_fail(monkeypatch, client._connection.protocol, error)
     with pytest.raises(lessor.Unavailable, match="the client's thread failed"):
         client.describe("x")
     assert lease.lost.wait(60)
@@ -109,8 +109,8 @@ def test_nobody_waits_for_a_client_whose_thread_has_ended_and_told_nobody(
 ) -> None:
     monkeypatch.setattr(connection, "LOOK_S", 0.05)
     monkeypatch.setattr(threading, "excepthook", lambda _: None)
-    monkeypatch.setattr(client._caller.protocol, "fail_all", lambda _: 1 / 0)
-    monkeypatch.setattr(client._caller.protocol, "take_output", lambda: 1 / 0)
+    monkeypatch.setattr(client._connection.protocol, "fail_all", lambda _: 1 / 0)
+    monkeypatch.setattr(client._connection.protocol, "take_output", lambda: 1 / 0)
     for _ in range(2):
         with pytest.raises(lessor.Unavailable, match="thread has failed"):
             client.describe("x")
@@ -153,7 +153,7 @@ def test_an_asyncio_client_that_fails_without_a_thread_tells_everybody(
     async def body() -> None:
         async with lessor.aio.connect(node.endpoints, request.node.name) as client:  # its lease stays behind
             lease = await client.acquire("x", ttl=600, timeout=60)
-            let_fail(monkeypatch, client._caller.protocol, Panic)
+            let_fail(monkeypatch, client._connection.protocol, Panic)
             with no_threads(), pytest.raises(lessor.Unavailable, match="the client's engine failed"):
                 await asyncio.wait_for(client.describe("x"), 60)
             await asyncio.wait_for(lease.lost.wait(), 60)

@@ -7,6 +7,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
 from typing import Any
 
 import pytest
@@ -15,8 +16,9 @@ import lessor
 from lessor import Client, ClientClosed, LeaseLost, ServiceBusy, Unavailable
 from lessor.actors.embedded import Embedded
 from lessor.client.clock import now_ms
-from lessor.client.sansio.protocol import LeaseState, Protocol
-from lessor.client.sync.connection import Outcome
+from lessor.client.sansio.session import SessionManager
+from lessor.client.states import LeaseState
+from lessor.client.sync.connection import PendingResult
 from lessor.core.wire.commands import Release
 
 from ..support.children import as_from_a_terminal
@@ -162,7 +164,7 @@ def test_a_renewal_extends_and_never_shortens_a_lease(make: Callable[..., Client
 def test_a_lease_released_by_another_client_is_lost_at_once(make: Callable[..., Client]) -> None:  # P8
     client, other = make(), make()
     lease = client.acquire("x")
-    other._caller.ask(lambda done, deadline: other._caller.protocol.call(Release(lease.token), done, deadline))
+    other._connection.request(partial(other._connection.protocol.call, Release(lease.token)))
     until(lambda: not lease.held, "the push has come")
     assert "not held any more" in lease.lost_reason
     with pytest.raises(LeaseLost):
@@ -172,7 +174,7 @@ def test_a_lease_released_by_another_client_is_lost_at_once(make: Callable[..., 
 def test_releasing_a_lost_lease_returns_false_but_frees_the_name(make: Callable[..., Client]) -> None:
     client = make()
     lease = client.acquire("x")
-    client._caller.protocol._leases.end(lease._record, LeaseState.LOST, "its deadline came during an outage")
+    client._connection.protocol._leases.end(lease._record, LeaseState.LOST, "its deadline came during an outage")
     assert lease.release() is False
     assert client.describe("x") == []
 
@@ -183,7 +185,7 @@ def test_a_second_release_does_not_affect_the_next_holder(make: Callable[..., Cl
     assert lease.release() is True
     taken = second.acquire("x")
     assert lease.release() is False
-    first._caller.ask(lambda done, deadline: first._caller.protocol.call(Release(lease.token), done, deadline))
+    first._connection.request(partial(first._connection.protocol.call, Release(lease.token)))
     assert taken.held
     assert first.describe("x")[0].token == taken.token
 
@@ -362,7 +364,7 @@ def test_a_closed_client_refuses_every_call(make: Callable[..., Client], *, used
 def test_close_fails_a_call_to_an_unreachable_service() -> None:
     client = lessor.connect(unused_endpoint(), request_timeout=60)
     asked = in_thread(lambda: client.describe("x"))
-    until(client._caller.protocol._calls.under_way, "it has asked")
+    until(client._connection.protocol._requests.under_way, "it has asked")
     client.close()
     assert isinstance(asked.exception(timeout=50), ClientClosed)
 
@@ -394,7 +396,7 @@ def test_a_failing_client_thread_fails_all_calls_and_the_client_can_be_closed(
 ) -> None:
     client = make(session_timeout=600)
     lease = client.acquire("x", ttl=600)  # so that the only answer to come is the one asked for here
-    monkeypatch.setattr(client._caller.protocol, "receive", lambda *_: 1 / 0)
+    monkeypatch.setattr(client._connection.protocol, "receive", lambda *_: 1 / 0)
     with pytest.raises(Unavailable, match="division by zero") as caught:
         client.describe("x")
     assert caught.value.indefinite
@@ -403,7 +405,7 @@ def test_a_failing_client_thread_fails_all_calls_and_the_client_can_be_closed(
     assert "the client's thread failed" in caplog.text
     with pytest.raises(ClientClosed):
         client.describe("x")
-    until(lambda: client._caller._engine.ended, "its thread ends")
+    until(lambda: client._connection._engine.ended, "its thread ends")
     client.close()
     assert make().release(lease.token), "it is left to end by itself"
 
@@ -451,7 +453,7 @@ for turn in range(10):
         assert not entered
         client.describe("x")  # earlier requests have been answered
         assert [lease.holder for lease in holder.describe("x")] == [holder.holder], holder.describe("x")
-        assert not client._caller.protocol.leases
+        assert not client._connection.protocol.leases
 print("left nothing behind", flush=True)
 """
 
@@ -490,7 +492,7 @@ def test_an_outcome_can_be_set_by_two_threads_at_once() -> None:
         def release(self) -> None:
             raise RuntimeError("release unlocked lock")
 
-    outcome = Outcome()
+    outcome = PendingResult()
     outcome._closed = Undone()  # type: ignore[assignment]
     outcome.set("told")
     assert outcome.value == "told"
@@ -499,18 +501,20 @@ def test_an_outcome_can_be_set_by_two_threads_at_once() -> None:
 def test_held_can_be_read_while_the_session_ends(make: Callable[..., Client], monkeypatch: pytest.MonkeyPatch) -> None:
     client = make()
     lease = client.acquire("x", ttl=None)
-    protocol = client._caller.protocol
-    sessions = iter([protocol.session, None, None])
+    manager = client._connection.protocol._session
+    sessions = iter([manager.current, None, None])
+    readings = []
 
-    class Ending(Protocol):
-        session = property(lambda _: next(sessions))
+    class Ending(SessionManager):
+        current = property(lambda _: next(sessions))
 
-    def look() -> bool:
+    def read_held() -> None:
         with monkeypatch.context() as patched:
-            patched.setattr(protocol, "__class__", Ending)
-            return lease.held
+            patched.setattr(manager, "__class__", Ending)
+            readings.append(lease.held)
 
-    assert client._caller.do(look)
+    client._connection.do(read_held)
+    assert readings == [True]
 
 
 def test_ctrl_c_during_a_wait_leaves_no_claim_in_the_queue(node: Embedded) -> None:

@@ -16,8 +16,9 @@ import pytest
 import lessor
 from lessor import BadRequest, Client, Lease
 from lessor.client.durations import milliseconds
-from lessor.client.sansio.protocol import LeaseRecord, Protocol
-from lessor.client.sync.connection import Caller
+from lessor.client.sansio.protocol import Protocol
+from lessor.client.sansio.records import LeaseRecord
+from lessor.client.sync.connection import BlockingConnection
 from lessor.core import limits
 from lessor.core.wire.commands import Transact
 
@@ -34,8 +35,8 @@ def client(monkeypatch: pytest.MonkeyPatch) -> Iterator[Client]:
     def refuse(*_: object, **__: object) -> Any:
         raise AssertionError("this is sent")
 
-    monkeypatch.setattr(Caller, "ask", refuse)
-    monkeypatch.setattr(Caller, "acquire", refuse)
+    for method in ("request", "request_leases", "acquire"):
+        monkeypatch.setattr(BlockingConnection, method, refuse)
     before = set(threading.enumerate())
     with lessor.connect(ENDPOINT) as client:
         yield client
@@ -118,8 +119,13 @@ def test_describe_refuses_an_invalid_name(client: Client, name: Any, text: str) 
 )
 def test_renew_refuses_an_invalid_ttl(client: Client, ttl: Any, text: str) -> None:
     record = LeaseRecord("default", ("x",), "me", b"", 1, 1, 30_000, 30_000, auto_renew=True, detached=False, session=1)
-    caller = Caller(lambda: Protocol([ENDPOINT], lambda: bytes(16), 10_000, "", lambda: 0.5), 1_000)
-    lease = Lease(caller, record)
+    connection = BlockingConnection(
+        make_protocol=lambda: Protocol(
+            [ENDPOINT], generate_key=lambda: bytes(16), session_timeout_ms=10_000, description="", random=lambda: 0.5
+        ),
+        request_timeout_ms=1_000,
+    )
+    lease = Lease(connection, record)
     with pytest.raises(BadRequest, match=text):
         lease.renew(ttl)
 
@@ -167,7 +173,7 @@ def test_bad_request_is_a_value_error_and_a_lessor_error() -> None:
 def test_endpoints_can_be_text_or_a_list() -> None:
     for endpoints in (f"{ENDPOINT}, tcp://h2:7421,", [ENDPOINT, "tcp://h2:7421"], (ENDPOINT, "tcp://h2:7421")):
         client = lessor.connect(endpoints)
-        assert client._caller.protocol.endpoints == [ENDPOINT, "tcp://h2:7421"]
+        assert client._connection.protocol.endpoints == [ENDPOINT, "tcp://h2:7421"]
         client.close()
 
 
@@ -182,16 +188,12 @@ MODULES = [
     "sync.lease_client",
     "sync.lease",
     "sync.admin",
-    "sync.queries",
-    "sync.watch",
     "shared.lease",
     "resources",
     "aio.client",
     "aio.lease_client",
     "aio.lease",
     "aio.admin",
-    "aio.queries",
-    "aio.watch",
 ]
 EXAMPLES = ["lessor", "lessor.testing", *(f"lessor.client.{name}" for name in MODULES)]
 
@@ -282,13 +284,13 @@ def test_a_lock_lost_during_its_body_raises_lease_lost(error: type[Exception] | 
             work_until_lost(lease, error)
 
 
-@pytest.mark.parametrize("face", ["blocking", "asyncio"])
+@pytest.mark.parametrize("api", ["blocking", "asyncio"])
 @pytest.mark.parametrize(
     ("limit", "text"),
     [(0, "at least 1, got 0; use None for"), (-1, "got -1"), ("3", "whole number, got str"), (True, "whole number")],
 )
-def test_a_semaphore_refuses_an_invalid_limit(face: str, limit: Any, text: str) -> None:
-    client: Any = lessor.connect(ENDPOINT) if face == "blocking" else lessor.aio.connect(ENDPOINT)
+def test_a_semaphore_refuses_an_invalid_limit(api: str, limit: Any, text: str) -> None:
+    client: Any = lessor.connect(ENDPOINT) if api == "blocking" else lessor.aio.connect(ENDPOINT)
     for make in (lambda: client.semaphore("s", limit), lambda: lessor.units("s", 1, limit)):
         with pytest.raises(BadRequest) as caught:
             make()

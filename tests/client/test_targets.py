@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from lessor.client.errors import Unavailable
-from lessor.client.sansio.cluster import Targets
+from lessor.client.sansio.cluster import LeaderLocator
 from lessor.client.sansio.requests import BROKEN_MS, RETRY_MS_MAX, SILENCE_MS, UNREACHED_MS
 from lessor.core.gateway import Gateway, NodeFacts
 
@@ -57,7 +57,7 @@ def test_an_error_names_a_leader_that_is_at_none_of_the_endpoints() -> None:
     world = world_behind_ports(3)
     client = world.client()
     del client.protocol.endpoints[2:]
-    client.protocol._calls._targets = Targets(client.protocol.endpoints)
+    client.protocol._requests._locator = LeaderLocator(client.protocol.endpoints)
     taken = client.acquire(timeout_ms=0)
     world.finish(taken)
     assert isinstance(taken.value, Unavailable)
@@ -70,7 +70,7 @@ def test_a_silent_endpoint_does_not_hide_a_reachable_leader(connects: bool) -> N
     world = World(leader=3)
     client = world.client()
     del client.protocol.endpoints[2:]
-    client.protocol._calls._targets = Targets(client.protocol.endpoints)
+    client.protocol._requests._locator = LeaderLocator(client.protocol.endpoints)
     if connects:
         world.fate = lambda hop: () if hop.node == 2 else (LATENCY_MS,)
     else:
@@ -85,7 +85,7 @@ def test_an_endpoint_that_died_does_not_hide_a_leader_that_only_the_nodes_name(d
     world = World(leader=2)
     client = world.client()
     del client.protocol.endpoints[2:]
-    client.protocol._calls._targets = Targets(client.protocol.endpoints)
+    client.protocol._requests._locator = LeaderLocator(client.protocol.endpoints)
     nodes_asked(world, client)
     world.kill(1)
     world.run(dead_for_ms)
@@ -153,7 +153,7 @@ def test_the_successor_of_a_leader_that_stands_still_is_found_soon(seed: int) ->
         world.run(random.randrange(SILENCE_MS))
 
 
-# --- Targets ---------------------------------------------------------------------------------------------------------
+# --- LeaderLocator ---------------------------------------------------------------------------------------------------
 
 
 def none_broken(_: str) -> bool:
@@ -161,67 +161,67 @@ def none_broken(_: str) -> bool:
 
 
 def test_an_address_among_the_endpoints_is_used_directly() -> None:
-    assert Targets([A, B, C]).of_leader(3, C, A, none_broken) == C
+    assert LeaderLocator([A, B, C]).of_leader(3, C, A, is_broken=none_broken) == C
 
 
 def test_broken_endpoints_are_skipped() -> None:
-    assert Targets([A, B, C]).of_leader(3, INSIDE[3], A, lambda endpoint: endpoint == B) == C
-    assert Targets([A, B]).of_leader(3, INSIDE[3], A, lambda endpoint: endpoint == B) == INSIDE[3]
+    assert LeaderLocator([A, B, C]).of_leader(3, INSIDE[3], A, is_broken=lambda endpoint: endpoint == B) == C
+    assert LeaderLocator([A, B]).of_leader(3, INSIDE[3], A, is_broken=lambda endpoint: endpoint == B) == INSIDE[3]
 
 
 def test_a_wrongly_learned_endpoint_is_forgotten_when_its_node_denies_it() -> None:
-    targets = Targets([A, B, C])
-    assert targets.of_leader(3, INSIDE[3], A, none_broken) == B
+    targets = LeaderLocator([A, B, C])
+    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken) == B
     targets.answered(B)  # it has just become the leader itself
-    assert targets.of_leader(3, INSIDE[3], A, none_broken) == B
-    assert targets.of_leader(3, INSIDE[3], B, none_broken) == C
+    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken) == B
+    assert targets.of_leader(3, INSIDE[3], B, is_broken=none_broken) == C
     targets.answered(C)
-    assert targets.of_leader(3, INSIDE[3], A, none_broken) == C
+    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken) == C
 
 
 def test_a_leader_outside_the_endpoints_is_remembered() -> None:
-    targets = Targets([A, B])
-    assert [targets.of_leader(3, INSIDE[3], each, none_broken) for each in (A, B)] == [B, INSIDE[3]]
+    targets = LeaderLocator([A, B])
+    assert [targets.of_leader(3, INSIDE[3], each, is_broken=none_broken) for each in (A, B)] == [B, INSIDE[3]]
     targets.answered(INSIDE[3])
-    assert targets.of_leader(3, INSIDE[3], A, none_broken) == INSIDE[3]
+    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken) == INSIDE[3]
 
 
 def test_the_search_for_a_missing_leader_starts_over() -> None:
-    targets = Targets([A, B])
-    told = [targets.of_leader(3, INSIDE[3], each, none_broken) for each in (A, B, A, B)]
+    targets = LeaderLocator([A, B])
+    told = [targets.of_leader(3, INSIDE[3], each, is_broken=none_broken) for each in (A, B, A, B)]
     assert told == [B, INSIDE[3], B, INSIDE[3]]
 
 
 def test_a_silent_endpoint_is_skipped_for_one_round() -> None:
-    targets = Targets([A, B, C])
+    targets = LeaderLocator([A, B, C])
     targets.silent(B)  # no leader is being searched for
-    assert targets.of_leader(3, INSIDE[3], A, none_broken) == B
+    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken) == B
     targets.silent(B)
-    assert targets.of_leader(3, INSIDE[3], A, none_broken) == C
-    assert targets.of_leader(3, INSIDE[3], C, none_broken) == INSIDE[3]
+    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken) == C
+    assert targets.of_leader(3, INSIDE[3], C, is_broken=none_broken) == INSIDE[3]
     targets.silent(INSIDE[3])
-    assert targets.of_leader(3, INSIDE[3], A, none_broken) == B
+    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken) == B
 
 
 def test_a_node_that_was_elected_meanwhile_is_not_taken_for_the_one_that_was_looked_for() -> None:
-    targets = Targets([A, B, C])
-    assert targets.of_leader(3, INSIDE[3], A, none_broken) == B
+    targets = LeaderLocator([A, B, C])
+    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken) == B
     targets.answered(C)  # the client went there by itself, and that node leads now
-    assert targets.of_leader(3, INSIDE[3], A, none_broken) == B
+    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken) == B
 
 
 def test_silent_endpoints_come_last() -> None:
     def silent(endpoint: str) -> bool:
         return endpoint == B
 
-    targets = Targets([A, B, C])
-    assert targets.of_leader(3, INSIDE[3], A, none_broken, silent) == C
-    assert targets.of_leader(3, INSIDE[3], C, none_broken, silent) == B
+    targets = LeaderLocator([A, B, C])
+    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken, is_silent=silent) == C
+    assert targets.of_leader(3, INSIDE[3], C, is_broken=none_broken, is_silent=silent) == B
     targets.answered(B)
-    assert targets.of_leader(3, INSIDE[3], A, none_broken, silent) == C
+    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken, is_silent=silent) == C
 
 
 def test_the_node_that_has_moved_to_the_address_of_the_leader_is_followed() -> None:
-    targets = Targets([A])
-    assert targets.of_leader(3, INSIDE[3], A, none_broken) == INSIDE[3]
-    assert targets.of_leader(3, INSIDE[2], INSIDE[3], none_broken) == INSIDE[2]
+    targets = LeaderLocator([A])
+    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken) == INSIDE[3]
+    assert targets.of_leader(3, INSIDE[2], INSIDE[3], is_broken=none_broken) == INSIDE[2]

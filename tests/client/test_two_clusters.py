@@ -69,8 +69,8 @@ def test_the_asyncio_client_closes_the_connections_of_its_probes(tmp_path: Path)
         async with lessor.aio.connect(ordered, request_timeout=60) as client:
             for name in "xy":
                 assert (await client.acquire(name)).held
-            engine = client._caller._running()
-            assert set(engine._pump._dealers) == engine.protocol._calls.probes._used
+            engine = client._connection._running()
+            assert set(engine._pump._dealers) == engine.protocol._requests.probes._used
 
     with ExitStack() as stack:
         for node in endpoints:

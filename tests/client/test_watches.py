@@ -13,7 +13,7 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 from lessor.client.operations import Events
-from lessor.client.sansio.watch import LOOK_AGAIN_S, Course, Missed
+from lessor.client.sansio.watch import LOOK_AGAIN_S, Missed, WatchState
 from lessor.core import limits
 from lessor.core.limits import EVENT_PAGE_MAX, LIST_SEARCH_MAX
 from lessor.core.wire.events import DATA_CHANGED, DELETED, OWNERS_CHANGED, Event
@@ -33,7 +33,7 @@ def run(node: Embedded, request: pytest.FixtureRequest) -> Callable[[Body], None
 
 def without_polling(watch: Any) -> Any:
     """Make a watch ask only when the feed announces something."""
-    watch._course._look_after = 3600.0
+    watch._state._look_after = 3600.0
     return watch
 
 
@@ -54,69 +54,69 @@ def event(revision: int, *path: str) -> Event:
     return Event(revision, 1, 0, "granted", "n", path or ("x",), 1, 1, 1, "me", 0)
 
 
-def drained(course: Course) -> list[Any]:
-    return list(iter(course.next, None))
+def drained(state: WatchState) -> list[Any]:
+    return list(iter(state.next, None))
 
 
 def test_a_watch_without_since_starts_now() -> None:
-    course = Course("n", "x", None, below=False)
-    course.take(Events((), 41, 0))
-    assert (course.revision, course.due, drained(course)) == (41, False, [])
+    state = WatchState("n", "x", None, below=False)
+    state.take(Events((), 41, 0))
+    assert (state.revision, state.due, drained(state)) == (41, False, [])
 
 
 def test_only_events_of_the_watched_name_cause_a_request() -> None:
-    course = Course("n", ("a", "b"), None, below=False)
-    course.take(Events((), 10, 0))
-    course.hint([event(11, "a"), event(12, "a", "c"), event(13, "a", "b", "c")])
-    before = course.due
-    course.hint([event(14, "a", "b")])
-    assert (before, course.due) == (False, True)
-    course.take(Events((event(14, "a", "b"),), 14, 0))
-    after = course.due
+    state = WatchState("n", ("a", "b"), None, below=False)
+    state.take(Events((), 10, 0))
+    state.hint([event(11, "a"), event(12, "a", "c"), event(13, "a", "b", "c")])
+    before = state.due
+    state.hint([event(14, "a", "b")])
+    assert (before, state.due) == (False, True)
+    state.take(Events((event(14, "a", "b"),), 14, 0))
+    after = state.due
     assert not after, "one request per event"
-    assert drained(course) == [event(14, "a", "b")]
+    assert drained(state) == [event(14, "a", "b")]
 
 
 def test_a_gap_is_reported_before_the_events_after_it() -> None:
-    course = Course("n", "x", 5, below=False)
-    course.take(Events((event(30),), 31, 20))
-    assert drained(course) == [Missed(6, 20), event(30)]
+    state = WatchState("n", "x", 5, below=False)
+    state.take(Events((event(30),), 31, 20))
+    assert drained(state) == [Missed(6, 20), event(30)]
 
 
 def test_the_revision_is_that_of_the_last_event_handed_out() -> None:
     """A reader that stops early can resume with the next event."""
-    course = Course("n", "x", 5, below=False)
-    course.take(Events((event(7), event(9)), 11, 0))
-    assert course.revision == 5
-    course.next()
-    assert course.revision == 7
-    course.next()
-    assert (course.next(), course.revision) == (None, 11)
+    state = WatchState("n", "x", 5, below=False)
+    state.take(Events((event(7), event(9)), 11, 0))
+    assert state.revision == 5
+    state.next()
+    assert state.revision == 7
+    state.next()
+    assert (state.next(), state.revision) == (None, 11)
 
 
 @pytest.mark.parametrize("page", [tuple(event(n) for n in range(1, EVENT_PAGE_MAX + 1)), ()])
 def test_a_full_page_is_followed_by_the_next_request(page: tuple[Event, ...]) -> None:
     """A page is also full when the service has searched LIST_SEARCH_MAX events of other names."""
-    course = Course("n", "x", None, below=False)
-    course.take(Events((), 0, 0))
-    course.look()
-    course.take(Events(page, len(page) or LIST_SEARCH_MAX, 0))
-    before = course.due
-    course.take(Events((), LIST_SEARCH_MAX + 1, 0))
-    assert (before, course.due) == (True, False)
+    state = WatchState("n", "x", None, below=False)
+    state.take(Events((), 0, 0))
+    state.look()
+    state.take(Events(page, len(page) or LIST_SEARCH_MAX, 0))
+    before = state.due
+    state.take(Events((), LIST_SEARCH_MAX + 1, 0))
+    assert (before, state.due) == (True, False)
 
 
 def test_a_new_cluster_is_read_from_its_start() -> None:
-    course = Course("n", "x", 500, below=False)
-    course.take(Events((), 2, 0))
-    course.take(Events((event(2),), 2, 0))
-    assert drained(course) == [event(2)]
+    state = WatchState("n", "x", 500, below=False)
+    state.take(Events((), 2, 0))
+    state.take(Events((event(2),), 2, 0))
+    assert drained(state) == [event(2)]
 
 
 def test_polling_slows_down_but_never_stops() -> None:
     """P10: a watch must not poll fast."""
-    course = Course("n", "x", None, below=False)
-    looks = [course.look_after() for _ in range(20)]
+    state = WatchState("n", "x", None, below=False)
+    looks = [state.look_after() for _ in range(20)]
     assert looks == sorted(looks)
     assert sum(looks[:5]) > 2
     assert looks[-1] == LOOK_AGAIN_S
@@ -126,23 +126,23 @@ def test_polling_slows_down_but_never_stops() -> None:
 def test_each_event_is_delivered_once_whatever_the_feed_loses(seed: int) -> None:
     chance = random.Random(seed)
     history: list[Event] = []
-    course, told = Course("n", "x", 0, below=False), []
+    state, told = WatchState("n", "x", 0, below=False), []
     for _ in range(2000):
         for _ in range(chance.choice((0, 0, 1, 5))):
             history.append(event(len(history) + 1, chance.choice("xy")))
-        course.hint([each for each in history[-5:] if chance.random() < 0.3])
+        state.hint([each for each in history[-5:] if chance.random() < 0.3])
         if chance.random() < 0.1:
-            course.look()
-        if course.due:
-            after = course._read or 0
+            state.look()
+        if state.due:
+            after = state._read or 0
             span = history[after : after + chance.choice((1, 3, 600))]
-            course.take(Events(tuple(e for e in span if e.path == ("x",)), span[-1].revision if span else after, 0))
-        told += drained(course) if chance.random() < 0.5 else []
-    course.look()
-    while course.due:
-        rest = history[course._read or 0 :][:600]
-        course.take(Events(tuple(e for e in rest if e.path == ("x",)), rest[-1].revision if rest else len(history), 0))
-    assert told + drained(course) == [each for each in history if each.path == ("x",)]
+            state.take(Events(tuple(e for e in span if e.path == ("x",)), span[-1].revision if span else after, 0))
+        told += drained(state) if chance.random() < 0.5 else []
+    state.look()
+    while state.due:
+        rest = history[state._read or 0 :][:600]
+        state.take(Events(tuple(e for e in rest if e.path == ("x",)), rest[-1].revision if rest else len(history), 0))
+    assert told + drained(state) == [each for each in history if each.path == ("x",)]
 
 
 # --- the blocking client with nodes ----------------------------------------------------------------------------------
@@ -234,7 +234,7 @@ def test_closing_a_watch_ends_its_reader_at_once(client: lessor.Client) -> None:
 
     reader = threading.Thread(target=read, daemon=True)
     reader.start()
-    until(lambda: watch._course.begun, "it has begun")
+    until(lambda: watch._state.begun, "it has begun")
     watch.close()
     watch.close()
     assert ended.wait(SOON_S)
@@ -317,7 +317,7 @@ def test_closing_the_client_raises_client_closed_in_a_watchs_reader(node: Embedd
 
     reader = threading.Thread(target=read, daemon=True)
     reader.start()
-    until(lambda: watch._course.begun, "it has begun")
+    until(lambda: watch._state.begun, "it has begun")
     client.close()
     reader.join(SOON_S)
     assert len(told) == 1
@@ -392,7 +392,7 @@ def acquire_and_release(client: lessor.Client) -> int:
 
 async def until_started(watch: Any) -> None:
     async with asyncio.timeout(SOON_S):
-        while not watch._course.begun:  # noqa: ASYNC110 - the watch has no event for it
+        while not watch._state.begun:  # noqa: ASYNC110 - the watch has no event for it
             await asyncio.sleep(0)
 
 

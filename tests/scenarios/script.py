@@ -35,7 +35,7 @@ from typing import Any
 
 import pytest
 
-from lessor.client.sansio.records import Acquire, LeaseRecord, LeaseState
+from lessor.client.sansio.records import Acquire, LeaseRecord, LeaseState, Terms
 from lessor.core import limits
 from lessor.core.effects import Role
 from lessor.core.errors import LessorError
@@ -123,7 +123,7 @@ class Script:
             self.client([name, *(f"{option}={value}" for option, value in options.items())])
         world.advance(500, world.deliver_all)
         for client in world.clients.values():
-            client.protocol.call(Ping(()), lambda _: None, None)
+            client.protocol.call(Ping(()), on_done=lambda _: None)
             world.settle()
             world.deliver_all()
         world.advance(500, world.deliver_all)
@@ -274,18 +274,20 @@ class Script:
                         outcome.on_change = _watch(world, client)
                     told(outcome)
 
-                acquire = protocol.acquire(asked, acquired, until_ms, auto_renew=renew)
+                acquire = protocol.acquire(asked, on_done=acquired, deadline_ms=until_ms, terms=Terms(auto_renew=renew))
                 self.acquires[client.name, plain[0]] = acquire
             case "cancel":
                 protocol.abandon(self.acquires[client.name, plain[0]])
             case "release" if token in protocol.leases:
-                protocol.release(protocol.leases[token], told, deadline_ms)
+                protocol.release(protocol.leases[token], on_done=told, deadline_ms=deadline_ms)
             case "renew" if token in protocol.leases:
-                protocol.renew(protocol.leases[token], duration(options.get("ttl", "0s")), told, deadline_ms)
+                protocol.renew(
+                    protocol.leases[token], duration(options.get("ttl", "0s")), on_done=told, deadline_ms=deadline_ms
+                )
             case "release" | "renew" | "describe":
-                protocol.call(_operation(verb, plain, options), told, deadline_ms)
+                protocol.call(_operation(verb, plain, options), on_done=told, deadline_ms=deadline_ms)
             case "close":
-                protocol.close(told, deadline_ms)
+                protocol.close(on_done=told, deadline_ms=deadline_ms)
             case "dies":
                 del world.clients[client.name]
             case _:

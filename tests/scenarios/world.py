@@ -222,7 +222,9 @@ class Client:
     def __init__(self, world: "World", name: str, endpoints: list[str], timeout_ms: int) -> None:
         self.world, self.name = world, name
         self.keys = 0
-        self.protocol = Protocol(endpoints, self._key, timeout_ms, "", lambda: 0.5)
+        self.protocol = Protocol(
+            endpoints, generate_key=self._key, session_timeout_ms=timeout_ms, description="", random=lambda: 0.5
+        )
         self.protocol.now_ms = world.now
 
     def _key(self) -> bytes:

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from lessor.client.sansio.records import Acquire, LeaseRecord, LeaseState
+from lessor.client.sansio.records import Acquire, LeaseRecord, LeaseState, Terms
 from lessor.client.states import Loss
 from lessor.core.errors import LessorError
 from lessor.core.wire.commands import FOREVER, Claim, Describe, Release, Renew
@@ -69,7 +69,9 @@ class Application:
         elif self.holding and world.random() < 0.15:
             self._renew(*world.rng.choice(list(self.holding.values())))
         elif world.random() < 0.05:
-            client.protocol.call(Describe(NAMESPACE, ("a",)), _ignore, client.now_ms + options.request_timeout_ms)
+            client.protocol.call(
+                Describe(NAMESPACE, ("a",)), on_done=_ignore, deadline_ms=client.now_ms + options.request_timeout_ms
+            )
         elif len(self.acquiring) < PENDING_MAX:
             self._acquire()
         client.wake()
@@ -97,9 +99,9 @@ class Application:
         deadline = None if wait_ms < 0 else now + (wait_ms or options.request_timeout_ms)
         acquire = client.protocol.acquire(
             claim,
-            lambda outcome: self._acquired(op, claim, outcome),
-            deadline,
-            auto_renew=rng.random() < options.renew_share,
+            on_done=lambda outcome: self._acquired(op, claim, outcome),
+            deadline_ms=deadline,
+            terms=Terms(auto_renew=rng.random() < options.renew_share),
         )
         if op.verdict is Verdict.PENDING:
             self.acquiring[op.number] = (op, acquire)
@@ -164,13 +166,17 @@ class Application:
             return  # let it expire
         client.protocol.now_ms = client.now_ms
         release = self._begin("release", op.name, token=token)
-        client.protocol.release(record, lambda outcome: self._end(release, outcome), self._deadline())
+        client.protocol.release(
+            record, on_done=lambda outcome: self._end(release, outcome), deadline_ms=self._deadline()
+        )
         client.wake()
 
     def _renew(self, op: Op, record: LeaseRecord) -> None:
         if op.ttl_ms and not record.over:
             renew = self._begin("renew", op.name, token=record.token, ttl_ms=op.ttl_ms)
-            self.client.protocol.renew(record, 0, lambda outcome: self._end(renew, outcome), self._deadline())
+            self.client.protocol.renew(
+                record, 0, on_done=lambda outcome: self._end(renew, outcome), deadline_ms=self._deadline()
+            )
 
     def _cancel(self, number: int) -> None:
         op, acquire = self.acquiring.pop(number)
@@ -193,7 +199,9 @@ class Application:
             operation = Release(token)
             if token not in self.holding:
                 world.released_by_others[token] = None
-        self.client.protocol.ask(operation, lambda outcome: self._end(op, outcome), self._deadline())
+        self.client.protocol.dispatch(
+            operation, on_done=lambda outcome: self._end(op, outcome), deadline_ms=self._deadline()
+        )
 
     def close(self) -> None:
         """Close the client; during the fault phase it soon reopens."""
@@ -210,7 +218,7 @@ class Application:
             if not self.quiet:
                 world.at(world.now_us + 20 * MS, self._reopen, life)
 
-        client.protocol.close(done, client.now_ms + world.options.request_timeout_ms)
+        client.protocol.close(on_done=done, deadline_ms=client.now_ms + world.options.request_timeout_ms)
         world.mark("a client closed")
         client.wake()
 

@@ -58,10 +58,10 @@ class SimClient:
         world = self.world
         protocol = Protocol(
             [world.nodes[node].endpoint for node in self._known_nodes()],
-            lambda: world.rng.randbytes(16),
-            world.options.session_timeout_ms,
-            f"c{self.number}",
-            world.random,
+            generate_key=lambda: world.rng.randbytes(16),
+            session_timeout_ms=world.options.session_timeout_ms,
+            description=f"c{self.number}",
+            random=world.random,
         )
         protocol.now_ms = self.now_ms
         return protocol

@@ -42,7 +42,7 @@ class Contender(Application):
         op.holder = f"c{client.number}#{op.number}"
         self.world.history.acquires[op.holder] = op
         claim = Claim(NAMESPACE, (Resource((name,)),), op.holder, b"", PATIENCE_MS, FOREVER, detached=False)
-        client.protocol.acquire(claim, lambda outcome: self._acquired(op, claim, outcome), None)
+        client.protocol.acquire(claim, on_done=lambda outcome: self._acquired(op, claim, outcome))
         client.wake()
 
     def _acquired(self, op: Any, claim: Claim, outcome: Any) -> None:

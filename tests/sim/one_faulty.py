@@ -87,7 +87,9 @@ class Asker(Application):
         world.history.acquires[op.holder] = op
         claim = Claim(NAMESPACE, (Resource((op.name,)),), op.holder, b"", PATIENCE_MS, 0, detached=False)
         deadline_ms = client.now_ms + PATIENCE_MS
-        client.protocol.acquire(claim, lambda outcome: self._acquired(op, claim, outcome), deadline_ms)
+        client.protocol.acquire(
+            claim, on_done=lambda outcome: self._acquired(op, claim, outcome), deadline_ms=deadline_ms
+        )
         client.wake()
 
     def _acquired(self, op: Any, claim: Claim, outcome: Any) -> None:

@@ -152,7 +152,7 @@ class Replacement:
         return all(
             world.now_us >= client.paused_until_us
             and client.protocol.anchor.clock_ms >= clock_ms
-            and (world.options.replaced != ANOTHER or client.protocol._calls.origin.cluster)
+            and (world.options.replaced != ANOTHER or client.protocol._requests.origin.cluster)
             for client in world.clients
             if client.protocol.anchor.known and not client.protocol.closed
         )

@@ -444,7 +444,7 @@ class World:
     def trace_client(self, client: SimClient, packet: Any) -> None:
         """Add what a client sends."""
         assert self.trace is not None
-        calls = {call.number: call for call in client.protocol._calls.under_way()}
+        calls = {call.number: call for call in client.protocol._requests.under_way()}
         shown = [f"{number}:{calls[number].operation}" for number in packet.numbers if number in calls]
         self.trace.append(f"{self.now_us / 1000:10.3f} c{client.number} -> {packet.endpoint} {' '.join(shown)}")
 

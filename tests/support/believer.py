@@ -1,6 +1,6 @@
 """Holds a lease and repeatedly records whether it considers it held; run by tests/system/test_belief.
 
-    believer.py FACE ENDPOINTS NAME TTL FILE
+    believer.py API ENDPOINTS NAME TTL FILE
 
 It reports on stdout what happens to the lease, and ends when stdin does. It records what it saw in FILE: see `Look`.
 """
@@ -163,17 +163,17 @@ def in_a_fork(work: Callable[[], None]) -> None:
     os.waitpid(pid, 0)
 
 
-def main(face: str, endpoints: str, name: str, ttl: float, file: str) -> None:
+def main(api: str, endpoints: str, name: str, ttl: float, file: str) -> None:
     """Hold the lease with this client."""
     sys.setswitchinterval(0.05)  # the looking thread continues before one that could tell it of a loss
-    if face == "asyncio":
+    if api == "asyncio":
         asyncio.run(hold_in_a_task(endpoints, name, ttl, LookRecorder(file)))
         return
     with lessor.connect(endpoints, session_timeout=SESSION_TIMEOUT) as client:
-        if face == "forked":  # the client is in use when the process forks
+        if api == "forked":  # the client is in use when the process forks
             with client.lock(f"{name} of the parent"):
                 in_a_fork(lambda: hold(client.lock(name, ttl), LookRecorder(file)))
-        elif face == "forks":
+        elif api == "forks":
             with client.lock(name, ttl) as lease:
                 if os.fork() == 0:
                     # the child looks at its parent's lease, then waits for its own
@@ -187,7 +187,7 @@ def main(face: str, endpoints: str, name: str, ttl: float, file: str) -> None:
                 while not over.is_set():
                     book.look(lease)
         else:
-            hold(client.lock(name, ttl, keeper="process" if face == "keeper" else None), LookRecorder(file))
+            hold(client.lock(name, ttl, keeper="process" if api == "keeper" else None), LookRecorder(file))
 
 
 def spans(seen: list[Look]) -> Iterator[tuple[int, int, int]]:
@@ -200,5 +200,5 @@ def spans(seen: list[Look]) -> Iterator[tuple[int, int, int]]:
 
 
 if __name__ == "__main__":
-    _, FACE, ENDPOINTS, NAME, TTL, FILE = sys.argv
-    main(FACE, ENDPOINTS, NAME, float(TTL), FILE)
+    _, API, ENDPOINTS, NAME, TTL, FILE = sys.argv
+    main(API, ENDPOINTS, NAME, float(TTL), FILE)

@@ -14,7 +14,9 @@ from functools import partial
 from typing import Any
 
 from lessor.client.errors import AcquireTimeout, ClientClosed, ServiceBusy, Unavailable
-from lessor.client.sansio.protocol import Acquire, LeaseRecord, LeaseState, Protocol, Terms
+from lessor.client.sansio.protocol import Protocol
+from lessor.client.sansio.records import Acquire, LeaseRecord, Terms
+from lessor.client.states import LeaseState
 from lessor.core.effects import Connection, Send
 from lessor.core.state.records import ClaimRecord
 from lessor.core.wire.commands import FOREVER, Claim, Operation
@@ -125,7 +127,12 @@ class FakeClient:
         luck = random.Random(f"luck of {number}")
         endpoints = list(world.service.endpoints.values())
         self.protocol = Protocol(
-            endpoints, lambda: keys.randbytes(16), session_timeout_ms, "", luck.random, auto_ping=auto_ping
+            endpoints,
+            generate_key=lambda: keys.randbytes(16),
+            session_timeout_ms=session_timeout_ms,
+            description="",
+            random=luck.random,
+            auto_ping=auto_ping,
         )
         self.protocol.now_ms = self.now_ms
 
@@ -176,30 +183,34 @@ class FakeClient:
         size: int = 0,
         **terms: Any,
     ) -> Outcome:
-        """Acquire as `Caller.acquire` does; a `timeout_ms` of 0 means a try."""
+        """Acquire as `BlockingConnection.acquire` does; a `timeout_ms` of 0 means a try."""
         tag = f"{self.number}.{len(self.world.acquires)}".encode().ljust(size)
         claim = Claim("default", (Resource((name,)),), f"client {self.number}", tag, ttl_ms, timeout_ms, detached)
         deadline = None if timeout_ms == FOREVER else self.now_ms + (timeout_ms or 10_000)
-        return self.begin(lambda done: self.protocol.acquire(claim, done, deadline, Terms(**terms)), tag)
+        return self.begin(
+            lambda done: self.protocol.acquire(claim, on_done=done, deadline_ms=deadline, terms=Terms(**terms)), tag
+        )
 
     def abandon(self, outcome: Outcome) -> None:
-        """Abandon an acquire as `Caller.acquire` does when interrupted: nobody sees the result."""
+        """Abandon an acquire as `BlockingConnection.acquire` does when interrupted: nobody sees the result."""
         assert outcome.acquire is not None
         self.protocol.now_ms = self.now_ms
         self.protocol.abandon(outcome.acquire)
         self.turn()
 
     def release(self, lease: LeaseRecord, within_ms: int = 10_000) -> Outcome:
-        return self.begin(lambda done: self.protocol.release(lease, done, self.now_ms + within_ms))
+        return self.begin(lambda done: self.protocol.release(lease, on_done=done, deadline_ms=self.now_ms + within_ms))
 
     def renew(self, lease: LeaseRecord, ttl_ms: int = 0, within_ms: int = 10_000) -> Outcome:
-        return self.begin(lambda done: self.protocol.renew(lease, ttl_ms, done, self.now_ms + within_ms))
+        return self.begin(
+            lambda done: self.protocol.renew(lease, ttl_ms, on_done=done, deadline_ms=self.now_ms + within_ms)
+        )
 
     def call(self, operation: Operation, within_ms: int = 10_000) -> Outcome:
-        return self.begin(lambda done: self.protocol.call(operation, done, self.now_ms + within_ms))
+        return self.begin(lambda done: self.protocol.call(operation, on_done=done, deadline_ms=self.now_ms + within_ms))
 
     def close(self, within_ms: int = 2_000) -> Outcome:
-        return self.begin(lambda done: self.protocol.close(done, self.now_ms + within_ms))
+        return self.begin(lambda done: self.protocol.close(on_done=done, deadline_ms=self.now_ms + within_ms))
 
     def die(self) -> None:
         """Stop without a message, like a killed process."""
@@ -276,7 +287,7 @@ class FakeClient:
 
     def lose_notices(self) -> None:
         """From now on, lose all messages that the service sends without a request."""
-        self.protocol._calls._hooks = replace(self.protocol._calls._hooks, on_notice=lambda _: None)
+        self.protocol._requests._hooks = replace(self.protocol._requests._hooks, on_notice=lambda _: None)
 
     def lose_connection(self, node: int) -> None:
         """Break the connection; it is restored as soon as the node is up."""

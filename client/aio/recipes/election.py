@@ -2,7 +2,7 @@
 
 import asyncio
 from types import TracebackType
-from typing import Any, Self
+from typing import Self
 
 from ...durations import Duration
 from ...resources import Name
@@ -104,8 +104,10 @@ class Election:
         on_lost: OnLost | None = None,
     ) -> Leadership:
         """Wait in the queue to lead, with `value` for others to see. The errors are those of `Client.acquire`."""
-        how: dict[str, Any] = {"data": value, "holder": holder, "auto_renew": auto_renew, "on_lost": on_lost}
-        return Leadership(await self._client.acquire(self._name, self._ttl, timeout=timeout, **how))
+        lease = await self._client.acquire(
+            self._name, self._ttl, timeout=timeout, data=value, holder=holder, auto_renew=auto_renew, on_lost=on_lost
+        )
+        return Leadership(lease)
 
     async def try_campaign(
         self,
@@ -124,8 +126,9 @@ class Election:
         >>> run(example)
         None
         """
-        how: dict[str, Any] = {"data": value, "holder": holder, "auto_renew": auto_renew, "on_lost": on_lost}
-        lease = await self._client.try_acquire(self._name, self._ttl, **how)
+        lease = await self._client.try_acquire(
+            self._name, self._ttl, data=value, holder=holder, auto_renew=auto_renew, on_lost=on_lost
+        )
         return None if lease is None else Leadership(lease)
 
     async def leader(self) -> Leader | None:
@@ -138,7 +141,7 @@ class Election:
 
     def observe(self) -> Observation[Leader | None]:
         """Return an iterator over the leaders and their values from now on (None: nobody leads); close it after use."""
-        return Observation(self._client, self._name, self.leader)
+        return Observation(self._client, self._name, fetch=self.leader)
 
     def stable(self) -> StableLeadership:
         """Return a scope in which the leadership does not change: see `StableLeadership`."""

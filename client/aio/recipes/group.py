@@ -109,4 +109,4 @@ class Group:
 
     def observe(self) -> Observation[list[Member]]:
         """Return an iterator over the lists of members from now on; close it after use."""
-        return Observation(self._client, self._members, self.members)
+        return Observation(self._client, self._members, fetch=self.members)

@@ -2,7 +2,7 @@
 
 import asyncio
 from types import TracebackType
-from typing import Any, Protocol, Self
+from typing import Protocol, Self
 
 from ...errors import ServiceBusy, Unavailable
 from ...shared.recipes import Leader, LeadershipChanged, changed, same_leader, untold
@@ -40,7 +40,7 @@ class StableLeadership:
         self.changed = asyncio.Event()
         self.leader: Leader | None = None
         self._follower: asyncio.Task[None] | None = None
-        self._body: asyncio.Task[Any] | None = None
+        self._body: asyncio.Task[object] | None = None
         self._before = 0
         self._fired = False
 

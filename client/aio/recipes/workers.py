@@ -5,7 +5,7 @@ import functools
 import time
 from collections.abc import Iterable
 from types import TracebackType
-from typing import Any, Self
+from typing import Self
 
 from ...durations import Duration
 from ...resources import Name
@@ -38,7 +38,7 @@ class Workers:
         check_ttl(ttl)
         self._client = client
         self._ttl = ttl
-        self._share = Share(names, capacity)
+        self._share: Share[Lease] = Share(names, capacity)
         self._watch = client.watch((), below=True)
         self._begun = False
 
@@ -64,8 +64,7 @@ class Workers:
             if self._is_closed():
                 break
             if self._share.won:
-                lease: Lease = self._share.won.popleft()
-                return lease
+                return self._share.won.popleft()
             told = await self._watch.next(timeout=deadline.left_at_most(again.left_at_most(TRY_AGAIN_S)))
             if told is not None:
                 self._share.told(told)
@@ -136,15 +135,15 @@ def _granted(tries: Iterable["asyncio.Future[Lease | None]"]) -> list[Lease]:
 async def _release_all(leases: Iterable[Lease]) -> None:
     """Begin all releases before waiting for the first, so that a cancellation cannot prevent one."""
     loop = asyncio.get_running_loop()
-    answers: list[asyncio.Future[Any]] = []
+    answers: list[asyncio.Future[object]] = []
     for lease in list(leases):
         answers.append(loop.create_future())
-        lease._begin_release(functools.partial(_set, answers[-1]))  # noqa: SLF001 - which users have no need of
+        lease._begin_release(on_done=functools.partial(_set, answers[-1]))  # noqa: SLF001 - internal to the client
     if answers:
         # without an answer, the client keeps trying in the background, or the lease ends by itself
         await asyncio.wait(answers)
 
 
-def _set(answer: "asyncio.Future[Any]", value: Any) -> None:
+def _set(answer: "asyncio.Future[object]", value: object) -> None:
     if not answer.done():
         answer.set_result(value)

@@ -3,7 +3,7 @@
 
 import threading
 from types import TracebackType
-from typing import Any, Self
+from typing import Self
 
 from ...durations import Duration
 from ...resources import Name
@@ -103,8 +103,10 @@ class Election:
         on_lost: OnLost | None = None,
     ) -> Leadership:
         """Wait in the queue to lead, with `value` for others to see. The errors are those of `Client.acquire`."""
-        how: dict[str, Any] = {"data": value, "holder": holder, "auto_renew": auto_renew, "on_lost": on_lost}
-        return Leadership(self._client.acquire(self._name, self._ttl, timeout=timeout, **how))
+        lease = self._client.acquire(
+            self._name, self._ttl, timeout=timeout, data=value, holder=holder, auto_renew=auto_renew, on_lost=on_lost
+        )
+        return Leadership(lease)
 
     def try_campaign(
         self, value: bytes = b"", *, holder: str | None = None, auto_renew: bool = True, on_lost: OnLost | None = None
@@ -116,8 +118,9 @@ class Election:
         ...     print(election.try_campaign(holder="two"))
         None
         """
-        how: dict[str, Any] = {"data": value, "holder": holder, "auto_renew": auto_renew, "on_lost": on_lost}
-        lease = self._client.try_acquire(self._name, self._ttl, **how)
+        lease = self._client.try_acquire(
+            self._name, self._ttl, data=value, holder=holder, auto_renew=auto_renew, on_lost=on_lost
+        )
         return None if lease is None else Leadership(lease)
 
     def leader(self) -> Leader | None:
@@ -130,7 +133,7 @@ class Election:
 
     def observe(self) -> Observation[Leader | None]:
         """Return an iterator over the leaders and their values from now on (None: nobody leads); close it after use."""
-        return Observation(self._client, self._name, self.leader)
+        return Observation(self._client, self._name, fetch=self.leader)
 
     def stable(self) -> StableLeadership:
         """Return a scope in which the leadership does not change: see `StableLeadership`."""

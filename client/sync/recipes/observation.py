@@ -15,10 +15,10 @@ T = TypeVar("T")
 class Observation(Generic[T]):
     """Yields what a function returns, now and after each change. It may leave out what lasted only for a moment."""
 
-    def __init__(self, client: LeaseClient, name: Name, look: Callable[[], T]) -> None:
+    def __init__(self, client: LeaseClient, name: Name, *, fetch: Callable[[], T]) -> None:
         """Made by `Election.observe` and `Party.observe`."""
         self._watch = client.watch(name)
-        self._look = look
+        self._fetch = fetch
         self._seen: list[T] = []
         self._stale = True
 
@@ -44,7 +44,7 @@ class Observation(Generic[T]):
             if not self._stale:
                 self._stale = owners_may_differ(next(self._watch))
                 continue
-            found = self._look()
+            found = self._fetch()
             self._stale = False
             if [found] != self._seen:
                 self._seen = [found]

@@ -36,4 +36,4 @@ class Party:
 
     def observe(self) -> Observation[list[Member]]:
         """Return an iterator over the lists of members from now on; close it after use."""
-        return Observation(self._client, self._name, self.members)
+        return Observation(self._client, self._name, fetch=self.members)

@@ -5,13 +5,13 @@ from types import TracebackType
 
 from ...durations import Duration
 from ...resources import Name
+from ...shared.acquire_options import AcquireOptions, acquire_options
 from ...shared.lease import gone
-from ...shared.recipes import Entry, Kept, checked
+from ...shared.recipes import Entry, LeaseStack, checked
 from ...shared.with_statement import With, entering, for_each_with
 from ..lease import Lease
 from ..lease_client import LeaseClient
-from ..task_id import flow_number
-from .kept import leave, release_last
+from ..task_id import current_task_id
 
 
 class ReentrantLock:
@@ -30,7 +30,7 @@ class ReentrantLock:
         checked(name, ttl)
         self._client = client
         self._name, self._ttl = name, ttl
-        self._kept: Kept[Lease] = Kept(gone)
+        self._stack: LeaseStack[Lease] = LeaseStack(is_released=gone)
 
     def acquire(self, *, timeout: Duration | None = None) -> Lease:
         """Return the lease that this thread holds, or wait in the queue for it.
@@ -49,7 +49,13 @@ class ReentrantLock:
         Raises:
             BadRequest: this thread has not acquired it.
         """
-        return release_last(self._kept)
+        entry = self._stack.acquired(current_task_id())
+        try:
+            return self._stack.leave(entry) and entry.lease.release()
+        except BaseException:
+            if self._stack.leave(entry):
+                entry.lease._give_back()  # noqa: SLF001 - a part of the client
+            raise
 
     def __enter__(self) -> Lease:
         """Acquire."""
@@ -66,12 +72,12 @@ class ReentrantLock:
         """
         entry: Entry[Lease] | None = this.begun
         try:
-            entry = entry or self._kept.entered(flow_number())
-            if leave(self._kept, entry):
+            entry = entry or self._stack.entered(current_task_id())
+            if self._stack.leave(entry):
                 entry.lease.__exit__(kind, error, trace)
         except BaseException:  # it may come from a signal handler, before anything was done
-            entry = entry or self._kept.entered(flow_number())
-            if leave(self._kept, entry):
+            entry = entry or self._stack.entered(current_task_id())
+            if self._stack.leave(entry):
                 entry.lease._give_back()  # noqa: SLF001 - a part of the client
             raise
         finally:
@@ -84,19 +90,19 @@ class ReentrantLock:
         outermost = False
 
         def keep(lease: Lease) -> None:
-            entries.append(Entry(flow_number(), lease, scoped=this is not None))
-            self._kept.add(entries[0])
+            entries.append(Entry(current_task_id(), lease, scoped=this is not None))
+            self._stack.add(entries[0])
             if this is not None:
                 this.begun = entries[0]
                 if outermost:
-                    self._client._caller.release_with(entries[0], lease._record)  # noqa: SLF001 - parts of the client
+                    self._client._connection.release_with(entries[0], lease._record)  # noqa: SLF001 - parts of the client
 
         try:
-            lease = self._kept.top(flow_number())
+            lease = self._stack.top(current_task_id())
             outermost = lease is None
             if lease is None:
-                arguments = {"name": self._name, "ttl": self._ttl, "timeout": timeout}
-                lease = self._client._acquire(arguments, keep)  # noqa: SLF001 - a part of the client
+                options: AcquireOptions[Lease] = acquire_options(self._name, self._ttl, timeout, awaited=False)
+                lease = self._client._acquire(options, on_acquired=keep)  # noqa: SLF001 - a part of the client
             else:
                 lease.check()
                 keep(lease)

@@ -2,19 +2,19 @@
 """A semaphore whose units a client acquires and releases."""
 
 from types import TracebackType
-from typing import Any
 
 from ....core.wire.resources import ALL_FREE
 from ...durations import Duration
 from ...errors import LockMisused
 from ...plain import plain
 from ...resources import Name, units
+from ...shared.acquire_options import acquire_options
 from ...shared.lease import gone
-from ...shared.recipes import Entry, Kept, checked, under
+from ...shared.recipes import Entry, LeaseStack, checked, under
 from ...shared.with_statement import With, entering, for_each_with
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
-from ..task_id import flow_number
+from ..task_id import current_task_id
 
 
 class Semaphore:
@@ -38,7 +38,7 @@ class Semaphore:
         units(name, 1, limit)  # refuses invalid units
         self._client = client
         self._name, self._limit, self._ttl = name, plain(limit), ttl
-        self._kept: Kept[Lease] = Kept(gone)
+        self._stack: LeaseStack[Lease] = LeaseStack(is_released=gone)
         self._one = client.lock(units(name, 1, limit), ttl)
 
     def __repr__(self) -> str:
@@ -56,15 +56,19 @@ class Semaphore:
         on_lost: OnLost | None = None,
     ) -> Lease:
         """Wait in the queue for `count` units. The errors are those of `Client.acquire`."""
-        how = {"timeout": timeout, "data": data, "max_hold": max_hold, "on_lost": on_lost}
-        return self._client._acquire(self._wanted(count) | how, self._keep)  # noqa: SLF001 - a part of the client
+        resource = units(self._name, count, self._limit)
+        options = acquire_options(
+            resource, self._ttl, timeout, data=data, max_hold=max_hold, on_lost=on_lost, awaited=False
+        )
+        return self._client._acquire(options, on_acquired=self._keep)  # noqa: SLF001 - a part of the client
 
     def try_acquire(
         self, count: int = 1, *, data: bytes = b"", max_hold: Duration | None = None, on_lost: OnLost | None = None
     ) -> Lease | None:
         """Return `count` units if they are free now, else None."""
-        arguments = self._wanted(count) | {"data": data, "max_hold": max_hold, "on_lost": on_lost}
-        return self._client._try_acquire(arguments, self._keep)  # noqa: SLF001 - a part of the client
+        resource = units(self._name, count, self._limit)
+        options = acquire_options(resource, self._ttl, 0, data=data, max_hold=max_hold, on_lost=on_lost, awaited=False)
+        return self._client._try_acquire(options, on_acquired=self._keep)  # noqa: SLF001 - a part of the client
 
     def try_acquire_free(
         self, *, data: bytes = b"", max_hold: Duration | None = None, on_lost: OnLost | None = None
@@ -78,11 +82,8 @@ class Semaphore:
         """
         return self.try_acquire(ALL_FREE, data=data, max_hold=max_hold, on_lost=on_lost)
 
-    def _wanted(self, count: int) -> dict[str, Any]:
-        return {"name": units(self._name, count, self._limit), "ttl": self._ttl}
-
     def _keep(self, lease: Lease) -> None:
-        self._kept.push(flow_number(), lease)
+        self._stack.push(current_task_id(), lease)
 
     def release(self) -> bool:
         """Release what this thread has acquired last through this object; False if it was not held any more.
@@ -105,8 +106,8 @@ class Semaphore:
             raise
 
     def _to_release(self) -> Entry[Lease]:
-        entries = self._kept.releasable()
-        if mine := [entry for entry in entries if entry.flow == flow_number()]:
+        entries = self._stack.releasable()
+        if mine := [entry for entry in entries if entry.task_id == current_task_id()]:
             return mine[-1]
         if not entries:
             raise LockMisused("nothing was acquired here that could be released")

@@ -4,15 +4,16 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from types import TracebackType
-from typing import Any, Self
+from typing import Self
 
-from ....core.wire.results import Denied
+from ....core.wire.results import Denied, Result
 from ...durations import Duration
-from ...errors import ClientClosed, LessorError, ServiceBusy, Unavailable
+from ...errors import ClientClosed, LessorError, ServiceBusy, Unavailable, to_error
 from ...resources import Name
-from ...sansio.records import Terms
+from ...sansio.records import DEFAULT_TERMS, AcquireResult, LeaseRecord
+from ...shared.acquire_options import acquire_options
 from ...shared.recipes import TRY_AGAIN_S, Deadline, Share, check_ttl
-from ..connection import Outcome
+from ..connection import PendingResult
 from ..lease import Lease
 from ..lease_client import LeaseClient
 
@@ -42,7 +43,7 @@ class Workers:
         check_ttl(ttl)
         self._client = client
         self._ttl = ttl
-        self._share = Share(names, capacity)
+        self._share: Share[Lease] = Share(names, capacity)
         self._watch = client.watch((), below=True)
         self._begun = False
         self._entered = False
@@ -70,8 +71,7 @@ class Workers:
             if self._is_closed():
                 break
             if self._share.won:
-                lease: Lease = self._share.won.popleft()
-                return lease
+                return self._share.won.popleft()
             told = self._watch.next(timeout=deadline.left_at_most(again.left_at_most(TRY_AGAIN_S)))
             if told is not None:
                 self._share.told(told)
@@ -89,7 +89,7 @@ class Workers:
     def _try(self, names: list[Name]) -> None:
         if not names:
             return
-        found = _try_each(self._client, names, self._ttl, self._take)
+        found = _try_each(self._client, names, self._ttl, on_results=self._take)
         failed = [each for each in found if isinstance(each, LessorError)]
         if failed:
             self._share.told(None)  # tasks without an answer are tried again
@@ -135,27 +135,27 @@ class _Mark:
     """Lives as long as a `with` has the lease, which is released after it even if `__exit__` could not run."""
 
     def __init__(self, lease: Lease) -> None:
-        lease._caller.release_with(self, lease._record)  # noqa: SLF001 - a part of the lease
+        lease._connection.release_with(self, lease._record)  # noqa: SLF001 - a part of the lease
 
 
 def _try_each(
-    client: LeaseClient, names: Sequence[Name], ttl: Duration | None, keep: Callable[[Sequence[Found]], object]
+    client: LeaseClient, names: Sequence[Name], ttl: Duration | None, *, on_results: Callable[[Sequence[Found]], object]
 ) -> Sequence[Found]:
-    """Try to acquire each name, all at the same time. If `keep` is interrupted, or fails, all are given back."""
-    wishes = [client._wish(name, ttl, 0) for name in names]  # noqa: SLF001 - a part of the client
+    """Try to acquire all names concurrently. If `on_results` fails or is interrupted, every grant is released."""
+    connection = client._connection  # noqa: SLF001 - internal to the client
+    claims = [client._make_claim(acquire_options(name, ttl, 0, awaited=False)) for name in names]  # noqa: SLF001
 
-    def lease_of(outcome: Any) -> Found:
-        if isinstance(outcome, Denied | LessorError):
-            return outcome if isinstance(outcome, LessorError) else None
-        return client._lease(outcome, None)  # noqa: SLF001 - a part of the client
+    def to_lease(result: AcquireResult | LessorError) -> Found:
+        if isinstance(result, LeaseRecord):
+            return Lease(connection, result)
+        return None if isinstance(result, Denied) else to_error(result)
 
-    def take(outcomes: list[Any]) -> Sequence[Found]:
-        found = [lease_of(outcome) for outcome in outcomes]
-        keep(found)
-        return found
+    def convert(results: list[AcquireResult | LessorError]) -> Sequence[Found]:
+        outcomes = [to_lease(result) for result in results]
+        on_results(outcomes)
+        return outcomes
 
-    claims = [wish.claim for wish in wishes]
-    return client._caller.acquire_each(claims, Terms(), take)  # noqa: SLF001 - a part of the client
+    return connection.acquire_each(claims, DEFAULT_TERMS, convert=convert)
 
 
 def _release_all(leases: Iterable[Lease]) -> None:
@@ -164,14 +164,14 @@ def _release_all(leases: Iterable[Lease]) -> None:
     answers = []
     try:
         for lease in leases:
-            answer = Outcome()
-            lease._begin_release(answer.set)  # noqa: SLF001 - which users have no need of
-            if lease._caller.can_wait():  # noqa: SLF001 - a part of the lease
+            answer: PendingResult[Result] = PendingResult()
+            lease._begin_release(on_done=answer.set)  # noqa: SLF001 - which users have no need of
+            if lease._connection.can_wait():  # noqa: SLF001 - a part of the lease
                 answers.append((lease, answer))
         for lease, answer in answers:
             # without an answer, the client keeps trying in the background, or the lease ends by itself
             with suppress(Unavailable, ServiceBusy, ClientClosed):
-                lease._caller.wait(answer)  # noqa: SLF001 - a part of the lease
+                lease._connection.wait(answer)  # noqa: SLF001 - a part of the lease
     except BaseException:
         for lease in leases:
             lease._give_back()  # noqa: SLF001 - a part of the lease

@@ -489,13 +489,13 @@ def test_closing_a_worker_during_take_releases_its_late_grants(
     granted, answer = threading.Event(), threading.Event()
     really = workers._try_each
 
-    def slow(client: Any, names: Any, ttl: Any, keep: Callable[[Any], object]) -> Any:
-        def kept(found: Any) -> None:
+    def slow(client: Any, names: Any, ttl: Any, *, on_results: Callable[[Any], object]) -> Any:
+        def delayed(found: Any) -> None:
             granted.set()
             answer.wait(SOON_S)
-            keep(found)
+            on_results(found)
 
-        return really(client, names, ttl, kept)
+        return really(client, names, ttl, on_results=delayed)
 
     monkeypatch.setattr(workers, "_try_each", slow)
     worker = one.workers(["a", "b"], 2, ttl=600)
@@ -511,16 +511,16 @@ def test_closing_a_worker_during_take_releases_its_late_grants(
 def test_an_interrupted_worker_releases_grants_beyond_its_capacity(
     one: lessor.Client, other: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    really, answers = one._caller._outcome, itertools.count(1)
+    really, answers = one._connection._result_or_error, itertools.count(1)
 
-    def interrupted(question: Any) -> Any:
+    def interrupted(job: Any) -> Any:
         if next(answers) == 3:
             raise KeyboardInterrupt
-        return really(question)
+        return really(job)
 
     worker = one.workers(["a", "b", "c", "d"], 1, ttl=600)
     with monkeypatch.context() as during:
-        during.setattr(one._caller, "_outcome", interrupted)
+        during.setattr(one._connection, "_result_or_error", interrupted)
         with pytest.raises(KeyboardInterrupt):
             worker.take()
     worker.close()

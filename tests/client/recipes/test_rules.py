@@ -1,4 +1,4 @@
-"""Rules shared by the blocking and the asyncio recipes: each flow's last lease, tasks to try, deadlines."""
+"""Rules shared by the blocking and the asyncio recipes: each task's last lease, tasks to try, deadlines."""
 
 import random
 from dataclasses import dataclass, field
@@ -9,7 +9,7 @@ import pytest
 
 from lessor import BadRequest
 from lessor.client.sansio.watch import Missed
-from lessor.client.shared.recipes import Deadline, Kept, Share
+from lessor.client.shared.recipes import Deadline, LeaseStack, Share
 from lessor.core.wire.events import Event
 
 
@@ -91,43 +91,55 @@ def test_a_share_without_tasks_or_capacity_is_refused(names: list[str], capacity
         Share(names, capacity)
 
 
-def test_each_flow_has_its_own_last_lease() -> None:
+def pop(stack: LeaseStack[Task], task_id: int) -> Task:
+    entry = stack.acquired(task_id)
+    stack.leave(entry)
+    return entry.lease
+
+
+def leave_with(stack: LeaseStack[Task], task_id: int) -> Task:
+    entry = stack.entered(task_id)
+    stack.leave(entry)
+    return entry.lease
+
+
+def test_each_task_has_its_own_last_lease() -> None:
     a, b, c = Task("a"), Task("b"), Task("c")
-    kept: Kept[Task] = Kept(attrgetter("gone"))
-    for flow, lease in ((1, a), (2, b), (1, c)):
-        kept.push(flow, lease)
-    assert (kept.top(1), kept.top(2), kept.top(3)) == (c, b, None)
-    assert [kept.pop(1), kept.pop(1)] == [c, a]
+    stack: LeaseStack[Task] = LeaseStack(is_released=attrgetter("gone"))
+    for task_id, lease in ((1, a), (2, b), (1, c)):
+        stack.push(task_id, lease)
+    assert (stack.top(1), stack.top(2), stack.top(3)) == (c, b, None)
+    assert [pop(stack, 1), pop(stack, 1)] == [c, a]
     with pytest.raises(BadRequest):
-        kept.pop(1)
-    assert kept.pop(2) is b, "nobody else has taken it"
+        pop(stack, 1)
+    assert pop(stack, 2) is b, "nobody else has taken it"
 
 
 def test_leases_released_directly_are_forgotten() -> None:
     """P10: otherwise each `with pool.acquire()` would leave an entry behind."""
-    kept: Kept[Task] = Kept(attrgetter("gone"))
+    stack: LeaseStack[Task] = LeaseStack(is_released=attrgetter("gone"))
     first = Task("first")
-    kept.push(1, first)
-    for flow in range(1, 100):
+    stack.push(1, first)
+    for task_id in range(1, 100):
         last = Task("last")
-        kept.push(flow, last)
+        stack.push(task_id, last)
         last.gone = True
-    assert kept.top(1) is first
-    assert len(kept._entries) <= 2
-    assert kept.pop(1) is first
+    assert stack.top(1) is first
+    assert len(stack._entries) <= 2
+    assert pop(stack, 1) is first
 
 
 def test_a_with_block_is_left_only_by_its_own_end() -> None:
     outer, inner, acquired = Task("outer"), Task("inner"), Task("acquired")
-    kept: Kept[Task] = Kept(attrgetter("gone"))
-    kept.push(1, outer, scoped=True)
-    kept.push(1, inner, scoped=True)
-    kept.push(1, acquired)
+    stack: LeaseStack[Task] = LeaseStack(is_released=attrgetter("gone"))
+    stack.push(1, outer, scoped=True)
+    stack.push(1, inner, scoped=True)
+    stack.push(1, acquired)
     inner.gone = True
-    assert [kept.pop(1), kept.top(1)] == [acquired, outer]
+    assert [pop(stack, 1), stack.top(1)] == [acquired, outer]
     with pytest.raises(BadRequest):
-        kept.pop(1)
-    assert [kept.leave(1), kept.leave(2)] == [inner, outer]
+        pop(stack, 1)
+    assert [leave_with(stack, 1), leave_with(stack, 2)] == [inner, outer]
 
 
 def test_a_deadline_is_shared_by_all_waits() -> None:

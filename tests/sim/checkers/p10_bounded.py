@@ -103,7 +103,7 @@ class Bounded(Checker):
     def client_turn(self, client: "SimClient") -> None:
         """Measure a client."""
         protocol = client.protocol
-        under_way = len(protocol._calls.under_way())
+        under_way = len(protocol._requests.under_way())
         if under_way > 40:
             asked = len(client.app.open_calls) + len(protocol.leases)
             doubts = len(self._doubts_us.get(client.number, ()))

@@ -5,7 +5,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from lessor.client.errors import SessionStolen, Unavailable
-from lessor.client.sansio.records import Acquire, LeaseRecord
+from lessor.client.sansio.records import Acquire, LeaseRecord, Terms
 from lessor.core.wire.commands import (
     ANY_VERSION,
     FOREVER,
@@ -145,7 +145,7 @@ class WideApplication(Application):
             if then is not None and not isinstance(outcome, BaseException):
                 then(outcome)
 
-        self.client.protocol.ask(operation, done, self._deadline())
+        self.client.protocol.dispatch(operation, on_done=done, deadline_ms=self._deadline())
 
     def _end(self, op: Op, outcome: Any, verdict: Verdict | None = None) -> None:
         super()._end(op, outcome, verdict)
@@ -220,9 +220,9 @@ class WideApplication(Application):
         deadline = None if wait_ms < 0 else now + (wait_ms or options.request_timeout_ms)
         acquire = client.protocol.acquire(
             claim,
-            lambda outcome: self._got(op, claim, chain, outcome),
-            deadline,
-            auto_renew=chain is not None or rng.random() < options.renew_share,
+            on_done=lambda outcome: self._got(op, claim, chain, outcome),
+            deadline_ms=deadline,
+            terms=Terms(auto_renew=chain is not None or rng.random() < options.renew_share),
         )
         if op.verdict is Verdict.PENDING:
             self.acquiring[op.number] = (op, acquire)
@@ -285,7 +285,7 @@ class WideApplication(Application):
                 op = self._begin("renew", "", token=grant.record.token, ttl_ms=0 if bounded else grant.claim.ttl_ms)
                 ttl_ms = self.world.rng.choice((0, grant.claim.ttl_ms))
                 self.client.protocol.renew(
-                    grant.record, ttl_ms, lambda outcome: self._end(op, outcome), self._deadline()
+                    grant.record, ttl_ms, on_done=lambda outcome: self._end(op, outcome), deadline_ms=self._deadline()
                 )
 
     def _do_amend(self) -> None:
@@ -319,7 +319,7 @@ class WideApplication(Application):
         deadline = (
             None if wait_ms == FOREVER else self.client.now_ms + (wait_ms or self.world.options.request_timeout_ms)
         )
-        acquire = self.client.protocol.acquire(claim, seen, deadline)
+        acquire = self.client.protocol.acquire(claim, on_done=seen, deadline_ms=deadline)
         if op.verdict is Verdict.PENDING:
             self.observing[op.number] = (op, acquire)
 
@@ -346,7 +346,9 @@ class WideApplication(Application):
         if token not in self.holding:
             self.world.released_by_others[token] = None
         op = self._begin("release", "", token=token)
-        self.client.protocol.ask(Release(token), lambda outcome: self._end(op, outcome), self._deadline())
+        self.client.protocol.dispatch(
+            Release(token), on_done=lambda outcome: self._end(op, outcome), deadline_ms=self._deadline()
+        )
 
     def _do_break(self) -> None:
         ticket = self._token()
@@ -405,17 +407,17 @@ class WideApplication(Application):
 
     def _take_over(self, session: int, mark: str) -> None:
         protocol = self.client.protocol
-        protocol._ticket = before = self.board.files[session]
+        protocol._session._ticket = before = self.board.files[session]
         op = self._begin("attach", "")
 
         def done(outcome: Any) -> None:
             if op.verdict is Verdict.PENDING:
                 self._end(op, outcome)
             if isinstance(outcome, Unavailable):
-                protocol.recover(done, None)  # it may be attached nevertheless, and then its leases must be released
+                protocol.recover(on_done=done)  # it may be attached nevertheless, and then its leases must be released
                 return
             if isinstance(outcome, BaseException):
-                protocol._ticket = None  # it belongs to another client by now, or has ended: open a new one
+                protocol._session._ticket = None  # it belongs to another client by now, or has ended: open a new one
                 return
             self._write_file()
             if self.mine == session:
@@ -427,7 +429,7 @@ class WideApplication(Application):
             for lease in outcome:
                 self._inherit(lease)
 
-        protocol.recover(done, self._deadline())
+        protocol.recover(on_done=done, deadline_ms=self._deadline())
 
     def _inherit(self, lease: LeaseRecord) -> None:
         """Hold what the previous process has left in the session."""
@@ -519,7 +521,7 @@ class WideApplication(Application):
             self._end(op, outcome)
 
         operation = Transact(tuple(checks), tuple(steps.values()))
-        self.client.protocol.ask(operation, done, self._deadline())
+        self.client.protocol.dispatch(operation, on_done=done, deadline_ms=self._deadline())
 
     def _do_semaphore(self) -> None:
         rng = self.world.rng

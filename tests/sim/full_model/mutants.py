@@ -529,10 +529,12 @@ def _no_grace() -> Iterator[None]:
 
 @_mutant("a client still counts a lease as held after ending it by token or by force", WideExclusion, 40)
 def _own_lease_forgotten() -> Iterator[None]:
-    def ask(self: Protocol, operation: Operation, on_done: Callable[[Any], None], deadline_ms: int | None) -> None:
-        self.call(operation, on_done, deadline_ms)
+    def dispatch(
+        self: Protocol, operation: Operation, *, on_done: Callable[[Any], None], deadline_ms: int | None
+    ) -> None:
+        self.call(operation, on_done=on_done, deadline_ms=deadline_ms)
 
-    with mock.patch.object(Protocol, "ask", ask):
+    with mock.patch.object(Protocol, "dispatch", dispatch):
         yield
 
 

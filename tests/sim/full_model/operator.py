@@ -38,7 +38,7 @@ class Operator(Application):
             else:
                 self._end(op, outcome)
 
-        client.protocol.call(operation, done, self._deadline())
+        client.protocol.call(operation, on_done=done, deadline_ms=self._deadline())
         client.wake()
 
 
@@ -60,7 +60,7 @@ class Sweeper:
         app, world = self.app, self.world
 
         def others_ended() -> bool:  # with them, late copies of their requests
-            return world.referee.state.sessions_open._sessions.keys() <= {self.client.protocol._calls.session}
+            return world.referee.state.sessions_open._sessions.keys() <= {self.client.protocol._requests.session}
 
         world.demand("every other session ends", others_ended, patience_ms)
         world.demand("the operator is done", lambda: not app.open_calls, patience_ms)

@@ -11,8 +11,7 @@ from unittest import mock
 from lessor.client import clock as client_clock
 from lessor.client.errors import Unavailable
 from lessor.client.sansio.held_leases import Leases
-from lessor.client.sansio.protocol import Protocol
-from lessor.client.sansio.requests import Calls
+from lessor.client.sansio.requests import RequestTable
 from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Effects
@@ -363,7 +362,7 @@ LATE_ANSWERS: Final[dict[str, Any]] = (
 @_mutant("a retry uses the time of its last sending as its anchor", Exclusion, 100, changes=LATE_ANSWERS)
 def _anchor_at_the_retry() -> Iterator[None]:
     def make(original: Any) -> Any:
-        def request(self: Calls, call: Any) -> Any:
+        def request(self: RequestTable, call: Any) -> Any:
             first, call.first_sent_ms = call.first_sent_ms, None
             clock_ms = call.clock_ms
             asked = original(self, call)
@@ -372,7 +371,7 @@ def _anchor_at_the_retry() -> Iterator[None]:
 
         return request
 
-    with _replacing(Calls, "_request", make):
+    with _replacing(RequestTable, "_request", make):
         yield
 
 
@@ -582,15 +581,15 @@ def _refusals_counted() -> Iterator[None]:
 
 @_mutant("a release that continues in the background is reported as definite", Definite, 300)
 def _release_forgotten() -> Iterator[None]:
-    def release(self: Protocol, lease: Any, on_done: Any, deadline_ms: int | None) -> None:
+    def release(self: Leases, lease: Any, *, on_done: Any, deadline_ms: int | None) -> None:
         def done(result: Any) -> None:
             if isinstance(result, Unavailable):
                 result.indefinite = False
-                self._give_back(lease.token)
+                self._session.give_back(lease.token)
             on_done(result)
 
-        self._leases.let_go(lease, "released")
-        self.call(Release(lease.token), done, deadline_ms)
+        self.let_go(lease, "released")
+        self._session.call(Release(lease.token), on_done=done, deadline_ms=deadline_ms)
 
-    with mock.patch.object(Protocol, "release", release):
+    with mock.patch.object(Leases, "release", release):
         yield

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Any
 from unittest import mock
 
-from lessor.client.sansio.session import Pings
+from lessor.client.sansio.pings import Pings
 from lessor.core.ballot import NO_BALLOT
 from lessor.core.effects import Role
 from lessor.core.paxos.proposer import Proposer

@@ -15,16 +15,14 @@ from lessor.client import operations
 from lessor.client.aio import lease as aio_holding
 from lessor.client.aio import lock as aio_locking
 from lessor.client.aio import watch as aio_watching
-from lessor.client.aio.admin import Model as AsyncModel
-from lessor.client.aio.queries import Queries as AsyncQueries
+from lessor.client.aio.admin import AdminClient as AsyncAdminClient
 from lessor.client.durations import Duration
 from lessor.client.shared.client import Options
 from lessor.client.shared.recipes import Leader, Member
 from lessor.client.sync import lease as holding
 from lessor.client.sync import lock as locking
 from lessor.client.sync import watch as watching
-from lessor.client.sync.admin import Model
-from lessor.client.sync.queries import Queries
+from lessor.client.sync.admin import AdminClient
 from lessor.client.views import Description
 
 ONLY_ASYNCIO = {
@@ -58,7 +56,7 @@ COROUTINES |= {
 }
 SHAPE = ("Lease", "Lock", "LeaseClient")
 FILES = [blocking, awaited]
-FACES = [lessor, lessor.aio]
+APIS = [lessor, lessor.aio]
 
 
 def as_blocking(text: str) -> str:
@@ -68,12 +66,12 @@ def as_blocking(text: str) -> str:
     return text
 
 
-def members(face: Any, name: str) -> list[str]:
-    return [as_blocking(member) for member in vars(getattr(face, name)) if callable_or_property(face, name, member)]
+def members(api: Any, name: str) -> list[str]:
+    return [as_blocking(member) for member in vars(getattr(api, name)) if callable_or_property(api, name, member)]
 
 
-def callable_or_property(face: Any, name: str, member: str) -> bool:
-    found = vars(getattr(face, name))[member]
+def callable_or_property(api: Any, name: str, member: str) -> bool:
+    found = vars(getattr(api, name))[member]
     special = member.startswith("__") and member not in {"__init__", "__enter__", "__exit__", "__aenter__", "__aexit__"}
     private = member.startswith("_") and not member.startswith("__")
     return not special and not private and (inspect.isfunction(found) or isinstance(found, property))
@@ -88,16 +86,15 @@ def without_example(found: Any) -> str:
 
 
 def test_both_clients_have_the_same_classes_and_functions() -> None:
-    def shape(face: Any, *others: Any) -> list[str]:
-        ours = {each.__name__ for each in (face, *others)}
-        return [name for name, found in vars(face).items() if getattr(found, "__module__", "") in ours]
+    def shape(api: Any, *others: Any) -> list[str]:
+        ours = {each.__name__ for each in (api, *others)}
+        return [name for name, found in vars(api).items() if getattr(found, "__module__", "") in ours]
 
     assert [*SHAPE] == shape(blocking, holding, locking) == shape(awaited, aio_holding, aio_locking)
 
 
-@pytest.mark.parametrize(("ours", "theirs"), [(Model, AsyncModel), (Queries, AsyncQueries)])
-def test_both_clients_offer_the_same_operations(ours: type, theirs: type) -> None:
-    ours, theirs = vars(ours), vars(theirs)
+def test_both_clients_offer_the_same_operations() -> None:
+    ours, theirs = vars(AdminClient), vars(AsyncAdminClient)
     assert list(ours) == list(theirs)
     public = [name for name in ours if inspect.isfunction(ours[name]) and not name.startswith("_")]
     assert len(public) >= 5
@@ -112,7 +109,8 @@ def test_both_clients_offer_the_same_operations(ours: type, theirs: type) -> Non
 def test_both_clients_have_the_same_members_in_the_same_order(name: str) -> None:
     assert members(blocking, name) == members(awaited, name)
     assert len(members(blocking, name)) >= 3
-    assert getattr(blocking, name).__base__ is getattr(awaited, name).__base__
+    bases = getattr(blocking, name).__base__, getattr(awaited, name).__base__
+    assert bases[0] is bases[1] or bases == (AdminClient, AsyncAdminClient)
 
 
 LEASE_MEMBERS = """
@@ -123,16 +121,16 @@ LEASE_MEMBERS = """
 WATCH_MEMBERS = "revision closed next close"
 
 
-@pytest.mark.parametrize("face", [holding, aio_holding, watching, aio_watching])
-def test_leases_and_watches_expose_only_their_documented_members(face: Any) -> None:
+@pytest.mark.parametrize("api", [holding, aio_holding, watching, aio_watching])
+def test_leases_and_watches_expose_only_their_documented_members(api: Any) -> None:
     """Internal methods with public names gave users confusing errors."""
-    shown, names = (face.Lease, LEASE_MEMBERS) if hasattr(face, "Lease") else (face.Watch, WATCH_MEMBERS)
+    shown, names = (api.Lease, LEASE_MEMBERS) if hasattr(api, "Lease") else (api.Watch, WATCH_MEMBERS)
     assert {name for name in dir(shown) if not name.startswith("_")} == set(names.split())
 
 
 @pytest.mark.parametrize("name", [*SHAPE, "connect"])
 def test_both_clients_have_the_same_parameters_defaults_and_first_lines(name: str) -> None:
-    one, two = [getattr(face, name, None) or getattr(public, name) for face, public in zip(FILES, FACES, strict=True)]
+    one, two = [getattr(api, name, None) or getattr(public, name) for api, public in zip(FILES, APIS, strict=True)]
     pairs = [(name, one, two)]
     if inspect.isclass(one):
         ours = {as_blocking(member): found for member, found in vars(two).items()}
@@ -149,10 +147,10 @@ def parameters(function: Any) -> list[tuple[str, Any, Any]]:
     return [(p.name, p.kind, p.default) for p in inspect.signature(function).parameters.values()]
 
 
-@pytest.mark.parametrize("face", FACES)
-def test_connect_takes_the_same_options_as_client(face: Any) -> None:
+@pytest.mark.parametrize("api", APIS)
+def test_connect_takes_the_same_options_as_client(api: Any) -> None:
     """The options are repeated in `Options` for type checkers."""
-    given = inspect.signature(face.Client).parameters.values()
+    given = inspect.signature(api.Client).parameters.values()
     assert Options.__annotations__ == {each.name: each.annotation for each in given if each.kind is each.KEYWORD_ONLY}
 
 
@@ -178,7 +176,7 @@ def test_every_type_that_a_public_call_returns_is_exported() -> None:
     returned = [each for offered in exported for each in classes_in(returned_by(offered)) if inspect.isclass(each)]
     ours = {each for each in returned if each.__module__.startswith("lessor.")}
     assert {lessor.Skipped, lessor.Lapse, lessor.aio.Watch, lessor.Embedded} <= ours
-    internal = {operations.Ask}  # `Transaction.ask` is for the client itself
+    internal = {operations.PreparedRequest}  # `Transaction.ask` is for the client itself
     assert {each for each in ours if each not in exported} == {lessor.Embedded, *internal}, "it needs the server"
 
 
@@ -200,25 +198,33 @@ def test_types_that_users_annotate_are_exported() -> None:
     assert lessor.Duration == Duration
 
 
-@pytest.mark.parametrize("face", FACES)
-def test_every_kind_of_lock_takes_data_max_hold_and_on_lost(face: Any) -> None:
-    client = face.connect("tcp://127.0.0.1:7411")
+@pytest.mark.parametrize("api", APIS)
+def test_every_kind_of_lock_takes_data_max_hold_and_on_lost(api: Any) -> None:
+    client = api.connect("tcp://127.0.0.1:7411")
     how: dict[str, Any] = {"timeout": 5, "data": b"d", "max_hold": 60, "on_lost": "terminate"}
-    also: dict[str, Any] = {"cancel_on_loss": True} if face is lessor.aio else {}
+    also: dict[str, Any] = {"cancel_on_loss": True} if api is lessor.aio else {}
     for lock in (
         client.read_lock("x", ttl=7, **how, **also),
         client.write_lock("x", ttl=7, **how, **also),
         client.lock_all(["x"], 7, **how, **also),
     ):
-        asked = vars(lock)["_arguments"]
-        assert {name: asked[name] for name in how} == how
-        assert asked["ttl"] == 7
-        assert face is lessor or vars(lock)["_cancel_on_loss"]
+        options = lock._options
+        assert (options.ttl_ms, options.wait_ms, options.terms.max_hold_ms) == (7_000, 5_000, 60_000)
+        assert (options.data, options.on_lost) == (b"d", "terminate")
+        assert api is lessor or vars(lock)["_cancel_on_loss"]
 
 
-@pytest.mark.parametrize("face", FACES)
-def test_reprs_are_readable(face: Any) -> None:
-    client = face.connect("tcp://127.0.0.1:7411", "reports", holder="me")
+@pytest.mark.parametrize("api", APIS)
+def test_an_unknown_keyword_argument_is_reported_with_the_public_function(api: Any) -> None:
+    client = api.connect("tcp://127.0.0.1:7411")
+    for function in (api.connect, client.lock, client.read_lock, client.lock_all, client.acquire, client.try_acquire):
+        with pytest.raises(TypeError, match=rf"\b{function.__name__}\(\) got an unexpected keyword argument 'wait'"):
+            function("x", wait=False)
+
+
+@pytest.mark.parametrize("api", APIS)
+def test_reprs_are_readable(api: Any) -> None:
+    client = api.connect("tcp://127.0.0.1:7411", "reports", holder="me")
     shown = {
         client: "<Client 'reports' holder='me' of tcp://127.0.0.1:7411>",
         client.lock(("users", "42")): "<Lock 'users/42'>",

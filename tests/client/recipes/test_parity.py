@@ -25,9 +25,9 @@ NOT_COROUTINES = {"__init__", "__iter__", "check", "observe", "stable", "held", 
 """These do not wait for anything."""
 
 EXAMPLES = [
-    f"lessor.client.{face}.recipes.{path.stem}"
-    for face in ("sync", "aio")
-    for path in sorted((ROOT / "client" / face / "recipes").glob("*.py"))
+    f"lessor.client.{api}.recipes.{path.stem}"
+    for api in ("sync", "aio")
+    for path in sorted((ROOT / "client" / api / "recipes").glob("*.py"))
     if ">>>" in path.read_text(encoding="utf-8")
 ]
 
@@ -84,7 +84,7 @@ def test_both_recipes_have_the_same_calls_and_parameters(name: str) -> None:
         assert parameters(getattr(lessor.recipes, function)) == parameters(getattr(names, function))
 
 
-@pytest.mark.parametrize("name", ["Watch", "Watches"])
+@pytest.mark.parametrize("name", ["Watch", "WatchSet"])
 def test_both_watches_have_the_same_calls_and_parameters(name: str) -> None:
     one, two = members(getattr(watching, name)), members(getattr(aio_watching, name))
     assert list(one) == list(two)
@@ -93,7 +93,7 @@ def test_both_watches_have_the_same_calls_and_parameters(name: str) -> None:
         assert words(ours) == words(two[member]), member
         if inspect.isfunction(ours):
             assert parameters(ours) == parameters(two[member]), member
-            waits = member not in {"__init__", "__iter__", "watch"}
+            waits = member not in {"__init__", "__iter__", "add", "close_all"}
             assert inspect.iscoroutinefunction(two[member]) == waits, member
 
 
@@ -112,7 +112,7 @@ def test_clients_offer_each_recipe() -> None:
         "workers",
         "singleton",
     }
-    assert all(callable(getattr(face, name)) for name in offered for face in (lessor.Client, lessor.aio.Client))
+    assert all(callable(getattr(api, name)) for name in offered for api in (lessor.Client, lessor.aio.Client))
 
 
 def test_every_recipe_has_an_example() -> None:

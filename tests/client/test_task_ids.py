@@ -6,9 +6,9 @@ import threading
 
 import lessor
 from lessor.actors.embedded import Embedded
-from lessor.client.aio.task_id import flow_number as task_number
+from lessor.client.aio.task_id import current_task_id as task_number
 from lessor.client.shared import task_ids
-from lessor.client.sync.task_id import flow_number as thread_number
+from lessor.client.sync.task_id import current_task_id as thread_number
 
 from ..support.waiting import until
 

@@ -1,0 +1,104 @@
+"""Sends user requests, and keeps the client's own leases consistent with those that may end or renew them.
+
+Invariant: from the moment such a request is sent, a lease does not count as held until it is certain that the request
+did not end it (P3). The service sends a session no notice of its own releases, and any notice may be late.
+"""
+
+from ...core.errors import LessorError
+from ...core.wire.commands import (
+    Break,
+    DeleteSemaphore,
+    DropNamespace,
+    Operation,
+    Release,
+    Renew,
+    TokenHeld,
+    Transact,
+    Validate,
+)
+from ...core.wire.results import Declined, Done, NotHeld, Released, Transacted
+from ..errors import Unavailable
+from ..states import Loss
+from .held_leases import Leases
+from .requests import RequestTable, ResultCallback, ResultOrError
+from .session import SessionManager
+
+
+class Dispatcher:
+    def __init__(self, requests: RequestTable, session: SessionManager, leases: Leases) -> None:
+        self._requests = requests
+        self._session = session
+        self._leases = leases
+
+    def dispatch(self, operation: Operation, *, on_done: ResultCallback, deadline_ms: int | None) -> None:
+        match operation:
+            case Release() | Renew() | Validate():
+                self._send_by_token(operation, on_done=on_done, deadline_ms=deadline_ms)
+                return
+            case Transact(steps=steps):
+                tokens, reason = [step.token for step in steps if isinstance(step, Release)], ""
+            case Break(token, reason):
+                tokens = [token]
+            case DeleteSemaphore(namespace, path, force=True):
+                tokens, reason = self._leases.on(namespace, path), "the semaphore was deleted"
+            case DropNamespace(namespace, force=True):
+                tokens, reason = self._leases.on(namespace), "its namespace was dropped"
+            case _:
+                self._session.call(operation, on_done=on_done, deadline_ms=deadline_ms)
+                return
+        self._send_destructive(operation, tokens, reason, on_done=on_done, deadline_ms=deadline_ms)
+
+    def _send_by_token(
+        self, operation: Release | Renew | Validate, *, on_done: ResultCallback, deadline_ms: int | None
+    ) -> None:
+        """Send a request about one token, which may belong to a lease of this client."""
+
+        def done(result: ResultOrError) -> None:
+            if isinstance(operation, Renew):
+                self._record_renewal(operation.token, result)
+            on_done(result)
+
+        lease = self._leases.find(operation.token)
+        if lease is None and not isinstance(operation, Validate) and (conflict := self._requests.probes.conflict()):
+            on_done(Unavailable(conflict, indefinite=False))  # the token may be from either cluster
+        elif lease is not None and isinstance(operation, Release):
+            self._leases.release(lease, on_done=on_done, deadline_ms=deadline_ms)
+        else:
+            self._session.call(operation, on_done=done, deadline_ms=deadline_ms).foreign_token = lease is None
+
+    def _send_destructive(
+        self, operation: Operation, tokens: list[int], reason: str, *, on_done: ResultCallback, deadline_ms: int | None
+    ) -> None:
+        """Send a request that may end these leases. They count as held again only if it definitely had no effect."""
+
+        def done(result: ResultOrError) -> None:
+            no_effect = isinstance(result, Declined | NotHeld)
+            no_effect = no_effect or (isinstance(result, LessorError) and not result.indefinite)
+            vanished = _token_not_held(operation, result)
+            self._leases.take_up(leases, released=not no_effect, vanished=vanished, broken=reason)
+            if not no_effect and not isinstance(result, Transacted | Released | Done):
+                for lease in leases:
+                    if lease.loss is not Loss.REPLACED:
+                        self._session.give_back(lease.token)
+            if isinstance(operation, Transact) and isinstance(result, Transacted):
+                for step, step_result in zip(operation.steps, result.results, strict=False):
+                    if isinstance(step, Renew):
+                        self._record_renewal(step.token, step_result)
+            on_done(result)
+
+        leases = self._leases.lay_down(tokens)
+        self._session.call(operation, on_done=done, deadline_ms=deadline_ms)
+
+    def _record_renewal(self, token: int, result: ResultOrError) -> None:
+        lease = self._leases.find(token)
+        if lease is not None:
+            self._leases.renewed(lease, result)
+
+
+def _token_not_held(operation: Operation, result: ResultOrError) -> int:
+    """Return the token that the result shows is not held, or 0."""
+    if isinstance(operation, Transact) and isinstance(result, Declined):
+        items = operation.checks if result.part == "check" else operation.steps
+        item = items[result.index] if result.index < len(items) else None
+        return item.token if isinstance(item, TokenHeld | Release) else 0
+    return operation.token if isinstance(operation, Break) and isinstance(result, NotHeld) else 0

@@ -1,0 +1,141 @@
+"""Keeps the session alive with pings, which also poll the client's claims in case a notice was lost.
+
+Invariants:
+- Every ping polls waiting claims. After a reconnect or a leader change, all of them are polled at once.
+- With `auto_ping` off, no ping is sent automatically unless a claim is waiting.
+- Every `FULL_PING_INTERVAL`-th ping, and the first after a reconnect or a leader change, also polls held leases. So the
+  client learns that a lease was broken or taken over even if the notice was lost.
+"""
+
+from collections.abc import Sequence
+from typing import Final, TypeVar
+
+from ...core import limits
+from ...core.wire.causes import TAKEN_OVER
+from ...core.wire.commands import Ping, Validate
+from ...core.wire.results import ClaimPhase, ClaimStatus, Pong, Valid
+from .acquire import Acquires
+from .held_leases import Leases
+from .records import LeaseRecord
+from .requests import Call, RequestTable, ResultCallback, ResultOrError
+from .session import SessionManager
+
+T = TypeVar("T")
+
+FULL_PING_INTERVAL: Final = 10
+"""An empty ping is batched with those of other clients and costs almost nothing; one that polls claims is not."""
+
+
+class Pings:
+    """Decides when the next ping is due, and which claims it polls."""
+
+    def __init__(
+        self, requests: RequestTable, session: SessionManager, acquires: Acquires, leases: Leases, *, auto: bool
+    ) -> None:
+        self.due_at_ms = 0
+        self.in_flight = False
+        self._requests = requests
+        self._session = session
+        self._acquires = acquires
+        self._leases = leases
+        self._auto = auto
+        self._count = 0
+        self._cursors = {"waiting": 0, "held": 0}
+        self._poll_held = False
+        self._doubted: dict[int, None] = {}  # waiting claims whose grant notice may have been lost
+
+    def schedule_next(self) -> None:
+        self.due_at_ms = self._requests.now_ms + self._session.timeout_ms // 3
+        self._requests.wake_by(self.due_at_ms)
+
+    def schedule_wake(self) -> None:
+        if self._session.current is not None and not self.in_flight and not self._session.closed:
+            self._requests.wake_by(self.due_at_ms)
+
+    def poll_all_soon(self) -> None:
+        """Poll every claim on a new connection, since notices may have been lost with the old one."""
+        self._poll_held = True
+        self._doubted = dict.fromkeys(self._acquires.waiting)
+        self._expedite()
+
+    def doubt(self, claim: int) -> None:
+        """Poll a waiting claim soon, since its state may be stale."""
+        self._doubted[claim] = None
+        self._expedite()
+
+    def _expedite(self) -> None:
+        """Ping now if there is something to poll. If a ping is in flight, its response triggers the next one."""
+        if not self.in_flight and (self._doubted or (self._poll_held and self._session_leases())):
+            self.due_at_ms = self._requests.now_ms
+            self._requests.wake_by(self.due_at_ms)
+
+    def send_if_due(self) -> None:
+        if self._session.current is None or self.in_flight or self._requests.now_ms < self.due_at_ms:
+            return
+        waiting = self._acquires.waiting
+        doubted, self._doubted = [claim for claim in self._doubted if claim in waiting], {}
+        if not self._auto and not waiting:
+            self.schedule_next()
+            return
+        self._count += 1
+        is_full = self._count % FULL_PING_INTERVAL == 0
+        held: list[LeaseRecord] = []
+        if is_full and self._requests.origin.cluster:
+            self._requests.origin.tell_again(self._requests.target)  # a node remembers a limited number of clients
+        if self._poll_held or is_full:
+            held = self._next_held()
+            self._poll_held = False
+            self._validate_outlived()
+        # Waiting claims that do not fit into one ping are polled round-robin.
+        room = limits.CLAIMS_PER_PING_MAX - len(held)
+        claims = doubted[:room] or self._round_robin("waiting", list(waiting), room)
+        self._doubted = dict.fromkeys(doubted[room:])
+
+        def done(result: ResultOrError) -> None:
+            self.in_flight = False
+            self.schedule_next()
+            if isinstance(result, Pong):
+                self._on_pong(result, held)
+                self._expedite()
+
+        self.in_flight = True
+        self._requests.begin(Call(Ping((*claims, *[lease.claim for lease in held])), on_done=done))
+
+    def send_manual(self, *, on_done: ResultCallback, deadline_ms: int | None) -> None:
+        """Send a ping for the user. It polls held leases unless automatic pings do that."""
+        held = self._next_held() if not self._auto and self._requests.session else []
+
+        def done(result: ResultOrError) -> None:
+            if isinstance(result, Pong):
+                self._on_pong(result, held)
+            on_done(result)
+
+        self._session.call(Ping(tuple([lease.claim for lease in held])), on_done=done, deadline_ms=deadline_ms)
+
+    def _on_pong(self, pong: Pong, held: list[LeaseRecord]) -> None:
+        self._acquires.on_pong(pong)
+        self._leases.claims_told(held, pong.claims)
+
+    def _session_leases(self) -> list[LeaseRecord]:
+        return [lease for lease in self._leases.every() if lease.session == self._requests.session]
+
+    def _next_held(self) -> list[LeaseRecord]:
+        return self._round_robin("held", self._session_leases(), limits.CLAIMS_PER_PING_MAX // 2)
+
+    def _validate_outlived(self) -> None:
+        """Validate the leases that outlived their session: the service sends no notices about them."""
+        outlived = [lease for lease in self._leases.every() if lease.session not in (0, self._requests.session)]
+        for lease in outlived[: limits.CLAIMS_PER_PING_MAX // 2]:
+            self._requests.begin(Call(Validate(lease.token), on_done=self._on_validated))
+
+    def _on_validated(self, result: ResultOrError) -> None:
+        if isinstance(result, Valid) and result.claim.session not in (0, self._requests.session):
+            info = result.claim
+            status = ClaimStatus(info.claim, ClaimPhase.GONE, info.token, 0, 0, cause=TAKEN_OVER, by=info.session)
+            self._leases.gone(status)
+
+    def _round_robin(self, cursor: str, items: Sequence[T], limit: int) -> list[T]:
+        start = self._cursors[cursor] % len(items) if items else 0
+        batch = [*items, *items][start : start + min(len(items), limit)]
+        self._cursors[cursor] += len(batch)
+        return batch

@@ -1,0 +1,113 @@
+"""The arguments of an acquire, validated and converted to wire units."""
+
+import sys
+from dataclasses import replace
+from typing import Generic, Self, TypeVar
+
+from ...core import limits
+from ...core.value import value
+from ...core.wire.commands import FOREVER
+from ...core.wire.resources import Resource
+from ...core.wire.validation import check_flag
+from ..durations import Duration, milliseconds, ttl_milliseconds
+from ..errors import BadRequest
+from ..plain import plain
+from ..resources import Want, resources_of
+from ..sansio.records import DEFAULT_TERMS, Terms
+from .notify import LossAction, check_on_lost
+
+L = TypeVar("L")
+
+
+@value
+class AcquireOptions(Generic[L]):
+    """What to acquire, and how to hold it. `L` is the class of the lease that `on_lost` receives."""
+
+    resources: tuple[Resource, ...]
+    ttl_ms: int  # 0: as long as the session
+    wait_ms: int
+    data: bytes
+    holder: str | None  # None: the client's own, which depends on the process that sends the claim
+    detached: bool
+    terms: Terms
+    on_lost: LossAction[L] | None
+    keeper: bool
+
+    def with_timeout(self, *, blocking: bool, timeout: Duration | None) -> Self:
+        """Apply the arguments of `Lock.acquire`, where a timeout of -1 keeps the lock's own.
+
+        Raises:
+            BadRequest: the timeout is out of bounds, or is given for a non-blocking call (as in `threading.Lock`).
+        """
+        check_flag("blocking", blocking)
+        if blocking:
+            return self if timeout == -1 else replace(self, wait_ms=_wait_ms(timeout))
+        if timeout not in (-1, 0):
+            raise BadRequest("a timeout needs blocking=True")
+        return replace(self, wait_ms=0)
+
+
+def acquire_options(
+    name: Want,
+    ttl: Duration | None,
+    timeout: Duration | None,
+    *,
+    awaited: bool,
+    data: bytes = b"",
+    holder: str | None = None,
+    detached: bool = False,
+    auto_renew: bool = True,
+    max_hold: Duration | None = None,
+    progress_timeout: Duration | None = None,
+    on_lost: LossAction[L] | None = None,
+    keeper: str | None = None,
+) -> AcquireOptions[L]:
+    """Convert the arguments of `Client.acquire`. `awaited` is whether the client can run coroutine callbacks.
+
+    Raises:
+        BadRequest: an argument is invalid. The limits of the wire format are checked later, on the claim.
+    """
+    ttl_ms = 0 if ttl is None else ttl_milliseconds(ttl)
+    wait_ms = _wait_ms(timeout)
+    if on_lost is not None:
+        check_on_lost(on_lost, awaited=awaited)
+    if keeper is not None:
+        _check_keeper(plain(keeper), renews=bool(ttl_ms and auto_renew))
+    terms = DEFAULT_TERMS
+    if auto_renew is not True or max_hold is not None or progress_timeout is not None:
+        terms = lease_terms(ttl_ms, auto_renew=auto_renew, max_hold=max_hold, progress_timeout=progress_timeout)
+    return AcquireOptions(
+        resources_of(name), ttl_ms, wait_ms, plain(data), plain(holder), detached, terms, on_lost, keeper is not None
+    )
+
+
+def lease_terms(
+    ttl_ms: int, *, auto_renew: bool, max_hold: Duration | None, progress_timeout: Duration | None
+) -> Terms:
+    """Convert the arguments that control renewal.
+
+    Raises:
+        BadRequest: they contradict each other, or are out of bounds.
+    """
+    check_flag("auto_renew", auto_renew)
+    max_hold_ms = progress_ms = 0
+    if max_hold is not None:
+        max_hold_ms = milliseconds(max_hold, "max_hold", limits.TTL_MS_MIN, limits.MAX_HOLD_MS_MAX)
+    if progress_timeout is not None:
+        progress_ms = milliseconds(progress_timeout, "progress_timeout", 1)
+    if progress_ms and not (auto_renew and ttl_ms):
+        raise BadRequest("progress_timeout needs a ttl and auto_renew: it stops the renewal in the background")
+    return Terms(auto_renew, max_hold_ms, progress_ms)
+
+
+def _wait_ms(timeout: Duration | None) -> int:
+    return FOREVER if timeout is None else milliseconds(timeout, "timeout", 0, limits.WAIT_MS_MAX)
+
+
+def _check_keeper(keeper: str, *, renews: bool) -> None:
+    if keeper != "process":
+        raise BadRequest(f"a keeper is 'process' or None, not {keeper!r}")
+    if sys.platform == "win32":
+        raise BadRequest('keeper="process" needs a POSIX system; on Windows, choose a longer ttl instead')
+    if not renews:
+        raise BadRequest("a keeper needs a ttl and auto_renew: it renews the lease")
