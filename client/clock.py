@@ -51,7 +51,6 @@ class Anchor:
     """
 
     def __init__(self) -> None:
-        """Start without any answer."""
         self._offset_ms: float | None = None
         self._since_ms = 0  # when the request was sent that it is from
         self._latest: tuple[int, int] = (0, 0)

@@ -35,7 +35,6 @@ class AcquireTimeout(LessorError, TimeoutError):
     """
 
     def __init__(self, text: str, *, indefinite: bool = False) -> None:
-        """Say whether the claim is certainly gone."""
         super().__init__(text)
         self.indefinite = indefinite
 
@@ -44,7 +43,6 @@ class AcquireCancelled(LessorError):
     """The wait was ended by the lock's `cancel`. `indefinite` is as in AcquireTimeout."""
 
     def __init__(self, text: str, *, indefinite: bool = False) -> None:
-        """Say whether the claim is certainly gone."""
         super().__init__(text)
         self.indefinite = indefinite
 
@@ -60,7 +58,6 @@ class Unavailable(LessorError, ConnectionError):
     """No answer came in time. Indefinite: the request was sent, so it may have taken effect, or may still do so."""
 
     def __init__(self, text: str, *, indefinite: bool) -> None:
-        """Say whether the request may have taken effect."""
         super().__init__(text)
         self.indefinite = indefinite
 
@@ -77,7 +74,6 @@ class LeaseLost(LessorError):
     """The lease is not held any more. The message gives the reason, and `loss` its kind (None: it was released)."""
 
     def __init__(self, text: str, loss: Loss | None = None) -> None:
-        """Say which loss it was."""
         super().__init__(text)
         self.loss = loss
 
@@ -86,7 +82,6 @@ class ClientClosed(LessorError):
     """The client was closed. `indefinite` says whether its request may have taken effect, or may still do so."""
 
     def __init__(self, text: str, *, indefinite: bool = False) -> None:
-        """Say whether the request may have taken effect."""
         super().__init__(text)
         self.indefinite = indefinite
 
@@ -159,7 +154,6 @@ class VersionConflict(Refused):
     """The register has another version than expected: `version`, 0 for none."""
 
     def __init__(self, version: int) -> None:
-        """Say which version it has."""
         super().__init__(f"the register has version {version}" if version else "there is no such register")
         self.version = version
 
@@ -171,7 +165,6 @@ class TransactionDeclined(Refused):
     """
 
     def __init__(self, part: str, index: int, reason: str) -> None:
-        """Name what declined it."""
         super().__init__(f"{part} {index}: {reason}")
         self.part = part
         self.index = index
@@ -186,7 +179,6 @@ class DeadlockDetected(Refused):
     """
 
     def __init__(self, circle: tuple[ChainLink, ...], left_out: int = 0) -> None:
-        """Name the circle."""
         links = [f"{'/'.join(link.path)!r} of {link.holder}" for link in circle]
         links[:0] = [f"{left_out} more"] if left_out else []
         super().__init__(f"this would wait for ever: {' <- '.join(links)}")

@@ -175,22 +175,18 @@ class Events:
 
 
 def create_semaphore(namespace: str, name: Name, limit: int, data: bytes) -> PreparedRequest[None]:
-    """Make a semaphore."""
     return PreparedRequest(CreateSemaphore(namespace, path_of(name), limit, data), parse=check_result)
 
 
 def update_semaphore(namespace: str, name: Name, data: bytes) -> PreparedRequest[bool]:
-    """Replace a semaphore's data."""
     return PreparedRequest(UpdateSemaphore(namespace, path_of(name), data), parse=parse_changed)
 
 
 def resize_semaphore(namespace: str, name: Name, limit: int) -> PreparedRequest[bool]:
-    """Change a semaphore's limit."""
     return PreparedRequest(ResizeSemaphore(namespace, path_of(name), limit), parse=parse_changed)
 
 
 def delete_semaphore(namespace: str, name: Name, *, force: bool) -> PreparedRequest[None]:
-    """Remove a semaphore."""
     check_flag("force", force)
     return PreparedRequest(DeleteSemaphore(namespace, path_of(name), force), parse=check_result)
 
@@ -225,12 +221,10 @@ def update(claim: int, data: bytes) -> PreparedRequest[ClaimStatus]:
 
 
 def pin(namespace: str, name: Name, entity: str) -> PreparedRequest[bool]:
-    """Have the leases on a path not expire."""
     return PreparedRequest(Pin(namespace, path_of(name), entity), parse=parse_changed)
 
 
 def unpin(namespace: str, name: Name, entity: str) -> PreparedRequest[bool]:
-    """Take an entity's pin away."""
     return PreparedRequest(Unpin(namespace, path_of(name), entity), parse=parse_changed)
 
 
@@ -251,13 +245,11 @@ def alter_namespace(name: str, config: NamespaceConfig) -> PreparedRequest[bool]
 
 
 def drop_namespace(name: str, *, force: bool) -> PreparedRequest[None]:
-    """Remove a namespace."""
     check_flag("force", force)
     return PreparedRequest(DropNamespace(name, force), parse=check_result)
 
 
 def describe_namespace(name: str) -> PreparedRequest[Namespace]:
-    """Look at a namespace."""
     return PreparedRequest(DescribeNamespace(name), parse=lambda result: namespace(expect(result, NamespaceInfo)))
 
 
@@ -311,7 +303,6 @@ def session(info: SessionInfo) -> Session:
 
 
 def read_register(namespace: str, name: Name) -> PreparedRequest[Register]:
-    """Read a register."""
     return PreparedRequest(GetRegister(namespace, path_of(name)), parse=_parse_register)
 
 
@@ -369,7 +360,6 @@ class Transaction:
     """Checks and steps that are carried out all together or not at all; see `Client.transaction`."""
 
     def __init__(self, namespace: str) -> None:
-        """Start with nothing."""
         self._namespace = namespace
         self._checks: list[Check] = []
         self._steps: list[Step] = []

@@ -143,7 +143,6 @@ class Lock:
         self._waits: list[Wait] = []
 
     def __repr__(self) -> str:
-        """Show what it acquires."""
         return f"<Lock {format_resources(self._options.resources)}>"
 
     def __reduce__(self) -> NoReturn:

@@ -46,7 +46,6 @@ class Watch:
         register_fork_reset(self, reset=Watch._reset_after_fork)
 
     def __repr__(self) -> str:
-        """Show what it watches, and where it stands."""
         return f"<Watch {self._state} revision={self.revision}{' closed' if self._closed else ''}>"
 
     @property
@@ -106,7 +105,6 @@ class Watch:
         self._news, self._reading = asyncio.Event(), asyncio.Lock()
 
     def __aiter__(self) -> Self:
-        """Return the watch itself."""
         return self
 
     async def __anext__(self) -> WatchEvent:

@@ -16,9 +16,9 @@ from ...core.wire.reasons import in_words
 from ...core.wire.resources import OBSERVE
 from ...core.wire.results import FREE, GONE, HELD, Cancelled, ClaimStatus, Pong
 from ..errors import AcquireTimeout, ClientClosed, Unavailable, to_error
-from ..states import Loss
+from ..states import LeaseState, Loss
 from .held_leases import Leases
-from .records import Acquire, AcquireCallback, AcquireResult, LeaseState, Terms, Waiting, granted
+from .records import Acquire, AcquireCallback, AcquireResult, Terms, Waiting, granted
 from .requests import Callback, RequestTable, ResultOrError, ignore_result
 from .session import CLOSED, SessionManager
 

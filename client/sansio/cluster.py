@@ -42,7 +42,6 @@ class Origin:
     """The cluster that is known, and the nodes that know that it is asked for."""
 
     def __init__(self) -> None:
-        """Start with no cluster known."""
         self.cluster = 0
         self._counted_at_ms = -1  # when the last of them came
         self._unnamed = 0  # answers in a row that did not say whose they are, though the node had been told
@@ -102,7 +101,6 @@ class LeaderLocator:
     """
 
     def __init__(self, own: Sequence[str]) -> None:
-        """Start with the endpoints that the user gave."""
         self._own = tuple(own)
         self._known: dict[int, str] = {}
         self._wanted = 0

@@ -48,7 +48,6 @@ class EndpointProbes:
     """What the endpoints of one client have shown of their clusters. With a single endpoint, it does nothing."""
 
     def __init__(self, own: Sequence[str]) -> None:
-        """Start with the endpoints that the user gave."""
         self._own = tuple(dict.fromkeys(own))
         self._enabled = len(self._own) > 1
         self._identities: dict[str, int] = {}  # never 0: a node that is old or has no state yet conflicts with none

@@ -11,8 +11,6 @@ from ...core.wire.results import ClaimInfo, ClaimStatus, Result
 from ..states import LeaseState, Loss
 from .requests import Call, Callback
 
-__all__ = ["Acquire", "LeaseRecord", "LeaseState", "Terms", "granted"]
-
 _OVER: Final = (LeaseState.LOST, LeaseState.RELEASED)
 
 

@@ -59,7 +59,6 @@ class BaseLease:
             self._start_keeper(SIGNALS[plain(on_lost)] if isinstance(on_lost, str) else 0)
 
     def __repr__(self) -> str:
-        """Show the name, the token and the state."""
         return f"<{type(self).__name__} {self.name!r} token={self.token} {self.state.value}>"
 
     @property

@@ -26,11 +26,9 @@ class Client(Protocol):
 
     def begin_end(self) -> None:
         """Start to end, without waiting."""
-        ...
 
     def wait_end(self, timeout_ms: int) -> None:
         """Wait for the end, but no longer than this."""
-        ...
 
 
 class Engine(Protocol):
@@ -38,7 +36,6 @@ class Engine(Protocol):
 
     def join(self, timeout: float) -> None:
         """Wait for its end."""
-        ...
 
 
 _clients: "weakref.WeakSet[Client]" = weakref.WeakSet()

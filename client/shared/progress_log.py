@@ -23,7 +23,6 @@ class Patience:
     """Looks at open requests of users. Nobody waits for the client's own requests, such as renewals."""
 
     def __init__(self) -> None:
-        """Start with nothing that is waited for."""
         self._since_ms: int | None = None
         self._tell_after_ms = FIRST_MS
         self._look_at_ms = 0

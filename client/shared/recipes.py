@@ -49,11 +49,9 @@ class Skipped(enum.Enum):
     SKIPPED = "SKIPPED"
 
     def __bool__(self) -> Literal[False]:
-        """Return False."""
         return False
 
     def __repr__(self) -> str:
-        """Show its name."""
         return self.name
 
     __str__ = __repr__
@@ -204,16 +202,7 @@ def arrived(views: Iterable[LeaseView], name: Name, round_: bytes) -> int:
     return sum(member.data == round_ for member in members_of(views, name))
 
 
-def check_parties(parties: object) -> int:
-    """Return how many parties a barrier is for.
-
-    Raises:
-        BadRequest: it is no such number.
-    """
-    return _count("the parties of a barrier are", parties)
-
-
-def _count(what: str, number: object) -> int:
+def check_count(what: str, number: object) -> int:
     if not isinstance(number, int) or isinstance(number, bool) or number < 1:
         raise BadRequest(f"{what} a whole number from 1 on, not {number!r}")
     return plain(number)
@@ -248,7 +237,6 @@ class Entry(Generic[L]):
     __slots__ = ("__weakref__", "lease", "left", "releasers", "scoped", "task_id")
 
     def __init__(self, task_id: int, lease: L, *, scoped: bool) -> None:
-        """Begin."""
         self.task_id = task_id
         self.lease = lease
         self.scoped = scoped
@@ -329,7 +317,7 @@ class Share(Generic[L]):
 
     def __init__(self, names: Iterable[Name], capacity: int, rng: random.Random | None = None) -> None:
         """Start with nothing. The tasks are tried in random order, so that workers get different ones."""
-        self.capacity = _count("the capacity of a worker is", capacity)
+        self.capacity = check_count("the capacity of a worker is", capacity)
         self._names = {path_of(name): name for name in several(names)}
         if not self._names:
             raise BadRequest("name at least one task")

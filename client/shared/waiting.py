@@ -16,7 +16,6 @@ class Wait:
     __slots__ = ("_acquire", "_on_done", "_protocol", "cancelled", "over")
 
     def __init__(self) -> None:
-        """Begin nothing yet."""
         self._protocol: Protocol | None = None
         self._acquire: Acquire | None = None
         self._on_done: AcquireCallback | None = None

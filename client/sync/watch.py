@@ -46,7 +46,6 @@ class Watch:
         register_fork_reset(self, reset=Watch._reset_after_fork)
 
     def __repr__(self) -> str:
-        """Show what it watches, and where it stands."""
         return f"<Watch {self._state} revision={self.revision}{' closed' if self._closed else ''}>"
 
     @property
@@ -116,7 +115,6 @@ class Watch:
         self._reading, self._lock = native.allocate_lock(), native.allocate_rlock()
 
     def __iter__(self) -> Self:
-        """Return the watch itself."""
         return self
 
     def __next__(self) -> WatchEvent:

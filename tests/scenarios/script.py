@@ -35,7 +35,8 @@ from typing import Any
 
 import pytest
 
-from lessor.client.sansio.records import Acquire, LeaseRecord, LeaseState, Terms
+from lessor.client.sansio.records import Acquire, LeaseRecord, Terms
+from lessor.client.states import LeaseState
 from lessor.core import limits
 from lessor.core.effects import Role
 from lessor.core.errors import LessorError

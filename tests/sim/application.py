@@ -3,8 +3,8 @@
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from lessor.client.sansio.records import Acquire, LeaseRecord, LeaseState, Terms
-from lessor.client.states import Loss
+from lessor.client.sansio.records import Acquire, LeaseRecord, Terms
+from lessor.client.states import LeaseState, Loss
 from lessor.core.errors import LessorError
 from lessor.core.wire.commands import FOREVER, Claim, Describe, Release, Renew
 from lessor.core.wire.resources import Resource

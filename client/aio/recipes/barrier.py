@@ -12,7 +12,7 @@ from ...shared.recipes import (
     LOOK_S,
     Deadline,
     arrived,
-    check_parties,
+    check_count,
     checked,
     may_open,
     under,
@@ -37,7 +37,7 @@ class Barrier:
     def __init__(self, client: LeaseClient, name: Name, parties: int, *, ttl: Duration | None = 30.0) -> None:
         """Make a barrier for this many parties; all of them must give the same number."""
         self._client = client
-        self._parties = check_parties(parties)
+        self._parties = check_count("the parties of a barrier are", parties)
         self._ttl = ttl
         self._gate, self._here = under(name, "gate"), under(name, "here")
         checked(self._gate, ttl)

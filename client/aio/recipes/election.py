@@ -56,7 +56,6 @@ class Leadership:
         return await self.lease.release()
 
     async def __aenter__(self) -> Self:
-        """Return the leadership itself."""
         return self
 
     async def __aexit__(
@@ -91,7 +90,6 @@ class Election:
         self._name, self._ttl = name, ttl
 
     def __repr__(self) -> str:
-        """Show the name."""
         return f"<Election {'/'.join(under(self._name))!r}>"
 
     async def campaign(

@@ -30,7 +30,6 @@ class Gate:
         checked(self._shut, None)
 
     def __repr__(self) -> str:
-        """Show the name."""
         return f"<Gate {'/'.join(self._shut[:-1])!r}>"
 
     async def shut(self) -> bool:

@@ -26,7 +26,6 @@ class Observation(Generic[T]):
         await self._watch.close()
 
     def __aiter__(self) -> Self:
-        """Return the observation itself."""
         return self
 
     async def __anext__(self) -> T:
@@ -50,7 +49,6 @@ class Observation(Generic[T]):
                 return found
 
     async def __aenter__(self) -> Self:
-        """Return the observation itself."""
         return self
 
     async def __aexit__(

@@ -106,7 +106,6 @@ class Workers:
             await _release_all(self._share.held)
 
     def __aiter__(self) -> Self:
-        """Return the workers themselves."""
         return self
 
     async def __anext__(self) -> Lease:
@@ -117,7 +116,6 @@ class Workers:
         return lease
 
     async def __aenter__(self) -> Self:
-        """Return the workers themselves."""
         return self
 
     async def __aexit__(

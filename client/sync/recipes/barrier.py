@@ -8,7 +8,7 @@ from typing import Self
 from ...durations import Duration
 from ...errors import AcquireTimeout, Unavailable
 from ...resources import Name, read
-from ...shared.recipes import LEAVE_S, LOOK_S, Deadline, arrived, check_parties, checked, may_open, under
+from ...shared.recipes import LEAVE_S, LOOK_S, Deadline, arrived, check_count, checked, may_open, under
 from ..lease import Lease
 from ..lease_client import LeaseClient
 
@@ -30,7 +30,7 @@ class Barrier:
     def __init__(self, client: LeaseClient, name: Name, parties: int, *, ttl: Duration | None = 30.0) -> None:
         """Make a barrier for this many parties; all of them must give the same number."""
         self._client = client
-        self._parties = check_parties(parties)
+        self._parties = check_count("the parties of a barrier are", parties)
         self._ttl = ttl
         self._gate, self._here = under(name, "gate"), under(name, "here")
         checked(self._gate, ttl)

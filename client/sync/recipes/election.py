@@ -57,7 +57,6 @@ class Leadership:
         return self.lease.release()
 
     def __enter__(self) -> Self:
-        """Return the leadership itself."""
         return self
 
     def __exit__(
@@ -90,7 +89,6 @@ class Election:
         self._name, self._ttl = name, ttl
 
     def __repr__(self) -> str:
-        """Show the name."""
         return f"<Election {'/'.join(under(self._name))!r}>"
 
     def campaign(

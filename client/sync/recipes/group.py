@@ -42,7 +42,6 @@ class Group:
         self._ttl = ttl
 
     def __repr__(self) -> str:
-        """Show the name."""
         return f"<Group {'/'.join(self._members[:-1])!r}>"
 
     def create(self) -> bool:

@@ -27,7 +27,6 @@ class Observation(Generic[T]):
         self._watch.close()
 
     def __iter__(self) -> Self:
-        """Return the observation itself."""
         return self
 
     def __next__(self) -> T:
@@ -51,7 +50,6 @@ class Observation(Generic[T]):
                 return found
 
     def __enter__(self) -> Self:
-        """Return the observation itself."""
         return self
 
     def __exit__(

@@ -42,7 +42,6 @@ class Semaphore:
         self._one = client.lock(units(name, 1, limit), ttl)
 
     def __repr__(self) -> str:
-        """Show the name and the limit."""
         limit = "" if self._limit is None else f" limit={self._limit}"
         return f"<Semaphore {'/'.join(under(self._name))!r}{limit}>"
 

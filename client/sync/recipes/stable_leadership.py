@@ -17,7 +17,6 @@ class Observable(Protocol):
 
     def observe(self) -> Observation[Leader | None]:
         """Return an iterator over who leads."""
-        ...
 
 
 class StableLeadership:

@@ -109,7 +109,6 @@ class Workers:
             _release_all(self._share.held)
 
     def __iter__(self) -> Self:
-        """Return the workers themselves."""
         return self
 
     def __next__(self) -> Lease:
@@ -120,7 +119,6 @@ class Workers:
         return lease
 
     def __enter__(self) -> Self:
-        """Return the workers themselves."""
         self._entered = True
         return self
 
