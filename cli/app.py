@@ -1,4 +1,4 @@
-"""The whole command line: finds the command, runs it, and turns errors into messages and exit codes."""
+"""Parses the command line, dispatches to a command, and maps errors to messages and exit codes."""
 
 import os
 import sys
@@ -12,7 +12,7 @@ from ..core.errors import BadRequest, LessorError
 from ..transport.fd_limits import shortage
 from . import exit_codes
 from .command_tree import tree_of
-from .commands.config import load
+from .config import load
 from .errors import ServerMissing, explain
 from .options import command_of
 from .output import complain
@@ -20,15 +20,15 @@ from .parser import Parser, split_command
 
 SUMMARY = "A distributed lock and lease service: three or five small servers agree on who holds which lease."
 NOTES = """
-`lessor COMMAND --help` describes a command and its exit codes. `lessor lock` exits with the code of the command that it
-ran.
+Run `lessor COMMAND --help` for the options and exit codes of a command. `lessor lock` exits with the code of the
+command it ran.
 """
 EXAMPLES = """
-lessor demo                                        see it work on this machine, in 15 seconds
+lessor demo                                        run a 15-second demo on this machine
 lessor serve --node-id 1 --cluster 1=tcp://127.0.0.1:7411 --data ./node1
 lessor lock nightly-report -- ./report.sh          run a command while holding a lease
-lessor show nightly-report                         who holds it, who waits, and why it is not free
-lessor status                                      who leads, and how far each node is
+lessor show nightly-report                         show the holder of a lease and its wait queue
+lessor status                                      show the leader and the progress of each node
 """
 
 MODULE_OF: Final = {
@@ -67,19 +67,19 @@ MODULE_OF: Final = {
     "sim": "sim",
     "chaos": "chaos",
 }
-"""The module that registers each command, in the order of the help."""
+"""The module that registers each command, in the order that `--help` lists them."""
 
 READ_ONLY: Final = frozenset(
     {"ls", "show", "watch", "backup", "status", "top", "doctor", "ping", "sessions", "namespaces", "semaphores", "pins"}
     | {"namespace describe", "semaphore show", "register ls", "register get", "keys list", "member list"}
 )
-"""Commands that change nothing, so that a request without an answer has had no effect."""
+"""Commands without side effects. Their errors omit the warning that the request may have taken effect."""
 
 
 def build_parser(only: str = "") -> Parser:
-    """Return the parser of the command `only`, or of all commands if there is none of that name.
+    """Build a parser for the command `only`, or for all commands if there is no such command.
 
-    Loading all of them takes CPU time, which a health check would take from its node every few seconds.
+    Importing every command costs CPU time that a health check would take from its node every few seconds.
     """
     from .. import __version__
 
@@ -96,11 +96,11 @@ def build_parser(only: str = "") -> Parser:
 
 
 def main(argv: Sequence[str] | None = None, on_loaded: Callable[[], object] = lambda: None) -> int:
-    """Run one command and return its exit code. `on_loaded` is called just before the command begins."""
+    """Run one command and return its exit code. `on_loaded` is called just before the command starts."""
     try:
         try:
             return _run(argv, on_loaded)
-        finally:  # the help ends with SystemExit
+        finally:  # --help leaves through SystemExit
             sys.stdout.flush()
     except BrokenPipeError:
         _discard_output()
@@ -114,7 +114,7 @@ def main(argv: Sequence[str] | None = None, on_loaded: Callable[[], object] = la
 
 
 def _discard_output() -> None:
-    """Discard what Python still flushes at its end: that would fail again."""
+    """Redirect stdout to /dev/null, so that the interpreter's final flush does not fail again."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
@@ -124,19 +124,19 @@ def _run(argv: Sequence[str] | None, on_loaded: Callable[[], object]) -> int:
     if not arguments:
         parser.print_help(sys.stderr)
         return exit_codes.USAGE
-    parser.expect_command(arguments[0])
+    parser.reject_leading_option(arguments[0])
     options, unknown = parser.parse_known_args(arguments)
-    chosen: Parser = options.parser
-    chosen.take_extras(options, unknown)
-    options.command_line = chosen.take_after_dashes(options, rest)
+    subparser: Parser = options.parser
+    subparser.take_extras(options, unknown)
+    options.command_line = subparser.take_after_dashes(options, rest)
     try:
-        path = chosen.config_path(options)
-        config = load(path, build_parser()) if path else None  # the file may have options of any command
+        path = subparser.get_config_path(options)
+        config = load(path, build_parser()) if path else None  # the file may configure any command
     except BadRequest as error:
-        chosen.error(str(error))
-    chosen.complete(options, config)
+        subparser.error(str(error))
+    subparser.complete(options, config)
     if getattr(options, "key", None):
-        os.environ[KEY] = options.key  # for everything that connects, also in other processes
+        os.environ[KEY] = options.key  # applies to every connection, including those of child processes
     try:
         on_loaded()
         code: int = options.run(options)
@@ -144,19 +144,19 @@ def _run(argv: Sequence[str] | None, on_loaded: Callable[[], object]) -> int:
         return exit_codes.of_interrupt(interrupt)
     except (LessorError, ServerMissing) as error:
         command = command_of(options)
-        complain(command, explain(error, getattr(options, "endpoints", None) or (), changes=command not in READ_ONLY))
+        addresses = getattr(options, "endpoints", None) or ()
+        complain(command, explain(error, addresses, read_only=command in READ_ONLY))
         return code_of(error)
     except (OSError, RuntimeError) as error:
-        missing = shortage(error)
-        if missing is None:
+        resource_error = shortage(error)
+        if resource_error is None:
             raise
-        complain(command_of(options), str(missing))
-        return code_of(missing)
+        complain(command_of(options), str(resource_error))
+        return code_of(resource_error)
     return code
 
 
 def code_of(error: Exception) -> int:
-    """Return the exit code of an error."""
     match error:
         case BadRequest() | ServerMissing():
             return exit_codes.USAGE

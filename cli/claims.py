@@ -1,24 +1,25 @@
-"""The claims on a path: who holds it, who waits for it in which order, and which claims overlap it."""
+"""Groups the claims on a path into holders, waiters and overlapping leases, and formats them."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ..client.views import LeaseView
+from ..client.errors import NotAllowed
+from ..client.sync.client import Client
+from ..client.views import Description, Lapse, LeaseView
 from ..core.wire.resources import Mode, Resource
 from .names import Path
 from .output import data_fields
 
-NOBODY = {"holder": None, "token": None, "mode": None, "count": None, "ttl": None, "expires_in": None}
-NOBODY |= {"held_for": None, "session": None, "detached": None, "data": None, "data_base64": None}
+NO_HOLDER = dict.fromkeys("holder token mode count ttl expires_in held_for session detached data data_base64".split())
 
 
 @dataclass(frozen=True, slots=True)
 class PathClaims:
-    """The claims that concern one path.
+    """The claims that affect one path.
 
-    `holders` hold the path itself, `overlapping` hold a path above or below it, `waiting` is the queue, and `observing`
-    counts the clients that wait until the path is free, without a place in the queue.
+    `holders` hold the path itself, `overlapping` hold an ancestor or a descendant, and `waiting` is the queue.
+    `observing` counts the clients that are waiting for the path to become free without joining the queue.
     """
 
     path: Path
@@ -29,64 +30,78 @@ class PathClaims:
 
     @property
     def held(self) -> bool:
-        """Whether the path, or one above or below it, is held."""
+        """Whether the path, an ancestor or a descendant is held."""
         return bool(self.holders or self.overlapping)
 
 
 def claims_at(path: Path, views: Iterable[LeaseView]) -> PathClaims:
-    """Sort the claims on a path. The queue includes those that wait for an overlapping path, in order of arrival."""
+    """Classify the claims on a path. The queue is in arrival order and includes waiters for overlapping paths."""
     ordered = sorted({view.claim: view for view in views}.values(), key=lambda view: (view.token, view.claim))
-    waits = [view for view in ordered if view.waiting]
-    observing = [view for view in waits if view.resources[0].mode == Mode.OBSERVE]
+    waiters = [view for view in ordered if view.waiting]
+    observing = [view for view in waiters if view.resources[0].mode == Mode.OBSERVE]
     held = [view for view in ordered if not view.waiting]
-    on_it = [view for view in held if any(resource.path == path for resource in view.resources)]
+    holders = [view for view in held if any(resource.path == path for resource in view.resources)]
     return PathClaims(
         path=path,
-        holders=on_it,
-        overlapping=[view for view in held if view not in on_it],
-        waiting=[view for view in waits if view not in observing],
+        holders=holders,
+        overlapping=[view for view in held if view not in holders],
+        waiting=[view for view in waiters if view not in observing],
         observing=len(observing),
     )
 
 
 def claims_by_path(views: Iterable[LeaseView]) -> list[tuple[str, PathClaims]]:
-    """Return the claims of each path that is held or waited for, with its namespace, in order."""
-    found: dict[tuple[str, Path], list[LeaseView]] = {}
+    """Return the namespace and the claims of every path that has a holder or a waiter, sorted by namespace and path."""
+    by_path: dict[tuple[str, Path], list[LeaseView]] = {}
     for view in views:
         for resource in view.resources:
-            found.setdefault((view.namespace, resource.path), []).append(view)
-    return [(namespace, claims_at(path, found[namespace, path])) for namespace, path in sorted(found)]
+            by_path.setdefault((view.namespace, resource.path), []).append(view)
+    return [(namespace, claims_at(path, by_path[namespace, path])) for namespace, path in sorted(by_path)]
+
+
+def describe_if_allowed(service: Client, path: Path) -> Description | None:
+    """Describe a path that the user did not name. Return None if the client's key has no access to it."""
+    try:
+        return service.about(path)
+    except NotAllowed:
+        return None
+
+
+def find_closed_ancestors(service: Client, path: Path) -> dict[Path, Lapse]:
+    """Return the ancestors of a path that are in their lock delay, which blocks the path as well."""
+    ancestors = {path[:depth]: describe_if_allowed(service, path[:depth]) for depth in range(len(path))}
+    return {prefix: info.lapse for prefix, info in ancestors.items() if info and info.lapse and info.lapse.closed_for}
 
 
 def resource_at(view: LeaseView, path: Path) -> Resource:
-    """Return the resource of a claim that is on this path, or else one that overlaps it."""
-    on_it = [resource for resource in view.resources if resource.path == path]
-    return (on_it or [resource for resource in view.resources if overlap(resource.path, path)] or view.resources)[0]
+    """Return the claim's resource on this path, falling back to one that overlaps it."""
+    exact = [resource for resource in view.resources if resource.path == path]
+    return (exact or [resource for resource in view.resources if overlaps(resource.path, path)] or view.resources)[0]
 
 
-def overlap(one: Path, other: Path) -> bool:
-    """Return whether the paths are equal, or one is above the other."""
-    shorter = min(len(one), len(other))
-    return one[:shorter] == other[:shorter]
+def overlaps(left: Path, right: Path) -> bool:
+    """Return whether the paths are equal or one is an ancestor of the other."""
+    depth = min(len(left), len(right))
+    return left[:depth] == right[:depth]
 
 
-def blocks(view: LeaseView, resource: Resource) -> bool:
-    """Return whether a claim that is held blocks this resource, as far as the modes show it."""
+def conflicts_with(view: LeaseView, resource: Resource) -> bool:
+    """Return whether the claim conflicts with the resource, judging only by paths and modes."""
     return any(
-        overlap(other.path, resource.path) and not (other.mode == resource.mode == Mode.READ)
+        overlaps(other.path, resource.path) and not (other.mode == resource.mode == Mode.READ)
         for other in view.resources
     )
 
 
-def mode(resource: Resource) -> str:
-    """Return the mode of a resource: `read`, `write` or `2 of 4 units`."""
+def format_mode(resource: Resource) -> str:
+    """Format the mode of a resource as `read`, `write` or `2 of 4 units`."""
     if resource.mode == Mode.COUNT:
         return f"{resource.count} of {resource.limit} units" if resource.limit else f"{resource.count} units"
     return Mode(resource.mode).name.lower()
 
 
-def holder_json(view: LeaseView, path: Path) -> dict[str, Any]:
-    """Return a holder of a path as a JSON object; times are in seconds."""
+def holder_to_json(view: LeaseView, path: Path) -> dict[str, Any]:
+    """Serialize a holder of the path. Times are in seconds."""
     resource = resource_at(view, path)
     return {
         "holder": view.holder,
@@ -101,11 +116,10 @@ def holder_json(view: LeaseView, path: Path) -> dict[str, Any]:
     }
 
 
-def waiter_json(place: int, view: LeaseView, path: Path) -> dict[str, Any]:
-    """Return a claim in the queue as a JSON object."""
+def _waiter_to_json(position: int, view: LeaseView, path: Path) -> dict[str, Any]:
     resource = resource_at(view, path)
     return {
-        "place": place,
+        "place": position,
         "holder": view.holder,
         **_mode_fields(resource),
         "path": list(resource.path),
@@ -119,15 +133,15 @@ def _mode_fields(resource: Resource) -> dict[str, Any]:
     return {"mode": Mode(resource.mode).name.lower(), "count": count}
 
 
-def as_json(namespace: str, claims: PathClaims) -> dict[str, Any]:
-    """Return the claims on a path as a JSON object. Its keys are always the same; null stands for no holder."""
-    holders = [holder_json(view, claims.path) for view in claims.holders]
+def claims_to_json(namespace: str, claims: PathClaims) -> dict[str, Any]:
+    """Serialize the claims on a path. Every key is always present; the holder's fields are null if there is none."""
+    holders = [holder_to_json(view, claims.path) for view in claims.holders]
     return {
         "name": "/".join(claims.path),
         "path": list(claims.path),
         "namespace": namespace,
-        **(holders[0] if holders else NOBODY),
+        **(holders[0] if holders else NO_HOLDER),
         "holders": holders,
-        "waiting": [waiter_json(place, view, claims.path) for place, view in enumerate(claims.waiting, start=1)],
+        "waiting": [_waiter_to_json(position, view, claims.path) for position, view in enumerate(claims.waiting, 1)],
         "observing": claims.observing,
     }

@@ -1,4 +1,4 @@
-"""All commands and their options, read from the parser: what shell completion and the manual pages are made of."""
+"""The tree of commands and their options, extracted from the parser for shell completion and manual pages."""
 
 import argparse
 from collections.abc import Iterator
@@ -7,70 +7,65 @@ from typing import Final
 from ..core.value import frozen
 from .parser import Commands, Parser
 
-FILES: Final = frozenset({"DIR", "FILE"})
-"""The metavars of options whose values are paths."""
+PATH_METAVARS: Final = frozenset({"DIR", "FILE"})
 
 
 @frozen
-class Option:
-    """An option of a command."""
-
+class OptionSpec:
     flags: tuple[str, ...]
     help: str
-    """What it does, without its default and its environment variable."""
-    value: str
-    """What stands for its value in the help, such as TIME; "" if it takes none."""
+    """The help text, without the default and the environment variable."""
+    metavar: str
+    """The placeholder for the value, such as TIME. Empty if the option takes no value."""
     choices: tuple[str, ...]
-    """All possible values, if they are known."""
+    """The valid values, if they form a fixed set."""
 
     @property
     def takes_path(self) -> bool:
-        """Whether its value is a file or a directory."""
-        return self.value in FILES
+        return self.metavar in PATH_METAVARS
 
 
 @frozen
-class Command:
-    """A command, or a group of commands such as `namespace`, or `lessor` itself."""
+class CommandNode:
+    """A command, a command group such as `namespace`, or `lessor` itself."""
 
     words: str
-    """What follows `lessor`, such as `namespace create`."""
+    """The words after `lessor`, such as `namespace create`. Empty for the root."""
     help: str
     parser: Parser
-    options: tuple[Option, ...]
-    names: tuple[str, ...]
-    """What its arguments without a flag are called."""
-    below: tuple["Command", ...]
+    options: tuple[OptionSpec, ...]
+    positionals: tuple[str, ...]
+    """The metavars of the positional arguments."""
+    below: tuple["CommandNode", ...]
 
-    def walk(self) -> Iterator["Command"]:
-        """Return this command and all below it."""
+    def walk(self) -> Iterator["CommandNode"]:
+        """Yield this command and all its descendants, depth first."""
         yield self
         for command in self.below:
             yield from command.walk()
 
     @property
-    def last_word(self) -> str:
-        """The word by which its group knows it."""
+    def name(self) -> str:
+        """The last word of the full name, such as `create`."""
         return self.words.rpartition(" ")[2]
 
 
-def tree_of(parser: Parser, help_: str = "") -> Command:
-    """Return the commands of a parser."""
-    options, names, below = [], [], []
-    for action in parser._actions:  # noqa: SLF001 - argparse has no public way to read a parser
+def tree_of(parser: Parser, help_: str = "") -> CommandNode:
+    options, positionals, children = [], [], []
+    for action in parser._actions:  # noqa: SLF001 - argparse has no public introspection API
         if isinstance(action, Commands):
-            helps = {choice.dest: choice.help or "" for choice in action._choices_actions}  # noqa: SLF001
-            below += [tree_of(each, helps[name]) for name, each in action.choices.items()]
+            help_texts = {choice.dest: choice.help or "" for choice in action._choices_actions}  # noqa: SLF001
+            children += [tree_of(subparser, help_texts[name]) for name, subparser in action.choices.items()]
         elif action.help == argparse.SUPPRESS:
             continue
         elif action.option_strings:
-            options.append(_option(action))
+            options.append(_build_option_spec(action))
         else:
-            names.append(str(action.metavar))
-    return Command(parser.prog.partition(" ")[2], help_, parser, tuple(options), tuple(names), tuple(below))
+            positionals.append(str(action.metavar))
+    return CommandNode(parser.command_name, help_, parser, tuple(options), tuple(positionals), tuple(children))
 
 
-def _option(action: argparse.Action) -> Option:
+def _build_option_spec(action: argparse.Action) -> OptionSpec:
     text = (action.help or "").partition(" [LESSOR_")[0].partition(" (default: ")[0]
-    value = str(action.metavar or "") if action.nargs != 0 else ""
-    return Option(tuple(action.option_strings), text, value, tuple(getattr(action.type, "choices", ())))
+    metavar = str(action.metavar or "") if action.nargs != 0 else ""
+    return OptionSpec(tuple(action.option_strings), text, metavar, tuple(getattr(action.type, "choices", ())))

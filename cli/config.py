@@ -1,4 +1,4 @@
-"""Reads options from a TOML file, however it was saved: letter case, line ends and byte-order marks do not matter."""
+"""Loads and validates the TOML configuration file. Letter case, line endings and byte order marks do not matter."""
 
 import codecs
 import re
@@ -7,117 +7,121 @@ from pathlib import Path
 from typing import Any, Final
 
 from ..core.errors import BadRequest
-from ..core.value import frozen
+from .command_tree import tree_of
+from .parser import ConfigFile, Parser, Setting
+from .suggestions import did_you_mean
 
 BOMS: Final = {codecs.BOM_UTF8: "utf-8", codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
-"""The marks with which some editors and shells of Windows begin a file, and the encoding that each announces."""
+"""The byte order marks that some Windows editors and shells write, and the encoding that each one indicates."""
 
 BOOLEAN: Final = re.compile(r"^(\s*[\w\"'-]+\s*=\s*)(true|false)(?=\s*(?:#|$))", re.IGNORECASE | re.MULTILINE)
 TABLE: Final = re.compile(r"\s*\[([^\[\]]+)\]\s*(?:#.*)?")
 KEY: Final = re.compile(r"\s*([\w\"'-]+)\s*=")
 
 
-@frozen
-class Setting:
-    """The value of an option, as it would stand on the command line, and where it stands."""
-
-    text: str
-    place: str
-    """The file and the line."""
-
-
-@frozen
-class ConfigFile:
-    """The settings of a file, by the names of their options: for all commands, and for one command."""
-
-    path: str
-    general: Mapping[str, Setting]
-    commands: Mapping[str, Mapping[str, Setting]]
-    """By the words of the command, such as `semaphore create`."""
-
-    def get(self, command: str, option: str, *, shared: bool) -> Setting | None:
-        """Return the setting of an option: that for this command, or for all if the option is `shared` by several."""
-        return self.commands.get(command, {}).get(option) or (self.general.get(option) if shared else None)
-
-
-def read_config(path: str, commands: frozenset[str]) -> ConfigFile:
-    """Read a file. `commands`: the words of every command and group.
+def load(path: str, root_parser: Parser) -> ConfigFile | None:
+    """Read the configuration file and check that every key is a known option. Return None if `path` is empty.
 
     Raises:
-        BadRequest: it cannot be read, or is not such a file.
+        BadRequest: the file is unreadable or malformed, or contains an unknown key.
     """
-    import tomllib  # few runs need it
+    if not path:
+        return None
+    commands = {command.words: command for command in tree_of(root_parser).walk() if command.words}
+    config = _read_file(path, frozenset(commands))
+    for name, settings in config.commands.items():
+        command = commands[name]
+        _check_keys(settings, set() if command.below else command.parser.option_names(), f"`lessor {name}`", {})
+    shared = {option for command in commands.values() for option in command.parser.shared_option_names()}
+    # Reversed, so that the first command with a given option is the one suggested.
+    sections = {option: name for name in reversed(commands) for option in commands[name].parser.option_names()}
+    _check_keys(config.top_level, shared, "lessor", sections)
+    return config
+
+
+def _check_keys(settings: Mapping[str, Setting], valid: set[str], command: str, sections: Mapping[str, str]) -> None:
+    """Reject keys that are not options of `command`. `sections` maps a misplaced key to the table it belongs in."""
+    for key, setting in settings.items():
+        if key in valid - {"config"}:
+            continue
+        hint = f"; it belongs under [{sections[key]}]" if key in sections else did_you_mean(key, valid)
+        raise BadRequest(f"{setting.origin}: {command} has no option {key!r}{hint}")
+
+
+def _read_file(path: str, commands: frozenset[str]) -> ConfigFile:
+    """Parse the file. `commands` holds the full name of every command and command group."""
+    import tomllib  # imported lazily to keep startup fast
 
     try:
         data = Path(path).expanduser().read_bytes()
     except OSError as error:
         raise BadRequest(f"cannot read the configuration file {path}: {error.strerror}") from None
-    text = _decoded(path, data)
+    text = _decode(path, data)
     try:
-        tables = tomllib.loads(BOOLEAN.sub(lambda found: found[1] + found[2].lower(), text))
+        tables = tomllib.loads(BOOLEAN.sub(lambda match: match[1] + match[2].lower(), text))
     except tomllib.TOMLDecodeError as error:
         raise BadRequest(f"{path} is not valid TOML: {error}") from None
-    lines = {(table, key): number for number, table, key in _keys(text)}
-    found: dict[str, dict[str, Setting]] = {}
-    for words, key, value in _settings(tables, commands):
-        number = lines.get((words, key))
-        place = f"{path}, line {number}" if number else path
-        if key in found.setdefault(words, {}):
-            raise BadRequest(f"{place}: {key} is set twice")
-        found[words][key] = Setting(_as_text(value, f"{place}: {key}"), place)
-    return ConfigFile(path, found.pop("", {}), found)
+    line_numbers = {(command, key): number for number, command, key in _locate_keys(text)}
+    sections: dict[str, dict[str, Setting]] = {}
+    for command, key, value in _flatten(tables, commands):
+        number = line_numbers.get((command, key))
+        origin = f"{path}, line {number}" if number else path
+        if key in sections.setdefault(command, {}):
+            raise BadRequest(f"{origin}: {key} is set twice")
+        sections[command][key] = Setting(_format_value(value, f"{origin}: {key}"), origin)
+    return ConfigFile(sections.pop("", {}), sections)
 
 
-def _decoded(path: str, data: bytes) -> str:
-    mark, encoding = next(((mark, name) for mark, name in BOMS.items() if data.startswith(mark)), (b"", "utf-8"))
+def _decode(path: str, data: bytes) -> str:
+    bom, encoding = next(((bom, name) for bom, name in BOMS.items() if data.startswith(bom)), (b"", "utf-8"))
     try:
-        text = data[len(mark) :].decode(encoding)
+        text = data[len(bom) :].decode(encoding)
     except UnicodeDecodeError as error:
-        number = data.count(b"\n", 0, len(mark) + error.start) + 1
-        raise BadRequest(f"{path}, line {number}: not valid UTF-8; save the file in this encoding") from None
-    # no value needs the hard spaces that come with text copied from a web page
+        number = data.count(b"\n", 0, len(bom) + error.start) + 1
+        raise BadRequest(f"{path}, line {number}: not valid UTF-8; save the file as UTF-8") from None
+    # Text pasted from a web page often contains non-breaking spaces, and no option value needs one.
     return text.replace("\r\n", "\n").replace("\r", "\n").replace("\u00a0", " ")
 
 
-def _settings(tables: Mapping[str, Any], commands: frozenset[str], above: str = "") -> Iterator[tuple[str, str, Any]]:
-    """Yield the command, the option and the value of each setting."""
+def _flatten(tables: Mapping[str, Any], commands: frozenset[str], parent: str = "") -> Iterator[tuple[str, str, Any]]:
+    """Yield (command, option, value) for each setting."""
     for name, value in tables.items():
-        key = _normal(name)
-        words = f"{above} {key}".strip()
-        if isinstance(value, dict) and words in commands:
-            yield from _settings(value, commands, words)
+        key = _normalize(name)
+        command = f"{parent} {key}".strip()
+        if isinstance(value, dict) and command in commands:
+            yield from _flatten(value, commands, command)
         else:
-            yield above, key, value
+            yield parent, key, value
 
 
-def _keys(text: str) -> Iterator[tuple[int, str, str]]:
-    """Yield the line, the command and the option of each setting."""
-    table = ""
+def _locate_keys(text: str) -> Iterator[tuple[int, str, str]]:
+    """Yield (line number, command, option) for each setting."""
+    command = ""
     for number, line in enumerate(text.split("\n"), start=1):
-        if heading := TABLE.fullmatch(line):
-            table = " ".join(map(_normal, heading[1].split(".")))
-        elif found := KEY.match(line):
-            yield number, table, _normal(found[1])
+        if header := TABLE.fullmatch(line):
+            command = " ".join(map(_normalize, header[1].split(".")))
+        elif match := KEY.match(line):
+            yield number, command, _normalize(match[1])
 
 
-def _normal(name: str) -> str:
-    """Return the name of an option or a command as the command line has it.
+def _normalize(name: str) -> str:
+    """Convert the name of an option or a command to its command-line spelling.
 
-    >>> _normal("Node_ID"), _normal('"data"')
+    >>> _normalize("Node_ID"), _normalize('"data"')
     ('node-id', 'data')
     """
     return name.strip().strip("\"'").casefold().replace("_", "-")
 
 
-def _as_text(value: Any, what: str) -> str:
-    """Return a value as it would stand on the command line: lists separated by commas, tables as `1=…,2=…`."""
+def _format_value(value: Any, label: str) -> str:
+    """Convert a TOML value to command-line syntax: a list becomes `a,b` and a table `1=a,2=b`."""
     match value:
         case bool():
             return str(value).lower()
         case str() | int() | float():
             return str(value)
         case list():
-            return ",".join(_as_text(each, what) for each in value)
+            return ",".join(_format_value(item, label) for item in value)
         case dict():
-            return ",".join(f"{key}={_as_text(each, what)}" for key, each in value.items())
-    raise BadRequest(f"{what} must be text, a number, true, false or a list, got {value}")
+            return ",".join(f"{key}={_format_value(item, label)}" for key, item in value.items())
+    raise BadRequest(f"{label} must be a string, a number, a boolean or a list, got {value}")

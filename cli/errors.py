@@ -1,4 +1,4 @@
-"""The message of an error: the cause, whether the request may have taken effect (P9), and what to do."""
+"""Error messages that state the cause, whether the request may have taken effect (P9), and how to fix the problem."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -24,42 +24,48 @@ from .output import printable
 
 STATUS_TIMEOUT_S: Final = 1.0
 
-REMEDIES: Final[dict[type[Exception], str]] = {
+SERVER_PACKAGES: Final = frozenset({"pykka", "prometheus_client", "sqlite_utils"})
+"""The packages that the `lessor[server]` extra adds to the base install."""
+
+HINTS: Final[dict[type[Exception], str]] = {
     NoSuchNamespace: "`lessor namespaces` lists them, `lessor namespace create` creates one",
     NoSuchSemaphore: "`lessor semaphores` lists them, `lessor semaphore create` creates one",
     NamespaceExists: "`lessor namespace alter` changes its settings",
     SemaphoreExists: "`lessor semaphore update` changes its data, and `lessor semaphore resize` its limit",
-    LimitDiffers: "omit the limit if the semaphore was created",
-    NotCovered: "to write a register you need a write lease on its name, or on a path above it",
+    LimitDiffers: "omit the limit for a semaphore that was created explicitly",
+    NotCovered: "writing a register requires a write lease on its name or on a path above it",
 }
-"""What to do, by the kind of the error."""
 
 
-def explain(error: Exception, endpoints: Sequence[str] = (), *, changes: bool = True) -> str:
-    """Return the message of an error.
+class ServerMissing(Exception):
+    """A command requires the `lessor[server]` extra, which is not installed."""
+
+
+def explain(error: Exception, endpoints: Sequence[str] = (), *, read_only: bool = False) -> str:
+    """Build the message to print for an error.
 
     Args:
-        error: the error.
-        endpoints: the endpoints of the request. If it had no answer, their status shows why.
-        changes: whether the request could change anything.
+        error: the error to report.
+        endpoints: where the request was sent. If it got no response, these nodes are queried to find out why.
+        read_only: whether the request had no side effects.
     """
     text = str(error)
     if isinstance(error, KeyRefused):
         return text
     indefinite = getattr(error, "indefinite", False)
-    missing = what_is_missing(endpoints) if endpoints and (indefinite or isinstance(error, Unavailable)) else ""
+    outage = what_is_missing(endpoints) if endpoints and (indefinite or isinstance(error, Unavailable)) else ""
     if isinstance(error, Unavailable):
-        text = f"the service is unavailable: {missing or text}"
-    elif missing:
-        text += f"; {missing}"
-    if indefinite and changes:
+        text = f"the service is unavailable: {outage or text}"
+    elif outage:
+        text += f"; {outage}"
+    if indefinite and not read_only:
         text += "; the request may have taken effect"
-    remedy = REMEDIES.get(type(error))
-    return f"{text}; {remedy}" if remedy else text
+    hint = HINTS.get(type(error))
+    return f"{text}; {hint}" if hint else text
 
 
 def what_is_missing(endpoints: Sequence[str]) -> str:
-    """Ask the nodes for their status, and return why the service cannot answer; "" if it can."""
+    """Query the nodes' status and explain why the service is unavailable. Return "" if it is available."""
     try:
         cluster = ask_status(endpoints, STATUS_TIMEOUT_S)
     except NoDescriptors as error:
@@ -70,52 +76,35 @@ def what_is_missing(endpoints: Sequence[str]) -> str:
         outage = why_unavailable(cluster.conditions, leader=0)
         if outage is not None and outage.name not in (Kind.NO_MAJORITY, Kind.NO_LEADER):
             return printable(str(outage))
-        way_out = f". {WAY_OUT}" if outage is not None and outage.name == Kind.NO_MAJORITY else ""
-        silent = [node.endpoint for node in cluster.nodes if node.answer is None]
-        who = f", and {', '.join(silent)} {'does' if len(silent) == 1 else 'do'} not answer" if silent else ""
-        return f"no leader is known{who} (is a majority of the nodes running?){way_out}"
+        advice = f". {WAY_OUT}" if outage is not None and outage.name == Kind.NO_MAJORITY else ""
+        down = [node.endpoint for node in cluster.nodes if node.answer is None]
+        detail = f", and {', '.join(down)} {'is' if len(down) == 1 else 'are'} not responding" if down else ""
+        return f"no leader is known{detail} (is a majority of the nodes running?){advice}"
     refusals = [node.error for node in cluster.nodes if node.refused]
     if refusals:
         return refusals[0]
-    text = f"no node answers at {', '.join(endpoints)}"
-    if why := why_unresolved(endpoints):
-        text += f"; {why}"
+    text = f"no response from {', '.join(endpoints)}"
+    if dns_error := why_unresolved(endpoints):
+        text += f"; {dns_error}"
     elif list(endpoints) == [DEFAULT_ENDPOINTS]:
-        text += ", the default; set --endpoints or LESSOR_ENDPOINTS to the addresses of your nodes"
+        text += " (the default); set --endpoints or LESSOR_ENDPOINTS to the addresses of your nodes"
     return text
 
 
-# A clear error for commands that need the server packages, which the base install does not include.
-
-PACKAGES: Final = frozenset({"pykka", "prometheus_client", "sqlite_utils"})
-
-
-class ServerMissing(Exception):
-    """A command needs the server, which is not installed."""
-
-
 @contextmanager
-def needs_server(what: str) -> Iterator[None]:
-    """Wrap an import of the server, and raise a clear error if it is not installed.
-
-    Raises:
-        ServerMissing: a package of the extra `lessor[server]` is missing.
-    """
+def needs_server(feature: str) -> Iterator[None]:
+    """Wrap an import of server code, and raise `ServerNotInstalled` if one of the server's packages is missing."""
     try:
         yield
     except ModuleNotFoundError as error:
-        if error.name is None or error.name.partition(".")[0] not in PACKAGES:
+        if error.name is None or error.name.partition(".")[0] not in SERVER_PACKAGES:
             raise
         raise ServerMissing(
-            f'{what} needs the server, and {error.name} is not installed; run: pip install "lessor[server]"'
+            f'{feature} requires the server extra ({error.name} is not installed); run: pip install "lessor[server]"'
         ) from None
 
 
-def require_server(what: str) -> None:
-    """Check that the server is installed, before another process fails because it is not.
-
-    Raises:
-        ServerMissing: a package of the extra `lessor[server]` is missing.
-    """
-    with needs_server(what):
+def require_server(feature: str) -> None:
+    """Raise `ServerNotInstalled` up front, rather than let a child process fail on the import."""
+    with needs_server(feature):
         from ..actors import node  # noqa: F401 - the import is the check

@@ -1,89 +1,83 @@
-"""The exit codes: one number has one meaning, the same for every command.
+"""Exit codes. Each code has the same meaning in every command.
 
-`lessor lock` exits with the code of the command that it ran. Its own codes start at 120: above the codes that most
-programs use, and below 128, where the shell starts to report signals.
+`lessor lock` passes on the exit code of the command it ran, so its own codes start at 120: above the range that most
+programs use, and below 128, where shells start to report signals.
 """
 
 from collections.abc import Iterable
 from typing import Final
 
 OK: Final = 0
-"""Success, or the answer is yes."""
+"""Success, or a positive result."""
 
 FAILED: Final = 1
-"""The answer is no: not held, not found, in use, no leader known, a broken promise; or a port is in use."""
+"""A negative result: not held, not found, in use, no known leader, a violated guarantee, or a port conflict."""
 
 USAGE: Final = 2
-"""Wrong arguments or configuration, such as a file in place of a directory. Nothing was done."""
+"""Invalid arguments or configuration, such as a file where a directory is expected. Nothing was changed."""
 
 NODE_FAILED: Final = 70
-"""A part of the node failed or hung, or its directory is in use. The cause may pass, so a restart can help."""
+"""A node component failed or hung, or the data directory is in use. This may be transient, so a restart can help."""
 
 NOT_WRITTEN: Final = 74
-"""The output could not be written, as on a full disk. That is no answer, but a requested change is done."""
+"""The output could not be written, e.g. to a full disk. The result is lost, but any requested change was applied."""
 
 NODE_UNUSABLE: Final = 78
-"""The data directory is damaged, lost, not writable or of another node. A restart does not help."""
+"""The data directory is corrupt, missing or not writable, or belongs to another node. A restart will not help."""
 
 NOT_ACQUIRED: Final = 120
-"""The lease was not granted in time. It is certainly not held, and the command was not run."""
+"""The lease was not granted in time. It is definitely not held, and the command was not run."""
 
 UNAVAILABLE: Final = 121
-"""The service did not answer in time, or was too busy. The message says if the request may have taken effect."""
+"""The service timed out or was overloaded. The message says whether the request may have taken effect."""
 
 LEASE_LOST: Final = 122
-"""The lease was lost while it was needed. A command that ran under it was stopped."""
+"""The lease was lost while it was still needed. Any command running under it was stopped."""
 
 NOT_EXECUTABLE: Final = 126
-"""The command was found but cannot be run."""
+"""The command was found but could not be executed."""
 
 NOT_FOUND: Final = 127
 """The command was not found."""
 
 SIGNALLED: Final = 128
-"""Plus the number of a signal: that signal ended the command."""
+"""Added to the number of the signal that terminated the command."""
 
 INTERRUPTED: Final = SIGNALLED + 2
 """Ctrl-C."""
 
 BROKEN_PIPE: Final = SIGNALLED + 13
-"""The reader of the output has ended."""
+"""The process reading the output closed the pipe."""
 
 
 def of_interrupt(interrupt: KeyboardInterrupt) -> int:
-    """Return the exit code after an interrupt: that of the signal that it names, or of Ctrl-C."""
+    """Return the exit code for the signal number that the exception carries, or for Ctrl-C if it carries none."""
     return SIGNALLED + interrupt.args[0] if interrupt.args else INTERRUPTED
 
 
 MEANINGS: Final = {
-    "0": "success, or the answer is yes",
-    "1": "the answer is no, or the request was refused, for instance: not held, not found, in use",
-    "2": "wrong arguments or configuration; nothing was done",
-    "70": "serve: a part of the node failed, or its data directory is in use; restart the node",
-    "74": "the output could not be written, so there is no answer; a requested change is done",
-    "78": "serve: the data directory is damaged, lost, not writable or of another node; restarts do not help",
-    "120": "lock, hold: not granted in time, and certainly not held; nothing was run",
-    "121": "the service did not answer in time, or was too busy",
-    "122": "lock, hold: the lease was lost; a command that ran under it was stopped",
-    "126": "lock: the command cannot be run",
+    "0": "success",
+    "1": "negative result or rejected request, for example: not held, not found, in use",
+    "2": "invalid arguments or configuration; nothing was changed",
+    "70": "serve: a node component failed, or the data directory is in use; restart the node",
+    "74": "the output could not be written; any requested change was still applied",
+    "78": "serve: the data directory is corrupt, missing, not writable or another node's; a restart will not help",
+    "120": "lock, hold: the lease was not granted in time and is definitely not held; nothing was run",
+    "121": "the service timed out or was overloaded",
+    "122": "lock, hold: the lease was lost; any command running under it was stopped",
+    "126": "lock: the command could not be executed",
     "127": "lock: the command was not found",
-    "128+N": "ended by signal N (130: Ctrl-C)",
+    "128+N": "terminated by signal N (130: Ctrl-C)",
 }
 
 
-def described(codes: Iterable[str], command: str = "", failure: str = "") -> str:
-    """Return the meaning of these codes, for the help.
-
-    Args:
-        codes: the codes to describe.
-        command: the command that the help is about; its name does not have to be repeated.
-        failure: what exit code 1 means for this command.
-    """
+def format_help(codes: Iterable[str], command: str, failure: str) -> str:
+    """Format the exit code table in the help of `command`. `failure`, if set, describes exit code 1."""
     meanings = MEANINGS | {"1": failure or MEANINGS["1"]}
-    return "\n".join(f"{code:7}{_about(command, meanings[code])}" for code in codes)
+    return "\n".join(f"{code:7}{_strip_command_prefix(command, meanings[code])}" for code in codes)
 
 
-def _about(command: str, meaning: str) -> str:
-    """Return the meaning without the commands that it is about, if this command is one of them."""
+def _strip_command_prefix(command: str, meaning: str) -> str:
+    """Remove a prefix such as `lock, hold: ` if it includes the command whose help is being shown."""
     commands, _, rest = meaning.partition(": ")
     return rest if command in commands.split(", ") else meaning

@@ -1,4 +1,4 @@
-"""The output of commands that list things: JSON, a table, or a message if there is nothing to list."""
+"""Shared output for the listing commands: JSON, a table, or a message if the list is empty."""
 
 import argparse
 from collections.abc import Iterable, Sequence
@@ -11,7 +11,7 @@ from .output import complain, print_json, table
 
 def print_list(
     options: argparse.Namespace,
-    name: str,
+    key: str,
     objects: Iterable[dict[str, Any]],
     header: Sequence[str],
     rows: Iterable[Sequence[Any]],
@@ -19,24 +19,24 @@ def print_list(
     numbers: Iterable[str] = (),
     nothing: str,
 ) -> int:
-    """Print a list, and return the exit code.
+    """Print a list and return the exit code.
 
     Args:
-        options: `json` selects JSON. Without `all`, a first column NAMESPACE is left out.
-        name: the key of the list in JSON.
-        objects: the list in JSON.
-        header: the names of the columns.
-        rows: the rows of the table.
-        numbers: the columns that are aligned to the right.
-        nothing: the message for an empty list.
+        options: `--json` selects JSON output. A leading NAMESPACE column is omitted unless `--all` is set.
+        key: the key under which the list appears in JSON.
+        objects: the items, for JSON output.
+        header: the column names.
+        rows: the items, for table output.
+        numeric_columns: the columns to right-align.
+        empty_message: what to print instead of an empty table.
     """
     if options.json:
-        print_json({name: list(objects)})
+        print_json({key: list(objects)})
         return exit_codes.OK
-    first = 1 if header[0] == "NAMESPACE" and not getattr(options, "all", True) else 0
-    shown = [row[first:] for row in rows]
-    if shown:
-        print(table(header[first:], shown, numbers))
+    start = 1 if header[0] == "NAMESPACE" and not getattr(options, "all", True) else 0
+    visible_rows = [row[start:] for row in rows]
+    if visible_rows:
+        print(table(header[start:], visible_rows, numbers))
     else:
         complain(command_of(options), nothing)
     return exit_codes.OK

@@ -1,4 +1,4 @@
-"""The log of a long-running command: one line for each event, as text for people or as JSON for programs."""
+"""Logging for long-running commands: one line per record, as text or JSON."""
 
 import json
 import logging
@@ -17,53 +17,50 @@ FORMATS: Final = ("text", "json")
 
 
 class TextFormatter(logging.Formatter):
-    """Formats each event as one line: the time in UTC, the level, the text."""
+    """Formats a record as a single line with the UTC time, the level and the message."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """Return the line of a record."""
         text = record.getMessage()
-        if trace := _traceback(record):
+        if trace := _format_traceback(record):
             text += " | " + trace
         line = " | ".join(part.strip() for part in text.splitlines() if part.strip())
-        return f"{_time(record)} {record.levelname.lower():8} {_without_controls(line)}"
+        return f"{_format_time(record)} {record.levelname.lower():8} {_escape_controls(line)}"
 
 
 class JsonFormatter(logging.Formatter):
-    """Formats each event as one line of JSON. Its keys are always the same."""
+    """Formats a record as a single line of JSON with a fixed set of keys. `node` is None outside a node process."""
 
     def __init__(self, node: int | None = None) -> None:
-        """Put the number of the node into each line; None if the process is no node."""
         super().__init__()
         self._node = node
 
     def format(self, record: logging.LogRecord) -> str:
-        """Return the line of a record."""
         return json.dumps(
             {
-                "time": _time(record),
+                "time": _format_time(record),
                 "level": record.levelname.lower(),
                 "logger": record.name,
                 "node": self._node,
                 "message": record.getMessage(),
-                "exception": _traceback(record) or None,
+                "exception": _format_traceback(record) or None,
             }
         )
 
 
-def _time(record: logging.LogRecord) -> str:
+def _format_time(record: logging.LogRecord) -> str:
     return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(record.created)) + f".{int(record.msecs):03}Z"
 
 
-def _traceback(record: logging.LogRecord) -> str:
-    """Return the traceback of a record, "" if it has none or the text of the error says it all."""
+def _format_traceback(record: logging.LogRecord) -> str:
+    """Return the record's traceback, or "" if there is none. A `LessorError` is self-explanatory and gets none."""
     error = record.exc_info[1] if record.exc_info else None
     return "" if error is None or isinstance(error, LessorError) else "".join(traceback.format_exception(error))
 
 
-def _without_controls(text: str) -> str:
-    r"""Escape control codes: text of other users must not control the terminal of whoever reads the log.
+def _escape_controls(text: str) -> str:
+    r"""Escape control characters, so that untrusted text cannot manipulate the terminal of whoever reads the log.
 
-    >>> print(_without_controls("holder \x1b[31m"))
+    >>> print(_escape_controls("holder \x1b[31m"))
     holder \x1b[31m
     """
     if text.isprintable():
@@ -72,44 +69,42 @@ def _without_controls(text: str) -> str:
 
 
 class Log:
-    """How a command logs. Its messages before the start and at the end are lines of the log, too, if that is JSON."""
+    """A command's logging setup. In JSON format, startup and shutdown messages are written as log records too."""
 
-    def __init__(self, command: str, form: str = "text", node: int | None = None) -> None:
-        """Describe the log; `form` is one of `FORMATS`."""
+    def __init__(self, command: str, log_format: str = "text", node: int | None = None) -> None:
         self._command = command
-        self._json = form == "json"
+        self._json = log_format == "json"
         self._formatter = JsonFormatter(node) if self._json else TextFormatter()
 
     def start(self, level: str) -> None:
-        """Log to stderr from this level on."""
+        """Send records at or above this level to stderr."""
         handler = logging.StreamHandler(sys.stderr)
         handler.setFormatter(self._formatter)
         logging.basicConfig(level=level.upper(), handlers=[handler], force=True)
         logging.getLogger("pykka").setLevel(max(logging.WARNING, logging.getLogger().level))
 
     def say(self, text: str, level: int = logging.ERROR) -> None:
-        """Print a message of the command, whatever the level of the log: `lessor serve: …`, or a line of JSON."""
+        """Print a message regardless of the log level, either as `lessor serve: …` or as a line of JSON."""
         if self._json:
-            with suppress(OSError):  # as for every message of a command
-                print(self._line(level, text), file=sys.stderr, flush=True)
+            with suppress(OSError):  # like print_error, ignore an unwritable stderr
+                print(self._format_line(level, text), file=sys.stderr, flush=True)
         else:
             complain(self._command, text)
 
     def dropped_line(self, lines: int) -> str:
-        """Return the line that reports how many lines were dropped."""
-        text = f"{counted(lines, 'line')} of this log dropped: the reader was too slow, or the disk is full"
-        return self._line(logging.WARNING, text) + "\n"
+        """Return a log line that reports how many lines were dropped."""
+        text = f"dropped {counted(lines, 'log line')}: the reader is too slow or the disk is full"
+        return self._format_line(logging.WARNING, text) + "\n"
 
-    def _line(self, level: int, text: str) -> str:
+    def _format_line(self, level: int, text: str) -> str:
         return self._formatter.format(logging.LogRecord("lessor", level, "", 0, text, None, None))
 
 
 def add_log_format(parser: Parser) -> None:
-    """Add `--log-format`."""
     parser.option(
         "--log-format",
         metavar="FORMAT",
         read=Choice(*FORMATS),
         default="text",
-        help="write each event as a line of text, or as one of JSON: text or json",
+        help="the log format: text, or json for one object per line",
     )

@@ -1,10 +1,10 @@
-"""Start of the `lessor` command: loads everything else, and exits quietly if Ctrl-C comes while it loads."""
+"""Entry point of the `lessor` command. Defers all heavy imports so that an early Ctrl-C exits without a traceback."""
 
 import gc
 import os
 import sys
 
-TYPE_CHECKING = False  # type checkers know this name; importing `typing` would take time in which Ctrl-C prints a trace
+TYPE_CHECKING = False  # importing `typing` for this would delay installing the SIGINT handler
 if TYPE_CHECKING:
     from typing import NoReturn
 
@@ -13,26 +13,24 @@ INTERRUPTED = 130
 
 
 def main() -> int:
-    """Run the command line of this process, and return its exit code."""
+    """Run the command given in `sys.argv` and return its exit code."""
     if sys.platform == "win32":
-        print(
-            "lessor: the command needs POSIX: run it in WSL or a container, or use the Python client", file=sys.stderr
-        )
+        print("lessor: the CLI requires POSIX; run it in WSL or a container, or use the Python client", file=sys.stderr)
         return USAGE
     try:
         import signal
 
         interruptible = signal.getsignal(signal.SIGINT) is signal.default_int_handler
-        if interruptible:  # nohup and shells ignore SIGINT on purpose; then it stays ignored
+        if interruptible:  # nohup and shells ignore SIGINT on purpose, so leave it ignored
             signal.signal(signal.SIGINT, _exit)
-        gc.disable()  # loading makes many objects and no garbage
+        gc.disable()  # imports allocate many objects but produce no garbage
         from . import process
 
-        process.settle()
+        process.normalize_state()
         from . import app
 
         def on_loaded() -> None:
-            gc.freeze()  # also spares the collections at exit
+            gc.freeze()  # also speeds up the collections at exit
             gc.enable()
             if interruptible:
                 signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -46,8 +44,8 @@ def main() -> int:
         return INTERRUPTED
 
 
-def _exit(_number: int, _frame: object) -> "NoReturn":
-    # At once: an exception can surface anywhere while modules are loaded or unloaded, and would be printed there.
+def _exit(_signum: int, _frame: object) -> "NoReturn":
+    # Exit directly: an exception raised during imports or interpreter shutdown can surface anywhere and get printed.
     os._exit(INTERRUPTED)
 
 

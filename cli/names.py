@@ -1,4 +1,4 @@
-"""NAMEs on the command line: a single segment, or with --path a path of segments; and how paths are printed."""
+"""Parses the NAME argument, which is a single segment or, with --path, a path; and formats paths for output."""
 
 import argparse
 from typing import Any, Final
@@ -10,54 +10,54 @@ from .parser import Parser
 Path = tuple[str, ...]
 
 PATHS: Final = r"""
-A NAME is one segment. With --path it is a path of segments separated by slashes: users/42 or /users/42. Write a slash
-inside a segment as \/. The path / is the whole namespace. A path overlaps all paths above it and below it.
+NAME is a single path segment. With --path it is a slash-separated path, such as users/42 or /users/42; escape a literal
+slash as \/. The path / covers the whole namespace. A path overlaps every path above and below it.
 """
 
 
 def add_name(
     parser: Parser,
-    help: str,  # noqa: A002 - argparse's own word
-    *others: tuple[str, str],
+    help: str,  # noqa: A002 - same name as in argparse
+    *extra: tuple[str, str],
     required: bool = True,
     several: bool = False,
     runs_command: bool = False,
 ) -> None:
-    """Add the argument NAME, and the switch `--path` that says how to read it."""
-    parser.name(help, *others, required=required, several=several, runs_command=runs_command)
-    parser.switch("--path", help="read NAME as a path: users/42 is below users, and / is the whole namespace")
+    """Add the NAME argument and the `--path` switch, which controls how it is parsed."""
+    parser.name(help, *extra, required=required, several=several, runs_command=runs_command)
+    parser.switch("--path", help="treat NAME as a path: users/42 is below users, and / is the whole namespace")
 
 
 def path_of(options: argparse.Namespace) -> Path:
-    """Return the path that NAME stands for."""
-    return as_path(options.name, options)
+    """Return the path given by the NAME argument."""
+    return parse_name(options.name, options)
 
 
-def as_path(name: str, options: argparse.Namespace) -> Path:
-    """Return the path that this name stands for."""
+def parse_name(name: str, options: argparse.Namespace) -> Path:
+    """Parse `name` as a path if `--path` is set, and as a single segment otherwise."""
     return read_path(name) if options.path else (name,)
 
 
 def read_path(text: str) -> Path:
-    r"""Return the path that a text with slashes stands for.
+    r"""Split a path on unescaped slashes.
 
-    >>> [read_path(text) for text in ("users/42", "/users/42", "/", r"a\/b/c")]
+    >>> [parse_path(text) for text in ("users/42", "/users/42", "/", r"a\/b/c")]
     [('users', '42'), ('users', '42'), (), ('a/b', 'c')]
     """
     if text == "/":
         return ()
     segments = [""]
     escaped = False
-    for letter in text.removeprefix("/"):
-        if escaped and letter not in "/\\":
+    for char in text.removeprefix("/"):
+        if escaped and char not in "/\\":
             segments[-1] += "\\"
-        if letter == "\\" and not escaped:
+        if char == "\\" and not escaped:
             escaped = True
             continue
-        if letter == "/" and not escaped:
+        if char == "/" and not escaped:
             segments.append("")
         else:
-            segments[-1] += letter
+            segments[-1] += char
         escaped = False
     if escaped:
         segments[-1] += "\\"
@@ -67,9 +67,9 @@ def read_path(text: str) -> Path:
 
 
 def shown(path: Path) -> str:
-    r"""Return a path for people: a single segment as it is, a longer path as --path reads it.
+    r"""Format a single segment as is, and any other path in `--path` syntax.
 
-    >>> [shown(path) for path in ((), ("a/b",), ("users", "42"), ("a/b", "c"))]
+    >>> [format_path(path) for path in ((), ("a/b",), ("users", "42"), ("a/b", "c"))]
     ['/', 'a/b', '/users/42', '/a\\/b/c']
     """
     if len(path) == 1:
@@ -78,11 +78,11 @@ def shown(path: Path) -> str:
 
 
 def called(path: Path) -> str:
-    """Return a path as a sentence names it."""
+    """Format a path for use in a message."""
     return repr(shown(path)) if path else "the whole namespace"
 
 
 def path_fields(options: argparse.Namespace) -> dict[str, Any]:
-    """Return the fields of a JSON object that say which path a command was about."""
+    """Return the JSON fields that identify the path a command operated on."""
     path = path_of(options)
     return {"name": "/".join(path), "path": list(path), "namespace": options.namespace}

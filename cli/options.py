@@ -1,4 +1,4 @@
-"""Options that several commands share, and the functions that read the values of options."""
+"""Options shared by several commands, and the argument types that parse option values."""
 
 import argparse
 import ipaddress
@@ -20,11 +20,11 @@ _UNITS: Final = {"ms": 0.001, "": 1.0, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86
 _DURATION: Final = re.compile(r"(\d+(?:\.\d+)?)\s*(ms|s|m|h|d|)")
 
 
-# --- values ----------------------------------------------------------------------------------------------------------
+# --- argument types --------------------------------------------------------------------------------------------------
 
 
 def duration(text: str) -> float:
-    """Read a duration, in seconds unless it has a unit.
+    """Parse a duration and return it in seconds. A bare number means seconds.
 
     >>> [duration(text) for text in ("30", "1.5s", "250ms", "2m", "1h")]
     [30.0, 1.5, 0.25, 120.0, 3600.0]
@@ -33,67 +33,62 @@ def duration(text: str) -> float:
     seconds = float(match[1]) * _UNITS[match[2]] if match else math.inf
     if not math.isfinite(seconds):
         raise argparse.ArgumentTypeError(
-            f"must be a number of seconds, or a time like 250ms, 30s, 5m or 1h, got {text!r}"
+            f"must be a number of seconds or a duration like 250ms, 30s, 5m or 1h, got {text!r}"
         )
     return seconds
 
 
 def some_time(text: str) -> float:
-    """Read a duration that is longer than 0."""
     seconds = duration(text)
     if not seconds:
-        raise argparse.ArgumentTypeError(f"must be longer than 0, got {text!r}")
+        raise argparse.ArgumentTypeError(f"must be greater than 0, got {text!r}")
     return seconds
 
 
 def host(text: str) -> str:
-    """Read a host name or an address; an empty text means none."""
+    """Parse a host name or an IP address. An empty string means no host."""
     try:
-        if ":" in text:  # an IPv6 address, or a port that does not belong here
+        if ":" in text:  # either an IPv6 address or a stray port number
             ipaddress.IPv6Address(text.removeprefix("[").removesuffix("]"))
         return parse(f"tcp://{text}:1")[0] if text else ""
-    except ValueError:  # BadRequest is a ValueError, too
+    except ValueError:  # includes BadRequest
         raise argparse.ArgumentTypeError(f"must be a host name or an IP address, got {text!r}") from None
 
 
 def positive(text: str) -> int:
-    """Read a whole number, 1 or more."""
-    return _whole_number(text, lowest=1)
+    return _parse_int(text, minimum=1)
 
 
 def whole(text: str) -> int:
-    """Read a whole number, 0 or more."""
-    return _whole_number(text, lowest=0)
+    return _parse_int(text, minimum=0)
 
 
 def port(text: str) -> int:
-    """Read the number of a port; 0 stands for a free one."""
+    """Parse a port number. 0 means any free port."""
     number = whole(text)
     if number > 65_535:
         raise argparse.ArgumentTypeError(f"must be between 0 and 65535, got {text!r}")
     return number
 
 
-def _whole_number(text: str, *, lowest: int) -> int:
-    if not text.strip().isascii() or not text.strip().isdigit() or int(text) < lowest:
-        raise argparse.ArgumentTypeError(f"must be a whole number, {lowest} or more, got {text!r}")
+def _parse_int(text: str, *, minimum: int) -> int:
+    if not text.strip().isascii() or not text.strip().isdigit() or int(text) < minimum:
+        raise argparse.ArgumentTypeError(f"must be an integer of at least {minimum}, got {text!r}")
     return int(text)
 
 
 def positives(text: str) -> list[int]:
-    """Read whole numbers, separated by commas."""
+    """Parse a comma-separated list of positive integers."""
     return [positive(part) for part in text.split(",")]
 
 
 def word(text: str) -> str:
-    """Read a text that must not be empty."""
     if not text:
         raise argparse.ArgumentTypeError("must not be empty")
     return as_meant(text)
 
 
 def endpoints(text: str) -> list[str]:
-    """Read a list of endpoints."""
     try:
         return parse_list(text)
     except BadRequest as error:
@@ -101,13 +96,12 @@ def endpoints(text: str) -> list[str]:
 
 
 class Choice:
-    """Reads one of these words; shell completion offers them."""
+    """An argument type that accepts one of a fixed set of words, ignoring case. Shell completion reads `choices`."""
 
     def __init__(self, *choices: str) -> None:
         self.choices = choices
 
     def __call__(self, text: str) -> str:
-        """Read the word."""
         if text.lower() not in self.choices:
             raise argparse.ArgumentTypeError(f"must be one of {', '.join(self.choices)}, got {text!r}")
         return text.lower()
@@ -117,80 +111,78 @@ class Choice:
 
 
 def add_endpoints(parser: Parser) -> None:
-    """Add `--endpoints`."""
+    """Add `--endpoints` and `--key`."""
     parser.option(
         "--endpoints",
         metavar="LIST",
         read=endpoints,
         default=[DEFAULT_ENDPOINTS],
         shown=DEFAULT_ENDPOINTS,
-        help="where the nodes listen for clients, separated by commas",
+        help="comma-separated client endpoints of the nodes",
     )
-    parser.option("--key", metavar="FILE", read=word, shown="none", help="the private key, if the nodes ask for one")
+    parser.option(
+        "--key", metavar="FILE", read=word, shown="none", help="the private key, if the nodes require authentication"
+    )
 
 
 def add_request_timeout(parser: Parser, default: float) -> None:
-    """Add `--request-timeout`."""
     parser.option(
         "--request-timeout",
         metavar="TIME",
         read=some_time,
         default=default,
         shown=f"{default:g}s",
-        help="how long to wait for an answer of the service",
+        help="how long to wait for a response from the service",
     )
 
 
 def add_namespace(parser: Parser) -> None:
-    """Add `--namespace`."""
     parser.option("--namespace", metavar="NAME", read=word, default=DEFAULT_NAMESPACE, help="use this namespace")
 
 
 def add_json(parser: Parser) -> None:
-    """Add `--json`."""
-    parser.switch("--json", help="print JSON, for programs")
+    parser.switch("--json", help="print the output as JSON")
 
 
-def add_client(parser: Parser) -> None:
-    """Add the options of a client: where the service is, which namespace to use, how long to wait."""
+def add_client_options(parser: Parser) -> None:
+    """Add the options that `connect_client` reads."""
     add_endpoints(parser)
     add_namespace(parser)
     add_request_timeout(parser, 10.0)
 
 
 def add_all(parser: Parser) -> None:
-    """Add `--all`, for all namespaces."""
-    parser.switch("--all", help="list every namespace")
+    parser.switch("--all", help="list across all namespaces")
 
 
 def finish(parser: Parser, run: Callable[[argparse.Namespace], int]) -> None:
-    """Add the options of a client and `--json`, and set the function that runs the command."""
-    add_client(parser)
+    """Add the client options and `--json`, and register `run` as the command's handler."""
+    add_client_options(parser)
     add_json(parser)
     parser.set_defaults(run=run, parser=parser)
 
 
 def add_group(commands: "Commands[Parser]", name: str, help: str, summary: str, examples: str) -> "Commands[Parser]":  # noqa: A002
-    """Add a command that has subcommands, such as `namespace`, and return the object to which they are added."""
+    """Add a command group, such as `namespace`, and return its subparsers."""
     parser = commands.add_parser(name, help=help, summary=summary, examples=examples, codes="2")
     return parser.add_subparsers(title="commands", dest="subcommand", metavar="COMMAND", required=True)
 
 
-# --- what the options mean -------------------------------------------------------------------------------------------
+# --- using parsed options --------------------------------------------------------------------------------------------
 
 
 def client(options: argparse.Namespace, **settings: Any) -> Client:
-    """Return a client that is connected as the options say."""
+    """Connect with the endpoints, namespace and request timeout from the options."""
     namespace = getattr(options, "namespace", DEFAULT_NAMESPACE)
     return connect(options.endpoints, namespace, request_timeout=options.request_timeout, **settings)
 
 
 def where(options: argparse.Namespace) -> str:
-    """Return which namespaces a list is about, for a message: `in namespace 'default'`."""
+    """Describe which namespaces a listing covers, such as `in namespace 'default'`."""
     return "in any namespace" if options.all else f"in namespace {options.namespace!r}"
 
 
 def command_of(options: argparse.Namespace) -> str:
-    """Return the words of the command, such as `namespace create`."""
-    prog: str = options.parser.prog
-    return prog.partition(" ")[2]
+    """Return the full name of the running command, such as `namespace create`."""
+    parser: Parser = options.parser
+    return parser.command_name

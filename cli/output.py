@@ -1,4 +1,4 @@
-"""Printing: JSON for programs, tables and short durations for people, colours on a terminal only."""
+"""Output helpers: JSON, tables, durations, confirmation prompts and terminal colours."""
 
 import base64
 import codecs
@@ -14,21 +14,20 @@ COLOURS: Final = {"red": 31, "green": 32, "yellow": 33, "blue": 34, "magenta": 3
 
 
 def print_json(value: Any) -> None:
-    """Print one JSON document."""
-    print(json.dumps(value, indent=2, ensure_ascii=not _takes_unicode(sys.stdout)))
+    print(json.dumps(value, indent=2, ensure_ascii=not _is_utf8(sys.stdout)))
 
 
 def print_json_line(value: Any) -> None:
-    """Print one JSON document on one line, at once: the reader may be waiting for it."""
-    print(json.dumps(value, ensure_ascii=not _takes_unicode(sys.stdout)), flush=True)
+    """Print a value as one line of JSON and flush, since a consumer may be waiting for it."""
+    print(json.dumps(value, ensure_ascii=not _is_utf8(sys.stdout)), flush=True)
 
 
-def _takes_unicode(stream: TextIO) -> bool:
+def _is_utf8(stream: TextIO) -> bool:
     return codecs.lookup(stream.encoding or "ascii").name == "utf-8"
 
 
 def complain(command: str, text: str) -> None:
-    """Print a message on stderr, as `lessor lock: …`. If stderr cannot be written, the message is lost."""
+    """Print `lessor COMMAND: text` to stderr. Write errors are ignored."""
     try:
         print(f"lessor {command}: {text}", file=sys.stderr, flush=True)
     except OSError:
@@ -36,7 +35,7 @@ def complain(command: str, text: str) -> None:
 
 
 def printable(text: str) -> str:
-    r"""Return text without control codes: text of other users must not control this terminal.
+    r"""Escape control characters, so that untrusted text cannot manipulate the terminal.
 
     >>> printable("ends"), printable("\x1b[31m")
     ('ends', "'\\x1b[31m'")
@@ -44,8 +43,7 @@ def printable(text: str) -> str:
     return text if text.isprintable() else repr(text)
 
 
-def as_text(data: bytes) -> str | None:
-    """Return data as text, None if it is not UTF-8."""
+def _try_decode(data: bytes) -> str | None:
     try:
         return data.decode()
     except UnicodeDecodeError:
@@ -53,35 +51,35 @@ def as_text(data: bytes) -> str | None:
 
 
 def data_fields(data: bytes | None) -> dict[str, Any]:
-    """Return data for programs: as text if it is text, and in base64."""
+    """Return the JSON fields for a payload: its text, or null if it is not UTF-8, and its base64 encoding."""
     return {
-        "data": None if data is None else as_text(data),
+        "data": None if data is None else _try_decode(data),
         "data_base64": None if data is None else base64.b64encode(data).decode(),
     }
 
 
 def shown_data(data: bytes) -> str:
-    """Return data for people."""
-    text = as_text(data)
+    """Format a payload as text, or as base64 if it is not UTF-8."""
+    text = _try_decode(data)
     return f"{base64.b64encode(data).decode()} (base64)" if text is None else printable(text)
 
 
-def counted(count: int, what: str, plural: str = "") -> str:
-    """Return a number with its noun, singular or plural.
+def counted(count: int, noun: str, plural: str = "") -> str:
+    """Format a count followed by the singular or plural form of a noun.
 
-    >>> counted(1, "claim"), counted(0, "claim"), counted(2, "waits", "wait")
-    ('1 claim', '0 claims', '2 wait')
+    >>> pluralize(1, "claim"), pluralize(0, "claim"), pluralize(2, "entry", "entries")
+    ('1 claim', '0 claims', '2 entries')
     """
-    return f"{count} {what if count == 1 else plural or what + 's'}"
+    return f"{count} {noun if count == 1 else plural or noun + 's'}"
 
 
 def at_a_terminal() -> bool:
-    """Return whether a question can be answered: stdin and stderr are a terminal."""
+    """Return whether the user can be prompted."""
     return sys.stdin.isatty() and sys.stderr.isatty()
 
 
 def confirmed(command: str, question: str, *, yes: bool) -> bool:
-    """Ask for a confirmation at the terminal, unless `--yes` was given.
+    """Prompt for confirmation, unless `--yes` was given.
 
     Raises:
         BadRequest: there is no terminal.
@@ -89,33 +87,29 @@ def confirmed(command: str, question: str, *, yes: bool) -> bool:
     if yes:
         return True
     if not at_a_terminal():
-        raise BadRequest("there is no terminal to ask for a confirmation; to go ahead, add --yes")
+        raise BadRequest("cannot prompt for confirmation without a terminal; pass --yes to proceed")
     print(f"{question} [y/N] ", end="", file=sys.stderr, flush=True)
     if sys.stdin.readline().strip().lower() in ("y", "yes"):
         return True
-    complain(command, "nothing was done")
+    complain(command, "aborted; nothing was changed")
     return False
 
 
 def table(header: Sequence[str], rows: Iterable[Sequence[Any]], right: Iterable[str] = ()) -> str:
-    """Return rows under a header; `right` names the columns that are aligned to the right."""
-    cells = [[str(cell) for cell in row] for row in rows]
-    widths = [max(len(line[place]) for line in [list(header), *cells]) for place in range(len(header))]
-    aligned_right = [name in set(right) for name in header]
-    lines = [
-        "  ".join(
-            cell.rjust(width) if right_aligned else cell.ljust(width)
-            for cell, width, right_aligned in zip(line, widths, aligned_right, strict=True)
-        ).rstrip()
-        for line in [list(header), *cells]
-    ]
-    return "\n".join(lines)
+    """Format rows as aligned columns under a header. Columns named in `align_right` are right-aligned."""
+    lines = [list(header), *([str(cell) for cell in row] for row in rows)]
+    widths = [max(len(line[column]) for line in lines) for column in range(len(header))]
+    justifiers = [str.rjust if name in set(right) else str.ljust for name in header]
+    return "\n".join(
+        "  ".join(justify(cell, width) for cell, width, justify in zip(line, widths, justifiers, strict=True)).rstrip()
+        for line in lines
+    )
 
 
 def short(seconds: float) -> str:
-    """Return a duration for people.
+    """Format a duration compactly.
 
-    >>> [short(seconds) for seconds in (0.012, 4.2, 75, 3700, 200000)]
+    >>> [format_duration(seconds) for seconds in (0.012, 4.2, 75, 3700, 200000)]
     ['12ms', '4.2s', '1m15s', '1h01m', '2d07h']
     """
     if seconds < 1:
@@ -136,6 +130,6 @@ def colourful(stream: TextIO) -> bool:
 
 
 def paint(text: str, *colours: str) -> str:
-    """Return the text in a colour."""
+    """Wrap text in ANSI escape codes."""
     codes = ";".join(str(COLOURS[colour]) for colour in colours)
     return f"\x1b[{codes}m{text}\x1b[0m"

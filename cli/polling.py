@@ -1,4 +1,4 @@
-"""For commands that wait until a cluster has changed: polls all members, and shows what is being waited for."""
+"""Status polling and progress messages for commands that wait for a cluster change to complete."""
 
 import sys
 import time
@@ -11,33 +11,33 @@ from .output import complain
 POLL_S: Final = 0.05
 
 ASK_S: Final = 2.0
-"""How long to wait for answers each time that the nodes are asked: one of them may be gone."""
+"""The timeout of each status poll. It is short because some nodes may be down."""
 
-PROGRESS_EVERY_S: Final = 3.0
+PROGRESS_INTERVAL_S: Final = 3.0
 
 
 def ask_members(endpoints: list[str]) -> ClusterStatus:
-    """Return the status of these endpoints, and of the members that do not answer at any of them."""
+    """Fetch the status of these endpoints, and of any other members that the responses list."""
     cluster = ask_status(endpoints, ASK_S)
     if not cluster.answers:
         return cluster
-    answering = {answer.node for answer in cluster.answers}
-    newest = max(cluster.answers, key=lambda answer: answer.epoch)
-    others = [each.endpoint for each in newest.members if each.node not in answering and each.endpoint not in endpoints]
-    usable = [endpoint for endpoint in others if is_valid(endpoint)]
+    responders = {response.node for response in cluster.answers}
+    newest = max(cluster.answers, key=lambda response: response.epoch)
+    remaining = [member.endpoint for member in newest.members if member.node not in responders]
+    usable = [endpoint for endpoint in remaining if endpoint not in endpoints and is_valid(endpoint)]
     return ClusterStatus((*cluster.nodes, *ask_status(usable, ASK_S).nodes)) if usable else cluster
 
 
 class Progress:
-    """Tells a user at a terminal, every few seconds, what a command waits for."""
+    """Reports what a command is waiting for, if stderr is a terminal."""
 
     def __init__(self, command: str) -> None:
         self._command = command
-        self._shown = ""
-        self._show_at = time.monotonic() + PROGRESS_EVERY_S
+        self._last_text = ""
+        self._next_at = time.monotonic() + PROGRESS_INTERVAL_S
 
     def show(self, text: str) -> None:
-        """Show the text, if it is new and the last one has been there for a while."""
-        if text != self._shown and time.monotonic() >= self._show_at and sys.stderr.isatty():
-            self._shown, self._show_at = text, time.monotonic() + PROGRESS_EVERY_S
+        """Print the text if it has changed, at most once every `PROGRESS_INTERVAL_S`."""
+        if text != self._last_text and time.monotonic() >= self._next_at and sys.stderr.isatty():
+            self._last_text, self._next_at = text, time.monotonic() + PROGRESS_INTERVAL_S
             complain(self._command, f"waiting: {text}")

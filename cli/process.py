@@ -1,4 +1,4 @@
-"""Repairs what this process inherited and cannot work with: closed streams, blocked signals, the locale's encoding."""
+"""Normalizes inherited process state: closed standard streams, blocked signals and non-UTF-8 locales."""
 
 import io
 import os
@@ -8,18 +8,18 @@ from typing import Final
 
 STDIN, STDOUT, STDERR = range(3)
 
-MODE_OF: Final = {STDIN: os.O_RDONLY, STDOUT: os.O_RDONLY, STDERR: os.O_WRONLY}
-"""How to open a standard stream that was closed. Writing to stdout must fail, because nobody gets the answer."""
+REOPEN_FLAGS: Final = {STDIN: os.O_RDONLY, STDOUT: os.O_RDONLY, STDERR: os.O_WRONLY}
+"""How to reopen each standard stream if it is closed. stdout is read-only so that lost output is an error."""
 
 
-def settle() -> None:
-    """Prepare this process. Call it once at the start, in the main thread."""
+def normalize_state() -> None:
+    """Set up the standard streams and signals. Call once at startup, from the main thread."""
     _open_standard_streams()
-    _accept_signals()
-    # Escape names that the terminal or the log cannot show, instead of failing.
+    _reset_signals()
+    # Escape characters that the output encoding cannot represent, instead of raising.
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")
-    # Unbuffered: a line that cannot be written is lost, and does not change the exit code at the end.
+    # Unbuffered, so that a failed write is not retried by the final flush, which would change the exit code.
     sys.stderr = io.TextIOWrapper(
         io.FileIO(STDERR, "w", closefd=False),  # `python -u` does the same
         encoding=sys.stderr.encoding if sys.stderr else "utf-8",
@@ -29,24 +29,24 @@ def settle() -> None:
 
 
 def _open_standard_streams() -> None:
-    """Open closed standard streams. Otherwise a socket would get the number of one, and then the printed text."""
-    for number, mode in MODE_OF.items():
+    """Point closed standard streams at /dev/null. Otherwise a socket could take the descriptor and receive output."""
+    for fd, flags in REOPEN_FLAGS.items():
         try:
-            os.fstat(number)
+            os.fstat(fd)
         except OSError:
-            os.open(os.devnull, mode)  # gets the lowest free number, which is this one
-            os.set_inheritable(number, True)
+            os.open(os.devnull, flags)  # returns the lowest free descriptor, which is `fd`
+            os.set_inheritable(fd, True)
     if sys.stdin is None:
-        sys.stdin = open(STDIN, encoding="utf-8", closefd=False)  # noqa: SIM115 - as Python itself does
+        sys.stdin = open(STDIN, encoding="utf-8", closefd=False)  # noqa: SIM115 - stays open until exit
     if sys.stdout is None:
         sys.stdout = open(STDOUT, "w", encoding="utf-8", closefd=False)  # noqa: SIM115
 
 
-def _accept_signals() -> None:
-    """Undo an ignored SIGCHLD and blocked signals, which the parent process passed on by accident.
+def _reset_signals() -> None:
+    """Unblock all signals and stop ignoring SIGCHLD, in case the parent leaked either setting.
 
-    While SIGCHLD is ignored, the kernel discards the exit codes of children. Other ignored signals stay ignored:
-    `nohup` and shells do that on purpose.
+    While SIGCHLD is ignored, the kernel discards the exit status of child processes. Other ignored signals are left
+    alone, because `nohup` and shells ignore them on purpose.
     """
     if signal.getsignal(signal.SIGCHLD) is signal.SIG_IGN:
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
@@ -54,10 +54,10 @@ def _accept_signals() -> None:
 
 
 def as_meant(argument: str) -> str:
-    """Return an argument as UTF-8 if the locale could not decode it: a name is the same in a terminal and in cron."""
+    """Decode an argument as UTF-8 if the locale could not, so that a name is the same in a terminal and under cron."""
     try:
         argument.encode()
-    except UnicodeEncodeError:  # Python keeps the bytes that it could not decode
+    except UnicodeEncodeError:  # undecodable bytes were preserved as surrogates
         try:
             return os.fsencode(argument).decode()
         except UnicodeError:
@@ -66,7 +66,7 @@ def as_meant(argument: str) -> str:
 
 
 def for_environment(text: str) -> str:
-    """Return a text in the form that the environment of a child process needs, whatever the locale is."""
+    """Make a string safe to put in a child's environment, falling back to UTF-8 if the locale cannot encode it."""
     try:
         os.fsencode(text)
     except UnicodeEncodeError:

@@ -1,4 +1,4 @@
-"""Standard output and error of a node, written by threads of their own: a reader that stops reading blocks no role."""
+"""Non-blocking stdout and stderr for a node, so that a stalled log reader cannot block any of its roles."""
 
 import io
 import os
@@ -12,121 +12,120 @@ from queue import Empty, SimpleQueue
 from typing import Any, Final
 
 PARTS_MAX: Final = 10_000
-"""How many parts of text, mostly lines, wait for the reader: a megabyte or two. Later ones are dropped."""
+"""How many writes (mostly single lines, 1–2 MB in total) may be queued. Further writes are dropped."""
 
-AGAIN: Final = PARTS_MAX // 2
-"""After a drop, parts are kept again once so few wait. So a slow reader sees a few long gaps, not many short ones."""
+RESUME_THRESHOLD: Final = PARTS_MAX // 2
+"""Dropping continues until the queue is this short, so a slow reader sees a few long gaps, not many short ones."""
 
-END_S: Final = 2.0
-"""How long the process waits at its end until the last lines were read."""
+DRAIN_TIMEOUT_S: Final = 2.0
+"""How long to wait at exit for queued output to be written."""
 
 
 class Outlet(io.TextIOBase):
-    """A text stream whose `write` never blocks. It can be called from any thread and from a signal handler."""
+    """A text stream that hands its writes to a background thread, and drops them rather than block.
 
-    def __init__(self, descriptor: int, dropped_line: Callable[[int], str]) -> None:
-        """Write to `descriptor`; `dropped_line` returns the line that reports how many lines were dropped."""
-        self._descriptor = descriptor
-        self._dropped_line = dropped_line
-        self._parts: SimpleQueue[str | None] = SimpleQueue()
+    `write` is safe to call from any thread and from a signal handler. `format_notice` receives the number of dropped
+    lines and returns the line to write in their place.
+    """
+
+    def __init__(self, fd: int, format_notice: Callable[[int], str]) -> None:
+        self._fd = fd
+        self._format_notice = format_notice
+        self._queue: SimpleQueue[str | None] = SimpleQueue()
         self._dropped = 0
-        self._reader_is_gone = False
-        self._failed = False
+        self._pipe_broken = False
+        self._write_failed = False
         self._thread = threading.Thread(target=self._run, name="lessor-output", daemon=True)
         self._thread.start()
 
     @property
     def encoding(self) -> str:  # type: ignore[override]
-        """The encoding, UTF-8."""
         return "utf-8"
 
     def writable(self) -> bool:
-        """Return True."""
         return True
 
     def isatty(self) -> bool:
-        """Return whether it is a terminal."""
-        return os.isatty(self._descriptor)
+        return os.isatty(self._fd)
 
     def fileno(self) -> int:
-        """Return the file descriptor."""
-        return self._descriptor
+        return self._fd
 
     def write(self, text: str, /) -> int:
-        """Queue the text, or drop it if too much waits already."""
-        if self._parts.qsize() >= (AGAIN if self._dropped else PARTS_MAX):
+        """Queue the text, or drop it if the queue is full."""
+        if self._queue.qsize() >= (RESUME_THRESHOLD if self._dropped else PARTS_MAX):
             self._dropped += text.count("\n")
         else:
-            self._report_dropped(self._parts.put)
-            self._parts.put(text)
+            self._report_dropped(self._queue.put)
+            self._queue.put(text)
         return len(text)
 
-    def end(self, within_s: float = END_S) -> None:
-        """Wait until everything was written, but not longer than this. Later text is dropped."""
-        self._parts.put(None)
-        self._thread.join(within_s)
+    def end(self, timeout_s: float = DRAIN_TIMEOUT_S) -> None:
+        """Wait up to `timeout_s` for queued text to be written. Anything written afterwards is dropped."""
+        self._queue.put(None)
+        self._thread.join(timeout_s)
 
     def _report_dropped(self, write: Callable[[str], None]) -> None:
         if self._dropped:
             dropped, self._dropped = self._dropped, 0
-            write(self._dropped_line(dropped))
+            write(self._format_notice(dropped))
 
     def _run(self) -> None:
-        while (part := self._next()) is not None:
-            self._write(part)
+        while (text := self._dequeue()) is not None:
+            self._write(text)
 
-    def _next(self) -> str | None:
+    def _dequeue(self) -> str | None:
         try:
-            return self._parts.get_nowait()
+            return self._queue.get_nowait()
         except Empty:
-            if not self._failed:  # after a failure, the next line is the next attempt
+            if not self._write_failed:  # after a write error, do not retry until there is new output
                 self._report_dropped(self._write)
-            return self._parts.get()
+            return self._queue.get()
 
     def _write(self, text: str) -> None:
-        if self._reader_is_gone:
+        if self._pipe_broken:
             return
         data = memoryview(text.encode("utf-8", "backslashreplace"))
         while data:
             try:
-                data = data[os.write(self._descriptor, data) :]
-            except BlockingIOError:  # another process that shares this file made it non-blocking
-                waiting = select.poll()
-                waiting.register(self._descriptor, select.POLLOUT)
-                waiting.poll()
+                data = data[os.write(self._fd, data) :]
+            except BlockingIOError:  # another process sharing this file has set O_NONBLOCK
+                poller = select.poll()
+                poller.register(self._fd, select.POLLOUT)
+                poller.poll()
             except BrokenPipeError:
-                self._reader_is_gone = True
+                self._pipe_broken = True
                 return
-            except OSError:  # such as a full disk, which may have space again for the next line
+            except OSError:  # possibly transient, such as a full disk
                 self._dropped += text.count("\n")
-                self._failed = True
+                self._write_failed = True
                 return
-        self._failed = False
+        self._write_failed = False
 
 
 @contextmanager
-def outlets(dropped_line: Callable[[int], str]) -> Iterator[None]:
-    """Replace `sys.stdout` and `sys.stderr` by such streams, and wait up to `END_S` at the end until both are read."""
-    before = sys.stdout, sys.stderr
-    sys.stdout, sys.stderr = [_outlet(stream, dropped_line) for stream in before]
+def outlets(format_notice: Callable[[int], str]) -> Iterator[None]:
+    """Replace `sys.stdout` and `sys.stderr` with non-blocking writers, and drain both on exit."""
+    originals = sys.stdout, sys.stderr
+    sys.stdout, sys.stderr = [_wrap(stream, format_notice) for stream in originals]
     try:
         yield
     finally:
         end_outlets()
-        sys.stdout, sys.stderr = before
+        sys.stdout, sys.stderr = originals
 
 
-def end_outlets(within_s: float = END_S) -> None:
-    """Wait until the output was read, but not longer than this."""
-    deadline = time.monotonic() + within_s
+def end_outlets(timeout_s: float = DRAIN_TIMEOUT_S) -> None:
+    """Wait up to `timeout_s` in total for stdout and stderr to drain."""
+    deadline = time.monotonic() + timeout_s
     for stream in (sys.stderr, sys.stdout):
         if isinstance(stream, Outlet):
             stream.end(max(0.0, deadline - time.monotonic()))
 
 
-def _outlet(stream: Any, dropped_line: Callable[[int], str]) -> Any:
+def _wrap(stream: Any, format_notice: Callable[[int], str]) -> Any:
     try:
         stream.flush()
-        return Outlet(stream.fileno(), dropped_line)
-    except (AttributeError, OSError, ValueError):  # it is closed, or is not a file
+        return Outlet(stream.fileno(), format_notice)
+    except (AttributeError, OSError, ValueError):  # closed, or not backed by a file descriptor
         return stream

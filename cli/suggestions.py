@@ -1,9 +1,9 @@
-"""Suggestions after a mistyped command or option."""
+"""Suggests corrections for mistyped commands and options."""
 
 from collections.abc import Iterable
 from typing import Final
 
-INSTEAD: Final = {
+COMMAND_EQUIVALENTS: Final = {
     "lessor help": "--help",
     "lessor version": "--version",
     "lessor -v": "--version",
@@ -26,9 +26,9 @@ INSTEAD: Final = {
     "lessor semaphore ls": "semaphores",
     "lessor register list": "register ls",
 }
-"""Commands of other programs that are spelled unlike ours, and the command of ours that does the same."""
+"""Commands that users know from other tools, mapped to their lessor equivalents."""
 
-INSTEAD_OF_OPTIONS: Final = {
+OPTION_EQUIVALENTS: Final = {
     "--no-wait": "--timeout 0",
     "--nowait": "--timeout 0",
     "--nonblock": "--timeout 0",
@@ -43,41 +43,41 @@ INSTEAD_OF_OPTIONS: Final = {
     "--host": "--endpoints",
     "--address": "--endpoints",
 }
-"""The same for options, including those of flock."""
+"""Options that users know from other tools, such as flock(1), mapped to their lessor equivalents."""
 
 
-def which_command(prog: str, word: str, known: Iterable[str]) -> str:
-    """Return a suggestion for a mistyped command, "" if none is similar.
+def suggest_command(prog: str, word: str, candidates: Iterable[str]) -> str:
+    """Return a suggestion for a mistyped command, or "" if nothing is close.
 
-    >>> which_command("lessor", "list", ["lock"]), which_command("lessor namespace", "creat", ["create"])
+    >>> suggest_command("lessor", "list", ["lock"]), suggest_command("lessor namespace", "creat", ["create"])
     ('; did you mean `lessor ls`?', '; did you mean `lessor namespace create`?')
     """
-    instead = INSTEAD.get(f"{prog} {word}")
-    return f"; did you mean `lessor {instead}`?" if instead else did_you_mean(word, known, f"{prog} ")
+    equivalent = COMMAND_EQUIVALENTS.get(f"{prog} {word}")
+    return f"; did you mean `lessor {equivalent}`?" if equivalent else did_you_mean(word, candidates, f"{prog} ")
 
 
-def which_option(word: str, known: Iterable[str]) -> str:
-    """Return a suggestion for a mistyped option, "" if none is similar.
+def suggest_option(word: str, candidates: Iterable[str]) -> str:
+    """Return a suggestion for a mistyped option, or "" if nothing is close.
 
-    >>> which_option("--endpoint", ["--endpoints", "--json"]), which_option("--nonblock", ["--timeout"])
+    >>> suggest_option("--endpoint", ["--endpoints", "--json"]), suggest_option("--nonblock", ["--timeout"])
     ('; did you mean `--endpoints`?', '; did you mean `--timeout 0`?')
-    >>> which_option("--nonblock", ["--json"]), which_option("--no-color", ["--endpoints"])
+    >>> suggest_option("--nonblock", ["--json"]), suggest_option("--no-color", ["--endpoints"])
     ('', '')
     """
-    known = [flag.removeprefix("--") for flag in known if flag.startswith("--")]
-    instead = INSTEAD_OF_OPTIONS.get(word, "")
-    if instead and instead.split()[0].lstrip("-") in known:
-        return f"; did you mean `{instead}`?"
-    return did_you_mean(word.lstrip("-"), known, "--")
+    candidates = [flag.removeprefix("--") for flag in candidates if flag.startswith("--")]
+    equivalent = OPTION_EQUIVALENTS.get(word, "")
+    if equivalent and equivalent.split()[0].lstrip("-") in candidates:
+        return f"; did you mean `{equivalent}`?"
+    return did_you_mean(word.lstrip("-"), candidates, "--")
 
 
-def did_you_mean(word: str, known: Iterable[str], before: str = "") -> str:
-    """Return a suggestion: the most similar known word, "" if none is similar.
+def did_you_mean(word: str, candidates: Iterable[str], prefix: str = "") -> str:
+    """Suggest the closest of the candidates, or return "" if nothing is close.
 
     >>> did_you_mean("lok", ["lock", "ls"], "lessor "), did_you_mean("x", ["lock"])
     ('; did you mean `lessor lock`?', '')
     """
-    import difflib  # few runs need it
+    import difflib  # imported lazily to keep startup fast
 
-    found = difflib.get_close_matches(word, known, 1)
-    return f"; did you mean `{before}{found[0]}`?" if found else ""
+    matches = difflib.get_close_matches(word, candidates, 1)
+    return f"; did you mean `{prefix}{matches[0]}`?" if matches else ""

@@ -1,4 +1,4 @@
-"""A temporary directory that is removed at the end, also if a signal ends the work."""
+"""Temporary directories that are cleaned up even if the command is terminated by a signal."""
 
 import shutil
 import signal
@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
-ENDING: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+TERMINATION_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 @dataclass(slots=True)
 class Made:
-    """A temporary directory. It is removed at the end unless `keep` is set."""
+    """A temporary directory. Set `keep` to prevent its removal."""
 
     path: Path
     keep: bool = False
@@ -22,39 +22,41 @@ class Made:
 
 @contextmanager
 def temporary_directory(prefix: str, parent: Path | None = None) -> Iterator[Made]:
-    """Create a directory, and remove it at the end of the block.
+    """Create a directory and remove it when the block exits.
 
-    SIGTERM and SIGHUP interrupt the block like Ctrl-C, with the number of the signal in the KeyboardInterrupt. Signals
-    that are ignored or already have a handler keep it.
+    Inside the block, SIGTERM and SIGHUP raise KeyboardInterrupt as Ctrl-C does, with the signal number as its argument.
+    Signals that are ignored or already have a handler are left alone.
     """
-    before = {number: signal.getsignal(number) for number in ENDING}
-    ours = [number for number, how in before.items() if how in (signal.SIG_DFL, signal.default_int_handler)]
-    came: list[int] = []
+    previous = {signum: signal.getsignal(signum) for signum in TERMINATION_SIGNALS}
+    signals = [
+        signum for signum, handler in previous.items() if handler in (signal.SIG_DFL, signal.default_int_handler)
+    ]
+    pending: list[int] = []
 
-    def note(number: int, _frame: Any) -> None:
-        came.append(number)
+    def defer(signum: int, _frame: Any) -> None:
+        pending.append(signum)
 
-    # While the directory is created or removed, signals are only noted. Blocking them would not be enough: another
-    # thread could receive them.
-    for number in ours:
-        signal.signal(number, note)
+    # Defer signals while the directory is being created or removed. Blocking them would not be enough, because they
+    # could be delivered to another thread.
+    for signum in signals:
+        signal.signal(signum, defer)
     try:
-        made = Made(Path(tempfile.mkdtemp(prefix=prefix, dir=parent)))
+        temp_dir = Made(Path(tempfile.mkdtemp(prefix=prefix, dir=parent)))
         try:
-            for number in ours:
-                signal.signal(number, _interrupt)
-            if came:
-                raise KeyboardInterrupt(came[0])
-            yield made
+            for signum in signals:
+                signal.signal(signum, _interrupt)
+            if pending:
+                raise KeyboardInterrupt(pending[0])
+            yield temp_dir
         finally:
-            for number in ours:
-                signal.signal(number, note)
-            if not made.keep:
-                shutil.rmtree(made.path, ignore_errors=True)
+            for signum in signals:
+                signal.signal(signum, defer)
+            if not temp_dir.keep:
+                shutil.rmtree(temp_dir.path, ignore_errors=True)
     finally:
-        for number in ours:
-            signal.signal(number, before[number])
+        for signum in signals:
+            signal.signal(signum, previous[signum])
 
 
-def _interrupt(number: int, _frame: Any) -> NoReturn:
-    raise KeyboardInterrupt(number)
+def _interrupt(signum: int, _frame: Any) -> NoReturn:
+    raise KeyboardInterrupt(signum)

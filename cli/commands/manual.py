@@ -1,4 +1,4 @@
-"""`lessor manual`: writes the manual pages, from the texts that --help prints."""
+"""`lessor manual`: generates manual pages from the --help texts."""
 
 import argparse
 import re
@@ -8,27 +8,26 @@ from pathlib import Path
 from typing import Final
 
 from .. import exit_codes
-from ..command_tree import Command, tree_of
+from ..command_tree import CommandNode, tree_of
 from ..output import complain
-from ..parser import NOTATION, Commands, Parser
+from ..parser import HELP_FOOTER, Commands, Parser
 from ..suggestions import did_you_mean
 
-SUMMARY = "Print the manual page of a command, or write all of them."
+SUMMARY = "Print the manual page for a command, or write all pages to a directory."
 NOTES = """
-The pages have the same texts as --help. `man lessor-lock` finds them once they are in a directory of `manpath`, such as
-~/.local/share/man/man1.
+The pages have the same content as --help. For `man lessor-lock` to find them, write them to a directory on your
+`manpath`, such as ~/.local/share/man/man1.
 """
 EXAMPLES = """
 lessor manual lock | man -l -                          read one page
-lessor manual --write ~/.local/share/man/man1          install all pages for yourself
+lessor manual --write ~/.local/share/man/man1          install all pages for the current user
 """
 
-ITEM: Final = re.compile(r"(\S.*?) {2,}(\S.*)")
-"""A line of a list: a term, and what it means."""
+LIST_ITEM: Final = re.compile(r"(\S.*?) {2,}(\S.*)")
+"""Matches a list item: a term and its description, separated by two or more spaces."""
 
 
 def register(commands: "Commands[Parser]") -> None:
-    """Add the command to the command line."""
     parser = commands.add_parser(
         "manual",
         help="print or install manual pages",
@@ -40,42 +39,41 @@ def register(commands: "Commands[Parser]") -> None:
         failure="the pages could not be written",
     )
     parser.name("the command, such as lock (default: lessor itself)", required=False, several=True)
-    parser.option("--write", metavar="DIR", help="write a page for each command into this directory")
+    parser.option("--write", metavar="DIR", help="write the pages for all commands to this directory")
     parser.set_defaults(run=run, parser=parser)
 
 
 def run(options: argparse.Namespace) -> int:
-    """Print one page, or write all of them."""
-    top = tree_of(options.build_parser())
-    pages = {command.words: command for command in top.walk()}
-    words = " ".join(options.name)
+    root = tree_of(options.build_parser())
+    pages = {command.words: command for command in root.walk()}
+    name = " ".join(options.name)
     if options.write is None:
-        if words not in pages:
-            options.parser.error(f"unknown command {words!r}{did_you_mean(words, pages, 'lessor manual ')}")
-        print(page_of(pages[words]), end="")
+        if name not in pages:
+            options.parser.error(f"unknown command {name!r}{did_you_mean(name, pages, 'lessor manual ')}")
+        print(render_page(pages[name]), end="")
         return exit_codes.OK
-    if words:
-        options.parser.error("--write writes the pages of all commands, so it takes no NAME")
-    return _write(Path(options.write).expanduser(), list(pages.values()))
+    if name:
+        options.parser.error("--write generates all pages and takes no NAME")
+    return _write_pages(Path(options.write).expanduser(), list(pages.values()))
 
 
-def _write(directory: Path, commands: list[Command]) -> int:
+def _write_pages(directory: Path, commands: list[CommandNode]) -> int:
     try:
         directory.mkdir(parents=True, exist_ok=True)
         for command in commands:
-            (directory / f"{_title(command)}.1").write_text(page_of(command), encoding="ascii")
+            (directory / f"{_title(command)}.1").write_text(render_page(command), encoding="ascii")
     except OSError as error:
         complain("manual", f"cannot write {error.filename or directory}: {error.strerror}")
         return exit_codes.FAILED
-    print(f"wrote {len(commands)} pages into {directory}")
+    print(f"wrote {len(commands)} pages to {directory}")
     return exit_codes.OK
 
 
-# --- a page ----------------------------------------------------------------------------------------------------------
+# --- rendering -------------------------------------------------------------------------------------------------------
 
 
-def page_of(command: Command) -> str:
-    """Return the manual page of a command, in roff."""
+def render_page(command: CommandNode) -> str:
+    """Render a command's manual page as roff."""
     from ... import __version__
 
     parser = command.parser
@@ -84,76 +82,76 @@ def page_of(command: Command) -> str:
     summary = command.help or "a distributed lock and lease service"
     lines = [
         f'.TH "{title.upper()}" 1 "" "lessor {__version__}" "lessor"',
-        *(".SH NAME", f"{_text(title)} \\- {_text(summary)}"),
-        *(".SH SYNOPSIS", _text(usage)),
-        *(".SH DESCRIPTION", *_paragraphs(parser.description or "")),
+        *(".SH NAME", f"{_escape(title)} \\- {_escape(summary)}"),
+        *(".SH SYNOPSIS", _escape(usage)),
+        *(".SH DESCRIPTION", *_render_paragraphs(parser.description or "")),
     ]
     if command.below:
         lines.append(".SH COMMANDS")
-        for each in command.below:
-            lines += [".TP", f"\\fB{_text(each.last_word)}\\fR", f"{_text(each.help)}; see {_reference(each)}"]
-    lines += [".SH OPTIONS", *_options(parser)]
-    lines += [".SH EXAMPLES", *_examples(parser.examples)]
-    lines += [".SH EXIT STATUS", *_paragraphs("\n".join(f"  {line}" for line in parser.exits.splitlines()))]
-    lines += [".SH ENVIRONMENT", *_paragraphs(NOTATION)]
+        for child in command.below:
+            lines += [".TP", f"\\fB{_escape(child.name)}\\fR", f"{_escape(child.help)}; see {_reference(child)}"]
+    lines += [".SH OPTIONS", *_render_options(parser)]
+    lines += [".SH EXAMPLES", *_render_examples(parser.examples)]
+    exit_status = "\n".join(f"  {line}" for line in parser.exit_code_help.splitlines())
+    lines += [".SH EXIT STATUS", *_render_paragraphs(exit_status)]
+    lines += [".SH ENVIRONMENT", *_render_paragraphs(HELP_FOOTER)]
     if command.words:
         group = command.words.rpartition(" ")[0]
-        lines += [".SH SEE ALSO", f"\\fBlessor{_text('-' + group) if group else ''}\\fR(1)"]
-    # A heading begins a paragraph of its own.
-    needed = [line for before, line in pairwise(["", *lines]) if line != ".PP" or not before.startswith(".SH")]
-    return "\n".join(needed) + "\n"
+        lines += [".SH SEE ALSO", f"\\fBlessor{_escape('-' + group) if group else ''}\\fR(1)"]
+    # .SH already starts a paragraph, so a .PP right after it is redundant.
+    lines = [line for previous, line in pairwise(["", *lines]) if line != ".PP" or not previous.startswith(".SH")]
+    return "\n".join(lines) + "\n"
 
 
-def _options(parser: Parser) -> Iterator[str]:
-    """Return the arguments and options, each with its help."""
-    for action in parser._actions:  # noqa: SLF001 - argparse has no public way to read a parser
+def _render_options(parser: Parser) -> Iterator[str]:
+    for action in parser._actions:  # noqa: SLF001 - argparse has no public introspection API
         if action.help == argparse.SUPPRESS or isinstance(action, Commands):
             continue
-        value = f" \\fI{_text(str(action.metavar))}\\fR" if action.metavar else ""
-        flags = ", ".join(f"\\fB{_text(flag)}\\fR" for flag in action.option_strings)
-        yield from (".TP", (flags + value).strip(), _text(action.help or ""))
+        value = f" \\fI{_escape(str(action.metavar))}\\fR" if action.metavar else ""
+        flags = ", ".join(f"\\fB{_escape(flag)}\\fR" for flag in action.option_strings)
+        yield from (".TP", (flags + value).strip(), _escape(action.help or ""))
 
 
-def _examples(text: str) -> Iterator[str]:
+def _render_examples(text: str) -> Iterator[str]:
     for line in text.splitlines():
-        item = ITEM.fullmatch(line)
-        yield from (".PP", f"\\fB{_text(item[1] if item else line)}\\fR")
+        item = LIST_ITEM.fullmatch(line)
+        yield from (".PP", f"\\fB{_escape(item[1] if item else line)}\\fR")
         if item:
-            yield from (".RS", _text(item[2]), ".RE")
+            yield from (".RS", _escape(item[2]), ".RE")
 
 
-def _paragraphs(text: str) -> Iterator[str]:
-    """Return paragraphs; indented lines are lists of terms, or lines to be typed as they are."""
+def _render_paragraphs(text: str) -> Iterator[str]:
+    """Render paragraphs. An indented line is either a list item or literal input."""
     for paragraph in text.strip("\n").split("\n\n"):
-        begun = False
+        started = False
         for line in paragraph.splitlines():
-            item = ITEM.fullmatch(line.strip())
+            item = LIST_ITEM.fullmatch(line.strip())
             if not line.startswith(" "):
-                yield from () if begun else (".PP",)
-                yield _text(line)
+                yield from () if started else (".PP",)
+                yield _escape(line)
             elif item and re.match(r" {2}\S", line):
-                yield from (".TP", f"\\fB{_text(item[1])}\\fR", _text(item[2]))
+                yield from (".TP", f"\\fB{_escape(item[1])}\\fR", _escape(item[2]))
             elif re.match(r" {2}\S", line):
-                yield from (".PP", f"\\fB{_text(line.strip())}\\fR")
-            else:  # the text of an item goes on
-                yield _text(line.strip())
-            begun = True
+                yield from (".PP", f"\\fB{_escape(line.strip())}\\fR")
+            else:  # continuation of the previous item
+                yield _escape(line.strip())
+            started = True
 
 
-def _text(text: str) -> str:
-    r"""Return a text as roff that prints it as it is.
+def _escape(text: str) -> str:
+    r"""Escape text so that roff prints it verbatim.
 
-    >>> print(_text(".\\d --json…"))
+    >>> print(_escape(".\\d --json…"))
     \&.\ed \-\-json\[u2026]
     """
     special = {"\\": "\\e", "-": "\\-", "'": "\\(aq", "`": "\\(ga", "^": "\\(ha", "~": "\\(ti"}
-    escaped = "".join(special.get(letter, letter) if letter.isascii() else f"\\[u{ord(letter):04X}]" for letter in text)
+    escaped = "".join(special.get(char, char) if char.isascii() else f"\\[u{ord(char):04X}]" for char in text)
     return f"\\&{escaped}" if escaped.startswith(".") else escaped
 
 
-def _title(command: Command) -> str:
+def _title(command: CommandNode) -> str:
     return "-".join(["lessor", *command.words.split()])
 
 
-def _reference(command: Command) -> str:
-    return f"\\fB{_text(_title(command))}\\fR(1)"
+def _reference(command: CommandNode) -> str:
+    return f"\\fB{_escape(_title(command))}\\fR(1)"

@@ -1,4 +1,4 @@
-"""`lessor watch`: prints events as they happen, and earlier ones since a revision."""
+"""`lessor watch`: streams events as they happen, optionally starting from a past revision."""
 
 import argparse
 import datetime as dt
@@ -23,33 +23,30 @@ from ..output import colourful, complain, paint, print_json_line, printable, sho
 from ..parser import Commands, Parser
 
 SUMMARY = "Print events as they happen: a lease is queued, granted, renewed, released, expired or broken."
-NOTES = (
-    """
-The command runs until Ctrl-C. It continues when a node fails or another node leads, and reports when the service does
-not answer. Each line has the time of the event, its revision and its kind. `~` marks an estimated time: nodes of
-release 0.1 do not report it.
+NOTES = """
+The command runs until Ctrl-C. It survives node failures and leader changes, and reports when the service is not
+responding. Each line starts with the event's time, revision and kind. `~` marks an estimated time, because nodes
+running release 0.1 do not timestamp their events.
 
---since also prints earlier events. Every node keeps the latest 10,000 events, also over restarts. Older ones are
-reported as missed.
+--since replays past events. Every node retains the last 10,000 events, even across restarts. Older events are reported
+as missed.
 """
-    + PATHS
-)
 EXAMPLES = """
-lessor watch                              the namespace `default`
+lessor watch                              the `default` namespace
 lessor watch nightly-report               one name
-lessor watch --path users --below         /users, and all paths below it
-lessor watch --since 0                    begin with all events that are kept
-lessor watch --all                        all namespaces, and the sessions of clients
+lessor watch --path users --below         /users and everything below it
+lessor watch --since 0                    replay all retained events first
+lessor watch --all                        all namespaces, including session events
 lessor watch --json | jq -c 'select(.kind == "expired")'
 """
 
-SILENCE_S: Final = 2.0
-"""After this time without an event, the nodes are asked whether the service works."""
+IDLE_TIMEOUT_S: Final = 2.0
+"""How long to go without an event before checking that the service is available."""
 
-RETRY_S: Final = 0.5
-"""How long to wait before asking a service again that did not work."""
+RETRY_INTERVAL_S: Final = 0.5
+"""The delay between checks during an outage."""
 
-ASK_TIMEOUT_S: Final = 1.0
+STATUS_TIMEOUT_S: Final = 1.0
 
 COLOURS: Final = {
     "queued": "blue",
@@ -64,140 +61,135 @@ COLOURS: Final = {
 
 
 def register(commands: "Commands[Parser]") -> None:
-    """Add the command to the command line."""
     parser = commands.add_parser(
         "watch",
         help="print events as they happen",
         summary=SUMMARY,
-        notes=NOTES,
+        notes=NOTES + PATHS,
         examples=EXAMPLES,
         codes="2 74 121 128+N",
     )
-    add_name(parser, "print only events of this name", required=False)
-    parser.switch("--below", help="also print events of all paths below NAME")
-    parser.option("--since", metavar="REVISION", read=whole, shown="now", help="begin after this revision")
+    add_name(parser, "print only events for this name", required=False)
+    parser.switch("--below", help="include events for all paths below NAME")
+    parser.option("--since", metavar="REVISION", read=whole, shown="now", help="start after this revision")
     add_endpoints(parser)
     add_request_timeout(parser, 10.0)
     parser.option(
-        "--namespace", metavar="NAME", read=word, default="default", help="print only events of this namespace"
+        "--namespace", metavar="NAME", read=word, default="default", help="print only events in this namespace"
     )
-    parser.switch("--all", help="print events of all namespaces, and of sessions")
+    parser.switch("--all", help="print events in all namespaces, including session events")
     add_json(parser)
     parser.set_defaults(run=run, parser=parser)
 
 
 def run(options: argparse.Namespace) -> int:
-    """Print until Ctrl-C."""
     if options.all and options.name is not None:
         options.parser.error("NAME cannot be used with --all")
     if options.below and options.name is None:
-        options.parser.error("--below needs a NAME")
+        options.parser.error("--below requires a NAME")
     path = () if options.name is None else path_of(options)
     try:
         with client(options) as service:
-            outages = Outages(service, options.endpoints)
+            monitor = OutageMonitor(service, options.endpoints)
             since: int | None = options.since
             while since is None:
-                since = outages.look()
+                since = monitor.poll_revision()
             with service.watch(None if options.all else path, below=options.below or not path, since=since) as watch:
-                _follow(watch, outages, path, options)
+                _follow(watch, monitor, path, options)
     except KeyboardInterrupt:
         return exit_codes.INTERRUPTED
-    raise AssertionError("a watch does not end by itself")
+    raise AssertionError("a watch only ends on interrupt")
 
 
-def _follow(watch: Watch, outages: "Outages", path: Path, options: argparse.Namespace) -> None:
-    clock = LeaseClock(options.endpoints)
-    last = 0
+def _follow(watch: Watch, monitor: "OutageMonitor", path: Path, options: argparse.Namespace) -> None:
+    estimator = LeaseClock(options.endpoints)
+    last_revision = 0
     while True:
-        event = watch.next(timeout=SILENCE_S if outages.ended else RETRY_S)
+        event = watch.next(timeout=IDLE_TIMEOUT_S if monitor.available else RETRY_INTERVAL_S)
         if event is None:
-            if _restarted(outages.look(), last):
-                last = 0
+            if _detect_reset(monitor.poll_revision(), last_revision):
+                last_revision = 0
             continue
-        outages.end()
+        monitor.mark_available()
         revision = event.last if isinstance(event, Missed) else event.revision
-        _restarted(revision, last)
-        last = revision
+        _detect_reset(revision, last_revision)
+        last_revision = revision
         if isinstance(event, Missed):
             _print_missed(event, options)
-        elif options.all or _is_wanted(event, path, options):
-            _print(event, options, None if event.wall_ms else clock.time_of(event))
+        elif options.all or _matches_filter(event, path, options):
+            _print_event(event, options, None if event.wall_ms else estimator.time_of(event))
 
 
-def _restarted(revision: int | None, last: int) -> bool:
-    """Return whether the revisions have started again, and report it."""
-    if revision is None or revision >= last:
+def _detect_reset(revision: int | None, last_revision: int) -> bool:
+    """Print a warning and return True if the revision has gone backwards."""
+    if revision is None or revision >= last_revision:
         return False
-    complain("watch", "the revisions start again: this is another cluster, or one with new data directories")
+    complain("watch", "revisions have been reset: this is a different cluster, or its data directories were replaced")
     return True
 
 
-class Outages:
-    """Reports on stderr why there are no events, and when the service works again."""
+class OutageMonitor:
+    """Reports on stderr when the service becomes unavailable and when it recovers."""
 
     def __init__(self, service: Client, endpoints: Sequence[str]) -> None:
-        """Start without knowing whether the service answers."""
-        self.ended = False
+        self.available = False
         self._service = service
         self._endpoints = list(endpoints)
-        self._reported = ""
+        self._last_message = ""
 
-    def look(self) -> int | None:
-        """Return the current revision. If the service does not answer, report why, wait a moment and return None."""
-        outage = _outage(ask_status(self._endpoints, ASK_TIMEOUT_S), self._endpoints)
+    def poll_revision(self) -> int | None:
+        """Return the current revision. During an outage, report the cause, sleep briefly and return None."""
+        outage = _describe_outage(ask_status(self._endpoints, STATUS_TIMEOUT_S), self._endpoints)
         if not outage:
             try:
                 revision = self._service.revision()
             except (Unavailable, ServiceBusy) as error:
                 outage = str(error)
             else:
-                self.end()
+                self.mark_available()
                 return revision
-        self.ended = False
-        if outage != self._reported:
-            why = why_unresolved(self._endpoints)
-            complain("watch", f"{outage}; {why}" if why else outage)
-            self._reported = outage
-        time.sleep(RETRY_S)
+        self.available = False
+        if outage != self._last_message:
+            dns_error = why_unresolved(self._endpoints)
+            complain("watch", f"{outage}; {dns_error}" if dns_error else outage)
+            self._last_message = outage
+        time.sleep(RETRY_INTERVAL_S)
         return None
 
-    def end(self) -> None:
-        """Note that the service answers, and report it if it did not before."""
-        if not self.ended:
+    def mark_available(self) -> None:
+        if not self.available:
             complain("watch", "watching")
-        self.ended, self._reported = True, ""
+        self.available, self._last_message = True, ""
 
 
-def _outage(cluster: ClusterStatus, endpoints: list[str]) -> str:
+def _describe_outage(cluster: ClusterStatus, endpoints: list[str]) -> str:
     if not cluster.answers:
-        return f"no node answers at {', '.join(endpoints)}"
+        return f"no response from {', '.join(endpoints)}"
     if not cluster.leader:
-        return "no leader is known, so nothing can change"
+        return "no leader is known, so no events can occur"
     return ""
 
 
 class LeaseClock:
-    """Estimates the time of events that have none, as those of nodes of release 0.1."""
+    """Estimates the wall-clock time of events from release 0.1 nodes, which carry only the lease clock."""
 
     def __init__(self, endpoints: Sequence[str]) -> None:
-        """Start without having asked."""
         self._endpoints = endpoints
-        self._began: dt.datetime | None = None
-        self._asked_at = -math.inf
+        self._clock_origin: dt.datetime | None = None
+        self._synced_at = -math.inf
 
     def time_of(self, event: Event) -> dt.datetime | None:
-        """Return the time of the event, assuming that the lease clock never stood still; None if no node answers."""
-        if time.monotonic() >= self._asked_at + SILENCE_S:
-            clocks = [answer.clock_ms for answer in ask_status(self._endpoints).answers]
-            self._began = dt.datetime.now(dt.UTC) - dt.timedelta(milliseconds=max(clocks)) if clocks else None
-            self._asked_at = time.monotonic()
-        return self._began and self._began + dt.timedelta(milliseconds=event.clock_ms)
+        """Estimate the event's time, assuming that the lease clock never paused. Return None if no node responds."""
+        if time.monotonic() >= self._synced_at + IDLE_TIMEOUT_S:
+            clocks = [response.clock_ms for response in ask_status(self._endpoints).answers]
+            self._clock_origin = dt.datetime.now(dt.UTC) - dt.timedelta(milliseconds=max(clocks)) if clocks else None
+            self._synced_at = time.monotonic()
+        return self._clock_origin and self._clock_origin + dt.timedelta(milliseconds=event.clock_ms)
 
 
-def as_json(event: Event, estimated: dt.datetime | None = None) -> dict[str, Any]:
-    """Return an event as a JSON object; `estimated` is its time if it has none itself."""
-    when = dt.datetime.fromtimestamp(event.wall_ms / 1000, dt.UTC) if event.wall_ms else estimated
+def as_json(event: Event, estimated_time: dt.datetime | None = None) -> dict[str, Any]:
+    """Serialize an event. `estimated_time` is used if the event has no timestamp."""
+    timestamp = dt.datetime.fromtimestamp(event.wall_ms / 1000, dt.UTC) if event.wall_ms else estimated_time
     return {
         "revision": event.revision,
         "kind": event.kind,
@@ -216,12 +208,12 @@ def as_json(event: Event, estimated: dt.datetime | None = None) -> dict[str, Any
         "cause": event.cause,
         "who": event.who,
         "address": event.address,
-        "time": when and when.isoformat(timespec="milliseconds"),
+        "time": timestamp and timestamp.isoformat(timespec="milliseconds"),
         "time_estimated": not event.wall_ms,
     }
 
 
-def _is_wanted(event: Event, path: Path, options: argparse.Namespace) -> bool:
+def _matches_filter(event: Event, path: Path, options: argparse.Namespace) -> bool:
     below = options.below or options.name is None
     return not event.kind.startswith("session_") and event.concerns(options.namespace, path, below=below)
 
@@ -232,9 +224,9 @@ def _print_missed(missed: Missed, options: argparse.Namespace) -> None:
     complain("watch", f"missed {missed.count} events, revisions {missed.first} to {missed.last}")
 
 
-def _print(event: Event, options: argparse.Namespace, estimated: dt.datetime | None) -> None:
+def _print_event(event: Event, options: argparse.Namespace, estimated_time: dt.datetime | None) -> None:
     if options.json:
-        print_json_line(as_json(event, estimated))
+        print_json_line(as_json(event, estimated_time))
         return
     kind = f"{event.kind:15}"
     if colourful(sys.stdout) and event.kind in COLOURS:
@@ -242,7 +234,7 @@ def _print(event: Event, options: argparse.Namespace, estimated: dt.datetime | N
     name = ", ".join(shown(path) for path in (event.path, *event.others)) if event.path or event.claim else ""
     if options.all and event.namespace:
         name = f"{event.namespace}: {name}"
-    parts = [f"{_time_of(event, estimated):>12}  {event.revision:>8}  {kind}"]
+    parts = [f"{_time_of(event, estimated_time):>12}  {event.revision:>8}  {kind}"]
     if name:
         parts.append(name)
     if event.token:
@@ -253,15 +245,15 @@ def _print(event: Event, options: argparse.Namespace, estimated: dt.datetime | N
         parts.append(f"for {short((event.expires_at_ms - event.clock_ms) / 1000)}")
     if event.session and not name:
         parts.append(f"session {event.session}")
-    if why := in_words(event):
-        parts.append(f"({printable(why)})")
+    if reason := in_words(event):
+        parts.append(f"({printable(reason)})")
     print("  ".join(parts), flush=True)
 
 
-def _time_of(event: Event, estimated: dt.datetime | None) -> str:
-    """Return the time of an event, with the date if that is not today."""
-    if not event.wall_ms and estimated is None:
+def _time_of(event: Event, estimated_time: dt.datetime | None) -> str:
+    """Format the event's local time, including the date unless it is today."""
+    if not event.wall_ms and estimated_time is None:
         return "unknown"
-    when = (estimated or dt.datetime.fromtimestamp(event.wall_ms / 1000, dt.UTC)).astimezone()
-    day = "" if when.date() == dt.datetime.now(when.tzinfo).date() else f"{when:%Y-%m-%d}T"
-    return f"{'' if event.wall_ms else '~'}{day}{when:%H:%M:%S}.{when.microsecond // 1000:03}"
+    timestamp = (estimated_time or dt.datetime.fromtimestamp(event.wall_ms / 1000, dt.UTC)).astimezone()
+    day = "" if timestamp.date() == dt.datetime.now(timestamp.tzinfo).date() else f"{timestamp:%Y-%m-%d}T"
+    return f"{'' if event.wall_ms else '~'}{day}{timestamp:%H:%M:%S}.{timestamp.microsecond // 1000:03}"

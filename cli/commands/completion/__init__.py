@@ -1,1 +1,1 @@
-"""`lessor completion` and the scripts that it prints."""
+"""`lessor completion` and its script generators."""

@@ -1,4 +1,4 @@
-"""`lessor completion`: prints a script by which a shell completes the arguments of `lessor`."""
+"""`lessor completion`: prints a shell completion script."""
 
 import argparse
 from typing import Final
@@ -11,42 +11,41 @@ from .scripts import bash_script, fish_script, zsh_script
 
 SCRIPTS: Final = {"bash": bash_script, "zsh": zsh_script, "fish": fish_script}
 
-INSTALLATION: Final = {
+INSTALL_NOTES: Final = {
     "bash": """
-With the package bash-completion, which most systems have, this file loads the script when you first press Tab:
+If the bash-completion package is installed, as on most systems, load the script on demand with:
 
   mkdir -p ~/.local/share/bash-completion/completions
   echo 'source <(lessor completion bash)' > ~/.local/share/bash-completion/completions/lessor
 
-Without it, put the line in quotes into ~/.bashrc.
+Otherwise, add the quoted line to ~/.bashrc.
 """,
     "zsh": """
-Put this line into ~/.zshrc, after the one with `compinit`:
+Add this line to ~/.zshrc, after the call to `compinit`:
 
   source <(lessor completion zsh)
 """,
     "fish": """
-This file loads the script when you first press Tab:
+Load the script on demand with:
 
   echo 'lessor completion fish | source' > ~/.config/fish/completions/lessor.fish
 """,
 }
 
-SUMMARY = "Print a script by which a shell completes commands, options and the COMMAND of `lessor lock`."
+SUMMARY = "Print a shell completion script for commands, options and the COMMAND argument of `lessor lock`."
 EXAMPLES = """
-lessor completion bash             print the script for bash; --help says how to install it
+lessor completion bash             print the bash script; add --help for installation instructions
 """
 
 
 def register(commands: "Commands[Parser]") -> None:
-    """Add the command to the command line."""
-    group = add_group(commands, "completion", "complete arguments in your shell", SUMMARY, EXAMPLES)
-    for shell, installation in INSTALLATION.items():
+    group = add_group(commands, "completion", "print a shell completion script", SUMMARY, EXAMPLES)
+    for shell, instructions in INSTALL_NOTES.items():
         parser = group.add_parser(
             shell,
-            help=f"print the script for {shell}",
-            summary=f"Print a script by which {shell} completes the arguments of `lessor`.",
-            notes=f"{installation}\nSo the shell always knows the commands of the installed version.",
+            help=f"print the {shell} completion script",
+            summary=f"Print the {shell} completion script for `lessor`.",
+            notes=f"{instructions}\nThis keeps the completions in sync with the installed version.",
             examples=f"lessor completion {shell}",
             codes="0 2 74",
         )
@@ -54,6 +53,5 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Print the script."""
     print(SCRIPTS[options.shell](tree_of(options.build_parser())), end="")
     return exit_codes.OK

@@ -1,1 +1,1 @@
-"""`lessor lock`: waits for a lease, runs a command under it, and stops the command before the lease ends."""
+"""`lessor lock`: acquires a lease, runs a command under it, and stops the command before the lease expires."""

@@ -1,4 +1,4 @@
-"""Waiting for the lease: acquires it in a thread, and prints progress meanwhile."""
+"""Acquires the lease on a background thread and reports progress while waiting."""
 
 import argparse
 import threading
@@ -8,36 +8,33 @@ from itertools import takewhile
 from typing import Final
 
 from ....client.sync.client import Client, Lease, connect
-from ....client.views import Lapse
+from ....client.views import Lapse, LeaseView
 from ....core.errors import LessorError
 from ....core.wire.resources import Mode, Resource
 from ... import exit_codes
-from ...claims import blocks, claims_at, mode, resource_at
+from ...claims import claims_at, conflicts_with, find_closed_ancestors, format_mode, resource_at
 from ...errors import what_is_missing
 from ...names import called
 from ...options import command_of
 from ...output import complain, printable, short
-from ..show import closed_above
 from .messages import report
-from .signals import ENDING, Signals
+from .signals import TERMINATING, SignalReceiver
 
+# Progress is reported after 1, 5, 25 and 125 seconds of waiting, and every 300 seconds from then on.
 FIRST_REPORT_S: Final = 1.0
-"""How long the command waits before it prints its first progress message."""
-
-REPORT_FACTOR: Final = 5
-"""Each message comes after five times the waiting time of the one before: after 1, 5, 25, 125 seconds …"""
-
+REPORT_BACKOFF: Final = 5
 REPORT_INTERVAL_S_MAX: Final = 300.0
-"""… and later in intervals of this length."""
 
-ASK_TIMEOUT_S: Final = 2.0
+QUERY_TIMEOUT_S: Final = 2.0
 
 
 class Acquisition:
-    """Acquires the lease in its own thread, so that the main thread can receive signals."""
+    """Acquires the lease on a background thread, leaving the main thread free to receive signals.
 
-    def __init__(self, service: Client, options: argparse.Namespace, signals: Signals) -> None:
-        """Start to acquire. Once `done` is set, `outcome` is a Lease, None or an error."""
+    Once `done` is set, `outcome` is the lease, an exception, or None if `--timeout 0` found the lease taken.
+    """
+
+    def __init__(self, service: Client, options: argparse.Namespace, signals: SignalReceiver) -> None:
         self.done = False
         self.outcome: Lease | BaseException | None = None
         self._service = service
@@ -55,92 +52,96 @@ class Acquisition:
                 self.outcome = self._service.acquire(
                     options.resources, options.ttl, timeout=options.timeout, max_hold=options.max_hold
                 )
-        except BaseException as error:  # noqa: BLE001 - the main thread raises it again
+        except BaseException as error:  # noqa: BLE001 - re-raised by the main thread
             self.outcome = error
         self.done = True
         self._signals.wake()
 
 
-def wait_for(acquisition: Acquisition, signals: Signals, options: argparse.Namespace) -> int:
-    """Wait for the outcome. Return 0, or the exit code if a signal ends the wait."""
+def wait_for(acquisition: Acquisition, signals: SignalReceiver, options: argparse.Namespace) -> int:
+    """Wait for the acquisition to finish. Return 0, or the exit code if a signal interrupts the wait."""
     report_after = FIRST_REPORT_S
     reported = False
     while not acquisition.done:
         received = signals.next(acquisition.started + report_after - time.monotonic())
         if received is None:
-            report_after = min(report_after * REPORT_FACTOR, report_after + REPORT_INTERVAL_S_MAX)
+            report_after = min(report_after * REPORT_BACKOFF, report_after + REPORT_INTERVAL_S_MAX)
             if not options.quiet:
                 reported = True
                 threading.Thread(target=_report_progress, args=(acquisition, options), daemon=True).start()
-        elif received.number in ENDING:
-            return exit_codes.SIGNALLED + received.number  # when the client closes, it withdraws the claim
+        elif received.number in TERMINATING:
+            return exit_codes.SIGNALLED + received.number  # closing the client withdraws the claim
     if reported and isinstance(acquisition.outcome, Lease):
-        waited = short(time.monotonic() - acquisition.started)
-        granted = f"{names_of(options)} was granted after {waited}, with token {acquisition.outcome.token}"
-        report(command_of(options), granted)
+        elapsed = short(time.monotonic() - acquisition.started)
+        message = f"acquired {format_names(options)} after {elapsed} with token {acquisition.outcome.token}"
+        report(command_of(options), message)
     return 0
 
 
 def report_not_granted(service: Client, options: argparse.Namespace) -> None:
-    """Print that the lease was not granted, and who holds it."""
+    """Report that the lease was not granted, and what is blocking it."""
     try:
-        why = _blockers(service, options.resources)
+        reason = _describe_blockers(service, options.resources)
     except LessorError:
-        why = ""  # the outcome is certain without this
-    how = "is not free" if options.timeout == 0 else f"was not granted within {short(options.timeout)}"
-    complain(command_of(options), f"{names_of(options)} {how}{': ' + why if why else ''}")
+        reason = ""  # the outcome is already definite; this only adds detail
+    status = "is not free" if options.timeout == 0 else f"was not granted within {short(options.timeout)}"
+    complain(command_of(options), f"{format_names(options)} {status}{': ' + reason if reason else ''}")
 
 
-def names_of(options: argparse.Namespace) -> str:
-    """Return the names to acquire, for a message."""
+def format_names(options: argparse.Namespace) -> str:
+    """Format the requested names for use in a message."""
     return ", ".join(called(resource.path) for resource in options.resources)
 
 
 def _report_progress(acquisition: Acquisition, options: argparse.Namespace) -> None:
-    """Print why the lease is not granted yet, unless it was granted while asking."""
-    why = _why_waiting(options)
-    if why and not acquisition.done:
-        complain(command_of(options), f"waiting for {names_of(options)}: {why}")
+    """Report why the lease has not been granted yet, unless the acquisition finishes during the lookup."""
+    reason = _diagnose_wait(options)
+    if reason and not acquisition.done:
+        complain(command_of(options), f"waiting for {format_names(options)}: {reason}")
 
 
-def _why_waiting(options: argparse.Namespace) -> str:
-    missing = what_is_missing(options.endpoints)
-    if missing:
-        return f"{missing}; still trying"
+def _diagnose_wait(options: argparse.Namespace) -> str:
+    outage = what_is_missing(options.endpoints)
+    if outage:
+        return f"{outage}; still trying"
     try:
         with connect(
-            options.endpoints, options.namespace, holder=options.holder, request_timeout=ASK_TIMEOUT_S
+            options.endpoints, options.namespace, holder=options.holder, request_timeout=QUERY_TIMEOUT_S
         ) as service:
-            return _blockers(service, options.resources)
+            return _describe_blockers(service, options.resources)
     except LessorError as error:
-        return f"the service does not answer: {error}; still trying"
+        return f"the service is not responding: {error}; still trying"
 
 
-def _blockers(service: Client, wanted: Sequence[Resource]) -> str:
-    """Return who holds the resources, and how many clients wait before this one; "" if nobody blocks them now."""
+def _describe_blockers(service: Client, resources: Sequence[Resource]) -> str:
+    """Describe who holds the resources and how many clients are ahead in the queue. Return "" if nothing blocks."""
     lapses: list[Lapse] = []
     holders: dict[int, str] = {}
-    earlier: set[int] = set()
-    for resource in wanted:
-        about = service.about(resource.path)
-        claims = claims_at(resource.path, about.leases)
+    ahead: set[int] = set()
+    for resource in resources:
+        info = service.about(resource.path)
+        claims = claims_at(resource.path, info.leases)
         for view in (*claims.holders, *claims.overlapping):
-            if blocks(view, resource):
-                at = resource_at(view, resource.path)
-                name = "" if len(wanted) == 1 and at.path == resource.path else f"{called(at.path)} is "
-                details = f"token {view.token}" if at.mode == Mode.WRITE else f"{mode(at)}, token {view.token}"
-                holders[view.claim] = f"{name}held by {printable(view.holder)} for {short(view.held_for)} ({details})"
-        earlier |= {view.claim for view in takewhile(lambda view: view.holder != service.holder, claims.waiting)}
+            if conflicts_with(view, resource):
+                holders[view.claim] = _describe_holder(view, resource, include_name=len(resources) > 1)
+        ahead |= {view.claim for view in takewhile(lambda view: view.holder != service.holder, claims.waiting)}
         if not holders:
-            lapses += filter(None, (about.lapse, *closed_above(service, resource.path).values()))
-    last = max(lapses, key=lambda lapse: lapse.closed_for, default=None)
-    if not holders and last is not None and last.closed_for:
-        if not last.token:  # no lease: the cluster was restored from a backup
-            return f"closed for {short(last.closed_for)}: {printable(last.why)}"
-        return f"closed for {short(last.closed_for)} after its last lease expired or was broken (lock delay)"
+            lapses += filter(None, (info.lapse, *find_closed_ancestors(service, resource.path).values()))
+    longest = max(lapses, key=lambda lapse: lapse.closed_for, default=None)
+    if not holders and longest is not None and longest.closed_for:
+        if not longest.token:  # closed by a restore from backup, not by a lease
+            return f"closed for {short(longest.closed_for)}: {printable(longest.why)}"
+        return f"closed for {short(longest.closed_for)} after its last lease expired or was broken (lock delay)"
     parts = list(holders.values())[:1]
     if len(holders) > 1:
-        parts.append(f"{len(holders) - 1} more in the way")
-    if earlier:
-        parts.append(f"{len(earlier)} waiting before this one")
+        parts.append(f"also blocked by {len(holders) - 1} more")
+    if ahead:
+        parts.append(f"{len(ahead)} ahead in the queue")
     return "; ".join(parts)
+
+
+def _describe_holder(view: LeaseView, requested: Resource, *, include_name: bool) -> str:
+    resource = resource_at(view, requested.path)
+    prefix = f"{called(resource.path)} is " if include_name or resource.path != requested.path else ""
+    details = f"token {view.token}" if resource.mode == Mode.WRITE else f"{format_mode(resource)}, token {view.token}"
+    return f"{prefix}held by {printable(view.holder)} for {short(view.held_for)} ({details})"

@@ -1,10 +1,10 @@
-"""What `lessor lock` and `lessor hold` share: the options of a claim, and its course from the wait to the release."""
+"""The options and the acquire/release cycle shared by `lessor lock` and `lessor hold`."""
 
 import argparse
 import logging
 import threading
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 from ....client.errors import AcquireTimeout, Refused
 from ....client.resources import units
@@ -13,31 +13,30 @@ from ....core.errors import LessorError
 from ....core.wire.resources import Mode, Resource
 from ... import exit_codes
 from ...errors import explain
-from ...names import as_path, called
-from ...options import add_client, client, command_of, duration, positive, some_time, word
+from ...names import called, parse_name
+from ...options import add_client_options, client, command_of, duration, positive, some_time, word
 from ...output import complain
 from ...parser import Parser
 from .acquire import Acquisition, report_not_granted, wait_for
 from .messages import report
-from .signals import FORWARDED, Signals
+from .signals import FORWARDED, SignalReceiver
 
 PROGRESS_LOG: Final = logging.getLogger("lessor.client.shared.progress_log")
 RELEASE_TIMEOUT_S: Final = 2.0
 
-Work = Callable[[Lease, Signals], int]
-"""What is done under the lease. It returns the exit code, LEASE_LOST if the lease has ended before."""
+Work = Callable[[Lease, SignalReceiver], int]
+"""Runs while the lease is held and returns the exit code, which is LEASE_LOST if the lease ended first."""
 
 
-def add_claim(parser: Parser, *, max_hold: str) -> None:
-    """Add the options of a claim and of a client; `max_hold` is the help of --max-hold."""
-    parser.switch("--read", help="share the lease with other readers; it excludes writers")
-    parser.option("--count", metavar="N", read=positive, help="take N units of the semaphore NAME")
+def add_claim_options(parser: Parser, *, max_hold_help: str) -> None:
+    parser.switch("--read", help="acquire a shared lease, which excludes writers but not other readers")
+    parser.option("--count", metavar="N", read=positive, help="acquire N units of the semaphore NAME")
     parser.option(
         "--limit",
         metavar="N",
         read=positive,
-        shown="that of the created semaphore",
-        help="with --count: the number of units of a semaphore that was not created",
+        shown="the semaphore's own limit",
+        help="with --count, the total number of units if the semaphore was not created beforehand",
     )
     parser.option(
         "--ttl",
@@ -45,19 +44,19 @@ def add_claim(parser: Parser, *, max_hold: str) -> None:
         read=duration,
         default=30.0,
         shown="30s",
-        help="how long the lease lasts after each renewal, and so after a crash of this machine",
+        help="how long the lease lasts after each renewal, and thus how long it outlives a crash of this machine",
     )
     parser.option(
         "--timeout",
         metavar="TIME",
         read=duration,
         shown="no limit",
-        help="how long to wait for the lease, including the time while the service is down; 0: do not wait for a "
-        "holder, only for an answer of the service (--request-timeout)",
+        help="how long to wait for the lease, including any time the service is down; with 0, fail if the lease is "
+        "taken, and wait only for the service to respond (see --request-timeout)",
     )
-    parser.option("--max-hold", metavar="TIME", read=some_time, shown="no limit", help=max_hold)
+    parser.option("--max-hold", metavar="TIME", read=some_time, shown="no limit", help=max_hold_help)
     parser.option(
-        "--holder", metavar="TEXT", read=word, shown="HOST:PID", help="the name that others see as the holder"
+        "--holder", metavar="TEXT", read=word, shown="HOST:PID", help="the holder name shown to other clients"
     )
     parser.option(
         "-E",
@@ -67,17 +66,17 @@ def add_claim(parser: Parser, *, max_hold: str) -> None:
         default=exit_codes.NOT_ACQUIRED,
         help="the exit code if the lease is not granted in time",
     )
-    parser.switch("-q", "--quiet", help="hide progress while waiting; errors are still printed")
-    add_client(parser)
+    parser.switch("-q", "--quiet", help="suppress progress messages while waiting; errors are still printed")
+    add_client_options(parser)
 
 
-def check_claim(options: argparse.Namespace) -> None:
-    """Refuse options that do not fit together, and set `options.resources`: what to acquire."""
+def resolve_resources(options: argparse.Namespace) -> None:
+    """Reject conflicting options, and set `options.resources` to the resources to acquire."""
     if options.read and options.count:
         options.parser.error("--read cannot be used with --count")
     if options.limit and not options.count:
-        options.parser.error("--limit needs --count")
-    paths = [as_path(name, options) for name in options.name]
+        options.parser.error("--limit requires --count")
+    paths = [parse_name(name, options) for name in options.name]
     mode = Mode.READ if options.read else Mode.WRITE
     options.resources = [
         units(path, options.count, options.limit) if options.count else Resource(path, mode) for path in paths
@@ -86,13 +85,13 @@ def check_claim(options: argparse.Namespace) -> None:
 
 def work_under_lease(options: argparse.Namespace, work: Work) -> int:
     """Wait for the lease, do the work, release the lease, and return the exit code."""
-    # Blocked before the client starts its threads, so that they leave all signals to the main thread.
-    signals = Signals(FORWARDED)
+    # Block the signals before the client starts its threads. They inherit the mask, so only this thread gets signals.
+    signals = SignalReceiver(FORWARDED)
     PROGRESS_LOG.disabled = True  # these commands print their own progress messages
     try:
         return _acquire_and_work(options, signals, work)
     except Refused as error:
-        # Not exit code 1: that could be the code of the command that `lessor lock` runs.
+        # Avoid exit code 1, which could be mistaken for the exit code of the command that `lessor lock` runs.
         complain(command_of(options), explain(error))
         return exit_codes.USAGE
     finally:
@@ -100,12 +99,12 @@ def work_under_lease(options: argparse.Namespace, work: Work) -> int:
         signals.restore()
 
 
-def _acquire_and_work(options: argparse.Namespace, signals: Signals, work: Work) -> int:
+def _acquire_and_work(options: argparse.Namespace, signals: SignalReceiver, work: Work) -> int:
     with client(options, holder=options.holder) as service:
         acquisition = Acquisition(service, options, signals)
-        ended_by_signal = wait_for(acquisition, signals, options)
-        if ended_by_signal:
-            return ended_by_signal
+        signal_exit_code = wait_for(acquisition, signals, options)
+        if signal_exit_code:
+            return signal_exit_code
         outcome = acquisition.outcome
         if outcome is None or (isinstance(outcome, AcquireTimeout) and not outcome.indefinite):
             report_not_granted(service, options)
@@ -120,9 +119,9 @@ def _acquire_and_work(options: argparse.Namespace, signals: Signals, work: Work)
 
 
 def release(lease: Lease, command: str) -> bool:
-    """Release the lease, but do not delay the exit for long if the service does not answer.
+    """Release the lease, waiting only briefly if the service does not respond.
 
-    Return whether it was held until now and is free.
+    Return True if the lease was still held and is now released.
     """
     errors: list[str] = []
     released: list[bool] = []
@@ -137,12 +136,12 @@ def release(lease: Lease, command: str) -> bool:
     thread.start()
     thread.join(RELEASE_TIMEOUT_S)
     if errors or thread.is_alive():
-        why = errors[0] if errors else "the service does not answer"
-        report(command, f"cannot release {called(lease.path)}: {why}; others may have to wait until its ttl has passed")
+        reason = errors[0] if errors else "the service is not responding"
+        report(command, f"cannot release {called(lease.path)}: {reason}; others may have to wait until it expires")
     return released == [True]
 
 
-def _exit_code(text: str) -> Any:
+def _exit_code(text: str) -> int:
     if not text.isascii() or not text.isdigit() or int(text) > 255:
         raise argparse.ArgumentTypeError(f"must be between 0 and 255, got {text!r}")
     return int(text)

@@ -1,4 +1,4 @@
-"""The options of `lessor lock`, and its course: acquire the lease, run the command, release the lease."""
+"""The help, options and argument validation of `lessor lock`."""
 
 import argparse
 import os
@@ -12,46 +12,45 @@ from ...names import PATHS, add_name
 from ...options import duration
 from ...output import complain, short
 from ...parser import Commands, Parser
-from .claim import add_claim, check_claim, work_under_lease
+from .claim import add_claim_options, resolve_resources, work_under_lease
 from .supervisor import run_under
 
-SUMMARY = "Run a command while holding a lease on NAME: wait for the lease, run the command, release the lease."
+SUMMARY = "Acquire a lease on NAME, run a command while holding it, and release it when the command exits."
 NOTES = """
-The lease is renewed while the command runs. If it is lost or cannot be renewed, the command is stopped, and the exit
-code is 122. The command and all processes that it started get SIGTERM, and SIGKILL when the lease ends. --grace is the
-time between the two.
+The lease is renewed while the command runs. If it is lost or cannot be renewed, the command is stopped and the exit
+code is 122: the command and all its descendants receive SIGTERM, then SIGKILL when the lease ends. --grace sets the
+time between the two signals.
 
-Environment of the command:
-  LESSOR_LOCK_TOKEN       the fencing token, larger than that of every earlier holder. Pass it to the resource that the
-                          command writes to, so that the resource can refuse late writes of earlier holders
-  LESSOR_LOCK_NAME        the NAME; several are on separate lines
+The command runs with these environment variables:
+  LESSOR_LOCK_TOKEN       the fencing token, which is greater than that of any previous holder. Pass it to the resource
+                          being written to, so that the resource can reject late writes from previous holders
+  LESSOR_LOCK_NAME        the NAME, or one NAME per line if there are several
   LESSOR_LOCK_NAMESPACE   the namespace
 
-Waiting: the command waits without a limit unless you set --timeout, also while the service is down. After a second it
-prints who holds the lease, or why the service does not answer.
+Waiting: without --timeout, `lessor lock` waits indefinitely, even while the service is down. After one second it
+reports who holds the lease or why the service is not responding.
 
-Several NAMEs are acquired together, all or none, which prevents deadlocks. `lessor lock` inside `lessor lock` can cause
-a deadlock.
+Multiple NAMEs are acquired atomically, which prevents deadlocks. Nested `lessor lock` commands can deadlock.
 
-Signals: SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGALRM, SIGUSR1 and SIGUSR2 are forwarded to the command. The lease is held
-until the command has ended. If `lessor lock` is killed, the command is killed, too, but not the processes that it
-started, nor a command that changed its user. If only `lessor lock` is stopped (SIGSTOP), the command works on, even if
-the lease ends.
+Signals: SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGALRM, SIGUSR1 and SIGUSR2 are forwarded to the command, and the lease is
+held until the command exits. Killing `lessor lock` also kills the command, unless it has switched to another user, but
+not the command's descendants. If only `lessor lock` is suspended (SIGSTOP), the command keeps running even after the
+lease expires.
 
-macOS: the command survives if `lessor lock` is killed. A process whose parent ended before the lease was lost is not
-stopped. In the foreground of a terminal, SIGINT and SIGQUIT count as typed there, and are not forwarded.
+macOS: the command survives if `lessor lock` is killed. A process that was orphaned before the lease was lost is not
+stopped. In a foreground job, SIGINT and SIGQUIT are assumed to come from the keyboard and are not forwarded.
 
-Other users: a command that becomes another user, such as sudo, cannot be stopped. Write
-`sudo lessor lock NAME -- COMMAND`, not `lessor lock NAME -- sudo COMMAND`.
+Other users: a command that switches to another user, such as sudo, cannot be stopped. Use
+`sudo lessor lock NAME -- COMMAND` instead of `lessor lock NAME -- sudo COMMAND`.
 
-The exit code is that of the command, 128+N if signal N killed it, or one of those below.
+The exit code is the command's own, 128+N if the command was killed by signal N, or one of the codes below.
 """
 EXAMPLES = """
 lessor lock nightly-report -- ./report.sh --all
-lessor lock deploy --timeout 0 -- make deploy                fail at once if the lease is not free
-lessor lock backup --timeout 0 -E 0 -- ./backup.sh           for cron: skip this run if another one is at work
+lessor lock deploy --timeout 0 -- make deploy                fail immediately if the lease is taken
+lessor lock backup --timeout 0 -E 0 -- ./backup.sh           for cron: skip this run if another is in progress
 lessor lock --timeout 5s -- -odd-name -- ./work              a name that starts with a dash
-lessor lock --path users/42 reports/may -- ./move            two paths, and all paths below them
+lessor lock --path users/42 reports/may -- ./move            lock two paths and everything below them
 lessor lock catalogue --read -- ./export                     share the lease with other readers
 lessor lock workers --count 1 --limit 4 -- ./work            at most four at a time
 lessor lock primary --ttl 10s --holder "$HOSTNAME" -- sh -c 'exec ./serve --fencing-token "$LESSOR_LOCK_TOKEN"'
@@ -61,7 +60,6 @@ GRACE_S_MAX: Final = 5.0
 
 
 def register(commands: "Commands[Parser]") -> None:
-    """Add the command to the command line."""
     parser = commands.add_parser(
         "lock",
         help="run a command while holding a lease",
@@ -71,50 +69,49 @@ def register(commands: "Commands[Parser]") -> None:
         examples=EXAMPLES,
         codes="120 121 122 126 127 128+N 2",
     )
-    add_name(parser, "the name to hold; several are acquired together", runs_command=True)
-    add_claim(parser, max_hold="stop the command before it has held the lease for this time")
+    add_name(parser, "the name to lock; multiple names are acquired atomically", runs_command=True)
+    add_claim_options(parser, max_hold_help="the maximum time to hold the lease; the command is stopped before then")
     parser.option(
         "--grace",
         metavar="TIME",
         read=duration,
-        shown="a sixth of the ttl, at most 5s",
-        help="how long the command has to stop, before the end of a lease that cannot be renewed",
+        shown="a sixth of the TTL, at most 5s",
+        help="how long the command gets to shut down before a lease that cannot be renewed expires",
     )
     parser.set_defaults(run=run, parser=parser)
 
 
 def run(options: argparse.Namespace) -> int:
-    """Check the options, run the command under the lease, and return the exit code."""
     if not options.command_line:
         options.parser.error("put the command after --, as in: lessor lock NAME -- COMMAND")
     options.grace = min(options.ttl / 6, GRACE_S_MAX) if options.grace is None else options.grace
     if not 0 <= options.grace <= options.ttl / 2:
-        half = f"half of the ttl ({short(options.ttl / 2)})"
-        options.parser.error(f"--grace must be between 0 and {half}, got {short(options.grace)}")
+        limit = f"half the TTL ({short(options.ttl / 2)})"
+        options.parser.error(f"--grace must be between 0 and {limit}, got {short(options.grace)}")
     if options.max_hold is not None and options.max_hold <= options.grace:
         grace = f"--grace ({short(options.grace)})"
         options.parser.error(f"--max-hold must be longer than {grace}, got {short(options.max_hold)}")
-    check_claim(options)
-    problem = _check_command(options.command_line[0])
-    return problem or work_under_lease(options, lambda lease, signals: run_under(lease, options, signals))
+    resolve_resources(options)
+    error_code = _check_command(options.command_line[0])
+    return error_code or work_under_lease(options, lambda lease, signals: run_under(lease, options, signals))
 
 
 def _check_command(command: str) -> int:
-    """Check that the command exists before waiting for the lease; return an exit code if it does not, else 0."""
+    """Check that the command is executable before waiting for the lease. Return 0, or the exit code if it is not."""
     if shutil.which(command):
         return 0
     if os.sep in command and Path(command).exists():
-        why = "it is a directory" if Path(command).is_dir() else "permission denied"
-        complain("lock", f"cannot run {command}: {why}")
+        reason = "it is a directory" if Path(command).is_dir() else "permission denied"
+        complain("lock", f"cannot run {command}: {reason}")
         return exit_codes.NOT_EXECUTABLE
-    complain("lock", f"command not found: {command}{_hint(command)}")
+    complain("lock", f"command not found: {command}{_shell_syntax_hint(command)}")
     return exit_codes.NOT_FOUND
 
 
-def _hint(command: str) -> str:
-    """Return how to write a command that only a shell understands."""
+def _shell_syntax_hint(command: str) -> str:
+    """Suggest a fix if the command uses shell syntax."""
     if len(command.split()) > 1:
-        return f"; to run a line of shell, write: lessor lock NAME -- sh -c {shlex.quote(command)}"
+        return f"; to run a shell command, use: lessor lock NAME -- sh -c {shlex.quote(command)}"
     if command.partition("=")[0].isidentifier() and "=" in command:
-        return f"; to set a variable, write: lessor lock NAME -- env {command} COMMAND"
+        return f"; to set a variable, use: lessor lock NAME -- env {command} COMMAND"
     return ""

@@ -1,4 +1,4 @@
-"""Messages on stderr that cannot delay the command or the end of the lease."""
+"""Writes to stderr with a timeout, so that a blocked pipe cannot delay stopping the command."""
 
 import threading
 from typing import Final
@@ -9,7 +9,7 @@ WRITE_TIMEOUT_S: Final = 0.2
 
 
 def report(command: str, text: str) -> None:
-    """Print a message, but do not wait long if the reader of stderr is blocked: the lease ends meanwhile."""
+    """Print a message, waiting at most `WRITE_TIMEOUT_S`: the lease keeps running down while stderr is blocked."""
     thread = threading.Thread(target=complain, args=(command, text), name="lessor-report", daemon=True)
     thread.start()
     thread.join(WRITE_TIMEOUT_S)

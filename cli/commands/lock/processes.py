@@ -1,4 +1,4 @@
-"""The running command and all processes that it starts: stopped, killed and reaped together."""
+"""Starts the command, and terminates, kills and reaps it together with its descendants."""
 
 import os
 import signal
@@ -11,48 +11,51 @@ from typing import Final, NamedTuple
 from ...linux import adopt_orphans, ask_to_die_with_parent
 
 KILL_ROUNDS_MAX: Final = 20
-"""How often to look for processes that were started while the others were killed."""
+"""How many times to rescan for processes that were forked while the others were being killed."""
 
-PS: Final = ("/bin/ps", "-A", "-o", "pid=", "-o", "ppid=", "-o", "stat=", "-o", "lstart=")
-"""Lists the processes on systems without /proc."""
+PS_COMMAND: Final = ("/bin/ps", "-A", "-o", "pid=", "-o", "ppid=", "-o", "stat=", "-o", "lstart=")
+"""Lists processes on systems without /proc."""
 
 PS_TIMEOUT_S: Final = 2.0
 
 _LINUX: Final[bool] = sys.platform == "linux"
 
 
-class Process(NamedTuple):
-    """A living process. Its start time tells it from a later one with the same ID."""
+class ProcessId(NamedTuple):
+    """A live process. The start time distinguishes it from a later process that reuses the PID."""
 
     pid: int
-    started: str
+    start_time: str
 
 
 class Command:
-    """A running command. It shares the terminal and the process group, so that Ctrl-C and Ctrl-Z work as usual."""
+    """A running command and its descendants.
+
+    The command shares our terminal and process group, so Ctrl-C and Ctrl-Z work as usual.
+    """
 
     def __init__(
         self, command: Sequence[str], environment: Mapping[str, str], restore_signals: Callable[[], None]
     ) -> None:
-        """Start the command; `restore_signals` runs first in its process.
+        """Start the command. `restore_signals` runs in the child before exec.
 
         Raises:
-            OSError: it cannot be run.
+            OSError: the command cannot be executed.
         """
-        # Orphaned processes become children of this one, so that it can stop everything that a script started.
+        # Become a subreaper, so that even the orphaned processes of a script can be found and stopped.
         adopt_orphans()
-        self._descendants: list[Process] = []
+        self._descendants: list[ProcessId] = []
         parent = os.getpid()
 
         def prepare() -> None:
-            # This runs between fork and exec in a process with threads, so it must not take a lock.
+            # This runs between fork and exec in a multithreaded process, so it must not take any locks.
             restore_signals()
             ask_to_die_with_parent()
             if os.getppid() != parent:
                 os._exit(1)
 
-        # The command keeps the files that this process inherited, such as those of `<(...)` in a shell or of `make -j`.
-        # Files that this process opened itself are closed by the exec.
+        # Pass on inherited file descriptors, such as those from a shell's `<(...)` or from `make -j`. The ones that
+        # this process opened are close-on-exec.
         self._process = subprocess.Popen(  # noqa: S603
             list(command),
             env=dict(environment),
@@ -61,96 +64,102 @@ class Command:
         )
 
     def poll(self) -> int | None:
-        """Reap ended processes. Return the exit code of the command as a shell reports it, None while it runs."""
-        while _LINUX and (ended := _ended_child()) is not None:
-            if ended == self._process.pid:
+        """Reap exited children. Return the command's exit code as a shell would report it, or None if it is running."""
+        while _LINUX and (pid := _peek_exited_child()) is not None:
+            if pid == self._process.pid:
                 self._process.poll()
             else:
-                os.waitpid(ended, 0)
+                os.waitpid(pid, 0)
         code = self._process.poll()
         return code if code is None or code >= 0 else 128 - code
 
-    def send(self, number: int) -> bool:
-        """Send a signal to the command, without the processes that it started; return whether that was permitted."""
-        return self.poll() is not None or _send(self._process.pid, number)
+    def send(self, signum: int) -> bool:
+        """Signal the command but not its descendants. Return False if permission was denied."""
+        return self.poll() is not None or _send_signal(self._process.pid, signum)
 
     def stop(self) -> bool:
-        """Ask the command and all processes that it started to end; return whether that was permitted."""
-        # SIGCONT, because a suspended process does not react to SIGTERM.
-        permitted = [_send(pid, signal.SIGTERM) & _send(pid, signal.SIGCONT) for pid in self._all()]
+        """Send SIGTERM to the whole tree. Return False if permission was denied for any process."""
+        # A suspended process does not handle SIGTERM until it gets SIGCONT.
+        permitted = [_send_signal(pid, signal.SIGTERM) & _send_signal(pid, signal.SIGCONT) for pid in self._list_pids()]
         return all(permitted)
 
     def kill(self) -> bool:
-        """Kill the command and all processes that it started; return whether that was permitted."""
-        # Listing the processes takes time, in which the command must not work. If it died, its children would be lost.
+        """Send SIGKILL to the whole tree. Return False if permission was denied for any process."""
+        # The command must not run during the scan. Suspend it: killing it first would lose track of its children.
         self.send(signal.SIGSTOP)
-        refused = {pid for pid in self._all() if not _send(pid, signal.SIGKILL)}
+        denied = {pid for pid in self._list_pids() if not _send_signal(pid, signal.SIGKILL)}
         for _ in range(KILL_ROUNDS_MAX):
-            found = set(self._find_descendants()) - refused
-            if not found:
+            survivors = set(self._find_descendants()) - denied
+            if not survivors:
                 break
-            refused |= {pid for pid in found if not _send(pid, signal.SIGKILL)}
-        return not refused
+            denied |= {pid for pid in survivors if not _send_signal(pid, signal.SIGKILL)}
+        return not denied
 
-    def _all(self) -> list[int]:
-        """Return the command, unless it was reaped, and all processes that it started, as far as they are visible."""
+    def _list_pids(self) -> list[int]:
+        """Return the PIDs of the command, unless it has been reaped, and of all visible descendants."""
         command = [self._process.pid] if self._process.returncode is None else []
         return list(dict.fromkeys([*command, *self._find_descendants()]))
 
     def _find_descendants(self) -> list[int]:
-        """Return the living processes that this one started, directly or indirectly.
+        """Return the PIDs of this process's live descendants.
 
-        Those found before are included even if their parent has ended since: only Linux lets this process adopt them.
+        Descendants from earlier scans are included even if their parent has since exited, because only Linux lets this
+        process adopt orphans.
         """
-        parents = _parents()
+        parents = _scan_processes()
         if not parents:  # the listing failed; the next one may succeed
             return []
-        children: dict[int, list[Process]] = {}
+        children: dict[int, list[ProcessId]] = {}
         for process, parent in parents.items():
             children.setdefault(parent, []).append(process)
-        found = [*children.pop(os.getpid(), []), *[process for process in self._descendants if process in parents]]
-        for process in found:
-            found += children.pop(process.pid, [])
-        self._descendants = list(dict.fromkeys(found))
+        descendants = [
+            *children.pop(os.getpid(), []),
+            *[process for process in self._descendants if process in parents],
+        ]
+        for process in descendants:
+            descendants += children.pop(process.pid, [])
+        self._descendants = list(dict.fromkeys(descendants))
         return [process.pid for process in self._descendants]
 
 
-def why_hidden() -> str:
-    """Return why the processes cannot be listed, "" if they can."""
-    if _parents():
+def diagnose_process_listing() -> str:
+    """Return the reason that processes cannot be listed, or "" if they can."""
+    if _scan_processes():
         return ""
-    return "/proc does not show them" if _LINUX else f"{PS[0]} does not list them"
+    return "/proc does not list them" if _LINUX else f"{PS_COMMAND[0]} does not list them"
 
 
-def _parents() -> dict[Process, int]:
-    """Return the ID of the parent of every living process; nothing if the processes are not visible."""
+def _scan_processes() -> dict[ProcessId, int]:
+    """Map every live process to its parent's PID. The result is empty if processes cannot be listed."""
     rows = _read_proc() if _LINUX else _run_ps()
-    return {Process(int(pid), started): int(parent) for pid, parent, state, started in rows if state[0] not in "ZX"}
+    return {
+        ProcessId(int(pid), start_time): int(parent) for pid, parent, state, start_time in rows if state[0] not in "ZX"
+    }
 
 
 def _read_proc() -> Iterator[Sequence[str]]:
-    """Yield the ID, parent, state and start time of every process."""
+    """Yield the PID, parent PID, state and start time of every process."""
     try:
         if Path("/proc/self").readlink().name != str(os.getpid()):
-            return  # it belongs to another pid namespace
+            return  # this /proc belongs to another PID namespace
     except OSError:
         return
     for entry in Path("/proc").glob("[0-9]*/stat"):
         try:
             text = entry.read_text(encoding="utf-8", errors="replace")
         except OSError:
-            continue  # the process has ended meanwhile
-        # The name of the program is in brackets, and can itself contain brackets.
+            continue  # the process has just exited
+        # The program name is in parentheses and may itself contain parentheses.
         fields = text.rpartition(")")[2].split()
         yield entry.parent.name, fields[1], fields[0], fields[19]
 
 
 def _run_ps() -> Iterator[Sequence[str]]:
-    """Yield the same from the output of `ps`."""
+    """Yield the same fields as `_read_proc`, using `ps`."""
     try:
-        # In a session of its own, so that Ctrl-C does not end it.
+        # Use a new session so that Ctrl-C does not kill ps.
         ps = subprocess.Popen(  # noqa: S603
-            PS, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, env={"LC_ALL": "C"}, start_new_session=True
+            PS_COMMAND, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, env={"LC_ALL": "C"}, start_new_session=True
         )
     except OSError:
         return
@@ -166,7 +175,7 @@ def _run_ps() -> Iterator[Sequence[str]]:
             yield fields
 
 
-def _ended_child() -> int | None:
+def _peek_exited_child() -> int | None:
     try:
         info = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
     except ChildProcessError:
@@ -174,12 +183,12 @@ def _ended_child() -> int | None:
     return info.si_pid if info is not None else None
 
 
-def _send(pid: int, number: int) -> bool:
-    """Send a signal, and return whether that was permitted. It is not if the process runs as another user."""
+def _send_signal(pid: int, signum: int) -> bool:
+    """Send a signal. Return False if permission is denied because the process belongs to another user."""
     try:
-        os.kill(pid, number)
+        os.kill(pid, signum)
     except ProcessLookupError:
-        pass  # the process has ended
+        pass  # already exited
     except PermissionError:
         return False
     return True

@@ -1,4 +1,4 @@
-"""The signals of `lessor lock`: its main thread receives them one by one, so that they interrupt nothing."""
+"""Synchronous signal handling: the main thread dequeues signals one at a time, so they never interrupt other code."""
 
 import ctypes
 import os
@@ -11,44 +11,42 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-ENDING: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGALRM)
-"""Signals that end the wait for a lease. SIGALRM is one of them because `perl -e 'alarm 10; exec @ARGV'` and similar
-tools limit the time of a command with an alarm that goes off in this process."""
+TERMINATING: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGALRM)
+"""Signals that abort the wait for a lease. SIGALRM is included because wrappers like `perl -e 'alarm 10; exec @ARGV'`
+enforce a timeout with an alarm that fires in this process."""
 
-FORWARDED: Final = (*ENDING, signal.SIGUSR1, signal.SIGUSR2)
+FORWARDED: Final = (*TERMINATING, signal.SIGUSR1, signal.SIGUSR2)
 """Signals that are forwarded to the command."""
 
-FROM_THE_KEYBOARD: Final = (signal.SIGINT, signal.SIGQUIT)
-FROM_THE_KERNEL: Final = 0x80  # SI_KERNEL: the terminal sent the signal, to every process in the foreground
+KEYBOARD_SIGNALS: Final = (signal.SIGINT, signal.SIGQUIT)
+SI_KERNEL: Final = 0x80  # the si_code of a signal that the terminal sent to the foreground process group
 
 _libc = ctypes.CDLL(None)
 _SignalSet = ctypes.c_uint64 * 16  # sigset_t
 _SignalInfo = ctypes.c_int * 32  # siginfo_t, which begins with si_signo, si_errno and si_code
-_Timeout = ctypes.c_long * 2  # struct timespec
+_Timespec = ctypes.c_long * 2  # struct timespec
 
 
 class Received(NamedTuple):
-    """A signal that this process has received."""
-
     number: int
     from_terminal: bool
 
     @property
     def reached_command(self) -> bool:
-        """Whether the command received it, too: a terminal sends Ctrl-C to every process in the foreground."""
-        return self.from_terminal and self.number in FROM_THE_KEYBOARD
+        """Whether the command also got this signal: a terminal sends Ctrl-C to the whole foreground process group."""
+        return self.from_terminal and self.number in KEYBOARD_SIGNALS
 
 
-class Signals:
+class SignalReceiver:
     """Receives signals in the main thread."""
 
     def __init__(self, numbers: Iterable[signal.Signals]) -> None:
-        """Take over these signals, except those that are ignored: nohup ignores SIGHUP on purpose."""
-        wanted = {number for number in numbers if signal.getsignal(number) is not signal.SIG_IGN} | {signal.SIGCHLD}
-        self._source = _BlockedSignals(wanted) if hasattr(signal, "sigtimedwait") else _PipedSignals(wanted)
+        """Take over these signals, except ignored ones: nohup ignores SIGHUP on purpose."""
+        mask = {number for number in numbers if signal.getsignal(number) is not signal.SIG_IGN} | {signal.SIGCHLD}
+        self._source = _BlockedSignals(mask) if hasattr(signal, "sigtimedwait") else _PipedSignals(mask)
 
     def next(self, timeout: float) -> Received | None:
-        """Return the next signal, None after `timeout` seconds."""
+        """Return the next signal, or None after `timeout` seconds."""
         deadline = time.monotonic() + timeout
         while True:
             received = self._source.receive(max(0.0, deadline - time.monotonic()))
@@ -56,74 +54,75 @@ class Signals:
                 return received
 
     def wake(self) -> None:
-        """Make `next` return; called by other threads."""
+        """Make `next` return early. Safe to call from any thread."""
         self._source.wake()
 
     def restore(self) -> None:
-        """Give the signals back, in this process or in a child before its exec."""
+        """Restore the previous signal handling, either in this process or in a child before exec."""
         self._source.restore()
 
 
 class _BlockedSignals:
-    """Blocks the signals and fetches them with `sigtimedwait`, which also reports whether a terminal sent them."""
+    """Blocks the signals and dequeues them with `sigtimedwait`, which also reports whether a terminal sent them."""
 
     def __init__(self, numbers: set[signal.Signals]) -> None:
         self._numbers = {*numbers, signal.SIGRTMIN}
-        self._main = threading.get_ident()
-        # A late `wake`, after the signals are restored, must not end the process.
+        self._main_thread = threading.get_ident()
+        # A `wake` that arrives after `restore` must not kill the process.
         signal.signal(signal.SIGRTMIN, lambda *_: None)
-        self._before = signal.pthread_sigmask(signal.SIG_BLOCK, self._numbers)
+        self._previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, self._numbers)
 
     def receive(self, timeout: float) -> Received | None:
-        """Return None after `timeout` seconds, or if the wait was interrupted.
+        """Return the next signal, or None on timeout or if the wait was interrupted.
 
-        Python's `sigtimedwait` returns uninitialised memory as a signal if the process was stopped past the timeout.
+        This calls libc directly because Python's `sigtimedwait` returns uninitialised memory as a signal if the process
+        was suspended past the timeout.
         """
-        wanted, info = _SignalSet(), _SignalInfo()
-        for each in self._numbers:
-            _libc.sigaddset(wanted, each)
-        if _libc.sigtimedwait(wanted, info, _Timeout(*divmod(int(timeout * 10**9), 10**9))) < 0:
+        mask, info = _SignalSet(), _SignalInfo()
+        for signum in self._numbers:
+            _libc.sigaddset(mask, signum)
+        if _libc.sigtimedwait(mask, info, _Timespec(*divmod(int(timeout * 10**9), 10**9))) < 0:
             return None
         number, _, code = info[:3]
-        return Received(number, code == FROM_THE_KERNEL)
+        return Received(number, code == SI_KERNEL)
 
     def wake(self) -> None:
-        signal.pthread_kill(self._main, signal.SIGRTMIN)
+        signal.pthread_kill(self._main_thread, signal.SIGRTMIN)
 
     def restore(self) -> None:
-        signal.pthread_sigmask(signal.SIG_SETMASK, self._before)
+        signal.pthread_sigmask(signal.SIG_SETMASK, self._previous_mask)
 
 
 class _PipedSignals:
-    """For macOS, which has no `sigtimedwait`: Python's own handler writes the number of each signal to a pipe."""
+    """The fallback for macOS, which lacks `sigtimedwait`: reads signal numbers from Python's wakeup pipe."""
 
     def __init__(self, numbers: set[signal.Signals]) -> None:
-        # The pipe is never closed: a late `wake` would write to whichever file got its descriptor.
-        self._read_end, self._write_end = os.pipe()
-        os.set_blocking(self._write_end, False)
-        self._wakeup_before = signal.set_wakeup_fd(self._write_end, warn_on_full_buffer=False)
-        self._handlers_before = {number: signal.signal(number, lambda *_: None) for number in numbers}
+        # The pipe is never closed: a late `wake` could write to another file that reused the descriptor.
+        self._read_fd, self._write_fd = os.pipe()
+        os.set_blocking(self._write_fd, False)
+        self._previous_wakeup_fd = signal.set_wakeup_fd(self._write_fd, warn_on_full_buffer=False)
+        self._previous_handlers = {number: signal.signal(number, lambda *_: None) for number in numbers}
 
     def receive(self, timeout: float) -> Received | None:
         poll = select.poll()
-        poll.register(self._read_end, select.POLLIN)
+        poll.register(self._read_fd, select.POLLIN)
         if not poll.poll(timeout * 1000):
             return None
-        (number,) = os.read(self._read_end, 1)
-        # The sender is unknown. Assume the terminal whenever it could be: many programs abort on a second Ctrl-C.
-        return Received(number, number in FROM_THE_KEYBOARD and _in_foreground())
+        (number,) = os.read(self._read_fd, 1)
+        # The sender is unknown. If in doubt assume the terminal, since many programs abort on a second Ctrl-C.
+        return Received(number, number in KEYBOARD_SIGNALS and _is_foreground())
 
     def wake(self) -> None:
-        with suppress(BlockingIOError):  # a full pipe wakes the reader, too
-            os.write(self._write_end, b"\0")
+        with suppress(BlockingIOError):  # if the pipe is full, the reader wakes up anyway
+            os.write(self._write_fd, b"\0")
 
     def restore(self) -> None:
-        for number, handler in self._handlers_before.items():
+        for number, handler in self._previous_handlers.items():
             signal.signal(number, handler)
-        signal.set_wakeup_fd(self._wakeup_before)
+        signal.set_wakeup_fd(self._previous_wakeup_fd)
 
 
-def _in_foreground() -> bool:
+def _is_foreground() -> bool:
     """Return whether this process belongs to the foreground job of a terminal."""
     try:
         with Path("/dev/tty").open("rb", buffering=0) as terminal:

@@ -1,4 +1,4 @@
-"""Running the command under the lease: stops it before the lease ends, and kills it when the lease has ended."""
+"""Supervises the command: sends SIGTERM before the lease expires, and SIGKILL once it has."""
 
 import argparse
 import errno
@@ -12,16 +12,16 @@ from ... import exit_codes
 from ...output import short
 from ...process import for_environment
 from .messages import report
-from .processes import Command, why_hidden
-from .signals import FORWARDED, Signals
+from .processes import Command, diagnose_process_listing
+from .signals import FORWARDED, SignalReceiver
 
 CHECK_INTERVAL_S: Final = 0.25
-"""How often the lease is checked. A timer would not be enough: it stops while a machine sleeps, but the lease ends."""
+"""How often to check the lease. A single timer would pause while the machine is suspended, but the lease does not."""
 
-OTHER_USER: Final = "it runs as another user (write: sudo lessor lock NAME -- COMMAND)"
+OTHER_USER_HINT: Final = "it runs as another user (use: sudo lessor lock NAME -- COMMAND)"
 
 
-def run_under(lease: Lease, options: argparse.Namespace, signals: Signals) -> int:
+def run_under(lease: Lease, options: argparse.Namespace, signals: SignalReceiver) -> int:
     """Run the command under the lease. Return its exit code, or LEASE_LOST if it had to be stopped."""
     variables = {
         "LESSOR_LOCK_NAME": "\n".join(["/".join(resource.path) for resource in options.resources]),
@@ -33,60 +33,64 @@ def run_under(lease: Lease, options: argparse.Namespace, signals: Signals) -> in
         command = Command(options.command_line, environment, signals.restore)
     except OSError as error:
         no_interpreter = error.errno == errno.ENOEXEC
-        hint = "; the first line of a script must name its interpreter, such as #!/bin/sh" if no_interpreter else ""
+        hint = "; a script must start with an interpreter line, such as #!/bin/sh" if no_interpreter else ""
         report("lock", f"cannot run {options.command_line[0]}: {error.strerror}{hint}")
         return exit_codes.NOT_EXECUTABLE
     try:
         return _supervise(command, lease, options, signals)
     except BaseException:
-        command.kill()  # the command must have ended before the lease is released
+        command.kill()  # the command must be dead before the lease is released
         raise
 
 
-def _supervise(command: Command, lease: Lease, options: argparse.Namespace, signals: Signals) -> int:
-    """Wait until the command ends, and stop it when the lease ends."""
+def _supervise(command: Command, lease: Lease, options: argparse.Namespace, signals: SignalReceiver) -> int:
+    """Forward signals until the command exits, and stop it if the lease is about to end."""
     name, grace = options.command_line[0], options.grace
-    # On the clock of the lease: another clock could stop while the machine sleeps, and the command would run too long.
+    # Use the lease's own clock. Other clocks may pause during a suspend, which would let the command outlive the lease.
     deadline = _now() + lease.remaining()
     stopping = killed = False
     while (code := command.poll()) is None:
-        now, left = _now(), lease.remaining()
-        if left > 0:
-            deadline = now + left
-        if not stopping and left <= grace:
+        now, remaining = _now(), lease.remaining()
+        if remaining > 0:
+            deadline = now + remaining
+        if not stopping and remaining <= grace:
             stopping = True
-            # The service can report a loss long before the deadline. Then the command has only the grace period.
+            # The service can report a loss long before the deadline. The command still gets only the grace period.
             deadline = min(deadline, now + grace)
-            action = f"stopping {name}" if command.stop() else f"cannot stop {name}: {OTHER_USER}"
-            report("lock", f"{_why_ending(lease, left, options.max_hold)}; {action}")
-        if stopping and left <= 0 and now >= deadline:
-            ended = command.kill()
+            action = f"stopping {name}" if command.stop() else f"cannot stop {name}: {OTHER_USER_HINT}"
+            report("lock", f"{_format_stop_reason(lease, remaining, options.max_hold)}; {action}")
+        if stopping and remaining <= 0 and now >= deadline:
+            permitted = command.kill()
             if not killed:
-                what = f"killed {name}" if ended else f"{name} still runs WITHOUT the lease: {OTHER_USER}"
-                reason = why_hidden()
-                hidden = f"; processes that it started may still run: {reason}" if reason else ""
-                report("lock", f"the lease has ended; {what}{hidden}")
-            # Not at once: `ps` ends with a SIGCHLD, which wakes this loop.
+                _report_kill(name, permitted=permitted)
+            # Delay the next attempt: `ps` exits with a SIGCHLD, which would otherwise make this loop spin.
             killed, deadline = True, now + CHECK_INTERVAL_S
         wait_until = deadline if stopping else deadline - grace
         received = signals.next(min(CHECK_INTERVAL_S, max(0.01, wait_until - now)))
         if received is None or received.number not in FORWARDED or received.reached_command:
             continue
         if not command.send(received.number):
-            report("lock", f"cannot signal {name}: {OTHER_USER}; the lease is held until it ends")
+            report("lock", f"cannot signal {name}: {OTHER_USER_HINT}; holding the lease until it exits")
     if not stopping:
         return code
-    command.kill()  # processes that it started may still run
+    command.kill()  # its descendants may still be running
     return exit_codes.LEASE_LOST
+
+
+def _report_kill(name: str, *, permitted: bool) -> None:
+    result = f"killed {name}" if permitted else f"{name} is still running WITHOUT the lease: {OTHER_USER_HINT}"
+    reason = diagnose_process_listing()
+    warning = f"; its child processes may still be running: {reason}" if reason else ""
+    report("lock", f"the lease has ended; {result}{warning}")
 
 
 def _now() -> float:
     return clock.now_ms() / 1000
 
 
-def _why_ending(lease: Lease, left: float, max_hold: float | None) -> str:
-    if max_hold is not None and left > 0 and ends_by_max_hold(lease):
-        return f"the lease reaches its --max-hold of {short(max_hold)} in {short(left)}"
-    if left > 0:
-        return f"the lease could not be renewed and ends in {short(left)}"
-    return f"the lease is lost: {lease.why_lost}"
+def _format_stop_reason(lease: Lease, remaining: float, max_hold: float | None) -> str:
+    if max_hold is not None and remaining > 0 and ends_by_max_hold(lease):
+        return f"the lease reaches its --max-hold of {short(max_hold)} in {short(remaining)}"
+    if remaining > 0:
+        return f"the lease could not be renewed and expires in {short(remaining)}"
+    return f"the lease was lost: {lease.why_lost}"
