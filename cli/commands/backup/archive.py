@@ -1,7 +1,7 @@
-"""The file that `lessor backup` writes and `lessor restore` reads.
+"""The backup file format, written by `lessor backup` and read by `lessor restore`.
 
-It begins with a line that names the format and its version, and a line of JSON that says what is in the file. Then come
-the state, in the form of a snapshot, and the SHA-256 of everything before.
+A backup has four parts: a magic line with the format version, a one-line JSON header, a snapshot of the state machine,
+and a SHA-256 checksum of everything before it.
 """
 
 import hashlib
@@ -20,26 +20,25 @@ from ....core.errors import BadRequest, LessorError
 from ....core.wire.requests import BackupChunk
 from ...tempdir import temporary_directory
 
-FORMAT: Final = 1
-"""The version of the format."""
+FORMAT_VERSION: Final = 1
 
 STANDARD_STREAM: Final = "-"
-"""In place of the name of a file: stdout or stdin."""
+"""The file name that stands for stdout or stdin."""
 
-FIRST_LINE: Final = re.compile(rb"lessor backup (\d{1,9})\n")
+MAGIC_LINE: Final = re.compile(rb"lessor backup (\d{1,9})\n")
 LINE_BYTES_MAX: Final = 4096
-SUM_BYTES: Final = 32
+CHECKSUM_BYTES: Final = 32
 
 
 class BadBackup(LessorError):
-    """A file is no backup, or not a whole one."""
+    """The file is not a backup, or is truncated, corrupt or in an unsupported format."""
 
 
 @dataclass(frozen=True, slots=True)
 class Contents:
-    """What a backup contains.
+    """The JSON header of a backup.
 
-    `slot` is the last log entry in it, `bytes` the size of the state, and `made_at` the time in seconds since 1970.
+    `slot` is the last log entry included, `bytes` is the size of the snapshot, and `made_at` is a Unix timestamp.
     """
 
     cluster: str
@@ -50,108 +49,110 @@ class Contents:
     release: str
 
 
-def write_backup(path: Path, described: Contents, chunks: Iterable[BackupChunk], *, overwrite: bool) -> Contents:
-    """Write the state into a new file, and return what it contains. The file appears only when it is complete.
+def write_backup(path: Path, header: Contents, chunks: Iterable[BackupChunk], *, overwrite: bool) -> Contents:
+    """Write a backup file atomically and return its final header.
 
-    If `path` is a link, it stays one, and the file behind it is written.
+    If `path` is a symlink, write to its target and leave the link in place.
 
     Raises:
-        BadRequest: the file exists, and `overwrite` is False.
-        OSError: it cannot be written.
+        BadRequest: the file exists and `overwrite` is False.
+        OSError: the file cannot be written.
     """
     from ....storage.fsync import sync_directory, sync_file
 
     if not overwrite:
-        refuse_existing(path)
+        require_absent(path)
     target = Path(os.path.realpath(path))
-    with temporary_directory(".lessor-backup-", target.parent) as made:
-        part = made.path / target.name
-        with os.fdopen(os.open(part, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600), "w+b") as file:
-            described = _assemble(file, described, chunks)
+    with temporary_directory(".lessor-backup-", target.parent) as staging:
+        temp_path = staging.path / target.name
+        with os.fdopen(os.open(temp_path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600), "w+b") as file:
+            header = _assemble(file, header, chunks)
             file.flush()
             sync_file(file.fileno())
         if not overwrite:
-            refuse_existing(path)
-        part.replace(target)
-    with suppress(OSError):  # not every file system can sync a directory
+            require_absent(path)
+        temp_path.replace(target)
+    with suppress(OSError):  # some file systems cannot sync a directory
         sync_directory(target.parent)
-    return described
+    return header
 
 
-def stream_backup(descriptor: int, described: Contents, chunks: Iterable[BackupChunk]) -> Contents:
-    """Write the state to a pipe or device, and return what it contains.
+def stream_backup(fd: int, header: Contents, chunks: Iterable[BackupChunk]) -> Contents:
+    """Write a backup to a pipe or device and return its final header.
 
-    Nothing is written until all of it is here: the pieces may begin again, and a stream cannot take anything back.
+    The backup is buffered in memory first, because the transfer may restart and a stream cannot be rewound.
 
     Raises:
-        OSError: it cannot be written.
+        OSError: the stream cannot be written.
     """
-    whole = io.BytesIO()
-    described = _assemble(whole, described, chunks)
-    with open(descriptor, "wb", closefd=False) as stream:
-        stream.write(whole.getbuffer())
-    mode = os.fstat(descriptor).st_mode
+    buffer = io.BytesIO()
+    header = _assemble(buffer, header, chunks)
+    with open(fd, "wb", closefd=False) as stream:
+        stream.write(buffer.getbuffer())
+    mode = os.fstat(fd).st_mode
     if stat.S_ISREG(mode) or stat.S_ISBLK(mode):
         from ....storage.fsync import sync_file
 
-        sync_file(descriptor)
-    return described
+        sync_file(fd)
+    return header
 
 
-def _assemble(file: io.BufferedRandom | io.BytesIO, described: Contents, chunks: Iterable[BackupChunk]) -> Contents:
+def _assemble(file: io.BufferedRandom | io.BytesIO, header: Contents, chunks: Iterable[BackupChunk]) -> Contents:
     for chunk in chunks:
-        if not chunk.offset:
-            described = replace(described, slot=chunk.slot, bytes=chunk.total)
+        if not chunk.offset:  # the transfer starts, or restarts
+            header = replace(header, slot=chunk.slot, bytes=chunk.total)
             file.seek(0)
             file.truncate()
-            file.write(f"lessor backup {FORMAT}\n{json.dumps(asdict(described))}\n".encode())
+            file.write(f"lessor backup {FORMAT_VERSION}\n{json.dumps(asdict(header))}\n".encode())
         file.write(chunk.data)
     file.seek(0)
     digest = hashlib.file_digest(file, "sha256").digest()
     file.seek(0, os.SEEK_END)
     file.write(digest)
-    return described
+    return header
 
 
 def read_backup(path: Path) -> tuple[Contents, bytes]:
-    """Return what a backup contains, and the state in it, after checking that the file is whole.
+    """Read and verify a backup file. Return its header and snapshot.
 
     Raises:
-        BadBackup: it is no backup, damaged, cut off, or has a format of a later release.
-        OSError: it cannot be read.
+        BadBackup: the file fails verification.
+        OSError: the file cannot be read.
     """
     with path.open("rb") as file:
         return read_stream(file, str(path))
 
 
 def read_stream(file: BinaryIO, name: str) -> tuple[Contents, bytes]:
-    """Read a backup as `read_backup` does, from an open file or pipe. Errors call it `name`."""
-    first = file.readline(LINE_BYTES_MAX)
-    found = FIRST_LINE.fullmatch(first)
-    if found is None:
-        raise BadBackup(f"{name} is not a backup of lessor: {'its first line is wrong' if first else 'it is empty'}")
-    if int(found[1]) != FORMAT:
+    """Like `read_backup`, but read from an open file or pipe. `name` identifies it in error messages."""
+    magic_line = file.readline(LINE_BYTES_MAX)
+    match = MAGIC_LINE.fullmatch(magic_line)
+    if match is None:
+        raise BadBackup(f"{name} is not a lessor backup: {'unrecognized first line' if magic_line else 'it is empty'}")
+    if (version := int(match[1])) != FORMAT_VERSION:
         raise BadBackup(
-            f"{name} has format {int(found[1])}, this release reads format {FORMAT}: use the release that wrote it"
+            f"{name} has format {version}, but this release reads format {FORMAT_VERSION}; "
+            "use the release that wrote it"
         )
-    second = file.readline(LINE_BYTES_MAX)
-    rest = file.read()
+    header_line = file.readline(LINE_BYTES_MAX)
+    body = file.read()
     try:
-        described = Contents(**json.loads(second))
-        wanted = described.bytes + SUM_BYTES
+        header = Contents(**json.loads(header_line))
+        expected_size = header.bytes + CHECKSUM_BYTES
     except (ValueError, TypeError):
-        raise BadBackup(f"{name} is damaged: its second line is wrong; use another backup") from None
-    if len(rest) < wanted:
-        missing = wanted - len(rest)
+        raise BadBackup(f"{name} is corrupt: invalid header; use another backup") from None
+    if len(body) < expected_size:
+        missing = expected_size - len(body)
         raise BadBackup(
-            f"{name} is cut off: the last {missing} bytes are missing; copy it again, or use another backup"
+            f"{name} is truncated: the last {missing} bytes are missing; copy it again or use another backup"
         )
-    if hashlib.sha256(first + second + rest[:-SUM_BYTES]).digest() != rest[-SUM_BYTES:] or len(rest) > wanted:
-        raise BadBackup(f"{name} is damaged: its checksum is wrong; copy it again, or use another backup")
-    return described, rest[:-SUM_BYTES]
+    snapshot, checksum = body[:-CHECKSUM_BYTES], body[-CHECKSUM_BYTES:]
+    if hashlib.sha256(magic_line + header_line + snapshot).digest() != checksum or len(body) > expected_size:
+        raise BadBackup(f"{name} is corrupt: checksum mismatch; copy it again or use another backup")
+    return header, snapshot
 
 
-def refuse_existing(path: Path) -> None:
-    """Raise BadRequest if something has this name."""
+def require_absent(path: Path) -> None:
+    """Raise BadRequest if `path` exists, even as a dangling symlink."""
     if path.exists() or path.is_symlink():
-        raise BadRequest(f"{path} exists; choose another name, or add --overwrite")
+        raise BadRequest(f"{path} already exists; choose another name or pass --overwrite")

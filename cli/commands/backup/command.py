@@ -1,4 +1,4 @@
-"""`lessor backup`: saves the state of a running cluster, or of one stopped node."""
+"""`lessor backup`: save the state of a running cluster or a stopped node."""
 
 import argparse
 import os
@@ -22,22 +22,23 @@ from ...options import add_endpoints, add_json, add_request_timeout, client, wor
 from ...output import complain, print_json
 from ...parser import Commands, Parser
 from ...tempdir import temporary_directory
-from ..serve import store_url
+from ..serve import parse_store_url
 from .archive import Contents
-from .destination import Output, open_output
+from .destination import Destination, open_destination
 
-SUMMARY: Final = "Save the state of a running cluster, or of one stopped node, in a file."
+SUMMARY: Final = "Save the state of a running cluster, or of a stopped node, to a file."
 NOTES: Final = """
-The file contains everything that was confirmed before the command began, as it was at one moment. Nobody has to wait
-meanwhile. `lessor restore` makes a new cluster from it.
+The backup is a point-in-time snapshot that includes every write acknowledged before the command started. Clients are
+not blocked while it runs. Use `lessor restore` to create a new cluster from it.
 
---from-data is the way out if a majority of the nodes is lost for good. It reads the data directory of a stopped node,
-and changes nothing there. The last writes of the cluster may be missing. If several nodes are left, save each, and
-restore the backup with the highest slot. It needs room for a copy of the data beside FILE, or in TMPDIR for a stream.
+Use --from-data to recover from the permanent loss of a majority of the nodes. It reads the data directory of a stopped
+node without modifying it. The cluster's most recent writes may be missing, so if several nodes survive, back up each
+one and restore the backup with the highest slot. It needs space for a copy of the data next to FILE, or in TMPDIR when
+writing to a stream.
 
-FILE can be - for stdout, a named pipe or a device. With stdout, the report goes to stderr. A link is followed.
+FILE can be a named pipe, a device, or - for stdout, in which case the summary goes to stderr. Symlinks are followed.
 
-Keep the file as secret as a data directory: it contains the keys of sessions.
+A backup contains session keys. Protect it as you would a data directory.
 """
 EXAMPLES: Final = """
 lessor backup /backups/monday.lessor --endpoints tcp://h1:7411,tcp://h2:7411,tcp://h3:7411
@@ -48,15 +49,14 @@ lessor backup last.lessor --from-data /var/lib/lessor
 
 
 def register(commands: "Commands[Parser]") -> None:
-    """Add the command to the command line."""
     parser = commands.add_parser(
         "backup",
-        help="save the state of a cluster in a file",
+        help="save the state of a cluster to a file",
         summary=SUMMARY,
         notes=NOTES,
         examples=EXAMPLES,
         codes="0 1 2 74 121 128+N",
-        failure="the cluster cannot make backups; or the node of --from-data runs, has no state, or is damaged",
+        failure="the cluster does not support backups, or the --from-data node is running, empty or corrupt",
     )
     parser.name("the file to write, or - for stdout", metavar="FILE")
     parser.switch("--overwrite", help="replace the file if it exists")
@@ -64,16 +64,16 @@ def register(commands: "Commands[Parser]") -> None:
         "--from-data",
         metavar="DIR",
         read=lambda text: Path(word(text)),
-        shown="ask the running cluster",
+        shown="back up the running cluster",
         help="read the data directory of a stopped node",
     )
     parser.option(
         "--store",
         metavar="URL",
-        read=store_url,
+        read=parse_store_url,
         shown="none",
-        masked=lambda text: str(store_url(text)),
-        help="with --from-data: the PostgreSQL database of that node, if it has one",
+        masked=lambda text: str(parse_store_url(text)),
+        help="with --from-data: the node's PostgreSQL database, if it uses one",
     )
     add_endpoints(parser)
     add_request_timeout(parser, 10.0)
@@ -82,71 +82,71 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Get the state, write it, and say what was written."""
+    back_up = _back_up_stopped_node if options.from_data else _back_up_cluster
     is_stream = False
     try:
-        with open_output(options.file, overwrite=options.overwrite) as output:
-            is_stream = output.directory is None
-            described = _from_data(options, output) if options.from_data else _from_cluster(options, output)
+        with open_destination(options.file, overwrite=options.overwrite) as destination:
+            is_stream = destination.directory is None
+            header = back_up(options, destination)
     except Unavailable as error:
-        missing = "" if isinstance(error, KeyRefused) else what_is_missing(options.endpoints)
-        if not missing:
+        reason = "" if isinstance(error, KeyRefused) else what_is_missing(options.endpoints)
+        if not reason:
             raise
-        hint = "" if WAY_OUT in missing else f". {WAY_OUT}"
-        complain("backup", f"the service is unavailable: {missing}{hint}")
+        hint = "" if WAY_OUT in reason else f". {WAY_OUT}"
+        complain("backup", f"the service is unavailable: {reason}{hint}")
         return exit_codes.UNAVAILABLE
     except OSError as error:
         if isinstance(error, LessorError):
             raise
-        outcome = "the backup is incomplete" if is_stream else "nothing was kept"
+        outcome = "the backup is incomplete" if is_stream else "no file was written"
         complain("backup", f"cannot write {options.file}: {error.strerror}; {outcome}")
         return exit_codes.NOT_WRITTEN
-    with redirect_stdout(sys.stderr if output.is_stdout else sys.stdout):
+    with redirect_stdout(sys.stderr if destination.is_stdout else sys.stdout):
         if options.json:
-            print_json({"file": str(output.path), **asdict(described)})
+            print_json({"file": str(destination.path), **asdict(header)})
         else:
-            name = "stdout" if output.is_stdout else output.path
-            print(f"{name}: cluster {described.cluster!r} after slot {described.slot}, {described.bytes:,} bytes")
+            name = "stdout" if destination.is_stdout else destination.path
+            print(f"{name}: cluster {header.cluster!r} after slot {header.slot}, {header.bytes:,} bytes")
     return exit_codes.OK
 
 
-def _from_cluster(options: argparse.Namespace, output: Output) -> Contents:
-    with client(options) as connected:
-        _, status = find_source(connected, options.endpoints, options.request_timeout)
-        with closing(fetch_state(connected, options.endpoints, options.request_timeout)) as chunks:
-            return output.write(_describe(status.cluster, status.identity), chunks)
+def _back_up_cluster(options: argparse.Namespace, destination: Destination) -> Contents:
+    with client(options) as service:
+        _, status = find_source(service, options.endpoints, options.request_timeout)
+        with closing(fetch_state(service, options.endpoints, options.request_timeout)) as chunks:
+            return destination.write(_new_header(status.cluster, status.identity), chunks)
 
 
-def _from_data(options: argparse.Namespace, output: Output) -> Contents:
+def _back_up_stopped_node(options: argparse.Namespace, destination: Destination) -> Contents:
     with needs_server("lessor backup --from-data"):
         from ....storage.stopped_node import UnusableNode, read_stopped_node, require_node
     if options.store and find_spec("psycopg") is None:
         raise ServerMissing('psycopg is not installed; run: pip install "lessor[postgresql]"')
-    data = options.from_data
+    data_dir = options.from_data
     try:
-        require_node(data)
+        require_node(data_dir)
     except OSError as error:
-        raise UnusableNode(f"cannot read {data}: {error.strerror}; run this as the user of the node") from None
-    # beside the file, since /tmp is often small or read-only in a container
-    parent = output.directory or Path(os.path.realpath(tempfile.gettempdir()))
-    if parent.is_relative_to(os.path.realpath(data)):
-        which = options.file if output.directory else "TMPDIR"
-        raise BadRequest(f"{which} is inside {data}, which must stay as it is; choose another place")
+        raise UnusableNode(f"cannot read {data_dir}: {error.strerror}; run this command as the node's user") from None
+    # Prefer a scratch directory next to the file: in containers, /tmp is often small or read-only.
+    parent = destination.directory or Path(os.path.realpath(tempfile.gettempdir()))
+    if parent.is_relative_to(os.path.realpath(data_dir)):
+        location = options.file if destination.directory else "TMPDIR"
+        raise BadRequest(f"{location} is inside {data_dir}, which must not be modified; choose another location")
     with temporary_directory(".lessor-backup-", parent) as scratch:
         try:
-            node = read_stopped_node(data, scratch.path, options.store)
+            node = read_stopped_node(data_dir, scratch.path, options.store)
         except OSError as error:
-            raise UnusableNode(f"cannot copy {error.filename or data} to {parent}: {error.strerror}") from None
-    state = node.state.snapshot()
-    chunk = BackupChunk(0, node.state.applied_upto, 0, len(state), state)
-    described = output.write(_describe(node.owner.cluster, node.state.header.cluster), [chunk])
-    only_one = f"this is what node {node.owner.node} knew when it stopped: the cluster's last writes may be missing"
-    for warning in (*node.warnings, only_one):
+            raise UnusableNode(f"cannot copy {error.filename or data_dir} to {parent}: {error.strerror}") from None
+    snapshot = node.state.snapshot()
+    chunk = BackupChunk(0, node.state.applied_upto, 0, len(snapshot), snapshot)
+    header = destination.write(_new_header(node.owner.cluster, node.state.header.cluster), [chunk])
+    stale_warning = f"this is the state of node {node.owner.node} when it stopped; recent writes may be missing"
+    for warning in (*node.warnings, stale_warning):
         complain("backup", f"warning: {warning}")
-    return described
+    return header
 
 
-def _describe(cluster: str, identity: int) -> Contents:
+def _new_header(cluster: str, identity: int) -> Contents:
     from .... import __version__
 
     return Contents(cluster, identity, 0, 0, int(time.time()), __version__)

@@ -1,4 +1,4 @@
-"""Where `lessor backup` writes: a file, which appears when it is complete, or stdout, a pipe or a device."""
+"""Backup destinations: a regular file, which is written atomically, or a stream (stdout, a pipe or a device)."""
 
 import os
 import stat
@@ -10,73 +10,76 @@ from pathlib import Path
 
 from ....core.errors import BadRequest
 from ....core.wire.requests import BackupChunk
-from .archive import STANDARD_STREAM, Contents, refuse_existing, stream_backup, write_backup
+from .archive import STANDARD_STREAM, Contents, require_absent, stream_backup, write_backup
 
 
 @dataclass(frozen=True, slots=True)
-class Output:
-    """A file that is still to be made, or a stream that is open as `descriptor`."""
+class Destination:
+    """A file to be created or, if `fd` is set, an open stream."""
 
     path: Path
     overwrite: bool = False
-    descriptor: int | None = None
+    fd: int | None = None
     is_stdout: bool = False
 
     @property
     def directory(self) -> Path | None:
-        """The directory in which the file is made, None for a stream."""
-        return Path(os.path.realpath(self.path)).parent if self.descriptor is None else None
+        """The directory that will contain the file, or None for a stream."""
+        return Path(os.path.realpath(self.path)).parent if self.fd is None else None
 
-    def write(self, described: Contents, chunks: Iterable[BackupChunk]) -> Contents:
-        """Write the backup, and return what it contains."""
-        if self.descriptor is None:
-            return write_backup(self.path, described, chunks, overwrite=self.overwrite)
-        return stream_backup(self.descriptor, described, chunks)
+    def write(self, header: Contents, chunks: Iterable[BackupChunk]) -> Contents:
+        """Write the backup and return its final header."""
+        if self.fd is None:
+            return write_backup(self.path, header, chunks, overwrite=self.overwrite)
+        return stream_backup(self.fd, header, chunks)
 
 
 @contextmanager
-def open_output(name: str, *, overwrite: bool) -> Iterator[Output]:
-    """Check the destination. Open a pipe at once, so that its reader sees the end even if no backup can be made.
+def open_destination(name: str, *, overwrite: bool) -> Iterator[Destination]:
+    """Validate the destination and open it if it is a stream.
+
+    Pipes are opened up front so that the reader sees EOF even if the backup fails.
 
     Raises:
-        BadRequest: it is a directory or a terminal, its directory is missing, or it needs `overwrite`.
-        OSError: it cannot be opened.
+        BadRequest: the destination is a directory or a terminal, its parent directory is missing, or it exists and
+            `overwrite` is False.
+        OSError: the destination cannot be opened.
     """
     path = Path(name)
     try:
-        found = None if name == STANDARD_STREAM else path.stat()
+        file_stat = None if name == STANDARD_STREAM else path.stat()
     except (FileNotFoundError, NotADirectoryError):
-        found = None
-    if name == STANDARD_STREAM or (found is not None and _is_stdout(path, found)):
-        yield Output(path, descriptor=_not_a_terminal(sys.stdout.fileno(), "stdout"), is_stdout=True)
+        file_stat = None
+    if name == STANDARD_STREAM or (file_stat is not None and _is_stdout(path, file_stat)):
+        yield Destination(path, fd=_reject_terminal(sys.stdout.fileno(), "stdout"), is_stdout=True)
         return
-    mode = stat.S_IFREG if found is None else found.st_mode
+    mode = stat.S_IFREG if file_stat is None else file_stat.st_mode
     if stat.S_ISDIR(mode):
-        raise BadRequest(f"{path} is a directory; name a file in it")
+        raise BadRequest(f"{path} is a directory; specify a file name")
     if not overwrite and (stat.S_ISREG(mode) or stat.S_ISBLK(mode)):
-        refuse_existing(path)
+        require_absent(path)
     if stat.S_ISREG(mode):
-        output = Output(path, overwrite)
-        if output.directory is not None and not output.directory.is_dir():
-            raise BadRequest(f"there is no directory {output.directory}")
-        yield output
+        destination = Destination(path, overwrite)
+        if destination.directory is not None and not destination.directory.is_dir():
+            raise BadRequest(f"no such directory: {destination.directory}")
+        yield destination
         return
-    descriptor = os.open(path, os.O_WRONLY | os.O_NOCTTY)
+    fd = os.open(path, os.O_WRONLY | os.O_NOCTTY)
     try:
-        yield Output(path, descriptor=_not_a_terminal(descriptor, name))
+        yield Destination(path, fd=_reject_terminal(fd, name))
     finally:
-        os.close(descriptor)
+        os.close(fd)
 
 
-def _is_stdout(path: Path, found: os.stat_result) -> bool:
-    """Return whether a path is a link like /dev/stdout, which leads to a regular file if stdout is redirected."""
+def _is_stdout(path: Path, file_stat: os.stat_result) -> bool:
+    """Detect symlinks such as /dev/stdout, which resolve to a regular file when stdout is redirected."""
     try:
-        return path.is_symlink() and os.path.samestat(found, os.fstat(sys.stdout.fileno()))
+        return path.is_symlink() and os.path.samestat(file_stat, os.fstat(sys.stdout.fileno()))
     except (OSError, ValueError):  # stdout is closed
         return False
 
 
-def _not_a_terminal(descriptor: int, name: str) -> int:
-    if os.isatty(descriptor):
-        raise BadRequest(f"{name} is a terminal, which would garble the backup; redirect it to a file or a pipe")
-    return descriptor
+def _reject_terminal(fd: int, name: str) -> int:
+    if os.isatty(fd):
+        raise BadRequest(f"{name} is a terminal, and a backup is binary data; redirect it to a file or a pipe")
+    return fd
