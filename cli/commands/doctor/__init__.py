@@ -1,1 +1,1 @@
-"""`lessor doctor`: looks at a cluster, and concludes what is wrong with it."""
+"""`lessor doctor`: probe a cluster and diagnose its problems."""

@@ -1,4 +1,4 @@
-"""`lessor doctor`: says what is wrong with a cluster, as seen from this machine, and how to mend it."""
+"""`lessor doctor`: diagnose a cluster from this machine and suggest fixes."""
 
 import argparse
 import sys
@@ -11,26 +11,26 @@ from ... import exit_codes
 from ...options import add_endpoints, add_json, add_request_timeout
 from ...output import colourful, counted, paint, print_json, printable
 from ...parser import Commands, Parser
-from ..status import as_json
+from ..status import node_to_json
 from .findings import findings
 from .model import GOOD, Finding
-from .probe import look
+from .probe import probe_cluster
 
-SUMMARY = "Say what is wrong with a cluster, as seen from this machine, and how to mend it."
+SUMMARY = "Diagnose a cluster from this machine and suggest fixes."
 NOTES = """
-It shows the conditions that the nodes report (docs/conditions.md), and checks whether the endpoints resolve and answer,
-belong to one cluster, and know one leader; whether the nodes reach each other at all their ports; and releases, clocks,
-disks and file descriptors. Members that --endpoints does not name are asked at their addresses in --cluster.
+Shows the conditions that the nodes report (docs/conditions.md), and checks that the endpoints resolve, respond, belong
+to the same cluster and agree on a leader, and that the nodes can reach each other on all ports. Also checks releases,
+clocks, disks and file descriptors. Members missing from --endpoints are contacted at their --cluster addresses.
 
-Each line is a finding, its cause, and what to do:
+Each line gives a finding, its cause and the fix:
 
   fault     something is broken
-  warning   everything works, but something may fail later, or could not be checked
-  good      nothing is wrong with this
+  warning   everything works, but something may fail later or could not be checked
+  good      the check passed
 
-"all is well" means that the cluster can grant, and can lose as many nodes as its size allows.
+"all is well" means that the cluster can grant leases and tolerate as many node failures as its size allows.
 
-It changes nothing. Even if no node answers it takes at most three times --request-timeout and some seconds.
+The command is read-only. Even if no node responds, it finishes within three times --request-timeout plus a few seconds.
 """
 EXAMPLES = """
 lessor doctor --endpoints tcp://h1:7411,tcp://h2:7411,tcp://h3:7411
@@ -42,61 +42,58 @@ COLOURS: Final = {FAULT: "red", WARNING: "yellow", GOOD: "green"}
 
 
 def register(commands: "Commands[Parser]") -> None:
-    """Add the command to the command line."""
     parser = commands.add_parser(
         "doctor",
-        help="say what is wrong with a cluster, and how to mend it",
+        help="diagnose a cluster and suggest fixes",
         summary=SUMMARY,
         notes=NOTES,
         examples=EXAMPLES,
         codes="0 1 2 74 128+N",
-        failure="there is a fault; with --strict, or a warning",
+        failure="a fault was found, or a warning with --strict",
     )
     add_endpoints(parser)
     add_request_timeout(parser, 2.0)
-    parser.switch("--strict", help="also exit with 1 if there are only warnings")
+    parser.switch("--strict", help="exit with 1 on warnings too")
     add_json(parser)
     parser.set_defaults(run=run, parser=parser)
 
 
 def run(options: argparse.Namespace) -> int:
-    """Look, and print the findings."""
-    seen = look(options.endpoints, options.request_timeout)
-    found = findings(seen)
-    faults, warnings = [sum(each.level == level for each in found) for level in (FAULT, WARNING)]
+    probe = probe_cluster(options.endpoints, options.request_timeout)
+    results = findings(probe)
+    faults, warnings = [sum(finding.level == level for finding in results) for level in (FAULT, WARNING)]
     if options.json:
-        nodes = [as_json(node) for node in seen.nodes]
         print_json(
             {
                 "healthy": not faults,
                 "faults": faults,
                 "warnings": warnings,
-                "findings": [_as_json(finding) for finding in found],
-                "nodes": nodes,
+                "findings": [_finding_to_json(finding) for finding in results],
+                "nodes": [node_to_json(node) for node in probe.nodes],
             }
         )
     else:
-        for finding in found:
-            print(_line(finding))
-        print(_summary(found, faults, warnings))
+        for finding in results:
+            print(_format_finding(finding))
+        print(_format_summary(results, faults, warnings))
     return exit_codes.FAILED if faults or (warnings and options.strict) else exit_codes.OK
 
 
-def _as_json(finding: Finding) -> dict[str, Any]:
+def _finding_to_json(finding: Finding) -> dict[str, Any]:
     return {name: value or None for name, value in asdict(finding).items()}
 
 
-def _line(finding: Finding) -> str:
+def _format_finding(finding: Finding) -> str:
     level = f"{finding.level:8}"
     if colourful(sys.stdout):
         level = paint(level, COLOURS[finding.level])
-    # a node chooses its own name, release and role
+    # Escape control characters: the cluster name, release and role come from the node and cannot be trusted.
     return f"{level} {printable('; '.join(part for part in (finding.text, finding.remedy) if part))}"
 
 
-def _summary(found: Sequence[Finding], faults: int, warnings: int) -> str:
+def _format_summary(results: Sequence[Finding], faults: int, warnings: int) -> str:
     if not faults and not warnings:
-        return f"all is well: {counted(len(found), 'check')} found nothing wrong"
-    works = next((each.text for each in found if each.check == "leader" and each.level == GOOD), "")
+        return f"all is well: {counted(len(results), 'check')} passed"
+    leader = next((finding.text for finding in results if finding.check == "leader" and finding.level == GOOD), "")
     summary = f"{counted(faults, 'fault')}, {counted(warnings, 'warning')}"
-    return f"{summary}; {works}" if works else summary
+    return f"{summary}; {leader}" if leader else summary

@@ -1,4 +1,4 @@
-"""Concludes whether the nodes work together."""
+"""Checks on leadership, peer connections, releases and replication lag."""
 
 from typing import Final
 
@@ -7,92 +7,85 @@ from ....core.diagnostics.conditions import FAULT, WARNING, Kind, first_of
 from ....core.endpoints import parse
 from ....core.wire.requests import Member
 from ...output import short
-from .model import GOOD, Cluster, Finding, names
+from .model import GOOD, Finding, ProbedCluster, format_nodes
 
 SETTLED_US: Final = 10_000_000
-"""A node that runs for less than this may not have met its peers yet: it looks for them every five seconds."""
+"""A node with less uptime than this may not be connected to its peers yet, since it retries every five seconds."""
 
 
-def leader(cluster: Cluster) -> list[Finding]:
-    """Say who leads if all members agree. Otherwise a condition says why they do not."""
-    answers = cluster.answers
-    leaders = {answer.leader for answer in answers.values()}
+def check_leader(cluster: ProbedCluster) -> list[Finding]:
+    """Report the leader if all members agree on one. Disagreement is already reported as a condition."""
+    statuses = cluster.statuses
+    leaders = {status.leader for status in statuses.values()}
     if len(leaders) != 1 or 0 in leaders:
         return []
-    agree = "" if len(answers) == 1 else f", and {names(answers)} agree"
-    return [Finding(GOOD, "leader", f"node {leaders.pop()} leads{agree}")]
+    agreement = "" if len(statuses) == 1 else f", and {format_nodes(statuses)} agree"
+    return [Finding(GOOD, "leader", f"node {leaders.pop()} is the leader{agreement}")]
 
 
-def peers(cluster: Cluster) -> list[Finding]:
-    settled = {number for number, answer in cluster.answers.items() if answer.counter("uptime_us") >= SETTLED_US}
-    found = []
-    for number, answer in cluster.answers.items():
-        if answer.members and number not in settled:
-            ran = short(answer.counter("uptime_us") / 1e6)
-            remedy = "run this again in ten seconds; if it restarts again and again, its log says why"
-            found.append(Finding(WARNING, "peers", f"node {number} started {ran} ago", remedy, number))
+def check_peers(cluster: ProbedCluster) -> list[Finding]:
+    settled = {node_id for node_id, status in cluster.statuses.items() if status.counter("uptime_us") >= SETTLED_US}
+    findings = []
+    for node_id, status in cluster.statuses.items():
+        if status.members and node_id not in settled:
+            uptime = short(status.counter("uptime_us") / 1e6)
+            remedy = "check again in ten seconds; if it keeps restarting, see its log"
+            findings.append(Finding(WARNING, "peers", f"node {node_id} started {uptime} ago", remedy, node_id))
             continue
-        for member in answer.members:
-            if member.node in settled and member.node != number:
-                found += _between(cluster, number, member)
-    seen = [number for number, answer in cluster.answers.items() if answer.members]
-    if len(seen) > 1 and not found:
-        return [Finding(GOOD, "peers", f"{names(seen)} reach each other at all ports")]
-    return found
+        for peer in status.members:
+            if peer.node in settled and peer.node != node_id:
+                findings += _check_link(cluster, node_id, peer)
+    reporting = [node_id for node_id, status in cluster.statuses.items() if status.members]
+    if len(reporting) > 1 and not findings:
+        return [Finding(GOOD, "peers", f"{format_nodes(reporting)} can reach each other on all ports")]
+    return findings
 
 
-def _between(cluster: Cluster, number: int, member: Member) -> list[Finding]:
-    """Say what is wrong with the way from one node to another, if anything is."""
-    if member.unreached:
-        ports = ", ".join(str(parse(member.endpoint)[1] + role) for role in member.unreached)
-        text = f"node {number} cannot connect to node {member.node} at {member.endpoint}, port {ports}"
-        remedy = f"open these ports between them, or correct the address in --cluster of node {number}"
-        if cluster.answers[number].epoch:  # the log has the addresses now
-            remedy = (
-                f"open these ports between them, or run `lessor member update {member.node} ENDPOINT` if it has moved"
-            )
-        return [Finding(FAULT, "peers", text, remedy, number)]
-    back = [each for each in cluster.answers[member.node].members if each.node == number]
-    if member.heard or (back and back[0].unreached):
+def _check_link(cluster: ProbedCluster, node_id: int, peer: Member) -> list[Finding]:
+    """Check the connection from a node to one of its peers."""
+    if peer.unreached:
+        ports = ", ".join(str(parse(peer.endpoint)[1] + role) for role in peer.unreached)
+        text = f"node {node_id} cannot connect to node {peer.node} at {peer.endpoint}, port {ports}"
+        if cluster.statuses[node_id].epoch:  # after a membership change, addresses come from the log
+            alternative = f"run `lessor member update {peer.node} ENDPOINT` if it has moved"
+        else:
+            alternative = f"correct the address in --cluster on node {node_id}"
+        return [Finding(FAULT, "peers", text, f"open these ports between them, or {alternative}", node_id)]
+    reverse_link = next((member for member in cluster.statuses[peer.node].members if member.node == node_id), None)
+    if peer.heard or (reverse_link is not None and reverse_link.unreached):  # the latter is reported for the peer
         return []
-    text = f"node {number} does not hear node {member.node}, though it can connect to it"
-    remedy = f"give both the same --cluster and --cluster-name; the log of node {number} says what is wrong"
-    return [Finding(FAULT, "peers", text, remedy, number)]
+    text = f"node {node_id} receives nothing from node {peer.node}, although it can connect to it"
+    remedy = f"start both with the same --cluster and --cluster-name; see the log of node {node_id} for details"
+    return [Finding(FAULT, "peers", text, remedy, node_id)]
 
 
-def releases(cluster: Cluster) -> list[Finding]:
-    answers = cluster.answers
-    found = [
-        Finding(
-            WARNING,
-            "releases",
-            f"node {number} runs release {answer.version}, which does not report its peers, disk and clocks",
-            "upgrade it",
-            number,
-        )
-        for number, answer in answers.items()
-        if not answer.members
-    ]
-    releases: dict[str, list[int]] = {}
-    for number, answer in answers.items():
-        releases.setdefault(answer.version, []).append(number)
-    if len(releases) > 1:
-        runs = "; ".join(f"{names(nodes)}: {release}" for release, nodes in releases.items())
-        found.append(Finding(WARNING, "releases", f"the nodes run different releases ({runs})", "finish the upgrade"))
-    if found or not answers:
-        return found
-    (release,) = releases
-    versions = " and ".join(map(str, sorted({answer.state_version for answer in answers.values()})))
-    return [Finding(GOOD, "releases", f"all run release {release}, with version {versions} of the state")]
+def check_releases(cluster: ProbedCluster) -> list[Finding]:
+    statuses = cluster.statuses
+    findings = []
+    nodes_by_release: dict[str, list[int]] = {}
+    for node_id, status in statuses.items():
+        nodes_by_release.setdefault(status.version, []).append(node_id)
+        if not status.members:
+            text = f"node {node_id} runs release {status.version}, which does not report its peers, disk or clocks"
+            findings.append(Finding(WARNING, "releases", text, "upgrade it", node_id))
+    if len(nodes_by_release) > 1:
+        details = "; ".join(f"{format_nodes(nodes)}: {release}" for release, nodes in nodes_by_release.items())
+        text = f"the nodes run different releases ({details})"
+        findings.append(Finding(WARNING, "releases", text, "finish the upgrade"))
+    if findings or not statuses:
+        return findings
+    (release,) = nodes_by_release
+    versions = " and ".join(map(str, sorted({status.state_version for status in statuses.values()})))
+    return [Finding(GOOD, "releases", f"all nodes run release {release} with state version {versions}")]
 
 
-def progress(cluster: Cluster) -> list[Finding]:
-    newest = max((answer.chosen_upto for answer in cluster.answers.values()), default=0)
-    found = []
-    for number, answer in cluster.answers.items():
-        behind = newest - answer.applied_upto
-        if behind > limits.JOURNAL_RETAIN_SLOTS and not first_of(answer.conditions, Kind.CATCHING_UP):
-            text = f"node {number} is {behind} log entries behind: it catches up by a snapshot"
-            remedy = "wait, and run this again; if it falls further behind, its disk or network is too slow"
-            found.append(Finding(WARNING, "progress", text, remedy, number))
-    return found
+def check_progress(cluster: ProbedCluster) -> list[Finding]:
+    last_chosen = max((status.chosen_upto for status in cluster.statuses.values()), default=0)
+    findings = []
+    for node_id, status in cluster.statuses.items():
+        lag = last_chosen - status.applied_upto
+        if lag > limits.JOURNAL_RETAIN_SLOTS and not first_of(status.conditions, Kind.CATCHING_UP):
+            text = f"node {node_id} is {lag} log entries behind and will catch up from a snapshot"
+            remedy = "check again later; if it falls further behind, its disk or network is too slow"
+            findings.append(Finding(WARNING, "progress", text, remedy, node_id))
+    return findings

@@ -1,13 +1,13 @@
-"""What `lessor doctor` concludes from what it saw: pure functions."""
+"""Turns a probe result into findings. All checks are pure functions."""
 
 from collections.abc import Callable
 from typing import Final
 
 from ....core.diagnostics.conditions import FAULT, WARNING, Kind
 from . import connectivity, consensus, hosts
-from .model import LEVELS, Cluster, Finding, Seen
+from .model import LEVELS, Finding, ProbedCluster, Seen
 
-_KINDS: Final = {
+_KINDS_BY_CHECK: Final = {
     "members": (Kind.WAITING_FOR_INIT, Kind.WAITING_FOR_ADMISSION, Kind.REMOVED, Kind.MEMBER_DOWN),
     "identity": (Kind.DISOWNED,),
     "leader": (Kind.NO_MAJORITY, Kind.NO_LEADER, Kind.NO_SPARE, Kind.LEADER_DIFFERS, Kind.NEW_LEADER),
@@ -16,44 +16,44 @@ _KINDS: Final = {
     "disks": (Kind.DISK_FULL, Kind.DISK_LOW, Kind.DISK_TOO_SLOW, Kind.DISK_SLOW, Kind.WAL_GROWING),
     "descriptors": (Kind.NO_DESCRIPTORS, Kind.FEW_DESCRIPTORS),
 }
-_CHECKS: Final[dict[str, str]] = {kind: check for check, kinds in _KINDS.items() for kind in kinds}
-"""The check that each condition belongs to. All others, also those of a later release, belong to "nodes"."""
+_CHECK_BY_KIND: Final[dict[str, str]] = {kind: check for check, kinds in _KINDS_BY_CHECK.items() for kind in kinds}
+"""Conditions that are not listed, including those from newer releases, are reported under "nodes"."""
 
 
-def conditions(cluster: Cluster) -> list[Finding]:
-    """Return a finding for each condition, except for a member whose address the check of the endpoints explains."""
-    explained = {cluster.number_at(node.endpoint) for node in cluster.seen.nodes if node not in cluster.answered}
+def check_conditions(cluster: ProbedCluster) -> list[Finding]:
+    """Report each condition, except MEMBER_DOWN for members that the endpoint check already covers."""
+    covered = {cluster.node_id_at(node.endpoint) for node in cluster.probe.nodes if node not in cluster.nodes}
     return [
         Finding(
-            FAULT if each.level == FAULT else WARNING,
-            _CHECKS.get(each.name, "nodes"),
-            each.cause,
-            each.remedy,
-            each.node,
-            condition=each.name,
+            FAULT if condition.level == FAULT else WARNING,
+            _CHECK_BY_KIND.get(condition.name, "nodes"),
+            condition.cause,
+            condition.remedy,
+            condition.node,
+            condition=condition.name,
         )
-        for each in cluster.conditions
-        if not (each.name == Kind.MEMBER_DOWN and each.node in explained)
+        for condition in cluster.conditions
+        if not (condition.name == Kind.MEMBER_DOWN and condition.node in covered)
     ]
 
 
-CHECKS: Final[tuple[Callable[[Cluster], list[Finding]], ...]] = (
-    connectivity.endpoints,
-    connectivity.identity,
-    conditions,
-    consensus.leader,
-    consensus.peers,
-    connectivity.feed,
-    consensus.releases,
-    consensus.progress,
-    hosts.clocks,
-    hosts.disks,
-    hosts.descriptors,
+CHECKS: Final[tuple[Callable[[ProbedCluster], list[Finding]], ...]] = (
+    connectivity.check_endpoints,
+    connectivity.check_identity,
+    check_conditions,
+    consensus.check_leader,
+    consensus.check_peers,
+    connectivity.check_feeds,
+    consensus.check_releases,
+    consensus.check_progress,
+    hosts.check_clocks,
+    hosts.check_disks,
+    hosts.check_descriptors,
 )
 
 
-def findings(seen: Seen) -> list[Finding]:
-    """Return everything that is worth a line, the worst first."""
-    cluster = Cluster(seen)
-    found = [finding for check in CHECKS for finding in check(cluster)]
-    return sorted(found, key=lambda finding: LEVELS.index(finding.level))
+def findings(probe: Seen) -> list[Finding]:
+    """Run every check and return the findings, most severe first."""
+    cluster = ProbedCluster(probe)
+    results = [finding for check in CHECKS for finding in check(cluster)]
+    return sorted(results, key=lambda finding: LEVELS.index(finding.level))

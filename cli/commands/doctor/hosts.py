@@ -1,4 +1,4 @@
-"""The clocks, disks and file descriptors of the nodes."""
+"""Checks on the nodes' clocks, disks and file descriptors."""
 
 from typing import Final
 
@@ -7,97 +7,98 @@ from ....core import limits
 from ....core.diagnostics.capacity import format_size
 from ....core.diagnostics.conditions import FAULT, WARNING, Kind, first_of
 from ...output import short
-from .model import GOOD, Cluster, Finding
+from .model import GOOD, Finding, ProbedCluster
 
-CLOCK_RATE_PPM: Final = 2 * limits.CLOCK_RATE_DRIFT_PPM
-"""Two clocks may differ by twice what each may be off. Beyond that a lease can end early, or be granted too soon."""
+DRIFT_PPM_MAX: Final = 2 * limits.CLOCK_RATE_DRIFT_PPM
+"""Two clocks can drift in opposite directions. Beyond this bound, a lease can expire early or be granted too soon."""
 
-WALL_CLOCK_MS: Final = 1_000
-"""Events and logs show wall clocks. With a larger difference their order misleads. Leases do not depend on it."""
+SKEW_MS_MAX: Final = 1_000
+"""More wall clock skew than this makes the order of events and log lines misleading. Leases are not affected."""
 
 
-def clocks(cluster: Cluster) -> list[Finding]:
-    """Compare the clocks of the nodes with those of this machine, as exactly as the way there and back allows."""
-    earlier = {node.endpoint: node for node in cluster.seen.earlier if node.answer is not None}
-    rates, walls = {}, {}
-    for node in cluster.answered:
+def check_clocks(cluster: ProbedCluster) -> list[Finding]:
+    """Compare each node's clocks with the local ones, as precisely as the round-trip time allows."""
+    earlier = {node.endpoint: node for node in cluster.probe.earlier if node.answer is not None}
+    drifts, skews = {}, {}
+    for node in cluster.nodes:
         assert node.answer is not None
-        wall_ms = node.answer.counter("wall_clock_ms")
-        if wall_ms:
-            ahead = [wall_ms - (at + cluster.seen.wall_ns) // 1_000_000 for at in (node.answered_ns, node.asked_ns)]
-            walls[node.answer.node] = _outside(ahead[0], ahead[1], WALL_CLOCK_MS)
+        if wall_ms := node.answer.counter("wall_clock_ms"):
+            low, high = [
+                wall_ms - (ns + cluster.probe.wall_ns) // 1_000_000 for ns in (node.answered_ns, node.asked_ns)
+            ]
+            skews[node.answer.node] = _significant_error(low, high, SKEW_MS_MAX)
         if node.endpoint in earlier:
-            rates[node.answer.node] = _rate(earlier[node.endpoint], node)
-    found = []
-    for number, ppm in _or_here(rates, 2 * CLOCK_RATE_PPM).items():
-        text = f"the clock of {_machine(number)} runs {abs(ppm) / 10_000:.2g} % too {'fast' if ppm > 0 else 'slow'}"
-        remedy = "repair its clock source; until then leases can end early, or be held by two"
-        found.append(Finding(FAULT, "clocks", text, remedy, number))
-    for number, ahead_ms in _or_here(walls, 2 * WALL_CLOCK_MS).items():
-        text = f"the wall clock of {_machine(number)} is {short(abs(ahead_ms) / 1000)} {_direction(ahead_ms)}"
-        remedy = "let NTP set it; leases do not depend on it, but the times of events and logs do"
-        found.append(Finding(WARNING, "clocks", text, remedy, number))
-    if found or not walls:
-        return found
-    return [Finding(GOOD, "clocks", "the clocks of the nodes agree with the one of this machine")]
+            drifts[node.answer.node] = _measure_drift(earlier[node.endpoint], node)
+    findings = []
+    for node_id, ppm in _find_faulty_clocks(drifts, 2 * DRIFT_PPM_MAX).items():
+        text = f"the clock of {_format_machine(node_id)} runs {abs(ppm) / 10_000:.2g} % too {_format_direction(ppm)}"
+        remedy = "fix its clock source; until then, leases can expire early or have two holders"
+        findings.append(Finding(FAULT, "clocks", text, remedy, node_id))
+    for node_id, ms in _find_faulty_clocks(skews, 2 * SKEW_MS_MAX).items():
+        text = f"the wall clock of {_format_machine(node_id)} is {short(abs(ms) / 1000)} {_format_direction(ms)}"
+        remedy = "synchronize it with NTP; leases are not affected, but event and log timestamps are"
+        findings.append(Finding(WARNING, "clocks", text, remedy, node_id))
+    if findings or not skews:
+        return findings
+    return [Finding(GOOD, "clocks", "the nodes' clocks agree with this machine's")]
 
 
-def _rate(before: NodeStatus, after: NodeStatus) -> float:
-    """Return by how many ppm a node's clock certainly runs faster than the one here; 0: it may run at the same rate."""
+def _measure_drift(before: NodeStatus, after: NodeStatus) -> float:
+    """Return a node's minimum drift from the local clock in ppm (positive if fast), or 0 if it is within tolerance."""
     assert before.answer is not None
     assert after.answer is not None
-    ran_ns = 1_000 * (after.answer.counter("uptime_us") - before.answer.counter("uptime_us"))
+    elapsed_ns = 1_000 * (after.answer.counter("uptime_us") - before.answer.counter("uptime_us"))
     longest, shortest = after.answered_ns - before.asked_ns, after.asked_ns - before.answered_ns
-    if ran_ns <= 0 or shortest <= 0:  # the node was started again, or does not report its clock
+    if elapsed_ns <= 0 or shortest <= 0:  # the node restarted, or does not report its uptime
         return 0
-    return _outside((ran_ns / longest - 1) * 1e6, (ran_ns / shortest - 1) * 1e6, CLOCK_RATE_PPM)
+    return _significant_error((elapsed_ns / longest - 1) * 1e6, (elapsed_ns / shortest - 1) * 1e6, DRIFT_PPM_MAX)
 
 
-def _outside(low: float, high: float, allowed: float) -> float:
-    """Return the value between `low` and `high` that is closest to 0, or 0 if that is allowed."""
+def _significant_error(low: float, high: float, tolerance: float) -> float:
+    """Return the value in [low, high] that is closest to 0, or 0 if that value is within `tolerance`."""
     nearest = 0 if low <= 0 <= high else min(low, high, key=abs)
-    return nearest if abs(nearest) > allowed else 0
+    return nearest if abs(nearest) > tolerance else 0
 
 
-def _or_here(off: dict[int, float], alike: float) -> dict[int, float]:
-    """Return which clocks are off. If all nodes are off alike, it is the clock of this machine: number 0."""
-    values = list(off.values())
-    if len(values) > 1 and all(values) and max(values) - min(values) <= alike:
+def _find_faulty_clocks(errors: dict[int, float], tolerance: float) -> dict[int, float]:
+    """Return the nonzero errors by node ID. If all nodes are off by the same amount, blame the local clock (ID 0)."""
+    values = list(errors.values())
+    if len(values) > 1 and all(values) and max(values) - min(values) <= tolerance:
         return {0: -values[0]}
-    return {number: value for number, value in off.items() if value}
+    return {node_id: error for node_id, error in errors.items() if error}
 
 
-def _machine(number: int) -> str:
-    return f"node {number}" if number else "this machine"
+def _format_machine(node_id: int) -> str:
+    return f"node {node_id}" if node_id else "this machine"
 
 
-def _direction(ahead_ms: float) -> str:
-    return "fast" if ahead_ms > 0 else "slow"
+def _format_direction(error: float) -> str:
+    return "fast" if error > 0 else "slow"
 
 
-def disks(cluster: Cluster) -> list[Finding]:
-    """Say how fast and how full the disks are, unless a condition is about that."""
-    found = []
-    times_us = [took_us for answer in cluster.answers.values() if (took_us := answer.counter("journal_commit_us"))]
-    if times_us and not first_of(cluster.conditions, Kind.DISK_SLOW, Kind.DISK_TOO_SLOW, Kind.ROLE_UNRESPONSIVE):
-        found.append(Finding(GOOD, "disks", f"writes to the journals take {_span(times_us)}"))
-    free = [left for answer in cluster.answers.values() if (left := answer.counter("disk_free_bytes"))]
-    if free and not first_of(cluster.conditions, Kind.DISK_LOW, Kind.DISK_FULL):
-        found.append(Finding(GOOD, "disks", f"the disks have {format_size(min(free))} or more left"))
-    return found
+def check_disks(cluster: ProbedCluster) -> list[Finding]:
+    """Report write latency and free space, unless a condition already covers them."""
+    findings = []
+    latencies_us = [us for status in cluster.statuses.values() if (us := status.counter("journal_commit_us"))]
+    if latencies_us and not first_of(cluster.conditions, Kind.DISK_SLOW, Kind.DISK_TOO_SLOW, Kind.ROLE_UNRESPONSIVE):
+        findings.append(Finding(GOOD, "disks", f"journal writes take {_format_range(latencies_us)}"))
+    free_bytes = [size for status in cluster.statuses.values() if (size := status.counter("disk_free_bytes"))]
+    if free_bytes and not first_of(cluster.conditions, Kind.DISK_LOW, Kind.DISK_FULL):
+        findings.append(Finding(GOOD, "disks", f"every disk has at least {format_size(min(free_bytes))} free"))
+    return findings
 
 
-def descriptors(cluster: Cluster) -> list[Finding]:
-    known = any(answer.counter("descriptors_max") for answer in cluster.answers.values())
-    if not known or first_of(cluster.conditions, Kind.NO_DESCRIPTORS, Kind.FEW_DESCRIPTORS):
+def check_descriptors(cluster: ProbedCluster) -> list[Finding]:
+    is_reported = any(status.counter("descriptors_max") for status in cluster.statuses.values())
+    if not is_reported or first_of(cluster.conditions, Kind.NO_DESCRIPTORS, Kind.FEW_DESCRIPTORS):
         return []
-    return [Finding(GOOD, "descriptors", "every node can take more clients")]
+    return [Finding(GOOD, "descriptors", "every node can accept more clients")]
 
 
-def _span(times_us: list[int]) -> str:
-    """Return the shortest and the longest of some times.
+def _format_range(durations_us: list[int]) -> str:
+    """Format the range from the shortest to the longest duration.
 
-    >>> _span([2_000, 9_000]), _span([2_000])
+    >>> _format_range([2_000, 9_000]), _format_range([2_000])
     ('2ms to 9ms', '2ms')
     """
-    return " to ".join(dict.fromkeys(short(each / 1e6) for each in (min(times_us), max(times_us))))
+    return " to ".join(dict.fromkeys(short(us / 1e6) for us in (min(durations_us), max(durations_us))))

@@ -1,4 +1,4 @@
-"""What `lessor doctor` saw of a cluster, and what a finding is."""
+"""The data model of `lessor doctor`: probe results, the cluster they describe, and findings."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -16,25 +16,25 @@ LEVELS: Final = (FAULT, WARNING, GOOD)
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """What was seen from this machine."""
+    """The raw observations from probing a cluster."""
 
     given: tuple[str, ...]
-    """The endpoints that the user gave."""
+    """The endpoints that the user specified."""
     nodes: tuple[NodeStatus, ...]
-    """The latest answers: of these endpoints, and of members that were only found through them."""
+    """The latest status of those endpoints and of the members discovered through them."""
     earlier: tuple[NodeStatus, ...] = ()
-    """Answers from a moment before, for the rates of the clocks."""
+    """A slightly earlier sample, used to measure clock rates."""
     unresolved: tuple[str, ...] = ()
-    """Hosts that have no address."""
+    """Host names that could not be resolved."""
     feeds: tuple[str, ...] = ()
-    """The endpoints whose feed could be reached."""
+    """The endpoints whose event feed is reachable."""
     wall_ns: int = 0
-    """How far this machine's wall clock is ahead of `awake_ns`."""
+    """The offset of the local wall clock from `awake_ns`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One line of the report: what is so and why, and how to mend it."""
+    """One line of the report: an observation, its cause and the fix."""
 
     level: str
     check: str
@@ -43,70 +43,70 @@ class Finding:
     node: int = 0
     endpoint: str = ""
     condition: str = ""
-    """Its name in docs/conditions.md, unless it can be seen only from this machine."""
+    """The name of the condition in docs/conditions.md. Empty if the finding is only observable from this machine."""
 
 
-class Cluster:
-    """The nodes that belong together, and what they say."""
+class ProbedCluster:
+    """The largest group of probed nodes that share a cluster identity. Ties go to the first group."""
 
-    def __init__(self, seen: Seen) -> None:
-        """Take the largest group that shows one identity; the first of several."""
-        self.seen = seen
-        groups: dict[str | int, list[NodeStatus]] = {}
-        answered = [(node, node.answer) for node in dict.fromkeys(seen.nodes) if node.answer is not None]
-        identity_of: dict[str, str | int] = {
-            answer.cluster: answer.identity for _, answer in answered if answer.identity
+    def __init__(self, probe: Seen) -> None:
+        self.probe = probe
+        responses = [(node, node.answer) for node in dict.fromkeys(probe.nodes) if node.answer is not None]
+        identity_by_name: dict[str, str | int] = {
+            status.cluster: status.identity for _, status in responses if status.identity
         }
-        for node, answer in answered:
-            # without an identity it is of the first release, or has not caught up yet: the cluster's name must do
-            key = answer.identity or identity_of.get(answer.cluster, answer.cluster)
+        groups: dict[str | int, list[NodeStatus]] = {}
+        for node, status in responses:
+            # A node has no identity if it runs the first release or has not caught up. Fall back to the cluster name.
+            key = status.identity or identity_by_name.get(status.cluster, status.cluster)
             groups.setdefault(key, []).append(node)
-        self.answered = max(groups.values(), key=len, default=[])
-        """The nodes of the cluster."""
-        self.strangers = [node for node, _ in answered if node not in self.answered]
-        """Nodes of other clusters."""
+        self.nodes = max(groups.values(), key=len, default=[])
+        """The nodes of this cluster that responded."""
+        self.foreign_nodes = [node for node, _ in responses if node not in self.nodes]
+        """The nodes that belong to other clusters."""
+        self._responses = [node.answer for node in self.nodes if node.answer is not None]
 
     @cached_property
-    def answers(self) -> dict[int, StatusAnswer]:
-        """The answer of each member, by its number. A node without a vote can have the same number as one."""
-        answers = [node.answer for node in self.answered if node.answer is not None]
-        return {answer.node: answer for answer in members_among(answers)}
+    def statuses(self) -> dict[int, StatusAnswer]:
+        """The status of each member by node ID. Excludes non-voting nodes, which can share a member's ID."""
+        return {status.node: status for status in members_among(self._responses)}
 
     @cached_property
     def conditions(self) -> tuple[Condition, ...]:
-        """The conditions of the cluster and its nodes; none if no node answers."""
-        responses = {node.endpoint: node.answer for node in self.seen.nodes if node not in self.strangers}
-        return diagnose_cluster(responses) if self.answered else ()
+        """The conditions of the cluster and its nodes. Empty if no node responded."""
+        responses = {node.endpoint: node.answer for node in self.probe.nodes if node not in self.foreign_nodes}
+        return diagnose_cluster(responses) if self.nodes else ()
 
     @cached_property
     def members(self) -> dict[int, str]:
-        """The address of each member; none if only nodes of the first release answer."""
-        answers = [node.answer for node in self.answered if node.answer is not None]
-        return {member.node: member.endpoint for member in newest_of(answers).members} if answers else {}
+        """The address of each member by node ID. Empty if every responding node runs the first release."""
+        if not self._responses:
+            return {}
+        return {member.node: member.endpoint for member in newest_of(self._responses).members}
 
     @cached_property
-    def silent(self) -> list[int]:
-        """The members that gave no answer."""
-        return [node for node in self.members if node not in self.answers]
+    def unresponsive(self) -> list[int]:
+        """The IDs of the members that did not respond."""
+        return [node_id for node_id in self.members if node_id not in self.statuses]
 
-    def number_at(self, endpoint: str) -> int:
-        """Return which member has this address, 0 if none."""
-        return next((node for node, place in self.members.items() if place == endpoint), 0)
+    def node_id_at(self, endpoint: str) -> int:
+        """Return the ID of the member at `endpoint`, or 0 if there is none."""
+        return next((node_id for node_id, address in self.members.items() if address == endpoint), 0)
 
-    def heard_by(self, node: int) -> list[int]:
-        """Return the other nodes that have heard this one lately."""
+    def peers_in_contact(self, node_id: int) -> list[int]:
+        """Return the IDs of the peers that have recently heard from a node."""
         return [
-            number
-            for number, answer in self.answers.items()
-            if number != node and any(member.node == node and member.heard for member in answer.members)
+            peer_id
+            for peer_id, status in self.statuses.items()
+            if peer_id != node_id and any(member.node == node_id and member.heard for member in status.members)
         ]
 
 
-def names(nodes: Iterable[int]) -> str:
-    """Return nodes as a sentence names them.
+def format_nodes(node_ids: Iterable[int]) -> str:
+    """Format node IDs for use in a sentence.
 
-    >>> names([1]), names([1, 2, 3])
+    >>> format_nodes([1]), format_nodes([1, 2, 3])
     ('node 1', 'nodes 1, 2 and 3')
     """
-    *others, last = map(str, nodes)
+    *others, last = map(str, node_ids)
     return f"nodes {', '.join(others)} and {last}" if others else f"node {last}"

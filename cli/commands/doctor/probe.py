@@ -1,4 +1,4 @@
-"""Looks at a cluster from this machine, in bounded time and without changing anything."""
+"""Probes a cluster from this machine. The probe is read-only and takes bounded time."""
 
 import time
 from collections.abc import Iterable, Sequence
@@ -14,59 +14,61 @@ from ....transport.feed import FeedSubscriber
 from ....transport.resolver import unresolved
 from .model import Seen
 
-BETWEEN_S: Final = 1.0
-"""The least time between two looks at the clocks. Within it a clock that is off by 1 % gains ten milliseconds, which is
-more than an answer takes."""
+SAMPLE_INTERVAL_S: Final = 1.0
+"""The minimum time between the two clock samples. A clock that is 1 % fast gains 10 ms, more than a round trip."""
 
-STEP_MS: Final = 20
-"""How long to wait for one feed before looking at the next one."""
+FEED_POLL_MS: Final = 20
+"""How long to wait for one feed to connect before polling the next."""
 
 
-def look(endpoints: Sequence[str], timeout_s: float) -> Seen:
-    """Ask the nodes, try their feeds, and ask again. Each step takes up to `timeout_s`, and the rest a few seconds."""
+def probe_cluster(endpoints: Sequence[str], timeout_s: float) -> Seen:
+    """Query the nodes, connect to their feeds, and query the nodes again.
+
+    Each of the three steps takes at most `timeout_s`. Everything else takes a few seconds at most.
+    """
     latest = {node.endpoint: node for node in ask_status(endpoints, timeout_s).nodes}
-    answered = [node for node in latest.values() if node.answer is not None]
+    responsive = [node for node in latest.values() if node.answer is not None]
     feeds: list[str] = []
-    if answered:
-        began = time.monotonic()
-        feeds = _reached_feeds([node.endpoint for node in answered], timeout_s)
-        time.sleep(max(0.0, began + BETWEEN_S - time.monotonic()))
-        asked = dict.fromkeys([*(node.endpoint for node in answered), *_unnamed(answered, latest)])
-        latest |= {node.endpoint: node for node in ask_status(list(asked), timeout_s).nodes}
-    silent = [endpoint for endpoint, node in latest.items() if node.answer is None]
+    if responsive:
+        start = time.monotonic()
+        feeds = _probe_feeds([node.endpoint for node in responsive], timeout_s)
+        time.sleep(max(0.0, start + SAMPLE_INTERVAL_S - time.monotonic()))
+        targets = dict.fromkeys([*(node.endpoint for node in responsive), *_discover_members(responsive, latest)])
+        latest |= {node.endpoint: node for node in ask_status(list(targets), timeout_s).nodes}
+    unresponsive = [endpoint for endpoint, node in latest.items() if node.answer is None]
     return Seen(
         given=tuple(endpoints),
         nodes=tuple(latest.values()),
-        earlier=tuple(answered),
-        unresolved=tuple(unresolved(silent)) if silent else (),
+        earlier=tuple(responsive),
+        unresolved=tuple(unresolved(unresponsive)) if unresponsive else (),
         feeds=tuple(feeds),
         wall_ns=time.time_ns() - awake_ns(),
     )
 
 
-def _unnamed(answered: Sequence[NodeStatus], asked: Iterable[str]) -> list[str]:
-    """Return the addresses in `--cluster` of the members that have not answered at the user's endpoints."""
-    answers = [node.answer for node in answered if node.answer is not None]
-    found = {answer.node for answer in answers}
-    members = [member for answer in answers for member in answer.members]
-    return [member.endpoint for member in members if member.node not in found and member.endpoint not in asked]
+def _discover_members(responsive: Sequence[NodeStatus], queried: Iterable[str]) -> list[str]:
+    """Return the `--cluster` addresses of the members that have neither responded nor been queried there."""
+    statuses = [node.answer for node in responsive if node.answer is not None]
+    node_ids = {status.node for status in statuses}
+    members = [member for status in statuses for member in status.members]
+    return [member.endpoint for member in members if member.node not in node_ids and member.endpoint not in queried]
 
 
-def _reached_feeds(endpoints: Sequence[str], timeout_s: float) -> list[str]:
-    """Return the endpoints whose event feed can be reached. This subscribes to a namespace without events."""
+def _probe_feeds(endpoints: Sequence[str], timeout_s: float) -> list[str]:
+    """Return the endpoints whose event feed is reachable. Subscribes to a namespace that has no events."""
     context = sockets.make_context(credentials_of())
-    readers: dict[str, FeedSubscriber] = {}
-    reached: list[str] = []
+    subscribers: dict[str, FeedSubscriber] = {}
+    reachable: list[str] = []
     try:
         for endpoint in endpoints:
-            readers[endpoint] = FeedSubscriber(context, of_role(endpoint, Role.FEED), namespace="lessor doctor")
+            subscribers[endpoint] = FeedSubscriber(context, of_role(endpoint, Role.FEED), namespace="lessor doctor")
         deadline = time.monotonic() + timeout_s
-        while len(reached) < len(readers) and time.monotonic() < deadline:
-            for endpoint, reader in readers.items():
-                if endpoint not in reached and reader.wait_connected(STEP_MS):
-                    reached.append(endpoint)
+        while len(reachable) < len(subscribers) and time.monotonic() < deadline:
+            for endpoint, subscriber in subscribers.items():
+                if endpoint not in reachable and subscriber.wait_connected(FEED_POLL_MS):
+                    reachable.append(endpoint)
     finally:
-        for reader in readers.values():
-            reader.close()
+        for subscriber in subscribers.values():
+            subscriber.close()
         sockets.end_context(context)
-    return reached
+    return reachable

@@ -1,1 +1,1 @@
-"""`lessor top`: looks at a cluster again and again, and shows it on a terminal."""
+"""`lessor top`: a live terminal view of a cluster."""

@@ -1,4 +1,4 @@
-"""`lessor top`: shows who holds what, who waits and what was lost, and keeps that up to date."""
+"""`lessor top`: show a live view of lease holders, wait queues and recently lost leases."""
 
 import argparse
 import signal
@@ -10,45 +10,43 @@ from ... import exit_codes
 from ...errors import ServerMissing
 from ...options import add_endpoints, client, some_time
 from ...parser import Commands, Parser
-from .keyboard import single_keys
+from .keyboard import cbreak_mode
 from .poller import Observer
 from .screen import screen
 
-SUMMARY = "Show who holds what, who waits and what was lost, and keep that up to date."
+SUMMARY = "Show a live view of lease holders, wait queues and recently lost leases."
 NOTES = """
-It shows the nodes, the oldest holders and the longest queues of all namespaces, and the latest leases that expired or
-were broken. `q` or Ctrl-C ends it. If stdout is no terminal, it prints everything once.
+Shows the nodes, the oldest holders and longest queues across all namespaces, and the leases that most recently expired
+or were broken. Press `q` or Ctrl-C to quit. If stdout is not a terminal, the view is printed once.
 
-For programs, `lessor status`, `lessor ls --all` and `lessor watch --all` have --json.
+For machine-readable output, use `lessor status`, `lessor ls --all` or `lessor watch --all` with --json.
 """
 EXAMPLES = """
 lessor top --endpoints tcp://h1:7411,tcp://h2:7411,tcp://h3:7411
-lessor top --once                             print it once
+lessor top --once                             print once and exit
 """
 
-SHARE: Final = 5
-"""After a look that took a second, wait this many seconds: with 100,000 leases each look keeps the leader busy."""
+BACKOFF_FACTOR: Final = 5
+"""Pause at least this many times as long as the last poll took. With 100,000 leases, a poll keeps the leader busy."""
 
 
 def register(commands: "Commands[Parser]") -> None:
-    """Add the command to the command line."""
     parser = commands.add_parser(
         "top",
-        help="show who holds what and who waits, live",
+        help="show a live view of holders and waiters",
         summary=SUMMARY,
         notes=NOTES,
         examples=EXAMPLES,
         codes="0 1 2 74 128+N",
-        failure="printed once, and the service cannot be used",
+        failure="the service is unavailable (only when printing once)",
     )
     add_endpoints(parser)
-    parser.option("--every", metavar="TIME", read=some_time, default=1.0, shown="1s", help="how often to look")
-    parser.switch("--once", help="print everything once, without a limit to its height")
+    parser.option("--every", metavar="TIME", read=some_time, default=1.0, shown="1s", help="the refresh interval")
+    parser.switch("--once", help="print once, without truncating to the terminal height")
     parser.set_defaults(run=run, parser=parser, request_timeout=2.0)
 
 
 def run(options: argparse.Namespace) -> int:
-    """Look and show, until a key ends it."""
     try:
         from rich.console import Console
     except ModuleNotFoundError as error:
@@ -57,21 +55,21 @@ def run(options: argparse.Namespace) -> int:
         raise ServerMissing('rich is not installed; run: pip install "lessor[top]"') from None
     console = Console(highlight=False)
     with client(options, description="lessor top") as service:
-        observer = Observer(service, options.endpoints)
+        poller = Observer(service, options.endpoints)
         if options.once or not sys.stdout.isatty():
-            look = observer.look()
-            console.print(screen(look, console.width))
-            return exit_codes.FAILED if look.problem else exit_codes.OK
-        signal.signal(signal.SIGTERM, _end)
-        with single_keys() as pressed, console.screen(hide_cursor=True) as display:
+            result = poller.look()
+            console.print(screen(result, console.width))
+            return exit_codes.FAILED if result.problem else exit_codes.OK
+        signal.signal(signal.SIGTERM, _exit_on_signal)
+        with cbreak_mode() as wait_for_key, console.screen(hide_cursor=True) as display:
             while True:
-                began = time.monotonic()
-                display.update(screen(observer.look(), console.width, console.height))
-                pause = max(options.every, SHARE * (time.monotonic() - began))
-                if pressed(b"q", pause):
+                start = time.monotonic()
+                display.update(screen(poller.look(), console.width, console.height))
+                pause = max(options.every, BACKOFF_FACTOR * (time.monotonic() - start))
+                if wait_for_key(b"q", pause):
                     return exit_codes.OK
 
 
-def _end(number: int, _frame: object) -> None:
-    """End by an exception, so that the terminal is set as it was."""
-    raise SystemExit(exit_codes.SIGNALLED + number)
+def _exit_on_signal(signum: int, _frame: object) -> None:
+    """Raise SystemExit so that the terminal settings are restored on the way out."""
+    raise SystemExit(exit_codes.SIGNALLED + signum)

@@ -1,4 +1,4 @@
-"""Single keys from a terminal, without Enter."""
+"""Reads key presses from the terminal without waiting for Enter."""
 
 import os
 import select
@@ -7,37 +7,40 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-Pressed = Callable[[bytes, float], bool]
-"""Returns whether this key is pressed within so many seconds."""
+KeyWaiter = Callable[[bytes, float], bool]
+"""Takes a key and a timeout in seconds, and returns whether the key was pressed in time."""
 
 
 @contextmanager
-def single_keys() -> Iterator[Pressed]:
-    """Let keys arrive at once, and print none, while this is used. Without a terminal no key is ever pressed."""
+def cbreak_mode() -> Iterator[KeyWaiter]:
+    """Disable line buffering and echo, and yield a function that waits for a key.
+
+    If stdin is not a terminal, that function always times out.
+    """
     if sys.platform == "win32" or not sys.stdin.isatty():
-        yield _never
+        yield _sleep
         return
     import termios
     import tty
 
-    settings = termios.tcgetattr(sys.stdin)
+    saved_settings = termios.tcgetattr(sys.stdin)
     tty.setcbreak(sys.stdin)
     try:
-        yield _pressed
+        yield _wait_for_key
     finally:
-        termios.tcsetattr(sys.stdin, termios.TCSADRAIN, settings)
+        termios.tcsetattr(sys.stdin, termios.TCSADRAIN, saved_settings)
 
 
-def _never(_key: bytes, timeout_s: float) -> bool:
+def _sleep(_key: bytes, timeout_s: float) -> bool:
     time.sleep(timeout_s)
     return False
 
 
-def _pressed(key: bytes, timeout_s: float) -> bool:
+def _wait_for_key(key: bytes, timeout_s: float) -> bool:
     deadline = time.monotonic() + timeout_s
-    while (left := deadline - time.monotonic()) > 0:
-        if select.select([sys.stdin], [], [], left)[0]:
+    while (remaining := deadline - time.monotonic()) > 0:
+        if select.select([sys.stdin], [], [], remaining)[0]:
             keys = os.read(sys.stdin.fileno(), 64)
-            if key in keys or not keys:  # without any, the terminal is gone
+            if key in keys or not keys:  # EOF means that the terminal was closed
                 return True
     return False

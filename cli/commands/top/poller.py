@@ -1,4 +1,4 @@
-"""Looks at the nodes, at what is held and waited for, and at what was lost."""
+"""Polls a cluster for node status, current leases and recent losses."""
 
 import time
 from collections import deque
@@ -11,51 +11,49 @@ from ....client.overview import SHOWN, Overview, overview_of
 from ....client.status import ClusterStatus, ask_status
 from ....client.sync.client import Client
 from ....core.wire.events import Event
-from ..status import what_is_wrong
+from ..status import explain_unhealthy
 
 STATUS_S: Final = 1.0
-"""How long a node may take to say how it is."""
 
 REMEMBERED: Final = 2_000
-"""Among so many of the latest events losses are looked for, so that a busy service is not read for long."""
+"""Only this many recent events are scanned for losses, which bounds the cost of polling a busy service."""
 
-LOST: Final = ("expired", "broken")
+LOSS_KINDS: Final = ("expired", "broken")
 
 
 @dataclass(frozen=True, slots=True)
 class Look:
-    """What was seen at one moment."""
+    """The state of the cluster at one poll."""
 
     cluster: ClusterStatus
     problem: str
-    """Why the service cannot be used, empty if it can."""
+    """The reason the service is unavailable, or "" if it is available."""
     overview: Overview | None
-    """What is held and waited for, from the last time that the service could be used."""
+    """Holders and queues as of the last successful poll."""
     age_s: float
-    """How old the overview is."""
+    """The age of `overview`."""
     losses: tuple[Event, ...]
-    """Leases that expired or were broken, the latest first."""
+    """Leases that expired or were broken, newest first."""
     rate: float | None
-    """Events a second since the look before."""
+    """Events per second since the previous poll."""
 
 
 class Observer:
-    """Looks at a cluster, and remembers what it needs for the next look."""
+    """Polls a cluster, keeping the overview and the position in the event log between polls."""
 
     def __init__(self, service: Client, endpoints: Sequence[str]) -> None:
-        """Start without having looked."""
         self._service = service
         self._endpoints = endpoints
         self._overview: Overview | None = None
         self._overview_at = 0.0
         self._losses: deque[Event] = deque(maxlen=SHOWN)
-        self._read_upto = 0
-        self._newest: tuple[float, int] | None = None
+        self._cursor = 0
+        self._last_sample: tuple[float, int] | None = None  # (time, revision)
 
     def look(self) -> Look:
-        """Ask the nodes, which takes up to a second if one does not answer."""
+        """Poll the cluster. An unresponsive node delays this by up to a second."""
         cluster = ask_status(self._endpoints, STATUS_S)
-        problem = "" if cluster.healthy else what_is_wrong(cluster)
+        problem = "" if cluster.healthy else explain_unhealthy(cluster)
         rate = None
         if not problem:
             try:
@@ -69,18 +67,21 @@ class Observer:
         return Look(cluster, problem, self._overview, age_s, tuple(self._losses), rate)
 
     def _read_events(self) -> float | None:
-        """Note what was lost since the last look. Return how many events there were a second."""
-        newest, now = self._service.revision(), time.monotonic()
-        if newest < self._read_upto:  # another cluster
+        """Record the losses since the previous poll and return the event rate per second."""
+        revision, now = self._service.revision(), time.monotonic()
+        if revision < self._cursor:  # the cluster was replaced
             self._losses.clear()
-            self._read_upto = 0
-            self._newest = None
-        before, self._newest = self._newest, (now, newest)
-        self._read_upto = max(self._read_upto, newest - REMEMBERED)
-        while self._read_upto < newest:
-            events = self._service.events(since=self._read_upto)
-            self._losses.extendleft(event for event in events.events if event.kind in LOST)
-            if events.revision <= self._read_upto:
+            self._cursor = 0
+            self._last_sample = None
+        previous, self._last_sample = self._last_sample, (now, revision)
+        self._cursor = max(self._cursor, revision - REMEMBERED)
+        while self._cursor < revision:
+            page = self._service.events(since=self._cursor)
+            self._losses.extendleft(event for event in page.events if event.kind in LOSS_KINDS)
+            if page.revision <= self._cursor:
                 break
-            self._read_upto = events.revision
-        return None if before is None else (newest - before[1]) / max(now - before[0], 0.001)
+            self._cursor = page.revision
+        if previous is None:
+            return None
+        previous_time, previous_revision = previous
+        return (revision - previous_revision) / max(now - previous_time, 0.001)

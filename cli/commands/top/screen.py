@@ -1,4 +1,4 @@
-"""What `lessor top` shows: nodes, the oldest holders, the longest queues and the latest losses."""
+"""Renders the `lessor top` screen: nodes, oldest holders, longest queues and recent losses."""
 
 import datetime as dt
 from collections.abc import Iterable, Sequence
@@ -16,72 +16,74 @@ if TYPE_CHECKING:
     from rich.console import Group
     from rich.table import Table
 
-WIDE: Final = 120
-"""From this width on, holders and queues stand side by side."""
+WIDE_LAYOUT_COLUMNS: Final = 120
+"""Terminals at least this wide show holders and queues side by side."""
 
 ROWS_MIN: Final = 3
-"""Every list has at least so many rows, though the last ones may not fit on the screen."""
+"""Each list gets at least this many rows, even if they overflow the screen."""
 
-AROUND_LISTS: Final = 7
-"""Lines that are not rows of a list: the first one, the heading of the nodes, and a blank line and heading each."""
+FIXED_LINES: Final = 7
+"""Lines taken up by the summary, the table headers and the blank lines between tables."""
 
 Row = Sequence[tuple[str, str] | str]
-"""The cells of a row, some with a style."""
+"""Each cell is either plain text or a (text, style) pair."""
 
 
-def screen(look: Look, width: int, height: int | None = None) -> "Group":
-    """Return the whole screen; `height`: how many lines there are, None for as many as it takes."""
+def screen(result: Look, width: int, height: int | None = None) -> "Group":
+    """Render the whole screen. If `height` is None, the lists are not truncated."""
     from rich.columns import Columns
     from rich.console import Group
 
-    rows = _rows_of_lists(look, width, height)
-    holders, queues, losses = _holders(look, rows), _queues(look, rows), _losses(look, rows)
-    middle = [Columns([holders, queues], padding=(0, 4))] if width >= WIDE else [holders, "", queues]
-    return Group(_summary(look), _nodes(look.cluster.nodes), "", *middle, "", losses)
+    limit = _row_limit(result, width, height)
+    holders, queues = _render_holders(result, limit), _render_queues(result, limit)
+    middle = [Columns([holders, queues], padding=(0, 4))] if width >= WIDE_LAYOUT_COLUMNS else [holders, "", queues]
+    return Group(
+        _render_summary(result), _render_nodes(result.cluster.nodes), "", *middle, "", _render_losses(result, limit)
+    )
 
 
-def _rows_of_lists(look: Look, width: int, height: int | None) -> int | None:
-    """Return how many rows each list may have."""
+def _row_limit(result: Look, width: int, height: int | None) -> int | None:
+    """Return the maximum number of rows per list."""
     if height is None:
         return None
-    lists = 2 if width >= WIDE else 3
-    return max(ROWS_MIN, (height - AROUND_LISTS - len(look.cluster.nodes)) // lists)
+    stacked_lists = 2 if width >= WIDE_LAYOUT_COLUMNS else 3
+    return max(ROWS_MIN, (height - FIXED_LINES - len(result.cluster.nodes)) // stacked_lists)
 
 
-def _summary(look: Look) -> "Table":
-    """Return the first line: whether the service works, and how much there is."""
+def _render_summary(result: Look) -> "Table":
+    """Render the top line: service health, totals and the event rate."""
     parts: list[tuple[str, str] | str] = []
-    if look.problem:
-        parts.append((printable(look.problem), "bold red"))
+    if result.problem:
+        parts.append((printable(result.problem), "bold red"))
     else:
-        parts.append((f"node {look.cluster.leader} leads", "bold green"))
-    if look.overview is not None:
-        parts += [f"{look.overview.held} held", f"{look.overview.waiting} waiting"]
-        if look.problem:
-            parts.append(f"as of {short(look.age_s)} ago")
-    if look.rate is not None:
-        parts.append(f"{look.rate:.0f} events/s")
-    return _table("", [parts])
+        parts.append((f"leader: node {result.cluster.leader}", "bold green"))
+    if result.overview is not None:
+        parts += [f"{result.overview.held} held", f"{result.overview.waiting} waiting"]
+        if result.problem:
+            parts.append(f"as of {short(result.age_s)} ago")
+    if result.rate is not None:
+        parts.append(f"{result.rate:.0f} events/s")
+    return _build_table("", [parts])
 
 
-def _nodes(nodes: Iterable[NodeStatus]) -> "Table":
+def _render_nodes(nodes: Iterable[NodeStatus]) -> "Table":
     rows: list[Row] = []
     for node in nodes:
-        answer = node.answer
-        if answer is None:
+        status = node.answer
+        if status is None:
             rows.append(["?", node.endpoint, (node.error, "red")])
             continue
-        role = (printable(answer.role), "green" if answer.role == "leader" else "")
-        counts = (answer.sessions, answer.applied_upto)
-        rows.append([str(answer.node), node.endpoint, role, *map(str, counts), printable(answer.version)])
-    return _table("NODE ENDPOINT ROLE SESSIONS> APPLIED> VERSION", rows)
+        role = (printable(status.role), "green" if status.role == "leader" else "")
+        counts = (status.sessions, status.applied_upto)
+        rows.append([str(status.node), node.endpoint, role, *map(str, counts), printable(status.version)])
+    return _build_table("NODE ENDPOINT ROLE SESSIONS> APPLIED> VERSION", rows)
 
 
-def _holders(look: Look, limit: int | None) -> "Table":
-    leases = look.overview.oldest[:limit] if look.overview else ()
+def _render_holders(result: Look, limit: int | None) -> "Table":
+    leases = result.overview.oldest[:limit] if result.overview else ()
     rows = [
         [
-            _place(lease.namespace, lease.path),
+            _format_name(lease.namespace, lease.path),
             printable(lease.holder),
             str(lease.token),
             short(lease.held_for),
@@ -89,48 +91,51 @@ def _holders(look: Look, limit: int | None) -> "Table":
         ]
         for lease in leases
     ]
-    return _table("OLDEST_HOLDERS HOLDER TOKEN> HELD> ENDS>", rows, nothing="nothing is held")
+    return _build_table("OLDEST_HOLDERS HOLDER TOKEN> HELD> EXPIRES>", rows, placeholder="no leases held")
 
 
-def _queues(look: Look, limit: int | None) -> "Table":
-    queues = look.overview.queues[:limit] if look.overview else ()
-    rows = [[_place(queue.namespace, queue.path), str(queue.waiting), short(queue.longest)] for queue in queues]
-    return _table("LONGEST_QUEUES WAITING> LONGEST>", rows, nothing="nobody waits")
+def _render_queues(result: Look, limit: int | None) -> "Table":
+    queues = result.overview.queues[:limit] if result.overview else ()
+    rows = [[_format_name(queue.namespace, queue.path), str(queue.waiting), short(queue.longest)] for queue in queues]
+    return _build_table("LONGEST_QUEUES WAITING> LONGEST>", rows, placeholder="no waiters")
 
 
-def _losses(look: Look, limit: int | None) -> "Table":
+def _render_losses(result: Look, limit: int | None) -> "Table":
     rows = [
-        [_place(event.namespace, event.path), printable(event.holder), _time(event), _why(event)]
-        for event in look.losses[:limit]
+        [_format_name(event.namespace, event.path), printable(event.holder), _format_time(event), _format_cause(event)]
+        for event in result.losses[:limit]
     ]
-    return _table("LATEST_LOSSES HOLDER TIME WHY", rows, nothing="none of late")
+    return _build_table("RECENT_LOSSES HOLDER TIME REASON", rows, placeholder="no recent losses")
 
 
-def _place(namespace: str, path: Path) -> str:
-    """Return a name, with its namespace unless that is the default one."""
+def _format_name(namespace: str, path: Path) -> str:
+    """Format a path, prefixed with its namespace unless that is the default."""
     return shown(path) if namespace == DEFAULT_NAMESPACE else f"{printable(namespace)}: {shown(path)}"
 
 
-def _time(event: Event) -> str:
+def _format_time(event: Event) -> str:
     if not event.wall_ms:
         return "?"
     return dt.datetime.fromtimestamp(event.wall_ms / 1000, dt.UTC).astimezone().strftime("%H:%M:%S")
 
 
-def _why(event: Event) -> str:
+def _format_cause(event: Event) -> str:
     reason = in_words(event)
     return printable(f"{event.kind}: {reason}" if reason else event.kind)
 
 
-def _table(header: str, rows: Sequence[Row], nothing: str = "") -> "Table":
-    """Return rows under a header, whose words are columns; `>` aligns one to the right. Cells are never markup."""
+def _build_table(header: str, rows: Sequence[Row], placeholder: str = "") -> "Table":
+    """Build a table. Cells are never interpreted as markup.
+
+    Each word of `header` names a column. An underscore stands for a space, and a trailing `>` right-aligns the column.
+    """
     from rich.table import Table
     from rich.text import Text
 
     table = Table(box=None, padding=(0, 2, 0, 0), show_header=bool(header), header_style="bold")
     for name in header.split():
-        right = "right" if name.endswith(">") else "left"
-        table.add_column(name.rstrip(">").replace("_", " "), justify=right, no_wrap=True)  # type: ignore[arg-type]
-    for row in rows or ([[(nothing, "dim")]] if nothing else []):
+        justify = "right" if name.endswith(">") else "left"
+        table.add_column(name.rstrip(">").replace("_", " "), justify=justify, no_wrap=True)  # type: ignore[arg-type]
+    for row in rows or ([[(placeholder, "dim")]] if placeholder else []):
         table.add_row(*[Text(cell) if isinstance(cell, str) else Text(*cell) for cell in row])
     return table
