@@ -1,4 +1,4 @@
-"""`lessor init`: founds a cluster, once, from nodes that wait on empty directories."""
+"""`lessor init`: bootstrap a new cluster from nodes that are waiting with empty data directories."""
 
 import argparse
 import time
@@ -10,41 +10,40 @@ from ...core.errors import LessorError
 from ...core.wire.requests import StatusAnswer
 from .. import exit_codes
 from ..options import add_endpoints, add_json, add_request_timeout, whole
-from ..output import complain, print_json, table
+from ..output import complain, print_json
 from ..parser import Commands, Parser
 from ..polling import ASK_S, POLL_S, Progress, ask_members
-from .status import two_clusters, without_vote
+from .status import describe_non_members, find_cluster_conflict, format_members
 
-SUMMARY: Final = "Found a cluster from nodes that were started with --join on empty directories."
+SUMMARY: Final = "Initialize a cluster from nodes started with --join on empty data directories."
 NOTES: Final = """
-The command waits until all members run, reach each other and have the same options. It returns when one of them leads.
-Running it again changes nothing and exits with 0, so a deployment may run it at every start.
+Waits until all members are running, can reach each other and have the same options, and returns once a leader is
+elected. Running it again changes nothing and exits with 0, so it is safe to run every time a deployment starts.
 
-A node that later loses its directory waits for `lessor member replace`. Keep all members in its --cluster: if that
-names only this node, and its cluster cannot reach it, this command founds a second one.
+A node that later loses its data directory waits for `lessor member replace`. Keep all members in its --cluster: if that
+lists only the node itself and the existing cluster cannot reach it, this command creates a second cluster.
 """
 EXAMPLES: Final = """
 lessor init --endpoints tcp://h1:7411,tcp://h2:7411,tcp://h3:7411
-lessor init --tokens-above 5000000           continue above the fencing tokens of an earlier system
+lessor init --tokens-above 5000000           start above the fencing tokens of a previous system
 """
 
 
-class _Refused(LessorError):
-    """No cluster was founded, or it is not what was asked for."""
+class _InitFailed(LessorError):
+    """The cluster could not be initialized."""
 
 
 def register(commands: "Commands[Parser]") -> None:
-    """Add the command to the command line."""
     parser = commands.add_parser(
         "init",
-        help="found a cluster, once",
+        help="initialize a new cluster",
         summary=SUMMARY,
         notes=NOTES,
         examples=EXAMPLES,
-        failure="a member is missing, not empty or configured differently; or the cluster exists with lower tokens",
+        failure="a member is missing, not empty or misconfigured, or the cluster exists with lower tokens",
     )
     parser.option(
-        "--tokens-above", metavar="N", read=_tokens, default=0, help="grant only fencing tokens larger than this"
+        "--tokens-above", metavar="N", read=_parse_token, default=0, help="issue only fencing tokens greater than N"
     )
     add_endpoints(parser)
     add_request_timeout(parser, 30.0)
@@ -52,7 +51,7 @@ def register(commands: "Commands[Parser]") -> None:
     parser.set_defaults(run=run, parser=parser)
 
 
-def _tokens(text: str) -> int:
+def _parse_token(text: str) -> int:
     number = whole(text)
     if number > limits.TOKENS_ABOVE_MAX:
         raise argparse.ArgumentTypeError(f"must be at most {limits.TOKENS_ABOVE_MAX}, got {text!r}")
@@ -60,90 +59,96 @@ def _tokens(text: str) -> int:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Found the cluster unless it exists, and print its members."""
     try:
-        cluster, founded = _initialize(options)
-        newest = max(cluster.answers, key=lambda answer: answer.applied_upto)
-        if newest.last_token < options.tokens_above:
-            raise _Refused(  # noqa: TRY301 - reported like the others
-                f"the cluster exists already, and its tokens continue above {newest.last_token}, not "
-                f"{options.tokens_above}: nothing was changed. Found a new one on empty directories"
-            )
-    except _Refused as refused:
-        complain("init", str(refused))
+        cluster, created = _initialize(options)
+    except _InitFailed as error:
+        complain("init", str(error))
+        return exit_codes.FAILED
+    latest = max(cluster.answers, key=lambda status: status.applied_upto)
+    if latest.last_token < options.tokens_above:
+        complain(
+            "init",
+            f"the cluster already exists and its tokens continue above {latest.last_token}, not "
+            f"{options.tokens_above}; nothing was changed. Initialize a new cluster on empty data directories",
+        )
         return exit_codes.FAILED
     if options.json:
-        members = {str(member.node): member.endpoint for member in newest.members}
-        print_json({"founded": founded, "cluster": newest.cluster, "cluster_id": newest.identity, "members": members})
+        members = {str(member.node): member.endpoint for member in latest.members}
+        print_json({"founded": created, "cluster": latest.cluster, "cluster_id": latest.identity, "members": members})
     else:
-        print(f"cluster {newest.cluster!r} " + ("is founded" if founded else "exists already; nothing was changed"))
-        print(table(["NODE", "ENDPOINT"], [[each.node, each.endpoint] for each in newest.members], ["NODE"]))
-    for line in without_vote(cluster):
-        complain("init", line)
+        print(f"cluster {latest.cluster!r} " + ("initialized" if created else "already exists; nothing was changed"))
+        print(format_members(latest))
+    for message in describe_non_members(cluster):
+        complain("init", message)
     return exit_codes.OK
 
 
 def _initialize(options: argparse.Namespace) -> tuple[ClusterStatus, bool]:
-    """Return the status of the cluster once it exists, and whether that took this command."""
+    """Poll until the cluster exists. Return its status and whether this command initialized it."""
     deadline, progress = time.monotonic() + options.request_timeout, Progress("init")
     requested = False
     while True:
         cluster = ask_members(options.endpoints)
-        _require_one_cluster(cluster)
-        founded = [answer for answer in cluster.answers if answer.applied_upto]
-        if founded and (not requested or (cluster.leader and len(founded) == len(cluster.answers))):
+        _check_endpoints(cluster)
+        joined = [status for status in cluster.answers if status.applied_upto]
+        if joined and (not requested or (cluster.leader and len(joined) == len(cluster.answers))):
             return cluster, requested
-        if founded:
-            waits_for = "the cluster is founded, but not all nodes have joined it yet: see `lessor doctor`"
+        if joined:
+            message = "the cluster is initialized, but not all nodes have joined yet; run `lessor doctor`"
         else:
-            waits_for, asked = _request(cluster, options.tokens_above)
-            requested |= asked
+            message, sent = _request_init(cluster, options.tokens_above)
+            requested |= sent
         if time.monotonic() >= deadline:
-            raise _Refused(f"after {options.request_timeout:g} s, {waits_for}")
-        progress.show(waits_for)
+            raise _InitFailed(f"timed out after {options.request_timeout:g} s: {message}")
+        progress.show(message)
         time.sleep(POLL_S)
 
 
-def _require_one_cluster(cluster: ClusterStatus) -> None:
-    if conflict := two_clusters(cluster):
-        raise _Refused(conflict)
+def _check_endpoints(cluster: ClusterStatus) -> None:
+    if conflict := find_cluster_conflict(cluster):
+        raise _InitFailed(conflict)
     for node in cluster.nodes:
         if node.refused:
-            raise _Refused(f"{node.endpoint}: {node.error}")
+            raise _InitFailed(f"{node.endpoint}: {node.error}")
 
 
-def _request(cluster: ClusterStatus, tokens_above: int) -> tuple[str, bool]:
-    """Ask the node with the lowest number to found the cluster. Return what to wait for, and whether it was asked."""
+def _request_init(cluster: ClusterStatus, tokens_above: int) -> tuple[str, bool]:
+    """Send the init request to the member with the lowest ID.
+
+    Return a progress message and whether the request may have been accepted.
+    """
     if not cluster.answers:
-        return "no node answers: start each with `lessor serve --join`, and check --endpoints", False
+        return "no node is responding; start each one with `lessor serve --join` and check --endpoints", False
     first = cluster.answers[0]
-    _require_members(cluster, first)
+    _check_members(cluster, first)
     lowest = min(first.members, key=lambda member: member.node)
     endpoint = next((node.endpoint for node in cluster.nodes if node.answer and node.answer.node == lowest.node), None)
     if endpoint is None:
-        return f"node {lowest.node} does not answer at {lowest.endpoint}: start it with --join", False
-    asked = init_cluster(endpoint, tokens_above, ASK_S)
-    if asked.answer is None:
-        if asked.rejected:
-            raise _Refused(asked.rejected)
-        return f"node {lowest.node} does not answer at {endpoint}: {asked.error}", True
-    if asked.answer.refusal and not _exists_by_now(cluster):
-        raise _Refused(asked.answer.refusal)
-    return asked.answer.progress or "the nodes are starting the cluster", not asked.answer.refusal
+        return f"node {lowest.node} is not responding at {lowest.endpoint}; start it with --join", False
+    result = init_cluster(endpoint, tokens_above, ASK_S)
+    if result.answer is None:
+        if result.rejected:
+            raise _InitFailed(result.rejected)
+        return f"node {lowest.node} is not responding at {endpoint}: {result.error}", True
+    if result.answer.refusal and not _was_initialized_concurrently(cluster):
+        raise _InitFailed(result.answer.refusal)
+    return result.answer.progress or "the cluster is starting", not result.answer.refusal
 
 
-def _require_members(cluster: ClusterStatus, first: StatusAnswer) -> None:
+def _check_members(cluster: ClusterStatus, first: StatusAnswer) -> None:
     for node in cluster.nodes:
-        answer = node.answer
-        if answer is not None and not answer.incarnation:
-            raise _Refused(f"the node at {node.endpoint} runs an older release, which has no `lessor init`: upgrade it")
-        if answer is not None and all(member.node != answer.node for member in first.members):
-            raise _Refused(
-                f"node {answer.node} at {node.endpoint} is not in the --cluster of node {first.node}: "
+        status = node.answer
+        if status is None:
+            continue
+        if not status.incarnation:
+            raise _InitFailed(f"the node at {node.endpoint} runs a release that predates `lessor init`; upgrade it")
+        if all(member.node != status.node for member in first.members):
+            raise _InitFailed(
+                f"node {status.node} at {node.endpoint} is missing from --cluster on node {first.node}; "
                 "start all nodes with the same options, or correct --endpoints"
             )
 
 
-def _exists_by_now(before: ClusterStatus) -> bool:
-    """Return whether a refusal came because another `lessor init` was quicker."""
-    return any(answer.applied_upto for answer in ask_members([node.endpoint for node in before.nodes]).answers)
+def _was_initialized_concurrently(cluster: ClusterStatus) -> bool:
+    """Query the nodes again to see whether another `lessor init` won the race."""
+    return any(status.applied_upto for status in ask_members([node.endpoint for node in cluster.nodes]).answers)

@@ -1,4 +1,4 @@
-"""`lessor leader transfer`: lets another node lead."""
+"""`lessor leader transfer`: hand leadership over to another node."""
 
 import argparse
 import time
@@ -9,15 +9,15 @@ from .. import exit_codes
 from ..options import add_endpoints, add_group, add_json, add_request_timeout, positive
 from ..output import complain, print_json
 from ..parser import Commands, Parser
-from .status import what_is_wrong
+from .status import explain_unhealthy
 
-SUMMARY: Final = "Let another node lead, for instance before you work on the machine of the leader."
+SUMMARY: Final = "Transfer leadership to another node, for example before maintenance on the leader's machine."
 NOTES: Final = """
-Grants pause for a moment, as after an election, and no lease is lost. A leader that is stopped with SIGTERM hands over
-by itself.
+Grants pause briefly, as they do after an election, and no leases are lost. A leader that is stopped with SIGTERM
+transfers leadership automatically.
 """
 EXAMPLES: Final = """
-lessor leader transfer             to the node that is furthest in the log
+lessor leader transfer             to the most up-to-date node
 lessor leader transfer --to 2
 """
 
@@ -25,19 +25,18 @@ POLL_S: Final = 0.02
 
 
 def register(commands: "Commands[Parser]") -> None:
-    """Add the command to the command line."""
-    group = add_group(commands, "leader", help="let another node lead", summary=SUMMARY, examples=EXAMPLES)
+    group = add_group(
+        commands, "leader", help="transfer leadership to another node", summary=SUMMARY, examples=EXAMPLES
+    )
     parser = group.add_parser(
         "transfer",
-        help="let another node lead",
+        help="transfer leadership to another node",
         summary=SUMMARY,
         notes=NOTES,
         examples=EXAMPLES,
-        failure="no node leads, --to does not answer, or another node leads now",
+        failure="there is no leader, the --to node is not responding, or a different node was elected",
     )
-    parser.option(
-        "--to", metavar="N", read=positive, shown="the one furthest in the log", help="the node that should lead"
-    )
+    parser.option("--to", metavar="N", read=positive, shown="the most up-to-date node", help="the ID of the new leader")
     add_endpoints(parser)
     add_request_timeout(parser, 5.0)
     add_json(parser)
@@ -45,59 +44,59 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Ask the leader, and wait until another node leads."""
     before = ask_status(options.endpoints, options.request_timeout)
-    problem = _why_not(before, options.to)
-    if problem:
+    if problem := _check_transfer(before, options.to):
         complain("leader transfer", problem)
         return exit_codes.FAILED
     leader = before.leader
     if leader != options.to:
         endpoint = next(node.endpoint for node in before.nodes if node.answer and node.answer.node == leader)
-        asked = transfer_leadership(endpoint, options.to or 0, options.request_timeout)
-        if asked.answer is None:
-            complain("leader transfer", f"node {leader}, which leads, {asked.error}")
+        result = transfer_leadership(endpoint, options.to or 0, options.request_timeout)
+        if result.answer is None:
+            complain("leader transfer", f"the request to the leader, node {leader}, failed: {result.error}")
             return exit_codes.FAILED
-        leader = _next_leader(options, before)
+        leader = _wait_for_new_leader(options, before)
     if options.json:
         print_json({"leader": leader or None, "before": before.leader})
     elif leader:
-        print(f"node {leader} leads" + (f", after node {before.leader}" if leader != before.leader else " already"))
+        change = "already the leader" if leader == before.leader else f"now the leader (was node {before.leader})"
+        print(f"node {leader} is {change}")
     if not leader:
-        complain("leader transfer", f"no other node leads after {options.request_timeout:g} s")
+        complain("leader transfer", f"no new leader was elected within {options.request_timeout:g} s")
     elif options.to and leader != options.to:
-        complain("leader transfer", f"node {options.to} could not lead; see `lessor doctor`")
+        complain("leader transfer", f"node {options.to} did not become leader; run `lessor doctor`")
     else:
         return exit_codes.OK
     return exit_codes.FAILED
 
 
-def _why_not(cluster: ClusterStatus, successor: int | None) -> str:
-    """Return why the leader cannot hand over, "" if it can."""
+def _check_transfer(cluster: ClusterStatus, successor: int | None) -> str:
+    """Return the reason that leadership cannot be transferred, or "" if it can."""
     if not cluster.healthy:
-        return what_is_wrong(cluster)
-    present = {answer.node for answer in cluster.answers}
-    if cluster.leader not in present:
-        return f"node {cluster.leader} leads, and does not answer at --endpoints{_place(cluster, cluster.leader)}"
-    if successor and successor not in present:
-        return f"node {successor} does not answer at --endpoints{_place(cluster, successor)}"
-    if not successor and all(len(answer.members) == 1 for answer in cluster.answers):
+        return explain_unhealthy(cluster)
+    responsive = {status.node for status in cluster.answers}
+    if cluster.leader not in responsive:
+        return f"cannot reach the leader: {_describe_unreachable(cluster, cluster.leader)}"
+    if successor and successor not in responsive:
+        return _describe_unreachable(cluster, successor)
+    if not successor and all(len(status.members) == 1 for status in cluster.answers):
         return "the cluster has only one node"
     return ""
 
 
-def _place(cluster: ClusterStatus, node: int) -> str:
-    """Return where other nodes reach this one, "" if no member has this number."""
-    places = [member.endpoint for answer in cluster.answers for member in answer.members if member.node == node]
-    return f", to which you can add {places[0]}" if places else ""
+def _describe_unreachable(cluster: ClusterStatus, node_id: int) -> str:
+    """Report that a node did not respond, and suggest its address if it is a member."""
+    addresses = [member.endpoint for status in cluster.answers for member in status.members if member.node == node_id]
+    hint = f"; try adding {addresses[0]}" if addresses else ""
+    return f"node {node_id} did not respond at any of --endpoints{hint}"
 
 
-def _next_leader(options: argparse.Namespace, before: ClusterStatus) -> int:
-    """Wait until a node leads under a later ballot, and return it, 0 if none does in time."""
+def _wait_for_new_leader(options: argparse.Namespace, before: ClusterStatus) -> int:
+    """Wait for a leader with a higher ballot. Return its ID, or 0 on timeout."""
     deadline = time.monotonic() + options.request_timeout
-    while (left := deadline - time.monotonic()) > 0:
-        now = ask_status(options.endpoints, min(left, 1.0))
-        if now.leader and now.ballot > before.ballot:
-            return now.leader
+    while (remaining := deadline - time.monotonic()) > 0:
+        cluster = ask_status(options.endpoints, min(remaining, 1.0))
+        if cluster.leader and cluster.ballot > before.ballot:
+            return cluster.leader
         time.sleep(POLL_S)
     return 0

@@ -1,4 +1,4 @@
-"""`lessor member`: lists the members of the cluster, and changes them one at a time."""
+"""`lessor member`: list the cluster's members, or change the membership one node at a time."""
 
 import argparse
 import time
@@ -7,98 +7,98 @@ from typing import Any, Final
 from ...client.status import ClusterStatus, ask_status, change_member
 from ...core.endpoints import parse
 from ...core.errors import BadRequest, LessorError
-from ...core.wire.requests import Change, ChangeMember, StatusAnswer
+from ...core.wire.requests import Change, ChangeMember, Member, StatusAnswer
 from .. import exit_codes
 from ..options import add_endpoints, add_group, add_json, add_request_timeout, positive
-from ..output import complain, print_json, table
+from ..output import complain, print_json
 from ..parser import Commands, Parser
 from ..polling import ASK_S, POLL_S, Progress, ask_members
-from .status import two_clusters, what_is_wrong, without_vote
+from .status import describe_non_members, explain_unhealthy, find_cluster_conflict, format_members
 
-SUMMARY: Final = "List the members of the cluster, or change them one at a time, for instance after a disk was lost."
+SUMMARY: Final = "List the cluster's members, or change them one at a time, for example after losing a disk."
 NOTES: Final = """
-Nothing is changed until the node has caught up, and it and the other members reach each other at the addresses that
-will be stored. Then grants pause for a moment, as after an election, and no lease is lost. The command returns when
-every member that answers knows the change. It can always be repeated, and exits with 0 if the change was made before.
+The change is not applied until the node has caught up and all members, including the node, can reach each other at the
+addresses to be stored. Grants then pause briefly, as they do after an election, and no leases are lost. The command
+returns once every responding member has applied the change. It is safe to retry, and exits with 0 if the change has
+already been made.
 """
 EXAMPLES: Final = """
 lessor member list
 lessor member replace 2                    node 2 was started with --join on an empty directory
 lessor member add 4 tcp://10.0.0.4:7411
-lessor member update 3 tcp://10.0.1.3:7411   node 3 has moved, with its directory
+lessor member update 3 tcp://10.0.1.3:7411   node 3 has moved and kept its data directory
 lessor member remove 4
 """
-KINDS: Final = {
+SUBCOMMANDS: Final = {
     "list": (
         "list the members",
-        "List the members, and where clients reach them.",
+        "List the members and their client endpoints.",
         "lessor member list\nlessor member list --json",
     ),
     "add": (
-        "admit a new node",
-        "Admit a new node, which was started with --join on an empty directory.",
+        "add a new node",
+        "Add a new node. Start it with --join on an empty data directory first.",
         "lessor member add 4 tcp://10.0.0.4:7411",
     ),
     "remove": (
-        "let a node go",
-        "Let a node go. It can be stopped before or afterwards, and its directory is useless from then on.",
+        "remove a node",
+        "Remove a node. You can stop it before or afterwards. Its data directory cannot be reused.",
         "lessor member remove 4",
     ),
     "replace": (
-        "admit a node in place of one whose disk was lost",
-        "Admit a node, started with --join on an empty directory, in place of the one with its number.",
+        "replace a node whose disk was lost",
+        "Replace a member with a node that has the same ID and was started with --join on an empty data directory.",
         """
 lessor member replace 2                          at the same endpoint
-lessor member replace 2 tcp://10.0.0.9:7411      at another one
+lessor member replace 2 tcp://10.0.0.9:7411      at a new endpoint
 """,
     ),
     "update": (
-        "store a new address of a member",
-        "Store the address to which a member has moved with its directory. Start it there first.",
+        "change a member's address",
+        "Record the new address of a member that has moved with its data directory. Start it at that address first.",
         "lessor member update 3 tcp://10.0.1.3:7411",
     ),
 }
-"""What the help says of each subcommand."""
+"""The one-line help, summary and examples of each subcommand."""
 
-ALREADY: Final = {
-    "add": "is a member already",
+NO_OP_REASONS: Final = {
+    "add": "is already a member",
     "remove": "is not a member",
-    "replace": "is a member with this data directory already",
-    "update": "has this address already",
+    "replace": "is already a member with this data directory",
+    "update": "already has this address",
 }
 
 
-class _Refused(LessorError):
-    """The members stay as they are, or the change is not known everywhere yet."""
+class _MemberError(LessorError):
+    """The request was refused, or the change did not reach every member in time."""
 
 
 def register(commands: "Commands[Parser]") -> None:
-    """Add the command to the command line."""
     group = add_group(
         commands, "member", help="list, add, remove, replace or move nodes", summary=SUMMARY, examples=EXAMPLES
     )
-    for kind, (told, summary, examples) in KINDS.items():
+    for kind, (help_, summary, examples) in SUBCOMMANDS.items():
         parser = group.add_parser(
             kind,
-            help=told,
+            help=help_,
             summary=summary,
             notes="" if kind == "list" else NOTES,
             examples=examples,
-            failure="no node answers" if kind == "list" else "the change is refused, or not known everywhere in time",
+            failure="no node responded" if kind == "list" else "the change was refused or did not propagate in time",
         )
         if kind != "list":
-            parser.add_argument("node", metavar="N", type=positive, help="the number of the node")
+            parser.add_argument("node", metavar="N", type=positive, help="the node ID")
         if kind in ("add", "replace", "update"):
             optional: dict[str, Any] = {"nargs": "?"} if kind == "replace" else {}
-            where = "where the other nodes and clients reach it"
-            parser.add_argument("endpoint", metavar="ENDPOINT", type=_endpoint, help=where, **optional)
+            endpoint_help = "the address at which peers and clients reach the node"
+            parser.add_argument("endpoint", metavar="ENDPOINT", type=_parse_endpoint, help=endpoint_help, **optional)
         add_endpoints(parser)
         add_request_timeout(parser, 30.0)
         add_json(parser)
         parser.set_defaults(run=run, parser=parser, kind=kind)
 
 
-def _endpoint(text: str) -> str:
+def _parse_endpoint(text: str) -> str:
     try:
         parse(text)
     except BadRequest as error:
@@ -107,105 +107,112 @@ def _endpoint(text: str) -> str:
 
 
 def run(options: argparse.Namespace) -> int:
-    """List the members, or change them and wait until all know it."""
     try:
-        newest = _newest(options) if options.kind == "list" else _change(options)
-    except _Refused as refused:
-        complain(f"member {options.kind}", str(refused))
+        status = _fetch_membership(options) if options.kind == "list" else _change_membership(options)
+    except _MemberError as error:
+        complain(f"member {options.kind}", str(error))
         return exit_codes.FAILED
     if options.json:
-        print_json({"epoch": newest.epoch, "members": {str(each.node): each.endpoint for each in newest.members}})
+        print_json({"epoch": status.epoch, "members": {str(member.node): member.endpoint for member in status.members}})
     else:
-        print(table(["NODE", "ENDPOINT"], [[each.node, each.endpoint] for each in newest.members], ["NODE"]))
+        print(format_members(status))
     return exit_codes.OK
 
 
-def _newest(options: argparse.Namespace) -> StatusAnswer:
-    """Return the answer that knows most changes."""
+def _fetch_membership(options: argparse.Namespace) -> StatusAnswer:
+    """Return the status of the node with the highest membership epoch."""
     cluster = ask_status(options.endpoints, options.request_timeout)
     if not cluster.answers:
-        raise _Refused(what_is_wrong(cluster))
-    return max(cluster.answers, key=lambda answer: answer.epoch)
+        raise _MemberError(explain_unhealthy(cluster))
+    return max(cluster.answers, key=lambda status: status.epoch)
 
 
-def _change(options: argparse.Namespace) -> StatusAnswer:
-    """Change the members, and return what the leader says afterwards. The leader checks whether that is safe."""
-    deadline, progress = time.monotonic() + options.request_timeout, Progress(f"member {options.kind}")
-    leader, at = _leader(options.endpoints, deadline, changing=options.node)
-    request, first_epoch = _request(options, leader), leader.epoch
-    endpoints = [*dict.fromkeys([*options.endpoints, at, *filter(None, [request.endpoint])])]
-    while True:  # the same request again changes nothing twice
-        asked = change_member(at, request, ASK_S)
-        answer = asked.answer
-        if asked.rejected:
-            raise _Refused(asked.rejected)
-        if answer is None or answer.leader != answer.node:
-            leader, at = _leader(endpoints, deadline, changing=options.node)
-        elif answer.refusal:
-            raise _Refused(answer.refusal)
-        elif _is_done(request, answer):
+def _change_membership(options: argparse.Namespace) -> StatusAnswer:
+    """Apply a membership change and return the leader's status afterwards. The leader checks that it is safe."""
+    command = f"member {options.kind}"
+    deadline, progress = time.monotonic() + options.request_timeout, Progress(command)
+    leader, leader_endpoint = _wait_for_leader(options.endpoints, deadline, ignore_node=options.node)
+    request, initial_epoch = _build_request(options, leader), leader.epoch
+    endpoints = [*dict.fromkeys([*options.endpoints, leader_endpoint, *filter(None, [request.endpoint])])]
+    while True:  # the request is idempotent, so it is safe to resend
+        result = change_member(leader_endpoint, request, ASK_S)
+        status = result.answer
+        if result.rejected:
+            raise _MemberError(result.rejected)
+        if status is None or status.leader != status.node:
+            leader, leader_endpoint = _wait_for_leader(endpoints, deadline, ignore_node=options.node)
+        elif status.refusal:
+            raise _MemberError(status.refusal)
+        elif _is_applied(request, status):
             break
         else:
-            leader = answer
-        waits_for = leader.progress or "the members have not changed"
+            leader = status
+        message = leader.progress or "the membership has not changed"
         if time.monotonic() >= deadline:
-            raise _Refused(
-                f"after {options.request_timeout:g} s, {waits_for}. The change may still follow: run this again"
+            raise _MemberError(
+                f"timed out after {options.request_timeout:g} s: {message}. "
+                "The change may still take effect; run this command again"
             )
-        progress.show(waits_for)
+        progress.show(message)
         time.sleep(POLL_S)
-    if answer.epoch == first_epoch:
-        complain(f"member {options.kind}", f"nothing to do: node {options.node} {ALREADY[options.kind]}")
-        for line in without_vote(ask_members(endpoints)):  # another change may have been meant
-            complain(f"member {options.kind}", line)
-    return _leader(endpoints, deadline, epoch=answer.epoch)[0]
+    if status.epoch == initial_epoch:
+        complain(command, f"nothing to do: node {options.node} {NO_OP_REASONS[options.kind]}")
+        for hint in describe_non_members(ask_members(endpoints)):  # the user may have meant a different change
+            complain(command, hint)
+    return _wait_for_leader(endpoints, deadline, min_epoch=status.epoch)[0]
 
 
-def _request(options: argparse.Namespace, leader: StatusAnswer) -> ChangeMember:
-    kind, node = Change[options.kind.upper()], options.node
+def _build_request(options: argparse.Namespace, leader: StatusAnswer) -> ChangeMember:
+    kind, node_id = Change[options.kind.upper()], options.node
+    member = _find_member(leader, node_id)
     endpoint, incarnation = "", 0
     if kind is not Change.REMOVE:
-        endpoint = options.endpoint or next((each.endpoint for each in leader.members if each.node == node), "")
-    if kind is Change.ADD:  # a node that was added before need not be running
-        incarnation = next(
-            (each.joined_as for each in leader.members if (each.node, each.endpoint) == (node, endpoint)), 0
-        )
-    is_member = any(each.node == node for each in leader.members)  # otherwise the leader says that it is none
-    if not incarnation and (kind is Change.ADD or (kind is Change.REPLACE and is_member)):
-        incarnation = _new_node(node, endpoint, leader).joined_as
-    return ChangeMember(1, kind, node, endpoint, incarnation, leader.epoch)
+        endpoint = options.endpoint or (member.endpoint if member else "")
+    if kind is Change.ADD and member and member.endpoint == endpoint:
+        incarnation = member.joined_as  # a node that has already been added need not be running
+    # Replacing a non-member needs no incarnation: the leader refuses it with a clearer error.
+    if not incarnation and (kind is Change.ADD or (kind is Change.REPLACE and member)):
+        incarnation = _query_joining_node(node_id, endpoint, leader).joined_as
+    return ChangeMember(1, kind, node_id, endpoint, incarnation, leader.epoch)
 
 
-def _new_node(node: int, endpoint: str, leader: StatusAnswer) -> StatusAnswer:
-    """Return the status of a node that waits to be admitted."""
-    answer = ask_status([endpoint], ASK_S).nodes[0].answer if endpoint else None
-    if answer is None or answer.node != node:
-        remedy = (
-            ": start it with --join" if answer is None else f", but node {answer.node} does: correct one of the two"
-        )
-        raise _Refused(f"no node {node} answers at {endpoint}{remedy}")
-    if not answer.joined_as or answer.identity not in (0, leader.identity):
-        raise _Refused(f"node {node} at {endpoint} was not started with --join on an empty directory")
-    return answer
+def _find_member(status: StatusAnswer, node_id: int) -> Member | None:
+    return next((member for member in status.members if member.node == node_id), None)
 
 
-def _is_done(request: ChangeMember, leader: StatusAnswer) -> bool:
-    member = next((each for each in leader.members if each.node == request.node), None)
-    if request.kind == Change.REMOVE or member is None:
-        return request.kind == Change.REMOVE and member is None
-    return bool(leader.epoch) and member.endpoint == request.endpoint and request.incarnation in (0, member.joined_as)
+def _query_joining_node(node_id: int, endpoint: str, leader: StatusAnswer) -> StatusAnswer:
+    """Return the status of the node at `endpoint` after checking that it is waiting to join this cluster."""
+    status = ask_status([endpoint], ASK_S).nodes[0].answer if endpoint else None
+    if status is None:
+        raise _MemberError(f"node {node_id} is not responding at {endpoint}; start it with --join")
+    if status.node != node_id:
+        raise _MemberError(f"{endpoint} is node {status.node}, not node {node_id}; correct the ID or the endpoint")
+    if not status.joined_as or status.identity not in (0, leader.identity):
+        raise _MemberError(f"node {node_id} at {endpoint} was not started with --join on an empty directory")
+    return status
 
 
-def _leader(endpoints: list[str], deadline: float, *, epoch: int = 0, changing: int = 0) -> tuple[StatusAnswer, str]:
-    """Wait until all members that answer know the last change, except the one that is `changing`.
+def _is_applied(request: ChangeMember, leader: StatusAnswer) -> bool:
+    member = _find_member(leader, request.node)
+    if request.kind == Change.REMOVE:
+        return member is None
+    if member is None or not leader.epoch:
+        return False
+    return member.endpoint == request.endpoint and request.incarnation in (0, member.joined_as)
 
-    Return what the leader says, and where it answers. `epoch` is the least number of changes.
+
+def _wait_for_leader(
+    endpoints: list[str], deadline: float, *, min_epoch: int = 0, ignore_node: int = 0
+) -> tuple[StatusAnswer, str]:
+    """Wait until the leader has reached `min_epoch` and every responding member except `ignore_node` is at its epoch.
+
+    Return the leader's status and endpoint.
     """
     while True:
         cluster = ask_members(endpoints)
-        if not epoch and (conflict := two_clusters(cluster)):
-            raise _Refused(conflict)
-        found = next(
+        if not min_epoch and (conflict := find_cluster_conflict(cluster)):
+            raise _MemberError(conflict)
+        leader = next(
             (
                 node
                 for node in cluster.nodes
@@ -213,23 +220,25 @@ def _leader(endpoints: list[str], deadline: float, *, epoch: int = 0, changing: 
             ),
             None,
         )
-        if found is None or found.answer is None:
-            reason = f"node {cluster.leader} leads, and does not answer" if cluster.leader else what_is_wrong(cluster)
-        elif not (reason := _behind(cluster, found.answer, epoch, changing)):
-            return found.answer, found.endpoint
+        if not cluster.leader:
+            reason = explain_unhealthy(cluster)
+        elif leader is None or leader.answer is None:
+            reason = f"the leader, node {cluster.leader}, is not responding"
+        elif not (reason := _describe_lag(cluster, leader.answer, min_epoch, ignore_node)):
+            return leader.answer, leader.endpoint
         if time.monotonic() >= deadline:
-            raise _Refused(reason)
+            raise _MemberError(reason)
         time.sleep(POLL_S)
 
 
-def _behind(cluster: ClusterStatus, leader: StatusAnswer, epoch: int, changing: int) -> str:
-    """Return which member does not know the last change yet, "" if all do."""
-    if leader.epoch < epoch:
-        return f"node {leader.node} leads, and does not know the change yet"
-    for each in cluster.answers:
-        if each.node != changing and leader.includes(each) and each.epoch != leader.epoch:
+def _describe_lag(cluster: ClusterStatus, leader: StatusAnswer, min_epoch: int, ignore_node: int) -> str:
+    """Describe the first member that has not applied the latest membership change, or return "" if all have."""
+    if leader.epoch < min_epoch:
+        return f"the leader, node {leader.node}, has not applied the change yet"
+    for status in cluster.answers:
+        if status.node != ignore_node and leader.includes(status) and status.epoch != leader.epoch:
             return (
-                f"node {each.node} does not know the last change of the members yet: wait until it has caught up, "
-                "or stop it"
+                f"node {status.node} has not applied the latest membership change yet; "
+                "wait for it to catch up, or stop it"
             )
     return ""

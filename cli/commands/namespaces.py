@@ -1,6 +1,7 @@
-"""`lessor namespaces` and `lessor namespace …`: the namespaces, their settings, and how much is in them."""
+"""`lessor namespaces` and `lessor namespace`: list and manage namespaces."""
 
 import argparse
+from collections.abc import Callable
 from dataclasses import asdict
 from typing import Any
 
@@ -12,10 +13,11 @@ from ..options import add_endpoints, add_group, add_json, add_request_timeout, c
 from ..output import complain, confirmed, counted, print_json, short
 from ..parser import Commands, Parser
 
-SUMMARY = "List all namespaces that were created or are in use: their settings, and how much is in them."
+SUMMARY = "List all namespaces that were created or are in use, with their settings and usage."
 NOTES = """
-A namespace exists while it is used. One that was created also has settings, and stays until it is dropped. With
-`lessor serve --strict-namespaces` only namespaces that were created can be used. A dash means that there is no limit.
+A namespace exists implicitly while it is in use. One that is created explicitly also has settings, and exists until it
+is dropped. With `lessor serve --strict-namespaces`, only explicitly created namespaces can be used. A dash means no
+limit.
 """
 EXAMPLES = """
 lessor namespaces
@@ -26,66 +28,65 @@ GROUP_EXAMPLES = """
 lessor namespace create reports --default-ttl 30s --lock-delay 5s
 lessor namespace describe reports
 """
-CREATE_SUMMARY = "Create a namespace with its own settings. A setting that is 0 or not given has no effect."
+CREATE_SUMMARY = "Create a namespace with its own settings. Settings that are omitted or 0 are disabled."
 CREATE_EXAMPLES = """
 lessor namespace create reports
 lessor namespace create reports --ttl-max 1h --lock-delay 5s --claims-max 10000
 """
-ALTER_SUMMARY = "Change the given settings; 0 removes a setting. Leases that are held keep their deadlines."
+ALTER_SUMMARY = "Change a namespace's settings; 0 disables a setting. Existing leases keep their deadlines."
 ALTER_EXAMPLES = """
 lessor namespace alter reports --ttl-max 10m
 lessor namespace alter reports --lock-delay 0
 """
-DESCRIBE_SUMMARY = "Show the settings of a namespace, and how much is in it."
+DESCRIBE_SUMMARY = "Show a namespace's settings and usage."
 DESCRIBE_EXAMPLES = """
 lessor namespace describe reports
 lessor namespace describe reports --json | jq .claims
 """
-DROP_SUMMARY = "Drop a namespace, created or not. If it is in use, --force is needed: all in it ends or is erased."
+DROP_SUMMARY = "Drop a namespace, whether explicit or implicit. If it is in use, --force deletes everything in it."
 DROP_EXAMPLES = """
 lessor namespace drop reports
 lessor namespace drop reports --force --yes            even if it is in use
 """
 
 HEADER = "NAMESPACE CREATED CLAIMS SESSIONS DEFAULT-TTL TTL-MAX SESSION-GRACE LOCK-DELAY CLAIMS-MAX".split()
-NUMBERS = "CLAIMS SESSIONS DEFAULT-TTL TTL-MAX SESSION-GRACE LOCK-DELAY CLAIMS-MAX".split()
-SETTINGS = {
-    "default_ttl": "the ttl of leases without one; otherwise they last as long as their session",
-    "ttl_max": "the longest allowed ttl",
-    "session_grace": "how much longer a session lasts after a change of leader",
-    "lock_delay": "how long a name stays closed after its lease expired or was broken",
+NUMERIC_COLUMNS = "CLAIMS SESSIONS DEFAULT-TTL TTL-MAX SESSION-GRACE LOCK-DELAY CLAIMS-MAX".split()
+DURATION_SETTINGS = {
+    "default_ttl": "the ttl for leases that do not set one; by default they last as long as their session",
+    "ttl_max": "the maximum ttl",
+    "session_grace": "extra time that sessions get after a leader change",
+    "lock_delay": "how long a name stays unavailable after its lease expires or is broken",
 }
 CODES = "0 1 2 74 121 128+N"
 
 
 def register(commands: "Commands[Parser]") -> None:
-    """Add the commands to the command line."""
     parser = commands.add_parser(
         "namespaces", help="list namespaces", summary=SUMMARY, notes=NOTES, examples=EXAMPLES, codes=CODES
     )
-    _finish(parser, run_list)
+    _add_common_options(parser, run_list)
     group = add_group(
         commands, "namespace", "create, alter, describe or drop a namespace", GROUP_SUMMARY, GROUP_EXAMPLES
     )
 
-    parser = _add(group, "create", "create a namespace", CREATE_SUMMARY, CREATE_EXAMPLES)
+    parser = _add_subcommand(group, "create", "create a namespace", CREATE_SUMMARY, CREATE_EXAMPLES)
     _add_settings(parser)
-    _finish(parser, run_create)
+    _add_common_options(parser, run_create)
 
-    parser = _add(group, "alter", "change its settings", ALTER_SUMMARY, ALTER_EXAMPLES)
+    parser = _add_subcommand(group, "alter", "change a namespace's settings", ALTER_SUMMARY, ALTER_EXAMPLES)
     _add_settings(parser)
-    _finish(parser, run_alter)
+    _add_common_options(parser, run_alter)
 
-    parser = _add(group, "describe", "show its settings", DESCRIBE_SUMMARY, DESCRIBE_EXAMPLES)
-    _finish(parser, run_describe)
+    parser = _add_subcommand(group, "describe", "show a namespace's settings", DESCRIBE_SUMMARY, DESCRIBE_EXAMPLES)
+    _add_common_options(parser, run_describe)
 
-    parser = _add(group, "drop", "remove a namespace", DROP_SUMMARY, DROP_EXAMPLES)
+    parser = _add_subcommand(group, "drop", "remove a namespace", DROP_SUMMARY, DROP_EXAMPLES)
     parser.switch("--force", help="drop it even if it is in use")
-    parser.switch("--yes", help="with --force: do not ask for a confirmation")
-    _finish(parser, run_drop)
+    parser.switch("--yes", help="with --force: do not prompt for confirmation")
+    _add_common_options(parser, run_drop)
 
 
-def _add(group: "Commands[Parser]", name: str, help: str, summary: str, examples: str) -> Parser:  # noqa: A002
+def _add_subcommand(group: "Commands[Parser]", name: str, help: str, summary: str, examples: str) -> Parser:  # noqa: A002
     parser = group.add_parser(
         name,
         help=help,
@@ -99,69 +100,66 @@ def _add(group: "Commands[Parser]", name: str, help: str, summary: str, examples
 
 
 def _add_settings(parser: Parser) -> None:
-    for name, text in SETTINGS.items():
+    for name, text in DURATION_SETTINGS.items():
         parser.option(f"--{name.replace('_', '-')}", metavar="TIME", read=duration, help=text)
-    parser.option("--claims-max", metavar="N", read=whole, help="the highest number of claims, held or waiting")
+    parser.option("--claims-max", metavar="N", read=whole, help="the maximum number of claims, held or waiting")
 
 
-def _finish(parser: Parser, run: Any) -> None:
-    """Add the shared options, without --namespace."""
+def _add_common_options(parser: Parser, run: Callable[[argparse.Namespace], int]) -> None:
+    """Add the usual client options except --namespace, and set the handler."""
     add_endpoints(parser)
     add_request_timeout(parser, 10.0)
     add_json(parser)
     parser.set_defaults(run=run, parser=parser)
 
 
-def _settings(options: argparse.Namespace) -> dict[str, Any]:
-    return {name: getattr(options, name) for name in (*SETTINGS, "claims_max") if getattr(options, name) is not None}
+def _collect_settings(options: argparse.Namespace) -> dict[str, Any]:
+    names = (*DURATION_SETTINGS, "claims_max")
+    return {name: getattr(options, name) for name in names if getattr(options, name) is not None}
 
 
 def run_list(options: argparse.Namespace) -> int:
-    """List the namespaces."""
     with client(options) as service:
-        found = service.namespaces()
+        namespaces = service.namespaces()
     return print_list(
         options,
         "namespaces",
-        map(asdict, found),
+        map(asdict, namespaces),
         HEADER,
-        map(_row, found),
-        numbers=NUMBERS,
-        nothing="no namespace was created or is in use",
+        map(_namespace_to_row, namespaces),
+        numbers=NUMERIC_COLUMNS,
+        nothing="no namespaces have been created or are in use",
     )
 
 
-def _row(namespace: Namespace) -> list[Any]:
-    times = [getattr(namespace, name) for name in SETTINGS]
+def _namespace_to_row(namespace: Namespace) -> list[Any]:
+    durations = [getattr(namespace, name) for name in DURATION_SETTINGS]
     return [
         namespace.name,
         "yes" if namespace.created else "no",
         namespace.claims,
         namespace.sessions,
-        *[short(seconds) if seconds else "-" for seconds in times],
+        *[short(seconds) if seconds else "-" for seconds in durations],
         namespace.claims_max or "-",
     ]
 
 
 def run_create(options: argparse.Namespace) -> int:
-    """Create a namespace."""
     with client(options) as service:
-        service.create_namespace(options.name, **_settings(options))
+        service.create_namespace(options.name, **_collect_settings(options))
         return _report(options, "created", service.describe_namespace(options.name))
 
 
 def run_alter(options: argparse.Namespace) -> int:
-    """Change the settings of a namespace."""
-    settings = _settings(options)
+    settings = _collect_settings(options)
     if not settings:
-        options.parser.error("missing a setting to change, as in: lessor namespace alter NAME --ttl-max 1h")
+        options.parser.error("specify a setting to change, for example: lessor namespace alter NAME --ttl-max 1h")
     with client(options) as service:
         changed = service.alter_namespace(options.name, **settings)
         return _report(options, "altered" if changed else "unchanged", service.describe_namespace(options.name))
 
 
 def run_describe(options: argparse.Namespace) -> int:
-    """Show the settings of a namespace."""
     with client(options) as service:
         namespace = service.describe_namespace(options.name)
     if namespace.created or namespace.claims or namespace.sessions:
@@ -174,20 +172,20 @@ def run_describe(options: argparse.Namespace) -> int:
 
 
 def run_drop(options: argparse.Namespace) -> int:
-    """Drop a namespace."""
     command = command_of(options)
     with client(options) as service:
         if options.force:
-            found = service.describe_namespace(options.name)
-            used = f"{counted(found.claims, 'claim')} and {counted(found.sessions, 'session')}"
-            lost = "All of them end. Its registers, semaphores and pins are erased"
-            question = f"Namespace {options.name!r} has {used}. {lost}. Drop it?"
-            if not confirmed(command, question, yes=options.yes):
+            namespace = service.describe_namespace(options.name)
+            usage = f"{counted(namespace.claims, 'claim')} and {counted(namespace.sessions, 'session')}"
+            warning = "They will be terminated, and its registers, semaphores and pins will be deleted"
+            prompt = f"Namespace {options.name!r} has {usage}. {warning}. Drop it?"
+            if not confirmed(command, prompt, yes=options.yes):
                 return exit_codes.FAILED
         try:
             service.drop_namespace(options.name, force=options.force)
         except NamespaceInUse as error:
-            complain(command, f"{error}; `lessor ls --namespace {options.name}` lists the leases, --force ends them")
+            hint = f"list its leases with `lessor ls --namespace {options.name}`, or end them with --force"
+            complain(command, f"{error}; {hint}")
             return exit_codes.FAILED
     if options.json:
         print_json({"name": options.name, "dropped": True})
@@ -196,13 +194,13 @@ def run_drop(options: argparse.Namespace) -> int:
     return exit_codes.OK
 
 
-def _report(options: argparse.Namespace, what: str, namespace: Namespace) -> int:
+def _report(options: argparse.Namespace, label: str, namespace: Namespace) -> int:
     if options.json:
         print_json(asdict(namespace))
         return exit_codes.OK
-    print(f"{'namespace:':16}{namespace.name} ({what})")
+    print(f"{'namespace:':16}{namespace.name} ({label})")
     print(f"{'contains:':16}{counted(namespace.claims, 'claim')}, {counted(namespace.sessions, 'session')}")
-    for name in SETTINGS:
+    for name in DURATION_SETTINGS:
         seconds = getattr(namespace, name)
         print(f"{name.replace('_', '-') + ':':16}{short(seconds) if seconds else 'none'}")
     print(f"{'claims-max:':16}{namespace.claims_max or 'none'}")

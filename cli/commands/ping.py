@@ -1,4 +1,4 @@
-"""`lessor ping`: whether nodes answer at all, for health checks that restart a node."""
+"""`lessor ping`: a liveness check for individual nodes."""
 
 import argparse
 
@@ -8,10 +8,10 @@ from ..options import add_endpoints, add_request_timeout
 from ..output import complain
 from ..parser import Commands, Parser
 
-SUMMARY = "Check that the node at each endpoint answers."
+SUMMARY = "Check that the node at each endpoint responds."
 NOTES = """
-Use it for health checks that restart a node. It does not matter whether a leader is known: if the other nodes are down,
-restarting this one does not help. To check whether the service is ready, use `lessor status`.
+Use this as a liveness check. It succeeds even if there is no leader, because restarting a node does not help when its
+peers are down. For a readiness check, use `lessor status`.
 """
 EXAMPLES = """
 lessor ping --endpoints tcp://127.0.0.1:7411
@@ -19,14 +19,13 @@ lessor ping --endpoints tcp://127.0.0.1:7411
 
 
 def register(commands: "Commands[Parser]") -> None:
-    """Add the command to the command line."""
     parser = commands.add_parser(
         "ping",
-        help="check that a node answers",
+        help="check that a node responds",
         summary=SUMMARY,
         notes=NOTES,
         examples=EXAMPLES,
-        failure="a node does not answer",
+        failure="a node did not respond",
     )
     add_endpoints(parser)
     add_request_timeout(parser, 5.0)
@@ -34,8 +33,8 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Ask all nodes, and report those that do not answer."""
-    silent = [node for node in ask_status(options.endpoints, options.request_timeout).nodes if node.answer is None]
-    for node in silent:
-        complain("ping", f"the node at {node.endpoint} does not answer: {node.error}")
-    return exit_codes.FAILED if silent else exit_codes.OK
+    cluster = ask_status(options.endpoints, options.request_timeout)
+    failed = [node for node in cluster.nodes if node.answer is None]
+    for node in failed:
+        complain("ping", f"the node at {node.endpoint} did not respond: {node.error}")
+    return exit_codes.FAILED if failed else exit_codes.OK

@@ -1,4 +1,4 @@
-"""`lessor pin`, `unpin` and `pins`: names whose leases do not expire while they are pinned."""
+"""`lessor pin`, `unpin` and `pins`: manage pins, which keep the leases on a name from expiring."""
 
 import argparse
 from typing import Any
@@ -11,13 +11,13 @@ from ..options import add_all, client, finish, where
 from ..output import print_json, printable
 from ..parser import Commands, Parser
 
-PIN_SUMMARY = "Pin a name: while it is pinned, the leases on it do not expire."
+PIN_SUMMARY = "Pin a name so that the leases on it do not expire."
 PIN_NOTES = (
     """
-ENTITY is any text that says who pins the name, such as an operator or a machine. Several entities can pin a name.
+ENTITY is free text that identifies the pin's owner, such as an operator or a machine. A name can have several pins.
 
-The holder can still release a pinned lease, and an operator can break it. If its client cannot renew it, that client
-still counts it as lost at the deadline.
+A pinned lease can still be released by its holder or broken by an operator. A client that fails to renew a pinned lease
+still treats it as lost at the deadline.
 """
     + PATHS
 )
@@ -25,11 +25,11 @@ PIN_EXAMPLES = """
 lessor pin nightly-report ops/ticket-42
 lessor pin --path users/42 ops/ticket-42
 """
-UNPIN_SUMMARY = "Remove the pin of ENTITY. After the last pin is removed, an overdue lease ends at once."
+UNPIN_SUMMARY = "Remove ENTITY's pin. Overdue leases expire as soon as the last pin is removed."
 UNPIN_EXAMPLES = """
 lessor unpin nightly-report ops/ticket-42
 """
-LIST_SUMMARY = "List all pinned names, and who pins them."
+LIST_SUMMARY = "List pinned names and the entities that pinned them."
 LIST_EXAMPLES = """
 lessor pins
 lessor pins --json | jq -r '.pins[].name'
@@ -38,7 +38,6 @@ CODES = "0 2 74 121 128+N"
 
 
 def register(commands: "Commands[Parser]") -> None:
-    """Add the commands to the command line."""
     for name, help_, summary, notes, examples, run in (
         ("pin", "keep leases on a name from expiring", PIN_SUMMARY, PIN_NOTES, PIN_EXAMPLES, run_pin),
         ("unpin", "remove a pin", UNPIN_SUMMARY, PATHS, UNPIN_EXAMPLES, run_unpin),
@@ -52,7 +51,7 @@ def register(commands: "Commands[Parser]") -> None:
             examples=examples,
             codes=CODES,
         )
-        add_name(parser, "the pinned name", ("ENTITY", "who pins it"))
+        add_name(parser, "the pinned name", ("ENTITY", "the pin's owner"))
         finish(parser, run)
     parser = commands.add_parser("pins", help="list pins", summary=LIST_SUMMARY, examples=LIST_EXAMPLES, codes=CODES)
     add_all(parser)
@@ -60,38 +59,35 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run_pin(options: argparse.Namespace) -> int:
-    """Pin a name."""
     with client(options) as service:
         changed = service.pin(path_of(options), options.entity)
     return _report(options, "pinned" if changed else "already pinned", changed=changed)
 
 
 def run_unpin(options: argparse.Namespace) -> int:
-    """Remove a pin."""
     with client(options) as service:
         changed = service.unpin(path_of(options), options.entity)
     return _report(options, "unpinned" if changed else "was not pinned", changed=changed)
 
 
 def run_list(options: argparse.Namespace) -> int:
-    """List the pinned names."""
     with client(options) as service:
-        found = service.pins(all_namespaces=options.all)
-    rows = [[pin.namespace, shown(pin.path), ", ".join(map(printable, pin.entities))] for pin in found]
+        pins = service.pins(all_namespaces=options.all)
+    rows = [[pin.namespace, shown(pin.path), ", ".join(map(printable, pin.entities))] for pin in pins]
     header = ["NAMESPACE", "NAME", "PINNED BY"]
     return print_list(
-        options, "pins", map(_as_json, found), header, rows, nothing=f"nothing is pinned {where(options)}"
+        options, "pins", map(_pin_to_json, pins), header, rows, nothing=f"nothing is pinned {where(options)}"
     )
 
 
-def _as_json(pin: Pinned) -> dict[str, Any]:
+def _pin_to_json(pin: Pinned) -> dict[str, Any]:
     return {"name": pin.name, "path": list(pin.path), "namespace": pin.namespace, "entities": list(pin.entities)}
 
 
-def _report(options: argparse.Namespace, what: str, *, changed: bool) -> int:
+def _report(options: argparse.Namespace, outcome: str, *, changed: bool) -> int:
     if options.json:
         print_json({**path_fields(options), "changed": changed})
     else:
-        by = printable(options.entity)
-        print(f"{what}: {called(path_of(options))} in namespace {options.namespace!r} by {by}")
+        entity = printable(options.entity)
+        print(f"{outcome}: {called(path_of(options))} in namespace {options.namespace!r} by {entity}")
     return exit_codes.OK

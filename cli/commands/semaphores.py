@@ -1,4 +1,4 @@
-"""`lessor semaphores` and `lessor semaphore …`: semaphores that were created, and stay until they are deleted."""
+"""`lessor semaphores` and `lessor semaphore`: manage persistent semaphores, which exist until they are deleted."""
 
 import argparse
 from typing import Any
@@ -14,12 +14,10 @@ from ..output import complain, confirmed, counted, data_fields, print_json, show
 from ..parser import Commands, Parser
 from .show import all_as_json, print_all
 
-SUMMARY = (
-    "List the semaphores that were created: how many units each has, how many are held, and how many clients wait."
-)
+SUMMARY = "List explicitly created semaphores with their limits, units held and number of waiters."
 NOTES = """
-`lessor lock NAME --count 1 --limit 4` uses a semaphore without creating it. Such a semaphore exists only while it is
-held or waited for. `lessor ls` lists it, this command does not.
+`lessor lock NAME --count 1 --limit 4` uses an implicit semaphore, which exists only while it has holders or waiters.
+Implicit semaphores are listed by `lessor ls`, not by this command.
 """
 EXAMPLES = """
 lessor semaphores
@@ -30,39 +28,36 @@ GROUP_EXAMPLES = """
 lessor semaphore create workers --limit 4
 lessor lock workers --count 1 -- ./work
 """
-CREATE_SUMMARY = "Create a semaphore with --limit units. It stays until it is deleted."
+CREATE_SUMMARY = "Create a semaphore with --limit units. It exists until it is deleted."
 CREATE_EXAMPLES = """
 lessor semaphore create workers --limit 4 --data "see the runbook, page 7"
 """
-UPDATE_SUMMARY = "Replace the data of a semaphore."
+UPDATE_SUMMARY = "Replace a semaphore's data."
 UPDATE_EXAMPLES = """
 lessor semaphore update workers --data "moved to h9"
 """
-RESIZE_SUMMARY = (
-    "Change how many units a semaphore has. Its holders keep theirs, also if these are more than the new limit."
-)
+RESIZE_SUMMARY = "Change a semaphore's limit. Current holders keep their units, even if they exceed the new limit."
 RESIZE_EXAMPLES = """
 lessor semaphore resize workers --limit 6
 """
-DELETE_SUMMARY = "Delete a semaphore. If it is in use, --force is needed, and its holders lose their leases."
+DELETE_SUMMARY = "Delete a semaphore. If it is in use, --force is required and its holders lose their leases."
 DELETE_EXAMPLES = """
 lessor semaphore delete workers
 lessor semaphore delete workers --force --yes
 """
-SHOW_SUMMARY = "Show a semaphore that was created: its units, its data, its holders, and who waits."
+SHOW_SUMMARY = "Show the units, data, holders and waiters of an explicitly created semaphore."
 SHOW_EXAMPLES = """
 lessor semaphore show workers
 lessor semaphore show workers --json | jq .semaphore
 """
 
 HEADER = "NAMESPACE NAME HELD LIMIT WAITING DATA".split()
-NUMBERS = "HELD LIMIT WAITING".split()
+NUMERIC_COLUMNS = "HELD LIMIT WAITING".split()
 CODES = "0 1 2 74 121 128+N"
-DATA_HELP = "any text, stored with the semaphore and shown with it"
+DATA_HELP = "free text to store and display with the semaphore"
 
 
 def register(commands: "Commands[Parser]") -> None:
-    """Add the commands to the command line."""
     parser = commands.add_parser(
         "semaphores", help="list semaphores", summary=SUMMARY, notes=NOTES, examples=EXAMPLES, codes=CODES
     )
@@ -72,29 +67,29 @@ def register(commands: "Commands[Parser]") -> None:
         commands, "semaphore", "create, update, resize, show or delete a semaphore", GROUP_SUMMARY, GROUP_EXAMPLES
     )
 
-    parser = _add(group, "create", "create a semaphore", CREATE_SUMMARY, CREATE_EXAMPLES)
+    parser = _add_subcommand(group, "create", "create a semaphore", CREATE_SUMMARY, CREATE_EXAMPLES)
     parser.option("--limit", metavar="N", read=positive, required=True, help="the number of units")
     parser.option("--data", metavar="TEXT", default="", shown="none", help=DATA_HELP, variable="")
     finish(parser, run_create)
 
-    parser = _add(group, "update", "replace its data", UPDATE_SUMMARY, UPDATE_EXAMPLES)
+    parser = _add_subcommand(group, "update", "replace a semaphore's data", UPDATE_SUMMARY, UPDATE_EXAMPLES)
     parser.option("--data", metavar="TEXT", required=True, help=DATA_HELP, variable="")
     finish(parser, run_update)
 
-    parser = _add(group, "resize", "change its number of units", RESIZE_SUMMARY, RESIZE_EXAMPLES)
+    parser = _add_subcommand(group, "resize", "change a semaphore's limit", RESIZE_SUMMARY, RESIZE_EXAMPLES)
     parser.option("--limit", metavar="N", read=positive, required=True, help="the new number of units")
     finish(parser, run_resize)
 
-    parser = _add(group, "delete", "delete a semaphore", DELETE_SUMMARY, DELETE_EXAMPLES)
+    parser = _add_subcommand(group, "delete", "delete a semaphore", DELETE_SUMMARY, DELETE_EXAMPLES)
     parser.switch("--force", help="delete it even if it is in use")
-    parser.switch("--yes", help="with --force: do not ask for a confirmation")
+    parser.switch("--yes", help="with --force: do not prompt for confirmation")
     finish(parser, run_delete)
 
-    parser = _add(group, "show", "show a semaphore", SHOW_SUMMARY, SHOW_EXAMPLES)
+    parser = _add_subcommand(group, "show", "show a semaphore", SHOW_SUMMARY, SHOW_EXAMPLES)
     finish(parser, run_show)
 
 
-def _add(group: "Commands[Parser]", name: str, help: str, summary: str, examples: str) -> Parser:  # noqa: A002
+def _add_subcommand(group: "Commands[Parser]", name: str, help: str, summary: str, examples: str) -> Parser:  # noqa: A002
     parser = group.add_parser(
         name,
         help=help,
@@ -109,15 +104,20 @@ def _add(group: "Commands[Parser]", name: str, help: str, summary: str, examples
 
 
 def run_list(options: argparse.Namespace) -> int:
-    """List the semaphores."""
     with client(options) as service:
-        found = service.semaphores(all_namespaces=options.all)
-    rows = [[one.namespace, shown(one.path), one.units, one.limit, one.waiting, shown_data(one.data)] for one in found]
-    nothing = f"no semaphore was created {where(options)}"
-    return print_list(options, "semaphores", map(_as_json, found), HEADER, rows, numbers=NUMBERS, nothing=nothing)
+        semaphores = service.semaphores(all_namespaces=options.all)
+    rows = map(_semaphore_to_row, semaphores)
+    objects = map(_semaphore_to_json, semaphores)
+    empty_message = f"no semaphores have been created {where(options)}"
+    return print_list(options, "semaphores", objects, HEADER, rows, numbers=NUMERIC_COLUMNS, nothing=empty_message)
 
 
-def _as_json(semaphore: Semaphore) -> dict[str, Any]:
+def _semaphore_to_row(semaphore: Semaphore) -> list[Any]:
+    name, data = shown(semaphore.path), shown_data(semaphore.data)
+    return [semaphore.namespace, name, semaphore.units, semaphore.limit, semaphore.waiting, data]
+
+
+def _semaphore_to_json(semaphore: Semaphore) -> dict[str, Any]:
     return {
         "name": semaphore.name,
         "path": list(semaphore.path),
@@ -130,64 +130,59 @@ def _as_json(semaphore: Semaphore) -> dict[str, Any]:
 
 
 def run_create(options: argparse.Namespace) -> int:
-    """Create a semaphore."""
     with client(options) as service:
         service.create_semaphore(path_of(options), options.limit, options.data.encode(errors="surrogateescape"))
     return _report(options, "created")
 
 
 def run_update(options: argparse.Namespace) -> int:
-    """Replace the data of a semaphore."""
     with client(options) as service:
         changed = service.update_semaphore(path_of(options), options.data.encode(errors="surrogateescape"))
     return _report(options, "updated", changed=changed)
 
 
 def run_resize(options: argparse.Namespace) -> int:
-    """Change the number of units of a semaphore."""
     with client(options) as service:
         changed = service.resize_semaphore(path_of(options), options.limit)
     return _report(options, "resized", changed=changed)
 
 
 def run_delete(options: argparse.Namespace) -> int:
-    """Delete a semaphore."""
     path, command = path_of(options), command_of(options)
     with client(options) as service:
         if options.force:
             claims = claims_at(path, service.describe(path))
-            used = f"{counted(len(claims.holders), 'holder')} and {len(claims.waiting)} waiting"
-            question = f"Semaphore {called(path)} has {used}. All of them lose it. Delete it?"
-            if not confirmed(command, question, yes=options.yes):
+            usage = f"{counted(len(claims.holders), 'holder')} and {counted(len(claims.waiting), 'waiter')}"
+            prompt = f"Semaphore {called(path)} has {usage}, who will lose their claims. Delete it?"
+            if not confirmed(command, prompt, yes=options.yes):
                 return exit_codes.FAILED
         try:
             service.delete_semaphore(path, force=options.force)
         except SemaphoreInUse as error:
-            complain(command, f"{error}; `lessor semaphore show` lists the users, --force deletes it anyway")
+            complain(command, f"{error}; run `lessor semaphore show` for details, or delete it with --force")
             return exit_codes.FAILED
     return _report(options, "deleted")
 
 
 def run_show(options: argparse.Namespace) -> int:
-    """Show a semaphore."""
     path = path_of(options)
     with client(options) as service:
-        about = service.about(path)
-    claims = claims_at(path, about.leases)
+        info = service.about(path)
+    claims = claims_at(path, info.leases)
     if options.json:
-        print_json(all_as_json(options.namespace, claims, about, {}, []))
-    elif about.created:
-        print_all(options.namespace, claims, about, {}, [])
+        print_json(all_as_json(options.namespace, claims, info, {}, []))
+    elif info.created:
+        print_all(options.namespace, claims, info, {}, [])
     else:
-        hint = "; `lessor show` tells who holds this name" if claims.held else ""
+        hint = "; run `lessor show` to see who holds the name" if claims.held else ""
         complain(command_of(options), f"semaphore {called(path)} was not created{hint}")
-    return exit_codes.OK if about.created else exit_codes.FAILED
+    return exit_codes.OK if info.created else exit_codes.FAILED
 
 
-def _report(options: argparse.Namespace, what: str, *, changed: bool = True) -> int:
+def _report(options: argparse.Namespace, action: str, *, changed: bool = True) -> int:
     if options.json:
         print_json({**path_fields(options), "changed": changed})
     else:
-        result = what if changed else "unchanged"
-        print(f"{result}: semaphore {called(path_of(options))} in namespace {options.namespace!r}")
+        outcome = action if changed else "unchanged"
+        print(f"{outcome}: semaphore {called(path_of(options))} in namespace {options.namespace!r}")
     return exit_codes.OK

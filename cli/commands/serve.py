@@ -1,4 +1,4 @@
-"""`lessor serve`: runs one node of a cluster in the foreground, until a signal stops it."""
+"""`lessor serve`: run one node of a cluster in the foreground until it is stopped by a signal."""
 
 import argparse
 import gc
@@ -27,25 +27,25 @@ from ..streams import end_outlets, outlets
 if TYPE_CHECKING:
     from ...actors.monitoring.monitor import Monitor
 
-SUMMARY = "Run one node of a cluster in the foreground, until SIGTERM or Ctrl-C."
+SUMMARY = "Run one node of a cluster in the foreground until SIGTERM or Ctrl-C."
 NOTES = """
-Ports: clients connect to the port in --cluster. The four ports above it are for the other nodes and the event feed.
+Ports: clients connect to the port in --cluster. The next four ports are used for peer traffic and the event feed.
 
-Founding: start every node with --join, and run `lessor init` once. Without --join, nodes on empty directories found a
-cluster by themselves, also if they have merely lost their data.
+Bootstrap: start every node with --join, then run `lessor init` once. Without --join, nodes with empty data directories
+form a new cluster on their own, even if they have merely lost their data.
 
-Data: a data directory belongs to one node number for ever. If it is lost, start the node with --join on an empty one,
-and run `lessor member replace`.
+Data: a data directory is permanently tied to one node ID. If it is lost, start the node with --join on an empty
+directory and run `lessor member replace`.
 
-Database: with --store the node needs its data directory, too. Put the password into LESSOR_STORE or the configuration
-file, since others can read the command line.
+Database: the node needs its data directory even with --store. Put the password in LESSOR_STORE or the configuration
+file, because other users can read the command line.
 
-Log: the node writes one line for each event to stderr. It serves clients once a line says which node leads.
+Logging: the node logs to stderr, one line per event. It is ready for clients once it logs which node is the leader.
 
-Supervision: a node ends with exit code 70 if a part of it, such as its disk or database, hangs for two minutes. It
+Supervision: the node exits with code 70 if a component, such as its disk or database, hangs for two minutes. It
 notifies systemd if NOTIFY_SOCKET is set.
 
-Stop: SIGTERM, Ctrl-C or SIGHUP stops the node in order, with exit code 0. A second signal stops it at once.
+Shutdown: SIGTERM, Ctrl-C or SIGHUP stops the node gracefully, with exit code 0. A second signal stops it immediately.
 """
 EXAMPLES = """
 lessor serve --node-id 1 --cluster 1=tcp://127.0.0.1:7411 --data ./node1           a single node
@@ -58,23 +58,22 @@ CODES: Final = "0 1 2 70 78"
 LOOPBACK: Final = "127.0.0.1"
 
 GC_THRESHOLDS: Final = (10_000, 4, 2_500)
-"""Thresholds of Python's cycle collector. The last one makes full collections rare: they would find almost nothing. The
-first two keep the others short while a snapshot is installed, because every thread stops during a collection."""
+"""Garbage collector thresholds. The last makes full collections rare, since they would free almost nothing. The first
+two keep young collections short during snapshot installation, because a collection pauses every thread."""
 
 SWITCH_INTERVAL_S: Final = 0.001
-"""How long a thread can keep the interpreter while another one waits for it. When a long turn runs beside the loop,
-each system call of the loop can wait this long. Python's default of 5 ms would exceed the rest of a request's time."""
+"""How long a thread can hold the GIL while another waits for it. While another thread is busy, every system call in the
+event loop can be delayed by this much. Python's default of 5 ms would dominate request latency."""
 
-WAIT_S: Final = 0.5
+SIGNAL_POLL_S: Final = 0.5
 
-QUICK_END_S: Final = 0.2
-"""How long the node waits until its last log lines are read, after a second signal."""
+FLUSH_TIMEOUT_S: Final = 0.2
+"""How long to wait for pending log output to drain after a second signal."""
 
 log = logging.getLogger("lessor")
 
 
 def register(commands: "Commands[Parser]") -> None:
-    """Add the command to the command line."""
     parser = commands.add_parser(
         "serve",
         help="run one node of a cluster",
@@ -84,25 +83,23 @@ def register(commands: "Commands[Parser]") -> None:
         codes=CODES,
         failure="a port is in use, or a host name cannot be resolved",
     )
-    parser.option("--node-id", metavar="N", read=positive, required=True, help="the number of this node in --cluster")
+    parser.option("--node-id", metavar="N", read=positive, required=True, help="this node's ID in --cluster")
     parser.option(
         "--cluster",
         metavar="MEMBERS",
-        read=members,
+        read=parse_members,
         required=True,
-        help="the number and client endpoint of each node, such as 1=tcp://h1:7411,2=tcp://h2:7411; "
-        "the same on every node",
+        help="the ID and client endpoint of each node, such as 1=tcp://h1:7411,2=tcp://h2:7411; "
+        "must match on all nodes",
     )
-    parser.option(
-        "--data", metavar="DIR", read=_directory, required=True, help="the directory for the state of this node"
-    )
+    parser.option("--data", metavar="DIR", read=_parse_directory, required=True, help="this node's data directory")
     parser.option(
         "--store",
         metavar="URL",
-        read=store_url,
+        read=parse_store_url,
         shown="files in --data",
-        masked=lambda text: str(store_url(text)),
-        help="a PostgreSQL database of this node alone, for its journal and lease state: postgresql://user@host/database",
+        masked=lambda text: str(parse_store_url(text)),
+        help="a dedicated PostgreSQL database for this node's journal and state: postgresql://user@host/database",
     )
     parser.option(
         "--bind", metavar="HOST", read=host, default="", shown="the host in --cluster", help="the address to listen on"
@@ -111,23 +108,23 @@ def register(commands: "Commands[Parser]") -> None:
         "--cluster-name",
         metavar="NAME",
         default="lessor",
-        help="a name that tells clusters apart; the same on every node",
+        help="a name that identifies the cluster; must match on all nodes",
     )
-    parser.switch("--join", help="on an empty data directory, wait for `lessor init` or `lessor member`")
-    parser.switch("--strict-namespaces", help="allow only namespaces that were created; the same on every node")
+    parser.switch("--join", help="if the data directory is empty, wait for `lessor init` or `lessor member`")
+    parser.switch("--strict-namespaces", help="allow only explicitly created namespaces; must match on all nodes")
     parser.option(
         "--keys",
         metavar="DIR",
-        read=_directory,
+        read=_parse_directory,
         shown="none",
-        help="encrypt all connections, and accept only the keys in this directory (see `lessor keys`)",
+        help="encrypt all connections and accept only the keys in this directory (see `lessor keys`)",
     )
     parser.option(
         "--log-level",
         metavar="LEVEL",
         read=Choice("debug", "info", "warning", "error"),
         default="info",
-        help="log events from this level on: debug, info, warning or error",
+        help="the minimum level to log: debug, info, warning or error",
     )
     add_log_format(parser)
     parser.option(
@@ -135,7 +132,7 @@ def register(commands: "Commands[Parser]") -> None:
         metavar="PORT",
         read=port,
         shown="none",
-        help="serve /livez, /readyz and /metrics over HTTP at this port; 0 for a free one",
+        help="serve /livez, /readyz and /metrics over HTTP on this port; 0 picks a free port",
     )
     parser.option(
         "--http-host",
@@ -143,31 +140,31 @@ def register(commands: "Commands[Parser]") -> None:
         read=host,
         default="",
         shown=LOOPBACK,
-        help="where to serve them; 0.0.0.0 for all",
+        help="the address to serve HTTP on; 0.0.0.0 for all interfaces",
     )
-    parser.option("--parent", metavar="PID", read=positive, help="end when this parent process ends (for tests)")
+    parser.option("--parent", metavar="PID", read=positive, help="exit when this parent process exits (for tests)")
     parser.set_defaults(run=run, parser=parser)
 
 
-def members(text: str) -> dict[int, str]:
-    """Read the members of the cluster."""
+def parse_members(text: str) -> dict[int, str]:
+    """Parse the value of `--cluster`."""
     try:
         return parse_cluster(text)
     except LessorError as error:
         raise argparse.ArgumentTypeError(str(error)) from None
 
 
-def _directory(text: str) -> Path:
+def _parse_directory(text: str) -> Path:
     if not text:
-        raise argparse.ArgumentTypeError("must not be empty; a variable in your command may be unset")
+        raise argparse.ArgumentTypeError("must not be empty; check for an unset shell variable")
     path = Path(text)
     existing = next((part for part in (path, *path.parents) if part.exists()), path)
     if not existing.is_dir():
-        raise argparse.ArgumentTypeError(f"must be a directory, and {str(existing)!r} is a file")
+        raise argparse.ArgumentTypeError(f"must be a directory, but {str(existing)!r} is a file")
     return path
 
 
-def store_url(text: str) -> Any:
+def parse_store_url(text: str) -> Any:
     """Parse the value of `--store`."""
     from ...storage.postgresql_url import PostgresqlUrl
 
@@ -178,18 +175,17 @@ def store_url(text: str) -> Any:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Run the node and return its exit code."""
     share_one_arena()
-    own_log = Log("serve", options.log_format, options.node_id)
-    with outlets(own_log.dropped_line):
-        return _run(options, own_log)
+    command_log = Log("serve", options.log_format, options.node_id)
+    with outlets(command_log.dropped_line):
+        return _run_node(options, command_log)
 
 
-def _run(options: argparse.Namespace, own_log: Log) -> int:
+def _run_node(options: argparse.Namespace, command_log: Log) -> int:
     if options.parent:
         end_with_parent(options.parent)
     if not __debug__:
-        own_log.say("a node needs its assertions: run Python without -O and PYTHONOPTIMIZE")
+        command_log.say("a node requires assertions to be enabled; run Python without -O and PYTHONOPTIMIZE")
         return exit_codes.USAGE
     with needs_server("lessor serve"):
         from ...actors.monitoring.monitor import Monitor
@@ -199,14 +195,14 @@ def _run(options: argparse.Namespace, own_log: Log) -> int:
         from ...storage.failures import StorageFailed
     if options.store:
         try:
-            from ...storage import postgresql  # noqa: F401 - the import is the check
+            from ...storage import postgresql  # noqa: F401 - fails early if psycopg is missing
         except ModuleNotFoundError as error:
             if error.name != "psycopg":
                 raise
             raise ServerMissing('psycopg is not installed; run: pip install "lessor[postgresql]"') from None
     sys.setswitchinterval(SWITCH_INTERVAL_S)
-    own_log.start(options.log_level)
-    log.debug("this node can open %d files and connections", raise_limit())
+    command_log.start(options.log_level)
+    log.debug("the file descriptor limit is %d", raise_limit())
     stop_signal = StopSignal()
     config = NodeConfig(
         options.node_id,
@@ -221,34 +217,34 @@ def _run(options: argparse.Namespace, own_log: Log) -> int:
     )
     notifier = Notifier(os.environ.get("NOTIFY_SOCKET", ""))
     try:
-        with Watchdog(options.node_id, notifier, _end) as watchdog, Node(config, on_fatal=_end) as node:
+        with Watchdog(options.node_id, notifier, _abort) as watchdog, Node(config, on_fatal=_abort) as node:
             monitor = Monitor(node)
             watchdog.watch(monitor)
-            with _serving_http(options, monitor):
+            with _serve_http(options, monitor):
                 node.start()
                 watchdog.started()
-                # Our messages have no cycles, and a full collection would visit the whole state while all roles wait.
+                # Messages contain no reference cycles, and a full collection would pause every role to scan the state.
                 gc.freeze()
                 gc.set_threshold(*GC_THRESHOLDS)
-                name = stop_signal.wait()
+                signal_name = stop_signal.wait()
                 watchdog.stopping()
     except BadRequest as error:
-        own_log.say(str(error))
+        command_log.say(str(error))
         return exit_codes.USAGE
     except AddressInUse as error:
-        own = f"tcp://{options.bind}:1" if options.bind else options.cluster[options.node_id]
-        why = why_unresolved([own])
-        own_log.say(f"{why}; set --bind to the address to listen on" if why else str(error))
+        endpoint = f"tcp://{options.bind}:1" if options.bind else options.cluster[options.node_id]
+        reason = why_unresolved([endpoint])
+        command_log.say(f"{reason}; set --bind to the address to listen on" if reason else str(error))
         return exit_codes.FAILED
     except (Corrupt, ForeignDatabase, StorageFailed) as error:
-        own_log.say(str(error))
-        return _code_of(error)
-    log.info("node %d has stopped after %s", options.node_id, name)
+        command_log.say(str(error))
+        return _exit_code_for(error)
+    log.info("node %d has stopped after %s", options.node_id, signal_name)
     return exit_codes.OK
 
 
-def _serving_http(options: argparse.Namespace, monitor: "Monitor") -> AbstractContextManager[Any]:
-    """Serve what monitoring asks for during the block, if a port is given."""
+def _serve_http(options: argparse.Namespace, monitor: "Monitor") -> AbstractContextManager[Any]:
+    """Return a context manager that serves the health and metrics endpoints, if `--http-port` is set."""
     if options.http_port is None:
         return nullcontext()
     listener = listen(options.http_host or LOOPBACK, options.http_port, "choose another --http-port or --http-host")
@@ -258,41 +254,41 @@ def _serving_http(options: argparse.Namespace, monitor: "Monitor") -> AbstractCo
 
 
 class StopSignal:
-    """Waits for a signal that stops the node."""
+    """Turns SIGTERM, SIGINT and SIGHUP into a graceful shutdown request that does not interrupt running code."""
 
     def __init__(self) -> None:
-        """Handle SIGTERM, SIGINT and SIGHUP, so that they stop the node in order and interrupt nothing."""
         self._received = threading.Event()
         self._name = ""
         signal.signal(signal.SIGTERM, self._handle)
         signal.signal(signal.SIGINT, self._handle)
-        if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # nohup ignores it
+        if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # respect nohup
             signal.signal(signal.SIGHUP, self._handle)
 
     def wait(self) -> str:
-        """Wait for the first signal, and return its name."""
-        # With a timeout, because a signal can come just before the wait begins.
-        while not self._received.wait(WAIT_S):
+        """Wait for the first signal and return its name."""
+        # Use a timeout, because a signal that arrives just before the wait starts would not wake it up.
+        while not self._received.wait(SIGNAL_POLL_S):
             pass
         return self._name
 
-    def _handle(self, number: int, _frame: Any) -> None:
+    def _handle(self, signum: int, _frame: Any) -> None:
         if self._received.is_set():
-            # A second signal: end at once. Nothing is lost, because everything that the node has answered is on disk.
-            end_outlets(QUICK_END_S)
-            os._exit(exit_codes.SIGNALLED + number)
-        self._name = signal.Signals(number).name
+            # Exit immediately on a second signal. This is safe because every acknowledged write is already on disk.
+            end_outlets(FLUSH_TIMEOUT_S)
+            os._exit(exit_codes.SIGNALLED + signum)
+        self._name = signal.Signals(signum).name
         self._received.set()
 
 
-def _end(_role: str, error: BaseException) -> NoReturn:
-    """End the whole process at once: a node that lacks one role would answer some requests and not others."""
+def _abort(_role: str, error: BaseException) -> NoReturn:
+    """Exit the process immediately. A node with a dead role would serve some requests but not others."""
     end_outlets()
-    os._exit(_code_of(error))
+    os._exit(_exit_code_for(error))
 
 
-def _code_of(error: BaseException) -> int:
-    from ...storage.failures import DirectoryInUse, StorageForbidden  # a node has run, so the server is installed
+def _exit_code_for(error: BaseException) -> int:
+    from ...storage.failures import DirectoryInUse, StorageForbidden  # the server extra is installed by now
 
-    unusable = isinstance(error, Corrupt | ForeignDatabase | StorageForbidden) and not isinstance(error, DirectoryInUse)
-    return exit_codes.NODE_UNUSABLE if unusable else exit_codes.NODE_FAILED
+    if isinstance(error, Corrupt | ForeignDatabase | StorageForbidden) and not isinstance(error, DirectoryInUse):
+        return exit_codes.NODE_UNUSABLE
+    return exit_codes.NODE_FAILED

@@ -1,4 +1,4 @@
-"""`lessor sessions`: which clients are connected, and how much each holds and waits for."""
+"""`lessor sessions`: list client sessions."""
 
 import argparse
 from dataclasses import asdict
@@ -8,12 +8,12 @@ from ..options import add_all, client, finish, where
 from ..output import printable, short
 from ..parser import Commands, Parser
 
-SUMMARY = "List the sessions of clients: the timeout of each, and how much it holds and waits for."
+SUMMARY = "List client sessions with their timeouts and their numbers of held and waiting claims."
 NOTES = """
-A client opens a session when it first needs one. The session ends when the client closes it, or when nothing was heard
-of the client for the session's timeout. Its leases without a ttl and its places in queues end with it.
+A client opens a session when it first needs one. The session ends when the client closes it or has been out of contact
+for the session timeout. Its queued requests and any leases without a ttl end with it.
 
-ATTACH counts how often another client has taken the session over. This command opens no session.
+ATTACH is the number of times another client has taken over the session. This command does not open a session itself.
 """
 EXAMPLES = """
 lessor sessions
@@ -22,22 +22,25 @@ lessor sessions --json | jq '.sessions[] | select(.held > 100)'
 """
 
 HEADER = "SESSION NAMESPACE TIMEOUT ATTACH HELD WAITING DESCRIPTION".split()
-NUMBERS = "SESSION TIMEOUT ATTACH HELD WAITING".split()
+NUMERIC_COLUMNS = "SESSION TIMEOUT ATTACH HELD WAITING".split()
 
 
 def register(commands: "Commands[Parser]") -> None:
-    """Add the command to the command line."""
     parser = commands.add_parser(
-        "sessions", help="list clients", summary=SUMMARY, notes=NOTES, examples=EXAMPLES, codes="0 2 74 121 128+N"
+        "sessions",
+        help="list client sessions",
+        summary=SUMMARY,
+        notes=NOTES,
+        examples=EXAMPLES,
+        codes="0 2 74 121 128+N",
     )
     add_all(parser)
     finish(parser, run)
 
 
 def run(options: argparse.Namespace) -> int:
-    """List the sessions."""
     with client(options) as service:
-        found = service.sessions(all_namespaces=options.all)
+        sessions = service.sessions(all_namespaces=options.all)
     rows = [
         [
             session.number,
@@ -48,8 +51,8 @@ def run(options: argparse.Namespace) -> int:
             session.waiting,
             printable(session.description),
         ]
-        for session in found
+        for session in sessions
     ]
-    objects = [asdict(session) for session in found]
-    nothing = f"there is no session {where(options)}"
-    return print_list(options, "sessions", objects, HEADER, rows, numbers=NUMBERS, nothing=nothing)
+    objects = [asdict(session) for session in sessions]
+    empty_message = f"no sessions {where(options)}"
+    return print_list(options, "sessions", objects, HEADER, rows, numbers=NUMERIC_COLUMNS, nothing=empty_message)

@@ -1,4 +1,4 @@
-"""`lessor sim`: runs simulated clusters under faults, each from one seed, and checks every promise."""
+"""`lessor sim`: run seeded simulations of a cluster under faults and check every guarantee."""
 
 import argparse
 import importlib
@@ -20,32 +20,32 @@ from ..options import add_json, duration, positive, word
 from ..output import print_json, print_json_line, short
 from ..parser import Commands, Parser
 
-SUMMARY = "Simulate clusters and their clients under faults, and check every promise."
+SUMMARY = "Simulate clusters and their clients under faults, and check every guarantee."
 NOTES = """
-Each simulated world is drawn from a seed. The same seed gives the same world, event by event. When a promise is broken,
-the command prints the line that reproduces the world, and exits with code 1. It needs a source checkout, because the
-simulator is part of the tests.
+Each simulated world is generated from a seed, and the same seed always produces the same sequence of events. If a
+guarantee is violated, the command prints a command line that reproduces the failure and exits with code 1. It requires
+a source checkout, because the simulator is part of the test suite.
 
-A run of 100 or more worlds also fails if they did not reach all common states, and one of 2000 or more if they did not
-reach every state on the list. So a run that tests too little is noticed.
+To catch runs with poor coverage, a run of 100 or more worlds also fails unless it reaches every common state, and a run
+of 2000 or more fails unless it reaches every interesting state.
 
---mutant puts a known bug into the code. Without --worlds it starts at seed 1, and stops after the number of worlds in
+--mutant injects a known bug. Without --worlds, the run starts at seed 1 and stops after the number of worlds within
 which that bug must be caught.
 """
 EXAMPLES = """
 lessor sim --worlds 2000 --jobs 2
 lessor sim --for 10m
-lessor sim --seed 4711 --trace                     one world, with every event
-lessor sim --shells --worlds 100                   with the production actors, their codec and SQLite
-lessor sim --mutant stragglers_applied             see a known bug caught
-lessor sim --mutant list                           the known bugs
-lessor sim --exhaustive                            every schedule, loss and crash in small worlds
-lessor sim --exhaustive --mutant no_phase_1        the shortest way to the failure that a known bug causes
+lessor sim --seed 4711 --trace                     run one world and print every event
+lessor sim --shells --worlds 100                   use the production actors, codec and SQLite
+lessor sim --mutant stragglers_applied             check that a known bug is caught
+lessor sim --mutant list                           list the known bugs
+lessor sim --exhaustive                            try every schedule, loss and crash in small worlds
+lessor sim --exhaustive --mutant no_phase_1        find the shortest trace that exposes a known bug
 """
 
-WORLDS: Final = 200
+DEFAULT_WORLDS: Final = 200
 FIRST_SEED: Final = 1
-"""The first seed of a search for a known bug, the same as in tests/sim/test_mutants.py."""
+"""The first seed when searching for a mutant. Matches tests/sim/test_mutants.py."""
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 
@@ -55,43 +55,45 @@ class SourcesMissing(LessorError):
 
 
 def register(commands: "Commands[Parser]") -> None:
-    """Add the command to the command line."""
     parser = commands.add_parser(
         "sim",
-        help="test it in simulated worlds",
+        help="run the deterministic simulator",
         summary=SUMMARY,
         notes=NOTES,
         examples=EXAMPLES,
-        failure="a promise was broken, or too few states were reached",
+        failure="a guarantee was violated, or too few states were reached",
     )
-    parser.option("--worlds", metavar="N", read=positive, shown=str(WORLDS), help="the number of worlds")
+    parser.option("--worlds", metavar="N", read=positive, shown=str(DEFAULT_WORLDS), help="the number of worlds")
     parser.option(
-        "--seed", metavar="N", read=int, shown="random", help="the seed of one world, or the first of --worlds"
+        "--seed",
+        metavar="N",
+        read=int,
+        shown="random",
+        help="the seed of a single world, or the first seed with --worlds",
     )
-    parser.option("--for", metavar="TIME", read=duration, help="run for this time, instead of --worlds")
+    parser.option("--for", metavar="TIME", read=duration, help="run for this long instead of a fixed number of worlds")
     parser.option("--jobs", metavar="N", read=positive, default=1, help="the number of processes")
-    parser.option("--mutant", metavar="NAME", read=word, help="put this known bug into the code; `list` lists them")
+    parser.option("--mutant", metavar="NAME", read=word, help="inject a known bug; `list` shows them all")
     parser.option(
         "--set",
         metavar="OPTIONS",
-        read=_parts,
+        read=_split_commas,
         default=[],
         shown="none",
         repeated=True,
-        help="change options of the world, such as clients=1,loss=0",
+        help="override world options, such as clients=1,loss=0",
     )
-    parser.switch("--shells", help="use the production actors and real files, not only the cores")
-    parser.switch("--exhaustive", help="try everything that can happen in small worlds (takes minutes)")
-    parser.option("--depth", metavar="N", read=positive, help="with --exhaustive: at most N steps")
-    parser.switch("--trace", help="with --seed: print every event of the world")
+    parser.switch("--shells", help="use the production actors and real files, not just the cores")
+    parser.switch("--exhaustive", help="explore every execution of small worlds (takes minutes)")
+    parser.option("--depth", metavar="N", read=positive, help="with --exhaustive: stop after N steps")
+    parser.switch("--trace", help="with --seed: print every event")
     parser.switch("--shrink", help="after a failure, look for a smaller world that fails in the same way")
     add_json(parser)
     parser.set_defaults(run=run, parser=parser)
 
 
 def run(options: argparse.Namespace) -> int:
-    """Run worlds, and print the results."""
-    mutants = _swarm(options).MUTANTS
+    mutants = _load_swarm(options).MUTANTS
     if options.mutant == "list":
         for mutant in mutants.values():
             print(f"{mutant.name:26} {mutant.checker.promise:4} in {mutant.worlds:4} worlds  {mutant.what}")
@@ -101,9 +103,11 @@ def run(options: argparse.Namespace) -> int:
     if options.shells and options.shrink:
         options.parser.error("--shrink cannot be used with --shells")
     if not __debug__:
-        options.parser.error("the simulator needs assertions: run Python without -O and PYTHONOPTIMIZE")
+        options.parser.error(
+            "the simulator requires assertions to be enabled; run Python without -O and PYTHONOPTIMIZE"
+        )
     if options.depth and not options.exhaustive:
-        options.parser.error("--depth needs --exhaustive")
+        options.parser.error("--depth requires --exhaustive")
     if options.json and options.shrink:
         options.parser.error("--shrink cannot be used with --json")
     if options.exhaustive:
@@ -111,16 +115,16 @@ def run(options: argparse.Namespace) -> int:
             if vars(options)[name] not in (None, False, []):
                 options.parser.error(f"--{name} cannot be used with --exhaustive")
         return _run_exhaustive(options)
-    single = options.seed is not None and options.worlds is None and vars(options)["for"] is None
-    if options.trace and not single:
-        options.parser.error("--trace needs --seed, without --worlds and --for")
-    if single:
+    is_single = options.seed is not None and options.worlds is None and vars(options)["for"] is None
+    if options.trace and not is_single:
+        options.parser.error("--trace requires --seed and cannot be used with --worlds or --for")
+    if is_single:
         return _run_one(options)
     return _run_many(options)
 
 
 def _load(name: str) -> Any:
-    """Return a module of tests/sim.
+    """Import a module from tests/sim.
 
     Raises:
         SourcesMissing: this file is not part of a source checkout.
@@ -138,76 +142,77 @@ def _load(name: str) -> Any:
     return importlib.import_module(f"tests.sim.{name}")
 
 
-def _swarm(options: argparse.Namespace) -> Any:
+def _load_swarm(options: argparse.Namespace) -> Any:
     with needs_server("lessor sim"):
         return _load("actors.swarm" if options.shells else "swarm")
 
 
-def _command(options: argparse.Namespace) -> Any:
-    return _load("actors.swarm" if options.shells else "shrink").command
+def _report_failure(options: argparse.Namespace, verdict: Any, changes: dict[str, Any]) -> None:
+    """Print a failure and the command that reproduces it, then shrink it if requested."""
+    mutant = options.mutant or ""
+    command = _load("actors.swarm" if options.shells else "shrink").command(verdict.seed, changes, mutant)
+    print(f"FAILED  {verdict.failure}\nreproduce: {command}")
+    if options.shrink:
+        _shrink(verdict, mutant)
 
 
 def _run_one(options: argparse.Namespace) -> int:
-    swarm, command = _swarm(options), _command(options)
-    changes = _changes(options)
-    lines: list[str] = []
-    verdict = swarm.run_seed(options.seed, swarm.ALL, options.mutant or "", changes, lines if options.trace else None)
-    figures = swarm.Figures()
-    figures.add(verdict)
+    swarm = _load_swarm(options)
+    changes = _parse_overrides(options)
+    trace: list[str] = []
+    verdict = swarm.run_seed(options.seed, swarm.ALL, options.mutant or "", changes, trace if options.trace else None)
+    stats = swarm.Figures()
+    stats.add(verdict)
     if options.json:
-        print_json(_as_json(figures, 0.0) | {"options": verdict.options, "trace": lines})
+        print_json(_stats_to_json(stats, 0.0) | {"options": verdict.options, "trace": trace})
         return exit_codes.FAILED if verdict.failure else exit_codes.OK
     print(f"world {options.seed}: {verdict.options}")
-    for line in lines:
+    for line in trace:
         print(line)
     if verdict.failure:
-        print(f"FAILED  {verdict.failure}\nreproduce: {command(options.seed, changes, options.mutant or '')}")
-        if options.shrink:
-            _shrink(verdict, options.mutant or "")
+        _report_failure(options, verdict, changes)
         return exit_codes.FAILED
-    print(_figures(figures, 0.0))
+    print(_format_stats(stats, 0.0))
     return exit_codes.OK
 
 
 def _run_many(options: argparse.Namespace) -> int:
-    swarm, command = _swarm(options), _command(options)
-    changes = _changes(options)
+    swarm = _load_swarm(options)
+    changes = _parse_overrides(options)
     seconds: float | None = vars(options)["for"]
-    first, enough = secrets.randbelow(1_000_000_000), WORLDS
+    first_seed, default_worlds = secrets.randbelow(1_000_000_000), DEFAULT_WORLDS
     if options.mutant and not options.worlds and not seconds:
-        first, enough = FIRST_SEED, swarm.MUTANTS[options.mutant].worlds
-    first = first if options.seed is None else options.seed
-    worlds = options.worlds or (None if seconds else enough)
-    seeds: Iterable[int] = range(first, first + worlds) if worlds else count(first)
+        first_seed, default_worlds = FIRST_SEED, swarm.MUTANTS[options.mutant].worlds
+    first_seed = first_seed if options.seed is None else options.seed
+    worlds = options.worlds or (None if seconds else default_worlds)
+    seeds: Iterable[int] = range(first_seed, first_seed + worlds) if worlds else count(first_seed)
     if seconds:
         seeds = swarm.until(seconds, seeds)
     if not options.json:
-        print(f"worlds from seed {first} on", flush=True)
-    figures = swarm.Figures()
-    began = time.monotonic()
-    shown = 0.0
+        print(f"running worlds from seed {first_seed}", flush=True)
+    stats = swarm.Figures()
+    start = time.monotonic()
+    last_redraw = 0.0
     for verdict in swarm.run_seeds(seeds, options.jobs, options.mutant or "", changes):
-        figures.add(verdict)
+        stats.add(verdict)
         if verdict.failure:
             break
         now = time.monotonic()
-        if now - shown > 0.2 and sys.stderr.isatty() and not options.json:
-            shown = now
-            _show_progress(figures.worlds, worlds, now - began, seconds)
-    took = time.monotonic() - began
+        if now - last_redraw > 0.2 and sys.stderr.isatty() and not options.json:
+            last_redraw = now
+            _show_progress(stats.worlds, worlds, now - start, seconds)
+    elapsed = time.monotonic() - start
     if sys.stderr.isatty() and not options.json:
         print("\r\x1b[K", end="", file=sys.stderr)
-    missed = [] if options.mutant or changes or figures.failures else figures.missed
-    failed = bool(figures.failures or missed)
+    missed = [] if options.mutant or changes or stats.failures else stats.missed
+    failed = bool(stats.failures or missed)
     if options.json:
-        print_json(_as_json(figures, took))
+        print_json(_stats_to_json(stats, elapsed))
         return exit_codes.FAILED if failed else exit_codes.OK
-    print(_figures(figures, took))
-    for verdict in figures.failures:
-        print(f"FAILED  {verdict.failure}\nreproduce: {command(verdict.seed, changes, options.mutant or '')}")
-        if options.shrink:
-            _shrink(verdict, options.mutant or "")
-    if options.mutant and not figures.failures:
+    print(_format_stats(stats, elapsed))
+    for verdict in stats.failures:
+        _report_failure(options, verdict, changes)
+    if options.mutant and not stats.failures:
         print(f"{options.mutant} was not caught")
     if missed:
         print(f"FAILED  never reached: {'; '.join(missed)}")
@@ -217,7 +222,7 @@ def _run_many(options: argparse.Namespace) -> int:
 def _run_exhaustive(options: argparse.Namespace) -> int:
     exhaustive = _load("exhaustive")
     if options.mutant and not exhaustive.shows(options.mutant):
-        options.parser.error(f"--exhaustive cannot show the mutant {options.mutant!r}")
+        options.parser.error(f"--exhaustive cannot expose the mutant {options.mutant!r}")
     failed = False
     for report in exhaustive.explore_all(options.depth, options.mutant or ""):
         failed = failed or bool(report.problem)
@@ -230,52 +235,57 @@ def _run_exhaustive(options: argparse.Namespace) -> int:
 
 def _shrink(verdict: Any, mutant: str) -> None:
     shrink = _load("shrink")
-    found = shrink.shrink(_load("options").Options.draw(Random(verdict.seed)), verdict, mutant=mutant)  # noqa: S311
-    print(f"smaller, after {found.runs} runs: {found.verdict.failure}")
-    print(f"reproduce: {shrink.command(found.verdict.seed, found.changes, mutant)}")
+    result = shrink.shrink(_load("options").Options.draw(Random(verdict.seed)), verdict, mutant=mutant)  # noqa: S311
+    print(f"shrunk in {result.runs} runs: {result.verdict.failure}")
+    print(f"reproduce: {shrink.command(result.verdict.seed, result.changes, mutant)}")
 
 
-def _parts(text: str) -> list[str]:
+def _split_commas(text: str) -> list[str]:
     return word(text).split(",")
 
 
-def _changes(options: argparse.Namespace) -> dict[str, Any]:
-    found: dict[str, Any] = {}
+def _parse_overrides(options: argparse.Namespace) -> dict[str, Any]:
+    changes: dict[str, Any] = {}
     try:
-        found = _load("options").parse(",".join(options.set))
+        changes = _load("options").parse(",".join(options.set))
     except ValueError as error:
         options.parser.error(f"argument --set: {error}")
-    return found
+    return changes
 
 
-def _show_progress(done: int, worlds: int | None, took: float, seconds: float | None) -> None:
-    share = done / worlds if worlds else took / (seconds or 1)
+def _show_progress(done: int, worlds: int | None, elapsed: float, seconds: float | None) -> None:
+    fraction = done / worlds if worlds else elapsed / (seconds or 1)
     width = max(10, min(40, os.get_terminal_size(sys.stderr.fileno()).columns - 45))
-    filled = int(width * min(share, 1))
+    filled = int(width * min(fraction, 1))
     bar = "#" * filled + "-" * (width - filled)
-    print(f"\r[{bar}] {done} worlds, {done / max(took, 0.001):.1f}/s, {short(took)}\x1b[K", end="", file=sys.stderr)
-
-
-def _figures(figures: Any, took: float) -> str:
-    rate = f", {figures.worlds / took:.1f} worlds/s" if took else ""
-    marks = len(_load("sometimes").EVERY)
-    return (
-        f"{figures.worlds} worlds, {figures.virtual_s / 3600:.2f} virtual hours, {figures.packets} packets, "
-        f"{figures.slots} slots, {figures.calls} calls, {sum(figures.faults.values())} faults, "
-        f"{marks - len(figures.never)} of {marks} interesting states reached; {len(figures.failures)} failed{rate}"
+    print(
+        f"\r[{bar}] {done} worlds, {done / max(elapsed, 0.001):.1f}/s, {short(elapsed)}\x1b[K", end="", file=sys.stderr
     )
 
 
-def _as_json(figures: Any, took: float) -> dict[str, Any]:
+def _format_stats(stats: Any, elapsed: float) -> str:
+    rate = f", {stats.worlds / elapsed:.1f} worlds/s" if elapsed else ""
+    total_states = len(_load("sometimes").EVERY)
+    return (
+        f"{stats.worlds} worlds, {stats.virtual_s / 3600:.2f} virtual hours, {stats.packets} packets, "
+        f"{stats.slots} slots, {stats.calls} calls, {sum(stats.faults.values())} faults, "
+        f"{total_states - len(stats.never)} of {total_states} interesting states reached; "
+        f"{len(stats.failures)} failed{rate}"
+    )
+
+
+def _stats_to_json(stats: Any, elapsed: float) -> dict[str, Any]:
     return {
-        "worlds": figures.worlds,
-        "seconds": round(took, 3),
-        "virtual_hours": round(figures.virtual_s / 3600, 4),
-        "packets": figures.packets,
-        "slots": figures.slots,
-        "calls": figures.calls,
-        "faults": dict(sorted(figures.faults.items())),
-        "sometimes": dict(sorted(figures.marks.items())),
-        "never": figures.never,
-        "failures": [{"seed": each.seed, "promise": each.promise, "what": each.failure} for each in figures.failures],
+        "worlds": stats.worlds,
+        "seconds": round(elapsed, 3),
+        "virtual_hours": round(stats.virtual_s / 3600, 4),
+        "packets": stats.packets,
+        "slots": stats.slots,
+        "calls": stats.calls,
+        "faults": dict(sorted(stats.faults.items())),
+        "sometimes": dict(sorted(stats.marks.items())),
+        "never": stats.never,
+        "failures": [
+            {"seed": verdict.seed, "promise": verdict.promise, "what": verdict.failure} for verdict in stats.failures
+        ],
     }

@@ -1,4 +1,4 @@
-"""`lessor web`: serves the web application beside the nodes, until it is told to stop."""
+"""`lessor web`: run the web application, which is a client of the cluster."""
 
 import argparse
 import ipaddress
@@ -17,33 +17,32 @@ from ..log import Log, add_log_format
 from ..options import add_endpoints, host, port, whole, word
 from ..parser import Commands, Parser, variable_of
 
-SUMMARY = "Serve a dashboard, leases over HTTP for scripts, and locks for clients of Locktopus."
+SUMMARY = "Serve a dashboard, an HTTP lease API for scripts, and a lock API for Locktopus clients."
 NOTES = """
-It is a client of the nodes: run it beside them, as often as you like. Locks outlive it for their abandon timeout.
-SIGTERM and Ctrl-C stop it.
+The web server is a client of the cluster, so you can run any number of instances alongside the nodes. If it stops,
+locks are kept for their abandon timeout. Stop it with SIGTERM or Ctrl-C.
 
-Whoever reaches its port can take and break locks, unless it has an access token: in a file, or in the environment
-variable LESSOR_ACCESS_TOKEN. Scripts send the token with each request, and browsers log in with it.
+Anyone who can reach the port can acquire and break locks unless you set an access token, either in a file or in the
+LESSOR_ACCESS_TOKEN environment variable. Scripts send the token with each request, and browsers log in with it.
 
-Browsers may use it only from its own pages, and only by an IP address, as localhost or by the name of this machine. For
-any other name, such as that of a proxy, give --origin.
+Browser requests are accepted only from the server's own pages, and only if it is addressed by IP address, as localhost
+or by this machine's host name. Use --origin to allow any other name, such as that of a proxy.
 """
 EXAMPLES = """
 lessor web                                                   at http://127.0.0.1:9009
 lessor web --host 0.0.0.0 --origin https://locks.example.com --access-token-file web.token
-LOCKTOPUS_PORT=9010 lessor web --log-locks yes               with the settings of Locktopus
+LOCKTOPUS_PORT=9010 lessor web --log-locks yes               with Locktopus settings
 """
 
-PACKAGES: Final = frozenset({"starlette", "uvicorn", "websockets"})
-VARIABLES: Final = "LOCKTOPUS_"
-"""The variables of these options are those of Locktopus. LESSOR_PORT is set by Kubernetes, and has another meaning."""
+WEB_PACKAGES: Final = frozenset({"starlette", "uvicorn", "websockets"})
+ENV_PREFIX: Final = "LOCKTOPUS_"
+"""`LOCKTOPUS_OPTIONS` use Locktopus's environment variables. Kubernetes sets LESSOR_PORT to mean something else."""
 
-CLOSE_S: Final = 3
-"""How long the end waits for clients that do not close their connections."""
+SHUTDOWN_TIMEOUT_S: Final = 3
+"""How long shutdown waits for clients to close their connections."""
 
 
 def register(commands: "Commands[Parser]") -> None:
-    """Add the command to the command line."""
     parser = commands.add_parser(
         "web",
         help="serve a dashboard and an HTTP API",
@@ -51,46 +50,51 @@ def register(commands: "Commands[Parser]") -> None:
         notes=NOTES,
         examples=EXAMPLES,
         codes="0 1 2",
-        failure="the port is in use, or the host is not of this machine",
+        failure="the port is in use, or --host is not an address of this machine",
     )
     add_endpoints(parser)
     parser.option(
-        "--origin", metavar="LIST", read=_origins, default=[], shown="none", repeated=True, help="websites to allow"
+        "--origin",
+        metavar="LIST",
+        read=_parse_origins,
+        default=[],
+        shown="none",
+        repeated=True,
+        help="additional origins to allow",
     )
     parser.option(
         "--access-token-file",
         metavar="FILE",
         read=word,
         shown="none",
-        help="a file with the token to ask everybody for",
+        help="require the access token in this file",
     )
     parser.option(
         "--path-prefix",
         metavar="PATH",
         read=word,
         shown="none",
-        help="serve everything under this path, for a proxy that does not remove it",
+        help="serve everything under this path, for proxies that do not strip the prefix",
     )
     add_log_format(parser)
-    for flags, metavar, read, default, text in SETTINGS:
-        variable = variable_of(flags[-1], VARIABLES)
+    for flags, metavar, convert, default, text in LOCKTOPUS_OPTIONS:
+        variable = variable_of(flags[-1], ENV_PREFIX)
         parser.option(
-            *flags, metavar=metavar, read=read, default=read(default), shown=default, help=text, variable=variable
+            *flags, metavar=metavar, read=convert, default=convert(default), shown=default, help=text, variable=variable
         )
     parser.set_defaults(run=run, parser=parser)
 
 
 def run(options: argparse.Namespace) -> int:
-    """Serve until a signal comes."""
     try:
         import uvicorn
-        import websockets  # noqa: F401 - uvicorn would go on without WebSocket
+        import websockets  # noqa: F401 - uvicorn would run without WebSocket support
 
         from ...web import make_app
         from ...web.auth import read_token
     except ModuleNotFoundError as error:
         missing = str(error.name).partition(".")[0]
-        if missing not in PACKAGES:
+        if missing not in WEB_PACKAGES:
             raise
         raise ServerMissing(f'{missing} is not installed; run: pip install "lessor[web]"') from None
     token = read_token(options.access_token_file)
@@ -104,7 +108,7 @@ def run(options: argparse.Namespace) -> int:
     )
     log = Log("web", options.log_format)
     log.start("info")
-    logging.getLogger("uvicorn").setLevel(logging.CRITICAL)  # it calls it an error if a client does not close
+    logging.getLogger("uvicorn").setLevel(logging.CRITICAL)  # it logs unclosed connections as errors
     logging.getLogger("lessor.web.clients").setLevel(logging.INFO if options.log_clients else logging.WARNING)
     logging.getLogger("lessor.web.locks").setLevel(logging.INFO if options.log_locks else logging.WARNING)
     raise_limit()
@@ -114,7 +118,7 @@ def run(options: argparse.Namespace) -> int:
         access_log=False,
         server_header=False,
         ws_max_size=limits.WEB_MESSAGE_BYTES_MAX,
-        timeout_graceful_shutdown=CLOSE_S,
+        timeout_graceful_shutdown=SHUTDOWN_TIMEOUT_S,
     )
     listener = listen(options.host, options.port, "choose another --port or --host", backlog=2_048)
 
@@ -125,12 +129,12 @@ def run(options: argparse.Namespace) -> int:
 
     server = Server(config)
 
-    def stop(_number: int, _frame: Any) -> None:
+    def stop(_signum: int, _frame: Any) -> None:
         server.should_exit = True
 
-    # uvicorn handles them itself while it runs, and raises them again at its end
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, stop)
+    # uvicorn installs its own handlers while it runs, and re-raises the signal when it exits.
+    for signum in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(signum, stop)
     if warning := exposure(listener.getsockname()[0], token):
         log.say(warning, logging.WARNING)
     log.say(f"listening at {url_of(listener)}", logging.INFO)
@@ -139,23 +143,20 @@ def run(options: argparse.Namespace) -> int:
 
 
 def exposure(address: str, token: str | None) -> str:
-    """Return a warning if others reach this address and nobody asks them for a token, "" otherwise."""
+    """Return a warning if `address` is reachable from other machines without a token, or "" if it is not."""
     if token is not None or ipaddress.ip_address(address).is_loopback:
         return ""
     return (
-        "whoever reaches this port can take and break locks: give --access-token-file or LESSOR_ACCESS_TOKEN, "
-        "or keep the port closed to strangers"
+        "anyone who can reach this port can acquire and break locks; set --access-token-file or LESSOR_ACCESS_TOKEN, "
+        "or restrict access to the port"
     )
 
 
-def _origins(text: str) -> list[str]:
+def _parse_origins(text: str) -> list[str]:
     return [part.strip() for part in text.split(",") if part.strip()]
 
 
-# --- the settings of Locktopus ---------------------------------------------------------------------------------------
-
-
-def _switch(text: str) -> bool:
+def _parse_yes_no(text: str) -> bool:
     if text.lower() in ("true", "1", "yes", "y", "on"):
         return True
     if text.lower() in ("false", "0", "no", "n", "off"):
@@ -163,25 +164,25 @@ def _switch(text: str) -> bool:
     raise argparse.ArgumentTypeError(f"must be yes or no, got {text!r}")
 
 
-def _milliseconds(text: str) -> int:
+def _parse_abandon_timeout(text: str) -> int:
     number = whole(text)
     if number > limits.ABANDON_TIMEOUT_MS_MAX:
         raise argparse.ArgumentTypeError(f"must be between 0 and {limits.ABANDON_TIMEOUT_MS_MAX}, got {text!r}")
     return number
 
 
-SETTINGS: Final[tuple[tuple[tuple[str, ...], str, Callable[[str], Any], str, str], ...]] = (
-    (("-H", "--host"), "HOST", host, "127.0.0.1", "where to listen; 0.0.0.0 for all addresses"),
-    (("-p", "--port"), "PORT", port, "9009", "the port; 0 for a free one"),
-    (("--log-clients",), "YES|NO", _switch, "no", "log each connection"),
-    (("--log-locks",), "YES|NO", _switch, "no", "log each lock"),
-    (("--stats-interval",), "SECONDS", whole, "0", "log how much is locked this often; 0 for never"),
+LOCKTOPUS_OPTIONS: Final[tuple[tuple[tuple[str, ...], str, Callable[[str], Any], str, str], ...]] = (
+    (("-H", "--host"), "HOST", host, "127.0.0.1", "the address to listen on; 0.0.0.0 for all interfaces"),
+    (("-p", "--port"), "PORT", port, "9009", "the port to listen on; 0 picks a free port"),
+    (("--log-clients",), "YES|NO", _parse_yes_no, "no", "log each connection"),
+    (("--log-locks",), "YES|NO", _parse_yes_no, "no", "log each lock"),
+    (("--stats-interval",), "SECONDS", whole, "0", "log lock statistics at this interval; 0 to disable"),
     (
         ("--default-abandon-timeout",),
         "MS",
-        _milliseconds,
+        _parse_abandon_timeout,
         "60000",
-        "how long a lock outlives its connection if the client does not say",
+        "how long a lock outlives its connection unless the client sets a timeout",
     ),
 )
-"""Each by its flags, what it takes, how that is read, its default and its help."""
+"""The options inherited from Locktopus, as (flags, metavar, parser, default, help)."""
