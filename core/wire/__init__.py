@@ -1,1 +1,1 @@
-"""What is sent and stored: commands, answers and messages, and their encoding."""
+"""Wire and storage formats: commands, results, messages and their encoding."""

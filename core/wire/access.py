@@ -1,7 +1,7 @@
-"""What clients may do: the rights of each key, and the commands that change them.
+"""Access control: the rights of each key, and the commands that change them.
 
-The rules are stored as registers of the namespace "", which no client can name. So they are in every snapshot and
-backup, in a form that any release reads.
+Access rules are stored as registers in the namespace "", which clients cannot address. That puts them in every snapshot
+and backup, in a format that any release can read.
 """
 
 import enum
@@ -18,14 +18,14 @@ PublicKey = Annotated[bytes, MaxBytes(limits.PUBLIC_KEY_BYTES)]
 Namespace = Annotated[str, MaxBytes(limits.NAMESPACE_BYTES_MAX)]
 
 RULES: Final = ""
-"""The namespace of the registers with the rules."""
+"""The namespace of the registers that store the access rules."""
 
 EVERYWHERE: Final = ""
-"""As the namespace of a grant: all."""
+"""As a grant's namespace, matches every namespace."""
 
 
 class Right(enum.IntEnum):
-    """What a client may do. Each right includes those before it."""
+    """What a client may do. Each right includes the ones before it."""
 
     SEE = 1
     """Read leases, waiting claims, registers and events."""
@@ -34,13 +34,13 @@ class Right(enum.IntEnum):
     MANAGE = 3
     """Break leases, end sessions, erase registers without a lease, and change semaphores, pins and namespaces."""
     OPERATE = 4
-    """Change keys, hand over the leadership, and everything else that concerns the whole cluster."""
+    """Manage keys, transfer leadership, and perform all other cluster-wide operations."""
 
 
 @wire(190)
 @value
 class Grant:
-    """A right in a namespace, on a path and everything below it."""
+    """A right on a path in a namespace, and on everything below that path."""
 
     right: int
     namespace: Namespace
@@ -53,9 +53,9 @@ Grants = Annotated[tuple[Grant, ...], MaxItems(limits.GRANTS_PER_KEY_MAX)]
 @wire(197)
 @value
 class Quota:
-    """How much the clients of one name may have together: open sessions, claims, and requests a second. 0: any number.
+    """Limits shared by all clients of one key name: open sessions, claims, and requests per second. 0 means unlimited.
 
-    A session or claim counts for the name whose key opened or made it, until it ends.
+    A session or claim counts against the key name that created it until it ends.
     """
 
     sessions: int = 0
@@ -66,17 +66,18 @@ class Quota:
 NO_QUOTA: Final = Quota()
 
 AS_BEFORE: Final = INT_MAX
-"""As a number in the quota of `Allow`: leave it unchanged."""
+"""Leaves a quota field of `Allow` unchanged."""
 
-SAME_QUOTA: Final = Quota(AS_BEFORE, AS_BEFORE, AS_BEFORE)
+UNCHANGED_QUOTA: Final = Quota(AS_BEFORE, AS_BEFORE, AS_BEFORE)
 
 
 @wire(191, added=2)
 @value
 class AccessRule:
-    """The contents of a rule: the public keys that are valid under its name, and what they may do.
+    """The public keys that are valid under a name, and what they may do.
 
-    `bytes_max` is how much they may store. 0: a share of the state if they have any other quota, otherwise no limit.
+    `bytes_max` limits how much they may store. If it is 0, the limit is a fixed share of the state for a name that has
+    any other quota, and there is no limit otherwise.
     """
 
     keys: Annotated[tuple[PublicKey, ...], MaxItems(limits.KEYS_PER_NAME_MAX)]
@@ -88,19 +89,19 @@ class AccessRule:
 @wire(192, added=2)
 @value
 class Allow:
-    """Add a public key (empty: none) and rights to those of a name, and change its quota."""
+    """Add a public key (unless empty) and grants to a name, and update its quota."""
 
     name: KeyName
     key: PublicKey
     grants: Grants
-    quota: Quota = SAME_QUOTA
+    quota: Quota = UNCHANGED_QUOTA
     bytes_max: int = AS_BEFORE
 
 
 @wire(193)
 @value
 class Revoke:
-    """Remove a public key and rights from those of a name. With neither, remove the name with everything."""
+    """Remove a public key and grants from a name. If neither is given, delete the name's entire rule."""
 
     name: KeyName
     key: PublicKey
@@ -110,7 +111,7 @@ class Revoke:
 @wire(194)
 @value
 class ListKeys:
-    """Return a page of the rules, by number, after number `after`."""
+    """Return a page of the access rules whose number is above `after`."""
 
     after: int
     limit: int
@@ -119,7 +120,7 @@ class ListKeys:
 @wire(195, added=2)
 @value
 class KeyInfo:
-    """The rule of one name, the byte quota that follows from it (0: none), and how much the name has stored."""
+    """A name's access rule, its effective byte quota (0 means unlimited), and its current usage."""
 
     number: int
     name: KeyName
@@ -131,11 +132,11 @@ class KeyInfo:
 @wire(196)
 @value
 class KeyPage:
-    """Rules by number. If `upto` is not 0, more may follow after number `upto`."""
+    """Access rules in order of number. If `upto` is nonzero, more may follow after that number."""
 
     keys: Annotated[tuple[KeyInfo, ...], MaxItems(limits.LIST_PAGE_MAX)]
     upto: int
 
 
 ACCESS_COMMANDS: Final = (Allow, Revoke, ListKeys)
-"""Commands that older releases do not know."""
+"""Commands that older releases do not support."""

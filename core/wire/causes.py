@@ -1,6 +1,6 @@
-"""Why a claim ended, as codes.
+"""Codes for why a claim ended.
 
-The replicated state holds codes, clients act on them, and `wording` turns them into English.
+The replicated state stores these codes, clients act on them, and `reasons` formats them as text.
 """
 
 from typing import Annotated, Final
@@ -9,34 +9,34 @@ from .codec import MaxBytes
 
 Cause = Annotated[str, MaxBytes(32)]
 
-# --- ends of a lease ---
+# --- why a lease ended ---
 RELEASED: Final = "released"
-"""By a client that had its token."""
+"""A client released it by its token."""
 EXPIRED: Final = "expired"
-"""Its ttl ran out."""
+"""Its ttl elapsed."""
 HELD_TOO_LONG: Final = "held_too_long"
 """It reached its maximum hold."""
 UNPINNED: Final = "unpinned"
-"""It was past its deadline, and its last pin was removed."""
+"""Its last pin was removed after its deadline had passed."""
 SESSION_EXPIRED: Final = "session_expired"
 """It had no ttl, and its session expired."""
 SESSION_ENDED: Final = "session_ended"
 """An operator ended its session."""
 BROKEN: Final = "broken"
-"""An operator broke it; `why` is the operator's reason."""
+"""An operator broke it. The operator's reason accompanies this code."""
 TAKEN_OVER: Final = "taken_over"
-"""Session `by` has taken it over, and still holds it."""
+"""Another session adopted it and still holds it."""
 RESTORED: Final = "restored"
-"""Its cluster is gone, and was restored from a backup. The name stays closed until its holder must have stopped."""
+"""The cluster was restored from a backup. The name stays closed until the former holder must have stopped."""
 
-# --- ends of a lease or of a wait ---
+# --- why a lease or a wait ended ---
 NAMESPACE_DROPPED: Final = "namespace_dropped"
 SEMAPHORE_DELETED: Final = "semaphore_deleted"
 
-# --- ends of a wait ---
+# --- why a wait ended ---
 CANCELLED: Final = "cancelled"
 TIMED_OUT: Final = "timed_out"
 FREE: Final = "free"
-"""A claim that observes has seen that the path is free."""
+"""An observing claim found the path free."""
 HELD: Final = "held"
-"""A claim that observes without waiting has seen that the path is held."""
+"""A non-waiting observing claim found the path held."""

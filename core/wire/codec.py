@@ -1,14 +1,14 @@
-"""Encodes values of the core as CBOR, and decodes them.
+"""CBOR encoding and decoding of wire values.
 
-The same value always gives the same bytes. Any bytes decode to a value or raise `Malformed`.
+Encoding is deterministic. Decoding arbitrary bytes either returns a valid value or raises `Malformed`.
 
-A dataclass decorated with `@wire(code)` is encoded as a CBOR array of its code and its fields in order, which takes
-half the bytes of named keys. Decoding checks each field against its annotation, so no handler ever gets a value of a
-wrong type, sign or size (P11).
+A dataclass decorated with `@wire(code)` is encoded as a CBOR array of its code followed by its fields, which is half
+the size of a map with named keys. Decoding validates every field against its annotation, so no handler ever sees a
+value of the wrong type, sign or size (P11).
 
-Formats grow only at the end. A decoder gives missing trailing fields their defaults. An encoder leaves out trailing
-fields of later releases while they have their defaults, so an older release can read the value as long as the new
-fields are not used. `core/wire/versions.py` says from when on they may be.
+Formats evolve only by appending fields. The decoder fills in defaults for missing trailing fields. The encoder omits
+trailing fields added in later releases while they have their default values, so an older release can decode a value as
+long as the new fields are unused. `core/wire/versions.py` defines when they may be used.
 """
 
 import dataclasses
@@ -33,26 +33,25 @@ _trusted_by_code: dict[int, Unpacker] = {}
 _by_type: dict[type, Packer] = {}
 _code_of: dict[type, int] = {}
 
-INT_MAX: Final = 2**63 - 1  # the largest integer in an SQLite column; all our numbers are counts, ids or milliseconds
+INT_MAX: Final = 2**63 - 1  # the largest SQLite integer; all our numbers are counts, IDs or milliseconds
 
 
-# Tags are refused: lessor sends none, and with some of them a small packet could decode to a huge value (shared
-# references, big numbers).
+# Tags are rejected: lessor sends none, and some (shared references, bignums) let a small packet decode to a huge value.
 _TAGS: Final = (0, 1, 2, 3, 4, 5, 25, 28, 29, 30, 35, 36, 37, 52, 54, 100, 256, 258, 260, 261, 1004, 43000, 55799)
 
 
-def _refuse_tag(*_: Any) -> Any:
-    raise Malformed("a CBOR tag")
+def _reject_tag(*_: Any) -> Any:
+    raise Malformed("unexpected CBOR tag")
 
 
 DECODER_OPTIONS: Final[dict[str, Any]] = {
     "max_depth": limits.CBOR_DEPTH_MAX,
     "allow_indefinite": False,
-    "strict_hashable_types": True,  # lists as map keys could be made to have colliding hashes
-    "tag_hook": _refuse_tag,
-    "semantic_decoders": dict.fromkeys(_TAGS, _refuse_tag),
+    "strict_hashable_types": True,  # list keys could be crafted to cause hash collisions
+    "tag_hook": _reject_tag,
+    "semantic_decoders": dict.fromkeys(_TAGS, _reject_tag),
 }
-"""The limits of every decoder of bytes from outside."""
+"""The limits for every decoder of untrusted bytes."""
 
 _NULL: Final = b"\xf6"
 _LIST_OPTIONS: Final = DECODER_OPTIONS | {"max_depth": limits.CBOR_DEPTH_MAX + 1}
@@ -60,48 +59,48 @@ _LIST_OPTIONS: Final = DECODER_OPTIONS | {"max_depth": limits.CBOR_DEPTH_MAX + 1
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class MaxBytes:
-    """The largest size of a `str` (in UTF-8) or `bytes` field: `Annotated[str, MaxBytes(255)]`."""
+    """The maximum size of a `str` (in UTF-8) or `bytes` field: `Annotated[str, MaxBytes(255)]`."""
 
     count: int
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class MaxItems:
-    """The largest number of items of a tuple field: `Annotated[tuple[int, ...], MaxItems(10)]`."""
+    """The maximum length of a tuple field: `Annotated[tuple[int, ...], MaxItems(10)]`."""
 
     count: int
 
 
 def wire(code: int, *, added: int = 0) -> Callable[[type[T]], type[T]]:
-    """Register a dataclass under its code in messages and files. A released code never gets another meaning.
+    """Register a dataclass under the code that identifies it in messages and files. Released codes are never reused.
 
-    `added`: how many of the last fields are newer than the first release of this class. Each needs a default.
+    `added` is the number of trailing fields added since the class was first released. Each must have a default.
     """
 
     def register(cls: type[T]) -> type[T]:
         if code in _by_code:
             raise TypeError(f"code {code} is taken by {_by_code[code][0].__name__}")
 
-        declared = dataclasses.fields(cls)  # type: ignore[arg-type]
-        defaults = {field.name: field.default for field in declared if field.default is not dataclasses.MISSING}
-        if any(field.name not in defaults for field in declared[len(declared) - added :]):
+        class_fields = dataclasses.fields(cls)  # type: ignore[arg-type]
+        defaults = {field.name: field.default for field in class_fields if field.default is not dataclasses.MISSING}
+        if any(field.name not in defaults for field in class_fields[len(class_fields) - added :]):
             raise TypeError(f"a field that was added to {cls.__name__} has no default")
 
-        # compiled on first use, so that command-line tools, which need few of them, start faster
-        def forms() -> dict[str, _Form]:
-            return {field.name: _field(field.type) for field in declared}
+        # Compile on first use, so that CLI commands, which need few classes, start faster.
+        def field_codecs() -> dict[str, _FieldCodec]:
+            return {field.name: _field_codec(field.type) for field in class_fields}
 
         def pack(value: Any) -> Any:
-            _by_type[cls] = compiled = _compile_pack(code, forms(), defaults, added)
+            _by_type[cls] = compiled = _compile_pack(code, field_codecs(), defaults, added)
             return compiled(value)
 
         def unpack(items: Any) -> Any:
-            compiled = _compile_unpack(cls, forms(), defaults, trusted=False)
+            compiled = _compile_unpack(cls, field_codecs(), defaults, trusted=False)
             _by_code[code] = (cls, compiled)
             return compiled(items)
 
         def unpack_trusted(items: Any) -> Any:
-            _trusted_by_code[code] = compiled = _compile_unpack(cls, forms(), defaults, trusted=True)
+            _trusted_by_code[code] = compiled = _compile_unpack(cls, field_codecs(), defaults, trusted=True)
             return compiled(items)
 
         _by_type[cls] = pack
@@ -113,11 +112,11 @@ def wire(code: int, *, added: int = 0) -> Callable[[type[T]], type[T]]:
     return register
 
 
-# Every message is encoded and decoded several times on every node. A function generated for each class, as `dataclass`
-# and `namedtuple` do it, takes a third of the time of a loop over the fields.
+# Every message is encoded and decoded several times on every node. Generating a function per class, as `dataclass` and
+# `namedtuple` do, is three times as fast as looping over the fields.
 
 
-_NAMES: Final[dict[str, Any]] = {
+_GLOBALS: Final[dict[str, Any]] = {
     "_new": object.__new__,
     "_new_tuple": tuple.__new__,
     "_by_code": _by_code,
@@ -125,85 +124,87 @@ _NAMES: Final[dict[str, Any]] = {
     "Ballot": Ballot,
     "Malformed": Malformed,
 }
-"""What the expressions of a `_Form` may refer to."""
+"""The globals available to the expressions of a `_FieldCodec`."""
 
 
-def _compile_pack(code: int, fields: dict[str, "_Form"], defaults: dict[str, Any], added: int) -> Packer:
+def _compile_pack(code: int, fields: dict[str, "_FieldCodec"], defaults: dict[str, Any], added: int) -> Packer:
     names: dict[str, Any] = {"_by_type": _by_type}
-    items = [str(code), *[_of(form.pack, f"_value.{name}") for name, form in fields.items()]]
+    items = [str(code), *[_fill(codec.pack, f"_value.{name}") for name, codec in fields.items()]]
     lines = ["def pack(_value):"]
-    for name in reversed(list(fields)[len(fields) - added :]):  # from the longest form to the shortest
+    for name in reversed(list(fields)[len(fields) - added :]):  # longest encoding first
         names[f"_default_{name}"] = defaults[name]
         lines.append(f"    if _value.{name} != _default_{name}: return [{', '.join(items)}]")
         items.pop()
     return _compile("pack", [*lines, f"    return [{', '.join(items)}]"], names)
 
 
-def _compile_unpack(cls: type, fields: dict[str, "_Form"], defaults: dict[str, Any], *, trusted: bool) -> Unpacker:
-    """Return a function that makes the value of a decoded list, and checks its fields unless they are `trusted`."""
+def _compile_unpack(
+    cls: type, fields: dict[str, "_FieldCodec"], defaults: dict[str, Any], *, trusted: bool
+) -> Unpacker:
+    """Compile a function that builds a `cls` from a decoded list, validating the fields unless they are `trusted`."""
     count = len(fields)
 
-    def refuse(items: list[Any]) -> None:
+    def reject_length(items: list[Any]) -> None:
         expected = f"{count - len(defaults)} to {count}" if defaults else str(count)
         raise Malformed(f"{cls.__name__} must have {expected} fields, got {len(items) - 1}")
 
-    names = _NAMES | {"_cls": cls, "_tails": _tails(fields, defaults), "_refuse": refuse}
-    body = [f"if len(_items) != {count + 1}: _items = _items + (_tails.get(len(_items)) or _refuse(_items))"]
+    names = _GLOBALS | {"_cls": cls, "_tails": _default_tails(fields, defaults), "_reject_length": reject_length}
+    body = [f"if len(_items) != {count + 1}: _items = _items + (_tails.get(len(_items)) or _reject_length(_items))"]
     body += [f"_, {', '.join(fields)} = _items", "_value = _new(_cls)"]
-    for name, form in fields.items():
-        names[f"_unpack_{name}"] = form.unpack
-        unpacked = _of(form.trusted, name) if trusted else form.checked(name, f"_unpack_{name}")
+    for name, codec in fields.items():
+        names[f"_unpack_{name}"] = codec.unpack
+        unpacked = _fill(codec.trusted, name) if trusted else codec.checked_expression(name, f"_unpack_{name}")
         body.append(f"_value.{name} = {unpacked}")
     lines = ["def unpack(_items):", "    try:", *[f"        {line}" for line in body]]
     lines += [f"    except Malformed as _error: raise Malformed(f'{cls.__name__}: {{_error}}') from None"]
     return _compile("unpack", [*lines, "    return _value"], names)
 
 
-def _tails(fields: dict[str, "_Form"], defaults: dict[str, Any]) -> dict[int, list[Any]]:
-    """Return the packed defaults that complete a list, by its length."""
+def _default_tails(fields: dict[str, "_FieldCodec"], defaults: dict[str, Any]) -> dict[int, list[Any]]:
+    """Map each accepted length of a short list to the packed defaults that complete it."""
     plain = {name: int(value) if isinstance(value, enum.IntEnum) else value for name, value in defaults.items()}
-    packed = ", ".join(_of(fields[name].pack, f"_plain[{name!r}]") for name in defaults)
+    packed = ", ".join(_fill(fields[name].pack, f"_plain[{name!r}]") for name in defaults)
     tail = _compile("tail", [f"def tail(_plain): return [{packed}]"], {"_by_type": _by_type})(plain)
-    return {1 + len(fields) - len(tail) + given: tail[given:] for given in range(len(tail))}
+    return {1 + len(fields) - len(tail) + present: tail[present:] for present in range(len(tail))}
 
 
 def _compile(name: str, lines: list[str], names: dict[str, Any]) -> Callable[[Any], Any]:
-    exec("\n".join(lines), names)  # noqa: S102 - the text is made of the names of our own classes and fields
+    exec("\n".join(lines), names)  # noqa: S102 - the source contains only our own class and field names
     compiled: Callable[[Any], Any] = names[name]
     return compiled
 
 
 def to_list(value: Any) -> list[Any]:
-    """Return a wire value as a plain list, ready for CBOR."""
+    """Convert a wire value to a plain list, ready for CBOR."""
     items: list[Any] = _by_type[type(value)](value)
     return items
 
 
 def from_list(items: Any) -> Any:
-    """Return the wire value of a decoded list.
+    """Convert a decoded list to a wire value.
 
     Raises:
-        Malformed: the list is not one of our messages, or a field has a wrong type or size.
+        Malformed: the list is not a known message, or a field has the wrong type or size.
     """
     if type(items) is not list or not items:
         raise Malformed("a message must be a list that starts with its code")
     code = items[0]
-    known = _by_code.get(code) if type(code) is int else None
-    if known is None:
+    entry = _by_code.get(code) if type(code) is int else None
+    if entry is None:
         raise Malformed("unknown message code")
-    return known[1](items)
+    return entry[1](items)
 
 
 dumps: Final[Callable[[Any], bytes]] = cbor2.dumps
-"""Encodes plain lists, numbers, strings and bytes as CBOR. The same value gives the same bytes on every node."""
+"""Encodes plain lists, numbers, strings and bytes as CBOR. The output is identical on every node."""
 
 
 def loads(data: bytes, options: dict[str, Any] = DECODER_OPTIONS) -> Any:
     """Decode CBOR bytes to a plain value.
 
     Raises:
-        Malformed: the bytes do not start with a CBOR value within the limits.
-        MemoryError: there is too little memory, which says nothing about the bytes.
+        Malformed: the bytes do not start with a CBOR value that is within the limits.
+        MemoryError: memory ran out; the bytes may well be valid.
     """
     try:
         return cbor2.loads(data, **options)
@@ -214,7 +215,7 @@ def loads(data: bytes, options: dict[str, Any] = DECODER_OPTIONS) -> Any:
     except BaseException as error:
         if isinstance(error, KeyboardInterrupt | SystemExit):
             raise
-        raise MemoryError(f"while decoding CBOR: {error}") from None  # a panic of the decoder, which is in Rust
+        raise MemoryError(f"while decoding CBOR: {error}") from None  # a panic in the Rust decoder
 
 
 def encode(value: Any) -> bytes:
@@ -226,18 +227,18 @@ def decode(data: bytes) -> Any:
     """Decode one wire value.
 
     Raises:
-        Malformed: the bytes are not one of our messages.
+        Malformed: the bytes are not a valid message.
     """
     return from_list(loads(data))
 
 
 def decode_trusted(encoded: Sequence[bytes]) -> list[Any]:
-    """Decode values that a node has checked before it encoded them. The types and sizes of fields are not checked.
+    """Decode values that a node validated before encoding them, skipping the type and size checks.
 
     Raises:
-        Malformed: one has a code or a number of fields that this release does not know, or is no wire value at all.
+        Malformed: a value has an unknown code or number of fields, or is not a wire value at all.
     """
-    # As one CBOR array, since each call of the decoder is slow. Its last item shows that no value was too long.
+    # Decoder calls are slow, so decode everything as one array. The null sentinel detects trailing bytes in a value.
     joined = b"".join((b"\x9a", (len(encoded) + 1).to_bytes(4), *encoded, _NULL))
     *values, last = loads(joined, _LIST_OPTIONS)
     if last is not None:
@@ -249,57 +250,59 @@ def decode_trusted(encoded: Sequence[bytes]) -> list[Any]:
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
-class _Form:
-    """How a field is packed and unpacked. The texts are Python expressions, with `{0}` for the field.
+class _FieldCodec:
+    """How to pack and unpack one field. The strings are Python expressions in which `{0}` stands for the field.
 
-    `unpack` checks any value, and says what is wrong with it. `passes` is a quick check that most values pass; then
-    `converted` is the result. `trusted` is the result for a value that needs no check.
+    `fast_check` accepts most valid values, and `fast_result` converts those. All other values go through `unpack`,
+    which validates fully and reports what is wrong. `trusted` converts a value that needs no validation.
     """
 
     unpack: Unpacker
-    passes: str = "False"
-    converted: str = "{0}"
+    fast_check: str = "False"
+    fast_result: str = "{0}"
     pack: str = "{0}"
     trusted: str = "{0}"
 
-    def checked(self, name: str, unpack: str) -> str:
-        """Return the expression that unpacks the variable `name`. `unpack` is the name of that function there."""
-        return f"{_of(self.converted, name)} if {_of(self.passes, name)} else {unpack}({name})"
+    def checked_expression(self, name: str, unpack: str) -> str:
+        """Return an expression that validates and unpacks the variable `name`, falling back to calling `unpack`."""
+        return f"{_fill(self.fast_result, name)} if {_fill(self.fast_check, name)} else {unpack}({name})"
 
 
-def _of(expression: str, field: str) -> str:
+def _fill(expression: str, field: str) -> str:
     return expression.replace("{0}", field)
 
 
-def _is_int(name: str, most: int = INT_MAX) -> str:
-    return f"type({name}) is int and 0 <= {name} <= {most}"
+def _int_check(name: str, maximum: int = INT_MAX) -> str:
+    return f"type({name}) is int and 0 <= {name} <= {maximum}"
 
 
-def _field(hint: Any) -> _Form:
+def _field_codec(hint: Any) -> _FieldCodec:
     limit: MaxBytes | MaxItems | None = None
     if typing.get_origin(hint) is typing.Annotated:
         hint, limit = typing.get_args(hint)[:2]
     if hint is int:
-        return _Form(_unpack_int, _is_int("{0}"))
+        return _FieldCodec(_unpack_int, _int_check("{0}"))
     if hint is bool:
-        return _Form(_unpack_bool, "type({0}) is bool")
+        return _FieldCodec(_unpack_bool, "type({0}) is bool")
     if hint is str:
         count = limit.count if isinstance(limit, MaxBytes) else limits.NAME_BYTES_MAX
-        return _Form(_unpack_str(count), f"type({{0}}) is str and len({{0}}) <= {count} and {{0}}.isascii()")
+        return _FieldCodec(_unpack_str(count), f"type({{0}}) is str and len({{0}}) <= {count} and {{0}}.isascii()")
     if hint is bytes:
         count = limit.count if isinstance(limit, MaxBytes) else limits.PACKET_BYTES_MAX
-        return _Form(_unpack_bytes(count), f"type({{0}}) is bytes and len({{0}}) <= {count}")
+        return _FieldCodec(_unpack_bytes(count), f"type({{0}}) is bytes and len({{0}}) <= {count}")
     if hint is Ballot:
-        numbers = f"{_is_int('{0}[0]', limits.BALLOT_COUNTER_MAX)} and {_is_int('{0}[1]')}"
+        numbers = f"{_int_check('{0}[0]', limits.BALLOT_COUNTER_MAX)} and {_int_check('{0}[1]')}"
         ballot = "_new_tuple(Ballot, {0})"
-        return _Form(_unpack_ballot, "type({0}) is list and len({0}) == 2 and " + numbers, ballot, "[*{0}]", ballot)
+        return _FieldCodec(
+            _unpack_ballot, "type({0}) is list and len({0}) == 2 and " + numbers, ballot, "[*{0}]", ballot
+        )
     if typing.get_origin(hint) is tuple:
         count = limit.count if isinstance(limit, MaxItems) else limits.PACKET_MESSAGES_MAX
-        return _tuple_of(_field(typing.get_args(hint)[0]), count)
+        return _tuple_codec(_field_codec(typing.get_args(hint)[0]), count)
     if isinstance(hint, types.UnionType) or typing.get_origin(hint) is typing.Union:
-        return _one_of(typing.get_args(hint))
+        return _union_codec(typing.get_args(hint))
     if dataclasses.is_dataclass(hint):
-        return _one_of((hint,))
+        return _union_codec((hint,))
     raise TypeError(f"no encoding for {hint}")
 
 
@@ -346,8 +349,8 @@ def _unpack_ballot(value: Any) -> Ballot:
     return tuple.__new__(Ballot, value)
 
 
-def _tuple_of(item: _Form, count: int) -> _Form:
-    """Most tuples have one item, as the resources of a claim and their paths do. That one is handled without a call."""
+def _tuple_codec(item: _FieldCodec, count: int) -> _FieldCodec:
+    """Most tuples, such as a claim's resources and their paths, have one item. That case is inlined."""
     compiled: list[Unpacker] = []
 
     def unpack(value: Any) -> Any:
@@ -356,28 +359,29 @@ def _tuple_of(item: _Form, count: int) -> _Form:
         if len(value) > count:
             raise Malformed(f"more than {count} items")
         if not compiled:
-            line = f"def each(items): return tuple([{item.checked('item', '_unpack')} for item in items])"
-            compiled.append(_compile("each", [line], _NAMES | {"_unpack": item.unpack}))
+            expression = item.checked_expression("item", "_unpack")
+            line = f"def unpack_items(items): return tuple([{expression} for item in items])"
+            compiled.append(_compile("unpack_items", [line], _GLOBALS | {"_unpack": item.unpack}))
         return compiled[0](value)
 
-    def each(expression: str) -> str:
+    def map_items(expression: str) -> str:
         if expression == "{0}":
             return "{0}"
-        first, every = _of(expression, "{0}[0]"), _of(expression, "_item")
-        return f"[] if not {{0}} else [{first}] if len({{0}}) == 1 else [{every} for _item in {{0}}]"
+        single, mapped = _fill(expression, "{0}[0]"), _fill(expression, "_item")
+        return f"[] if not {{0}} else [{single}] if len({{0}}) == 1 else [{mapped} for _item in {{0}}]"
 
-    passes = "type({0}) is list and len({0}) == 1 and " + _of(item.passes, "{0}[0]")
-    converted = f"({_of(item.converted, '{0}[0]')},)"
-    pack = "[*{0}]" if item.pack == "{0}" else f"({each(item.pack)})"
-    return _Form(unpack, passes, converted, pack, f"tuple({each(item.trusted)})")
+    fast_check = "type({0}) is list and len({0}) == 1 and " + _fill(item.fast_check, "{0}[0]")
+    fast_result = f"({_fill(item.fast_result, '{0}[0]')},)"
+    pack = "[*{0}]" if item.pack == "{0}" else f"({map_items(item.pack)})"
+    return _FieldCodec(unpack, fast_check, fast_result, pack, f"tuple({map_items(item.trusted)})")
 
 
-def _one_of(classes: tuple[Any, ...]) -> _Form:
+def _union_codec(classes: tuple[Any, ...]) -> _FieldCodec:
     def unpack(value: Any) -> Any:
         raise Malformed(f"{type(from_list(value)).__name__} is not allowed here")
 
     codes = ", ".join(str(_code_of[cls]) for cls in classes)
-    passes = "type({0}) is list and {0} and type({0}[0]) is int and {0}[0] in {" + codes + ",}"
-    return _Form(
-        unpack, passes, "_by_code[{0}[0]][1]({0})", "_by_type[type({0})]({0})", "_trusted_by_code[{0}[0]]({0})"
+    fast_check = "type({0}) is list and {0} and type({0}[0]) is int and {0}[0] in {" + codes + ",}"
+    return _FieldCodec(
+        unpack, fast_check, "_by_code[{0}[0]][1]({0})", "_by_type[type({0})]({0})", "_trusted_by_code[{0}[0]]({0})"
     )

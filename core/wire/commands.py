@@ -1,4 +1,4 @@
-"""The commands that clients can put into the log."""
+"""The commands that clients submit to the log."""
 
 from typing import Annotated, Final
 
@@ -19,25 +19,25 @@ Reason = Annotated[str, MaxBytes(limits.DESCRIPTION_BYTES_MAX)]
 Resources = Annotated[tuple[Resource, ...], MaxItems(limits.RESOURCES_PER_CLAIM_MAX)]
 
 FOREVER: Final = INT_MAX
-"""As `wait_ms`: wait without a limit."""
+"""As `wait_ms`, waits indefinitely."""
 KEEP: Final = INT_MAX - 1
-"""As the value of a field: leave it unchanged."""
+"""As a field's value, leaves the field unchanged."""
 ANY_VERSION: Final = INT_MAX
-"""Write a register whatever its version is."""
+"""As a register version, matches any version."""
 DEFAULT_NAMESPACE: Final = "default"
 
 ATTACH_STEP: Final = 2**40
-"""The requests of a session that was attached n times are numbered from n times this on, so the numbers show which
-client sent them."""
+"""After the nth attach, a session's request numbers start at n times this, so a number identifies the client that sent
+it."""
 PING_NUMBERS: Final = 4
-"""Numbers for each ping in a `KeepAlive`."""
+"""Integers per ping in a `KeepAlive`."""
 
 
 def proof_of(key: bytes) -> int:
-    """Return what proves that a request comes from the attached client.
+    """Derive the value that proves a request comes from the attached client.
 
-    It is as much of the session's key as fits into a number. The numbers of sessions and requests are public and can be
-    guessed; these 63 bits cannot.
+    Session and request numbers are public and guessable. The proof is the first 63 bits of the session key, which are
+    not.
     """
     return int.from_bytes(key[:8], "big") >> 1
 
@@ -48,7 +48,7 @@ def proof_of(key: bytes) -> int:
 @wire(40)
 @value
 class OpenSession:
-    """Open a session for the client that drew `key`. A repetition returns the same session."""
+    """Open a session for the client that generated `key`. A retry returns the same session."""
 
     key: Key
     timeout_ms: int
@@ -59,11 +59,11 @@ class OpenSession:
 @wire(51)
 @value
 class AttachSession:
-    """Take the session over, as attachment number `attach`, with the key that it was opened with (YDB).
+    """Take over a session as attachment number `attach`, using the session's key (as in YDB).
 
-    The client that had it before learns that it was stolen, since its requests have lower numbers. A repetition gets
-    the same answer. `new_key` replaces the session's key (empty: it stays): if two clients use one ticket, the second
-    is refused instead of being taken for a repetition of the first.
+    The previous client learns that the session was stolen, because its requests have lower numbers. A retry gets the
+    same response. `new_key`, unless empty, replaces the session key. If two clients use the same ticket, the second is
+    then rejected instead of being mistaken for a retry of the first.
     """
 
     session: int
@@ -77,13 +77,13 @@ class AttachSession:
 @wire(41)
 @value
 class CloseSession:
-    """End the session. Its grants are released and its waiting claims withdrawn, at once."""
+    """End the session, immediately releasing its grants and withdrawing its waiting claims."""
 
 
 @wire(167)
 @value
 class EndSession:
-    """End the session of this number, as an operator. No effect if it has ended; no number is used twice."""
+    """End a session as an operator. Does nothing if it has already ended; session numbers are never reused."""
 
     session: int
 
@@ -91,7 +91,7 @@ class EndSession:
 @wire(42)
 @value
 class Ping:
-    """Keep the session alive. The answer has the state of these claims, since a push may have been lost."""
+    """Keep the session alive. The response includes the status of `claims`, in case a notification was lost."""
 
     claims: Annotated[tuple[int, ...], MaxItems(limits.CLAIMS_PER_PING_MAX)]
 
@@ -99,9 +99,9 @@ class Ping:
 @wire(52)
 @value
 class KeepAlive:
-    """Many pings as one command, made by the gateway.
+    """Many pings, merged into one command by the gateway.
 
-    Each has four numbers: session, number, `acked_below` and proof.
+    Each ping is four consecutive integers: session, request number, `acked_below` and proof.
     """
 
     pings: Annotated[tuple[int, ...], MaxItems(PING_NUMBERS * limits.PINGS_MERGED_MAX)]
@@ -113,11 +113,11 @@ class KeepAlive:
 @wire(44)
 @value
 class Claim:
-    """Request all these resources at once: granted when no conflicting claim comes before it in any queue.
+    """Request all `resources` atomically. Granted once no conflicting claim is ahead of it in any queue.
 
-    `ttl_ms` 0: the lease lives as long as its session. `wait_ms` 0: do not wait. `detached`: not owned by the session.
-    `max_hold_ms` 0: no maximum. `chain`: which flow of control (thread or task) of the session asks and blocks until
-    the grant; 0: none, so the claim takes part in no deadlock.
+    With `ttl_ms` 0, the lease lasts as long as its session. With `wait_ms` 0, the claim does not wait. With
+    `max_hold_ms` 0, there is no maximum hold. A `detached` lease is not owned by the session. `chain` identifies the
+    thread or task that blocks until the grant; if it is 0, the claim is exempt from deadlock detection.
     """
 
     namespace: Namespace
@@ -134,7 +134,7 @@ class Claim:
 @wire(45)
 @value
 class Cancel:
-    """Withdraw a claim, whether it still waits or was granted in the meantime."""
+    """Withdraw a claim, whether it is still waiting or has been granted in the meantime."""
 
     claim: int
 
@@ -142,10 +142,9 @@ class Cancel:
 @wire(53)
 @value
 class Amend:
-    """Reduce a claim in place: fewer units, or read instead of write.
+    """Downgrade a claim in place, to fewer units or from write to read, or change its data or wait timeout.
 
-    It can also change its data and how long it waits. `count` KEEP: unchanged. `wait_ms` starts a waiting claim's time
-    anew (KEEP: unchanged, 0: now or never).
+    `count` and `wait_ms` accept KEEP. Any other `wait_ms` restarts a waiting claim's timeout; 0 means now or never.
     """
 
     claim: int
@@ -159,7 +158,7 @@ class Amend:
 @wire(46)
 @value
 class Renew:
-    """Let the grant of `token` last at least `ttl_ms` from now (0: its own ttl). Never shortens it."""
+    """Extend the grant of `token` to at least `ttl_ms` from now (0 means its own ttl). Never shortens it."""
 
     token: int
     ttl_ms: int
@@ -168,7 +167,7 @@ class Renew:
 @wire(47)
 @value
 class Release:
-    """Release the grant of `token` and no other, even if another claim holds the name by now (P6)."""
+    """Release exactly the grant of `token`, never a later grant of the same name (P6)."""
 
     token: int
 
@@ -176,7 +175,7 @@ class Release:
 @wire(54)
 @value
 class Break:
-    """As an operator, end the grant of `token`. Its holder is told the reason."""
+    """End the grant of `token` as an operator. Its holder is notified of the reason."""
 
     token: int
     reason: Reason
@@ -185,7 +184,7 @@ class Break:
 @wire(55)
 @value
 class Adopt:
-    """Move the grant of `token` to this session. Its former session is told."""
+    """Move the grant of `token` to this session. Its previous session is notified."""
 
     token: int
 
@@ -196,7 +195,7 @@ class Adopt:
 @wire(56)
 @value
 class CreateSemaphore:
-    """Create a semaphore of `limit` units, which stays until it is deleted."""
+    """Create a semaphore with `limit` units. It persists until it is deleted."""
 
     namespace: Namespace
     path: Path
@@ -207,7 +206,7 @@ class CreateSemaphore:
 @wire(57)
 @value
 class UpdateSemaphore:
-    """Replace the data of a semaphore."""
+    """Replace a semaphore's data."""
 
     namespace: Namespace
     path: Path
@@ -217,7 +216,7 @@ class UpdateSemaphore:
 @wire(170)
 @value
 class ResizeSemaphore:
-    """Change the number of units of a created semaphore. Whoever holds units keeps them."""
+    """Change the limit of a persistent semaphore. Current holders keep their units."""
 
     namespace: Namespace
     path: Path
@@ -227,7 +226,7 @@ class ResizeSemaphore:
 @wire(58)
 @value
 class DeleteSemaphore:
-    """Delete a semaphore. With `force` also while it is held or waited for: holders and waiters are told."""
+    """Delete a semaphore. With `force`, do so even if it has holders or waiters, and notify them."""
 
     namespace: Namespace
     path: Path
@@ -237,7 +236,7 @@ class DeleteSemaphore:
 @wire(59)
 @value
 class Pin:
-    """Let no lease on this path expire while `entity` pins it, whoever holds it, now or later (Juju)."""
+    """Keep any current or future lease on this path from expiring while `entity` pins it (as in Juju)."""
 
     namespace: Namespace
     path: Path
@@ -247,7 +246,7 @@ class Pin:
 @wire(150)
 @value
 class Unpin:
-    """Remove the pin of `entity`. A lease past its deadline ends at once."""
+    """Remove the pin of `entity`. A lease that is past its deadline ends immediately."""
 
     namespace: Namespace
     path: Path
@@ -260,7 +259,7 @@ class Unpin:
 @wire(151)
 @value
 class NamespaceConfig:
-    """The rules for claims in a namespace. 0: no such rule; KEEP, in a change: unchanged."""
+    """The rules for claims in a namespace. 0 disables a rule; in `AlterNamespace`, KEEP leaves it unchanged."""
 
     default_ttl_ms: int = 0
     ttl_max_ms: int = 0
@@ -281,7 +280,7 @@ class CreateNamespace:
 @wire(153)
 @value
 class AlterNamespace:
-    """Change the config of a namespace."""
+    """Change a namespace's config."""
 
     name: Namespace
     config: NamespaceConfig
@@ -290,7 +289,7 @@ class AlterNamespace:
 @wire(154)
 @value
 class DropNamespace:
-    """Remove a namespace, created or only used; with `force` also everything in it."""
+    """Remove an explicit or implicit namespace and, with `force`, everything in it."""
 
     name: Namespace
     force: bool
@@ -302,7 +301,7 @@ class DropNamespace:
 @wire(155)
 @value
 class PutRegister:
-    """Write the register of a path if the grant of `token` covers it and it has this version (0: it does not exist)."""
+    """Write a register if the grant of `token` covers its path and `version` matches (0 means it must not exist)."""
 
     namespace: Namespace
     path: Path
@@ -314,7 +313,7 @@ class PutRegister:
 @wire(156)
 @value
 class EraseRegister:
-    """Remove the register of a path, under the conditions of `PutRegister`."""
+    """Erase a register, under the same conditions as `PutRegister`."""
 
     namespace: Namespace
     path: Path
@@ -325,10 +324,10 @@ class EraseRegister:
 @wire(200)
 @value
 class PurgeRegisters:
-    """As an operator, erase the register of a path without a lease, with `below` also all under it.
+    """Erase a register as an operator, without a lease. With `below`, also erase all registers under its path.
 
-    `version` is as in `PutRegister`, for a single register. One command examines only so many registers, by number,
-    after number `after`; its answer says where to continue.
+    `version` works as in `PutRegister` and applies only to a single register. One command scans a limited number of
+    registers, starting after number `after`; the response says where to continue.
     """
 
     namespace: Namespace
@@ -341,7 +340,7 @@ class PurgeRegisters:
 @wire(157)
 @value
 class HeldBy:
-    """Check that this holder holds the path (Juju's trapdoor: *only if X still holds Y*)."""
+    """Check that `holder` holds the path (Juju's trapdoor: *only if X still holds Y*)."""
 
     namespace: Namespace
     path: Path
@@ -351,7 +350,7 @@ class HeldBy:
 @wire(158)
 @value
 class TokenHeld:
-    """Check that the grant of this token is still held."""
+    """Check that the grant of `token` is still held."""
 
     token: int
 
@@ -359,7 +358,7 @@ class TokenHeld:
 @wire(159)
 @value
 class Unheld:
-    """Check that nothing is held on the path, under it or above it."""
+    """Check that nothing is held on, under or above the path."""
 
     namespace: Namespace
     path: Path
@@ -368,7 +367,7 @@ class Unheld:
 @wire(160)
 @value
 class RegisterIs:
-    """Check that the register has this version (0: it does not exist)."""
+    """Check that the register has this version (0 means it does not exist)."""
 
     namespace: Namespace
     path: Path
@@ -382,9 +381,9 @@ Step = PutRegister | EraseRegister | Release | Renew | Pin | Unpin | UpdateSemap
 @wire(161)
 @value
 class Transact:
-    """Run the steps if every check passes and every step is possible; otherwise do nothing.
+    """Run the steps if all checks pass and all steps can succeed; otherwise do nothing.
 
-    All are checked before the first step runs, so no two steps may change the same thing (as in etcd).
+    Everything is validated before the first step runs, so no two steps may change the same thing (as in etcd).
     """
 
     checks: Annotated[tuple[Check, ...], MaxItems(limits.TRANSACTION_ITEMS_MAX)]
@@ -397,7 +396,7 @@ class Transact:
 @wire(48)
 @value
 class Describe:
-    """Return who holds the resource or overlaps it, who waits, and everything else known of it."""
+    """Return the holders and waiters that overlap a path, and everything else known about it."""
 
     namespace: Namespace
     path: Path
@@ -406,7 +405,7 @@ class Describe:
 @wire(49)
 @value
 class ListClaims:
-    """Return a page of the claims of a namespace ("": all), by number, after claim `after`."""
+    """Return a page of the claims whose number is above `after`, in one namespace or, for "", in all."""
 
     namespace: Namespace
     after: int
@@ -424,7 +423,7 @@ class Validate:
 @wire(163)
 @value
 class GetRegister:
-    """Return the contents of the register of a path."""
+    """Return the contents of a register."""
 
     namespace: Namespace
     path: Path
@@ -433,7 +432,7 @@ class GetRegister:
 @wire(164)
 @value
 class DescribeNamespace:
-    """Return the config of a namespace, and how much is in it."""
+    """Return a namespace's config and usage."""
 
     name: Namespace
 
@@ -441,7 +440,7 @@ class DescribeNamespace:
 @wire(165)
 @value
 class ListRecords:
-    """Return a page of the records of one kind (`results.LISTED`) in a namespace ("": all), after number `after`."""
+    """Return a page of the records of one kind (`results.RECORD_KINDS`), paged and filtered like `ListClaims`."""
 
     kind: Annotated[str, MaxBytes(32)]
     namespace: Namespace
@@ -452,9 +451,9 @@ class ListRecords:
 @wire(166)
 @value
 class ReadEvents:
-    """Return a page of the events after revision `after` for a path, or with `below` also for paths under it.
+    """Return a page of the events after revision `after` for a path and, with `below`, for the paths under it.
 
-    With "" as namespace: all events.
+    The namespace "" selects all events.
     """
 
     namespace: Namespace
@@ -470,10 +469,10 @@ class ReadEvents:
 @wire(168, added=1)
 @value
 class Upgrade:
-    """Apply the rules of state version `version` from here on, since every member knows them.
+    """Switch to the rules of state version `version`, which all members support.
 
-    A leader proposes this, never a client. `cluster` becomes the identity of a cluster that has none yet.
-    `voters` are the members with the incarnations that they reported.
+    Only a leader proposes this, never a client. `cluster` becomes the cluster's identity if it has none yet. `voters`
+    lists the members with the incarnations that they reported.
     """
 
     version: int
@@ -521,13 +520,11 @@ Operation = (
     | ListKeys
 )
 QUERIES: Final = (Describe, ListClaims, Validate, GetRegister, DescribeNamespace, ListRecords, ReadEvents, ListKeys)
-"""Operations that change nothing."""
+"""Read-only operations."""
 REPEATABLE: Final = (OpenSession, AttachSession, CloseSession, EndSession, Ping, KeepAlive, *QUERIES)
-"""Operations that may run twice without harm, so their answers are not kept for retries."""
+"""Operations that are safe to run twice, so their responses are not cached for retries."""
 SESSIONLESS: Final = (OpenSession, AttachSession, EndSession, KeepAlive, *QUERIES)
-"""Operations that need no session."""
-
-
+"""Operations that do not require a session."""
 MANAGING: Final = (
     EndSession,
     Break,
@@ -545,18 +542,19 @@ MANAGING: Final = (
     Allow,
     Revoke,
 )
-"""Operations that cause the events in `events.AUDITED`, which say from where they were asked for."""
+"""Operations that cause the events in `events.AUDITED`, which record the client's address."""
 
 
 @wire(50, added=3)
 @value
 class Command:
-    """An operation in the log, with its session and number (a retry has the same) and the gateway's tag for the answer.
+    """An operation as it is stored in the log.
 
-    The client has seen the answers to all its numbers below `acked_below`. Only the gateway of the leader that proposed
-    the command understands the tag. `strict`: a namespace must be created before it is used. `proof`: see `proof_of`.
-    `who`: the name of the client's key, if it has one. `limited`: it may do only what its rule allows. `address`: where
-    the client is, if it has a key and the operation is one of `MANAGING`.
+    `session` and `number` identify the request and are the same for a retry. `tag` routes the response, and is
+    meaningful only to the gateway of the leader that proposed the command. The client has received the responses to all
+    its requests below `acked_below`. With `strict`, namespaces must be created before use. For `proof`, see
+    `derive_proof`. `key_name`, `limited` and `address` come from the `ClientConnection`; `address` is recorded only for
+    `AUDITED_OPERATIONS`.
     """
 
     tag: int
@@ -571,14 +569,14 @@ class Command:
     address: PeerAddress = ""
 
 
-def version_needed(operation: Operation, *, limited: bool) -> int:
-    """Return the state version from which on the log may hold this. `limited`: as in `Command`."""
+def required_version(operation: Operation, *, limited: bool) -> int:
+    """Return the lowest state version whose log may contain this operation. `limited` is as in `Command`."""
     match operation:
         case PurgeRegisters():
             return versions.SPACE_IS_RECOVERABLE
         case Allow(bytes_max=bytes_max) if bytes_max != AS_BEFORE:
             return versions.BYTE_QUOTAS
-        case Amend() | EndSession() | DeleteSemaphore(force=True) if limited:  # before, they reached foreign leases
+        case Amend() | EndSession() | DeleteSemaphore(force=True) if limited:  # these can reach others' leases
             return versions.INDIRECT_RIGHTS
         case _ if limited or isinstance(operation, ACCESS_COMMANDS):
             return versions.KEYS_HAVE_RIGHTS

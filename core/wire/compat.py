@@ -1,7 +1,8 @@
-"""Converts messages for clients of the first release: without later fields, and with causes as English text.
+"""Downgrades messages for clients that announce an older state version, or none at all.
 
-Clients of the first release drop a message with a field that they do not know. Version 1 of the state also uses these
-forms.
+Clients drop any message with an unknown field, and display only the bare code of an unknown failure. The version 1
+format, that of release 0.1.0, omits all later fields and spells out causes as English text. State version 1 stores
+results in that format too.
 """
 
 from collections.abc import Callable
@@ -29,122 +30,119 @@ from .results import (
 
 T = TypeVar("T")
 
-
-def as_first_release(message: T) -> T:
-    """Return a message, or a part of one, as the first release would have sent it."""
-    change = _CHANGES.get(type(message))
-    return message if change is None else change(message)
-
-
-def _all(parts: tuple[T, ...]) -> tuple[T, ...]:
-    return tuple(map(as_first_release, parts))
-
-
-def _answer(one: Answer) -> Answer:
-    return Answer(one.number, one.clock_ms, as_first_release(one.result))
-
-
-def _notice(one: Notice) -> Notice:
-    return Notice(one.session, one.clock_ms, as_first_release(one.status))
-
-
-def _event(one: Event) -> Event:
-    return Event(
-        one.revision,
-        one.slot,
-        one.clock_ms,
-        one.kind,
-        one.namespace,
-        one.path,
-        one.claim,
-        one.token,
-        one.session,
-        one.holder,
-        one.expires_at_ms,
-        one.others,
-        in_words(one),
-    )
-
-
-def _claim_status(one: ClaimStatus) -> ClaimStatus:
-    if not (one.cause or one.by or one.pinned or one.units):
-        return one
-    times = (one.expires_at_ms, one.waiters_ahead, one.ttl_ms, one.hold_until_ms)
-    return ClaimStatus(one.claim, one.phase, one.token, *times, in_words(one))
-
-
-def _denied(one: Denied) -> Denied:
-    if not (one.namespace or one.paths or one.lapsed):
-        return one
-    return Denied(one.holder, one.token, one.expires_at_ms, shortened(in_words(one)))
-
-
-def _failed(one: Failed) -> Failed:
-    return one if one.detail and not one.facts else Failed(one.code, shortened(in_words(one)))
-
-
-def _declined(one: Declined) -> Declined:
-    return one if one.reason and not one.facts else Declined(one.part, one.index, shortened(in_words(one)))
-
-
-def _lapsed(one: Lapsed) -> Lapsed:
-    times = (one.since_ms, one.ended_at_ms, one.closed_until_ms)
-    return Lapsed(one.claim, one.holder, one.token, *times, in_words(one))
-
-
-def _about(one: About) -> About:
-    about = (one.limit, one.ephemeral, one.units, one.data, one.version, one.pins)
-    return About(*about, _all(one.lapsed))
-
-
-def _claim_page(one: ClaimPage) -> ClaimPage:
-    return ClaimPage(one.claims, one.waiting, one.upto, one.revision, _all(one.about)) if one.about else one
-
-
-_CHANGES: Final[dict[type, Callable[[Any], Any]]] = {
-    Answer: _answer,
-    Notice: _notice,
-    StatusAnswer: lambda one: replace(
-        one.for_version(versions.FIRST),
-        state_version=versions.FIRST,
-        identity=0,
-        members=(),
-        joined_as=0,
-        epoch=0,
-        refusal="",
-    ),
-    Event: _event,
-    EventPage: lambda one: EventPage(_all(one.events), one.upto, one.missed_upto),
-    ClaimStatus: _claim_status,
-    Pong: lambda one: Pong(one.expires_at_ms, _all(one.claims)) if one.claims else one,
-    Denied: _denied,
-    Failed: _failed,
-    Declined: _declined,
-    Transacted: lambda one: Transacted(_all(one.results)),
-    Lapsed: _lapsed,
-    About: _about,
-    ClaimPage: _claim_page,
-}
-"""What to change, by kind. All other kinds are unchanged since; a test compares each kind with the first release."""
-
-
-# Converts messages for clients that announce an earlier state version, or none.
-#
-# Clients drop a message with a field that they do not know, and show the bare code of a refusal that they do not know.
-
-_REFUSALS_OF_VERSION_4: Final = ("state_full", "bytes_of_key")
+_VERSION_4_FAILURES: Final = ("state_full", "bytes_of_key")
 
 
 def for_client(message: Any, version: int | None) -> Any:
-    """Return a message in a form that a client can read. `version`: what it has announced, None if nothing."""
+    """Downgrade a message for a client that announced `version`, or None if it has not announced one."""
     if isinstance(message, Answer) and (version or 0) < versions.BYTE_QUOTAS:
         match message.result:
             case KeyPage(keys, upto):
-                message = replace(message, result=KeyPage(tuple(map(_without_bytes, keys)), upto))
-            case Failed(_, _, (facts,)) if facts.about in _REFUSALS_OF_VERSION_4:
+                message = replace(message, result=KeyPage(tuple(map(_strip_byte_quota, keys)), upto))
+            case Failed(_, _, (details,)) if details.about in _VERSION_4_FAILURES:
                 message = replace(message, result=as_first_release(message.result))
     return as_first_release(message) if version is None else message
 
 
-def _without_bytes(info: KeyInfo) -> KeyInfo:
+def _strip_byte_quota(info: KeyInfo) -> KeyInfo:
     return KeyInfo(info.number, info.name, AccessRule(info.rule.keys, info.rule.grants, info.rule.quota))
+
+
+def as_first_release(message: T) -> T:
+    """Convert a message, or a value nested in one, to the version 1 format."""
+    convert = _CONVERTERS.get(type(message))
+    return message if convert is None else convert(message)
+
+
+def _convert_all(values: tuple[T, ...]) -> tuple[T, ...]:
+    return tuple(map(as_first_release, values))
+
+
+def _convert_response(response: Answer) -> Answer:
+    return Answer(response.number, response.clock_ms, as_first_release(response.result))
+
+
+def _convert_notice(notice: Notice) -> Notice:
+    return Notice(notice.session, notice.clock_ms, as_first_release(notice.status))
+
+
+def _convert_status(status: StatusAnswer) -> StatusAnswer:
+    status = status.for_version(versions.FIRST)
+    return replace(status, state_version=versions.FIRST, identity=0, members=(), joined_as=0, epoch=0, refusal="")
+
+
+def _convert_event(event: Event) -> Event:
+    return Event(
+        event.revision,
+        event.slot,
+        event.clock_ms,
+        event.kind,
+        event.namespace,
+        event.path,
+        event.claim,
+        event.token,
+        event.session,
+        event.holder,
+        event.expires_at_ms,
+        event.others,
+        in_words(event),
+    )
+
+
+def _convert_claim_status(status: ClaimStatus) -> ClaimStatus:
+    if not (status.cause or status.by or status.pinned or status.units):
+        return status
+    timing = (status.expires_at_ms, status.waiters_ahead, status.ttl_ms, status.hold_until_ms)
+    return ClaimStatus(status.claim, status.phase, status.token, *timing, in_words(status))
+
+
+def _convert_denied(denied: Denied) -> Denied:
+    if not (denied.namespace or denied.paths or denied.lapsed):
+        return denied
+    return Denied(denied.holder, denied.token, denied.expires_at_ms, shortened(in_words(denied)))
+
+
+def _convert_failed(failed: Failed) -> Failed:
+    if failed.detail and not failed.facts:
+        return failed
+    return Failed(failed.code, shortened(in_words(failed)))
+
+
+def _convert_declined(declined: Declined) -> Declined:
+    if declined.reason and not declined.facts:
+        return declined
+    return Declined(declined.part, declined.index, shortened(in_words(declined)))
+
+
+def _convert_tombstone(tombstone: Lapsed) -> Lapsed:
+    timing = (tombstone.since_ms, tombstone.ended_at_ms, tombstone.closed_until_ms)
+    return Lapsed(tombstone.claim, tombstone.holder, tombstone.token, *timing, in_words(tombstone))
+
+
+def _convert_path_info(info: About) -> About:
+    return About(info.limit, info.ephemeral, info.units, info.data, info.version, info.pins, _convert_all(info.lapsed))
+
+
+def _convert_claim_page(page: ClaimPage) -> ClaimPage:
+    if not page.about:
+        return page
+    return ClaimPage(page.claims, page.waiting, page.upto, page.revision, _convert_all(page.about))
+
+
+_CONVERTERS: Final[dict[type, Callable[[Any], Any]]] = {
+    Answer: _convert_response,
+    Notice: _convert_notice,
+    StatusAnswer: _convert_status,
+    Event: _convert_event,
+    EventPage: lambda page: EventPage(_convert_all(page.events), page.upto, page.missed_upto),
+    ClaimStatus: _convert_claim_status,
+    Pong: lambda pong: Pong(pong.expires_at_ms, _convert_all(pong.claims)) if pong.claims else pong,
+    Denied: _convert_denied,
+    Failed: _convert_failed,
+    Declined: _convert_declined,
+    Transacted: lambda transacted: Transacted(_convert_all(transacted.results)),
+    Lapsed: _convert_tombstone,
+    About: _convert_path_info,
+    ClaimPage: _convert_claim_page,
+}
+"""All other types are unchanged since version 1. A test checks every type against that format."""

@@ -1,4 +1,4 @@
-"""The entries of the log: the values chosen in slots (docs/decisions/0002-terms-in-the-log.md)."""
+"""Log entries: the values that are chosen in slots (docs/decisions/0002-terms-in-the-log.md)."""
 
 from typing import Annotated, Final
 
@@ -15,13 +15,13 @@ CommandBytes = Annotated[bytes, MaxBytes(limits.BATCH_BYTES_MAX)]
 @wire(30, added=1)
 @value
 class Batch:
-    """Commands of the leader of `term`, with the milliseconds that it has led, by its monotonic clock.
+    """Commands proposed by the leader of `term`, stamped with how long it has led by its monotonic clock.
 
-    A batch takes effect only if `term` is that of the latest `Lead` before it in the log. Otherwise a later leader has
-    found it half accepted and proposed it again: it was not chosen in its own term, and its time stamp does not fit the
-    later ones.
+    A batch takes effect only if `term` matches the latest `Lead` before it in the log. Otherwise a later leader found
+    it partially accepted and re-proposed it: it was not chosen in its own term, and its timestamp is not comparable
+    with later ones.
 
-    `wall_ms` is the leader's wall clock, in milliseconds since 1970, for people. No decision uses it.
+    `wall_ms` is the leader's wall clock in milliseconds since 1970. It is for display only; no decision depends on it.
     """
 
     term: Ballot
@@ -33,7 +33,7 @@ class Batch:
 @wire(31)
 @value
 class Lead:
-    """The leader of `ballot` has proposed again everything that phase 1 found. Its own batches follow."""
+    """Starts a term: the leader of `ballot` has re-proposed everything found in phase 1, and its own batches follow."""
 
     ballot: Ballot
 
@@ -41,17 +41,17 @@ class Lead:
 @wire(32)
 @value
 class NoOp:
-    """Fills a slot in which phase 1 found nothing, before a slot in which it found something."""
+    """Fills a gap: a slot that phase 1 found empty, below one in which it found a value."""
 
 
 @wire(172)
 @value
 class Voter:
-    """A member of the cluster.
+    """A cluster member.
 
-    `endpoint` is where clients reach it; in epoch 0 it is empty, and `--cluster` has it. `incarnation` is that of its
-    data directory; before version 4 of the state it is 0 for a founder. `since` is the epoch in which it became a
-    member, with this incarnation.
+    `endpoint` is its client endpoint. It is empty in epoch 0, where `--cluster` supplies it. `incarnation` identifies
+    its data directory; before state version 4 it is 0 for a founder. `since` is the epoch in which this incarnation
+    became a member.
     """
 
     node: int
@@ -63,10 +63,10 @@ class Voter:
 @wire(173, added=2)
 @value
 class Members:
-    """The last entry that the former members decide: from the next slot on, these are the members.
+    """A membership change. It is the last entry that the old members decide; `voters` take over from the next slot.
 
-    `epoch` counts the changes. In epoch 0 the members are those with which the nodes were started. `who` is the name of
-    the key of the client that asked for it, and `address` is where that client was.
+    `epoch` counts the changes. In epoch 0, the members are those that the nodes were started with. `key_name` and
+    `address` identify the client that requested the change.
     """
 
     epoch: int = 0
@@ -76,7 +76,7 @@ class Members:
 
 
 NO_CHANGE: Final = Members()
-"""The members before the first change."""
+"""The membership before the first change."""
 
 _MEMBERS_CODE: Final = encode(NO_CHANGE)[1:3]
 

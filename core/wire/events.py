@@ -1,6 +1,6 @@
-"""Events of the lease state, as the event feed publishes them.
+"""Lease state events, as published on the event feed.
 
-Every node has the same events under the same revisions.
+All nodes produce the same events with the same revisions.
 """
 
 from typing import Annotated
@@ -43,8 +43,8 @@ KINDS = (
     "key_revoked",
     "members_changed",
 )
-"""Every kind of event. `cancelled` and `timed_out` end a waiting claim; `released`, `expired` and `broken` a grant.
-`registers_purged` follows the `erased` events of registers that an operator erased without a lease."""
+"""All event kinds. `cancelled` and `timed_out` end a waiting claim; `released`, `expired` and `broken` end a grant.
+`registers_purged` follows the `erased` events for registers that an operator erased without a lease."""
 
 AUDITED = (
     "broken",
@@ -61,10 +61,10 @@ AUDITED = (
     "key_revoked",
     "members_changed",
 )
-"""Kinds of what takes the right to manage or to operate. Nodes log them with the name of the key."""
+"""Kinds caused by operations that require the manage or operate right. Nodes log them with the key's name."""
 
 OWNERS_CHANGED = ("granted", "released", "expired", "broken", "amended", "adopted")
-"""Kinds that change who holds a path, or the data of its holder."""
+"""Kinds that change who holds a path, or a holder's data."""
 
 DATA_CHANGED = ("semaphore_created", "semaphore_updated", "written")
 """Kinds that change the data stored for a path."""
@@ -76,12 +76,13 @@ DELETED = ("semaphore_deleted", "erased", "namespace_dropped")
 @wire(90, added=4)
 @value
 class Event:
-    """One change of the state. Revisions have no gaps: a missing one means that an event was missed.
+    """One change to the state. Revisions are consecutive, so a gap means that an event was missed.
 
-    `others` are the further paths of a claim on several resources. `wall_ms` is when it happened, by the leader's wall
-    clock, in milliseconds since 1970 (0: unknown). `cause` is how a claim ended (see `causes`), or "session_ended" for
-    a session that an operator ended. `why` is the reason that a person gave. `who` is the name of the key of the
-    client that asked for it; `address` is where that client was, for what takes the right to manage or to operate.
+    `others` lists the remaining paths of a multi-resource claim. `wall_ms` is the time of the change on the leader's
+    wall clock, in milliseconds since 1970, or 0 if unknown. `cause` is why a claim ended (see `causes`), or
+    "session_ended" for a session that an operator ended. `why` is the reason that a user gave. `who` is the key name of
+    the client that requested the change. `address` is that client's network address, recorded only for operations that
+    require the manage or operate right.
     """
 
     revision: int
@@ -103,7 +104,7 @@ class Event:
     address: PeerAddress = ""
 
     def concerns(self, namespace: str, path: tuple[str, ...], *, below: bool) -> bool:
-        """Return whether this event concerns the path, or with `below` also a path under it."""
+        """Return whether this event affects `path` or, with `below`, any path under it."""
         if namespace != self.namespace:
             return not namespace
         paths = (self.path, *self.others)

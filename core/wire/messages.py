@@ -1,4 +1,4 @@
-"""The messages between roles: Multi-Paxos, elections, catch-up, and those within one node."""
+"""Messages between roles: Multi-Paxos, elections, catch-up, and messages local to one node."""
 
 from typing import Annotated
 
@@ -11,7 +11,7 @@ from .codec import MaxBytes, MaxItems, wire
 from .entries import Members, Voter
 
 EntryBytes = Annotated[bytes, MaxBytes(limits.PACKET_BYTES_MAX)]
-"""A log entry as its leader encoded it. Only the learner decodes it."""
+"""A log entry as encoded by its leader. Only the learner decodes it."""
 
 
 # --- phase 1 and phase 2 (Paxos Made Simple, §2.2; over many slots as in §3) -----------------------------------------
@@ -20,7 +20,7 @@ EntryBytes = Annotated[bytes, MaxBytes(limits.PACKET_BYTES_MAX)]
 @wire(1)
 @value
 class Prepare:
-    """Phase 1a, for every slot from `from_slot` on. Sent again with a later `from_slot` to fetch the next page."""
+    """Phase 1a, for all slots starting at `from_slot`. Resent with a later `from_slot` to fetch the next page."""
 
     ballot: Ballot
     from_slot: int
@@ -29,7 +29,7 @@ class Prepare:
 @wire(2)
 @value
 class Vote:
-    """What an acceptor has accepted last in a slot."""
+    """The entry that an acceptor most recently accepted in a slot."""
 
     slot: int
     ballot: Ballot
@@ -39,10 +39,10 @@ class Vote:
 @wire(3)
 @value
 class Promise:
-    """Phase 1b: `node` will accept nothing below `ballot`, and has accepted these votes from `from_slot` on.
+    """Phase 1b: `node` will accept nothing below `ballot`. `votes` are its votes starting at `from_slot`.
 
-    `next_page` is the slot at which the next page starts, 0 after the last one. Slots up to `truncated_upto` are chosen
-    and no longer in the journal: a candidate that has not applied them must not lead.
+    `next_page` is the first slot of the next page, or 0 on the last page. Slots up to `truncated_upto` are chosen and
+    no longer in the journal, so a candidate that has not applied them must not lead.
     """
 
     ballot: Ballot
@@ -67,7 +67,7 @@ class Accept:
 @wire(5)
 @value
 class Accepted:
-    """Phase 2b, to the learner of the ballot's node: `node` has durably accepted in `slot` under `ballot`."""
+    """Phase 2b, to the learner on the ballot's node: `node` has durably accepted `slot` under `ballot`."""
 
     ballot: Ballot
     node: int
@@ -77,7 +77,7 @@ class Accepted:
 @wire(6)
 @value
 class Refuse:
-    """The answer to a Prepare, Accept or Heartbeat of an outdated ballot: `node` has promised `promised`."""
+    """Rejects a Prepare, Accept or Heartbeat with a stale ballot: `node` has already promised `promised`."""
 
     ballot: Ballot
     node: int
@@ -90,7 +90,7 @@ class Refuse:
 @wire(7)
 @value
 class PreVote:
-    """Asks whether `node` may start an election under `ballot`, before any promise is made (Ongaro's thesis, §9.6)."""
+    """Asks whether `node` may campaign with `ballot`, before any promise is made (Ongaro's thesis, §9.6)."""
 
     ballot: Ballot
     node: int
@@ -99,7 +99,7 @@ class PreVote:
 @wire(8)
 @value
 class PreVoteAnswer:
-    """`granted`: `node` hears no leader either. `highest` is the highest ballot that it has seen."""
+    """The pre-vote is `granted` if `node` has no live leader either. `highest` is the highest ballot it has seen."""
 
     ballot: Ballot
     node: int
@@ -112,8 +112,8 @@ class PreVoteAnswer:
 class Heartbeat:
     """The leader of `ballot` is alive, and every slot up to `chosen_upto` is chosen.
 
-    With `steps_down` it is the last heartbeat, and another node should start an election at once: the `successor`, or
-    any if that is 0. Nodes of 0.1.0 cannot read that one; they wait for their election timeout.
+    `steps_down` marks the last heartbeat: `successor`, or any node if that is 0, should start an election immediately.
+    Nodes running 0.1.0 cannot decode that heartbeat, and wait for their election timeout.
     """
 
     ballot: Ballot
@@ -135,7 +135,7 @@ class HeartbeatAnswer:
 @wire(16)
 @value
 class KnownVersion:
-    """To a leader: `node` knows the rules of the replicated state up to this version, so the leader may raise it."""
+    """Tells the leader the highest state version that `node` supports, so that the leader can upgrade."""
 
     node: int
     version: int
@@ -144,7 +144,7 @@ class KnownVersion:
 @wire(24)
 @value
 class VersionQuery:
-    """From the leader of `ballot`, before it raises the version: which release do you run now?"""
+    """Sent by the leader of `ballot` before an upgrade, to confirm which version each member supports right now."""
 
     ballot: Ballot
     sent_ms: int
@@ -153,7 +153,7 @@ class VersionQuery:
 @wire(25)
 @value
 class VersionReport:
-    """The response to a `VersionQuery`: `node` runs on the directory `incarnation`, and knows `version`."""
+    """The response to a `VersionQuery`: `node` supports `version` and runs on data directory `incarnation`."""
 
     ballot: Ballot
     node: int
@@ -168,7 +168,7 @@ class VersionReport:
 @wire(11)
 @value
 class Fetch:
-    """To an acceptor: send `node` the chosen values from `from_slot` on."""
+    """Asks an acceptor to send `node` the chosen values starting at `from_slot`."""
 
     node: int
     from_slot: int
@@ -177,9 +177,9 @@ class Fetch:
 @wire(12)
 @value
 class Fetched:
-    """To the acceptor that sent `Fetch`: chosen values in slot order, without a gap.
+    """The response to a `Fetch`, sent to the requester's acceptor: consecutive chosen values in slot order.
 
-    No votes, and `truncated_upto` at or above the requested slot: only a snapshot of `node` can help.
+    If there are no votes and `truncated_upto` is at or above the requested slot, the requester needs a snapshot.
     """
 
     node: int
@@ -190,9 +190,9 @@ class Fetched:
 @wire(13)
 @value
 class FetchSnapshot:
-    """To a learner: send `node` the chunk at `offset` of the snapshot at `slot`.
+    """Asks a learner to send `node` the chunk at `offset` of the snapshot taken at `slot`.
 
-    With `slot` 0: the first chunk of any snapshot after slot `offset`, up to which `node` has applied everything.
+    With `slot` 0, asks for the first chunk of any snapshot later than slot `offset`, the last slot that `node` applied.
     """
 
     node: int
@@ -203,7 +203,7 @@ class FetchSnapshot:
 @wire(14)
 @value
 class SnapshotChunk:
-    """A chunk of the state after `slot`, which has `total` bytes."""
+    """A chunk of the snapshot taken at `slot`. The whole snapshot has `total` bytes."""
 
     node: int
     slot: int
@@ -218,9 +218,9 @@ class SnapshotChunk:
 @wire(15)
 @value
 class LostJournal:
-    """To a node that is known here with another incarnation: it has lost its journal and must not come back as `node`.
+    """Tells a node that it is on record with another incarnation: it lost its journal and must not rejoin as `node`.
 
-    Releases before version 4 of the state read no `Greeting`, and stop on this.
+    This stops releases that predate state version 4, which do not understand `Greeting`.
     """
 
     node: int
@@ -230,12 +230,13 @@ class LostJournal:
 @wire(20)
 @value
 class Greeting:
-    """Sent to each peer every second, in a frame that older releases skip. It is read even if the sender is foreign.
+    """Sent to every peer each second, in a frame that older releases skip. It is accepted even from another cluster.
 
-    `to_incarnation` is the directory that the sender has on record for node `to_node`, 0 if it has none. `age_ms` is
-    as in `Admission.age_ms`.
+    `to_incarnation` is the incarnation that the sender has on record for `to_node`, or 0 if there is none. For
+    `age_ms`, see `Admission.age_ms`.
 
-    A node that waits for `lessor init` also sends its `incarnation`, its `settings`, and the `obstacle` that it sees.
+    A node that is waiting for `lessor init` also sends its `incarnation`, its `settings`, and any `obstacle` to
+    founding.
     """
 
     cluster_name: Annotated[str, MaxBytes(limits.CLUSTER_NAME_BYTES_MAX)]
@@ -247,15 +248,15 @@ class Greeting:
     obstacle: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)] = ""
 
 
-# --- checks before a change of members (`reconfiguration.py`) --------------------------------------------------------
+# --- checks before a membership change (`core/paxos/reconfiguration.py`) ---------------------------------------------
 
 
 @wire(21)
 @value
 class ChangeCheck:
-    """From the leader `node` to all nodes concerned: it plans these `members`, in which node `subject` changes.
+    """Announces to all affected nodes that leader `node` plans to switch to `members`, changing node `subject`.
 
-    A new node should copy the log up to `applied_upto`. `attempt` tells this plan from earlier ones.
+    A new node should copy the log up to `applied_upto`. `attempt` distinguishes this plan from earlier ones.
     """
 
     node: int
@@ -268,7 +269,7 @@ class ChangeCheck:
 @wire(23)
 @value
 class Probe:
-    """From `node` to the port of `role`, at the very address that the change would store."""
+    """Sent by `node` to the port of `role`, at exactly the address that the change would store."""
 
     node: int
     attempt: int
@@ -278,7 +279,7 @@ class Probe:
 @wire(22)
 @value
 class ChangeReport:
-    """The response to a `ChangeCheck`: who the sender is, how far it is, and which probes have reached it."""
+    """The response to a `ChangeCheck`: the sender's identity, its progress, and the probes that it has received."""
 
     node: int
     attempt: int
@@ -288,16 +289,16 @@ class ChangeReport:
     epoch: int
     applied_upto: int
     probes: Annotated[tuple[Probe, ...], MaxItems(limits.NODES_MAX * limits.PORTS_PER_NODE)]
-    configured: bool = True  # whether its --cluster has one of the other planned members at the planned address
+    configured: bool = True  # whether its --cluster lists another planned member at the planned address
 
 
-# --- whether a journal was rolled back (`journal_marks.py`) ----------------------------------------------------------
+# --- journal rollback detection (`core/paxos/rollback.py`) -----------------------------------------------------------
 
 
 @wire(17)
 @value
 class JournalMark:
-    """The position of a journal: its node had made `position` commits, the last one in this `life` of the node."""
+    """A position in a journal: its node had made `commits` commits, the last of them during `boot`."""
 
     life: int
     position: int
@@ -306,7 +307,7 @@ class JournalMark:
 @wire(18)
 @value
 class Compare:
-    """To an acceptor: `node` has begun this `life`. What do you know of the position of its journal?"""
+    """Asks an acceptor for the last known positions of the journal of `node`, which has just started `boot`."""
 
     node: int
     life: int
@@ -315,7 +316,7 @@ class Compare:
 @wire(19)
 @value
 class Remembered:
-    """The answer to `Compare`: what `node` has heard of the journal of the asking node, which is in this `life`."""
+    """The response to a `PositionQuery` for `boot`: the positions of the requester's journal that `node` has seen."""
 
     node: int
     life: int
@@ -327,10 +328,10 @@ class Remembered:
 
 @value
 class Tick:
-    """The end of every batch of messages, and the wake-up of an idle role. `now_ms` is the node's monotonic clock.
+    """Ends every batch of messages, and wakes an idle role.
 
-    Everything before it in the batch arrived before `now_ms`. `random` is a random number in [0, 1), since a core has
-    no randomness of its own. `wall_ms` is the wall clock, only for people.
+    `now_ms` is the node's monotonic clock; all earlier messages in the batch arrived before it. `random` is in [0, 1)
+    and is a core's only source of randomness. `wall_ms` is the wall clock, for display only.
     """
 
     now_ms: int
@@ -340,14 +341,14 @@ class Tick:
 
 @value
 class PeerLost:
-    """The connection to `node` broke. Only a hint: a killed process closes its sockets at once."""
+    """The connection to `node` broke. Only a hint, but a fast one: a killed process's sockets close immediately."""
 
     node: int
 
 
 @value
 class Submit:
-    """From the gateway to the proposer: encoded commands to propose, if `ballot` still leads."""
+    """Gateway to proposer: encoded commands to propose if `ballot` is still the leader's."""
 
     ballot: Ballot
     commands: tuple[bytes, ...]
@@ -355,7 +356,7 @@ class Submit:
 
 @value
 class Comparison:
-    """A `Compare` as the acceptor gets it: with the incarnation of its sender, from the packet."""
+    """A `PositionQuery` as delivered to the acceptor, with the sender's incarnation added from the packet."""
 
     node: int
     incarnation: int
@@ -364,14 +365,14 @@ class Comparison:
 
 @value
 class RaiseVersion:
-    """From the gateway to the proposer: let the members change without waiting for `without`, which is to leave."""
+    """Gateway to proposer: upgrade to allow membership changes, without waiting for the node that is being removed."""
 
     without: int
 
 
 @value
 class Found:
-    """From the gateway to the learner: if the state is still empty, make it the first one of this new cluster."""
+    """Gateway to learner: if the state is still empty, initialize it for this new cluster."""
 
     cluster: int
     members: Members
@@ -380,14 +381,14 @@ class Found:
 
 @value
 class LivenessCheck:
-    """From a leading proposer to another role of its node: answer after the messages before this one."""
+    """Leading proposer to another local role: respond once all earlier messages have been handled."""
 
 
 @value
 class Alive:
-    """The answer of `role`.
+    """The response to a `LivenessCheck`.
 
-    Its shell sends it, between two batches, since a core cannot know whether its thread hangs.
+    The role's actor sends it between two batches, because a core cannot know whether its thread is hung.
     """
 
     role: Role
@@ -395,35 +396,35 @@ class Alive:
 
 @value
 class Nudge:
-    """From the expiry timer to the proposer: a deadline is due, so propose a batch, even an empty one."""
+    """Expiry timer to proposer: a deadline is due, so propose a batch even if it is empty."""
 
 
 @value
 class HandOver:
-    """To the proposer: if this node leads, let another one lead: `successor`, or the most advanced one if that is 0."""
+    """To the proposer: if this node leads, hand over to `successor`, or to the most up-to-date node if that is 0."""
 
     successor: int = 0
 
 
 @value
 class Leadership:
-    """From the proposer to the other roles: this node's role, and who leads under which ballot."""
+    """Proposer to the other roles: this node's role, and the current leader and its ballot."""
 
     role: str  # "leader", "candidate", "follower"
-    ballot: Ballot  # that of the leader, NO_BALLOT if none is known
-    leader: int  # 0: none is known
+    ballot: Ballot  # the leader's, or NO_BALLOT if no leader is known
+    leader: int  # 0 if unknown
 
 
 @value
 class Learn:
-    """From the acceptor to its own learner: this node has durably accepted this vote."""
+    """Acceptor to local learner: this node has durably accepted the vote."""
 
     vote: Vote
 
 
 @value
 class Chosen:
-    """From the acceptor to its own learner: this value is chosen and in the journal."""
+    """Acceptor to local learner: the value is chosen and in the journal."""
 
     vote: Vote
 
@@ -438,9 +439,10 @@ class Watermark:
 
 @value
 class CatchUpFrom:
-    """From the proposer to its own learner: catch up from `node`, which has all chosen slots up to `chosen_upto`.
+    """Proposer to local learner: catch up from `node`, which has all chosen slots up to `chosen_upto`.
 
-    If only a later epoch was seen, `epoch` is that one, and all slots until then are wanted.
+    If the proposer has only seen a later epoch, it sets `epoch`, and the learner catches up until it reaches that
+    epoch.
     """
 
     node: int
@@ -450,26 +452,26 @@ class CatchUpFrom:
 
 @value
 class SnapshotNeeded:
-    """From the acceptor to its own learner: `node` no longer has the requested slots."""
+    """Acceptor to local learner: `node` no longer has the requested slots."""
 
     node: int
 
 
 @value
 class Membership:
-    """The members according to a node's durable lease state."""
+    """The cluster's members according to a node's durable lease state."""
 
     epoch: int
     nodes: tuple[int, ...]
     votes: bool
-    """Whether this node, with this data directory, is one of them."""
+    """Whether this node, with its current data directory, is a member."""
     voters: tuple[Voter, ...] = ()
-    """The same as the log has them; empty until it has recorded any."""
+    """The members as recorded in the log; empty until the log has recorded any."""
 
 
 @value
 class Installed:
-    """From the learner to the acceptor and the proposer: a snapshot up to `slot` was installed, durably.
+    """Learner to acceptor and proposer: a snapshot up to `slot` has been durably installed.
 
     `membership` is as in `Progress`.
     """
@@ -482,48 +484,48 @@ class Installed:
 class Progress:
     """From the learner: the slots applied so far, and the slots durably saved in the lease tables.
 
-    `membership` is set if these slots have changed the members. It must not travel separately: a proposer that knew the
-    slot but not the new epoch would start phase 1 after the change, and go on proposing with the old members.
+    `membership` is set if these slots changed it. It must not be sent separately: a proposer that knew the slot but not
+    the new epoch would start phase 1 after the change and keep proposing to the old members.
 
-    `voters` is a hint for a leader: the nodes whose votes have chosen the last slot, the fastest first.
+    `voters` is a hint for the leader: the nodes whose votes chose the last slot, fastest first.
     """
 
     applied_upto: int
     saved_upto: int
     ballot: Ballot = NO_BALLOT  # the highest ballot of an applied slot
-    version: int = versions.FIRST  # of the replicated state
+    version: int = versions.FIRST  # the state version
     membership: Membership | None = None
     voters: tuple[int, ...] = ()
 
 
 @value
 class NextDeadline:
-    """From the learner to the expiry timer: the lease clock, and the next deadline on it (0: none)."""
+    """Learner to expiry timer: the lease clock and its next deadline (0 if there is none)."""
 
     clock_ms: int
     deadline_ms: int
 
 
-# --- writes that a core requests -------------------------------------------------------------------------------------
+# --- writes requested by a core --------------------------------------------------------------------------------------
 
 
 @value
 class WritePromise:
-    """Journal: promise nothing below `ballot`."""
+    """Journal: record a promise to accept nothing below `ballot`."""
 
     ballot: Ballot
 
 
 @value
 class WriteVote:
-    """Journal: this vote replaces the one before in its slot."""
+    """Journal: record a vote, replacing any earlier one in its slot."""
 
     vote: Vote
 
 
 @value
 class WriteWatermark:
-    """Journal: the votes under `ballot` are chosen up to `chosen_upto` (used after a restart)."""
+    """Journal: record that the votes under `ballot` are chosen up to `chosen_upto`, for use after a restart."""
 
     ballot: Ballot
     chosen_upto: int
@@ -538,29 +540,26 @@ class Truncate:
 
 @value
 class WriteLives:
-    """Journal: these are the last lives of this node, each with the position at which it began.
-
-    Count commits from now on.
-    """
+    """Journal: record this node's recent boots with their starting positions, and start counting commits."""
 
     lives: tuple[JournalMark, ...]
 
 
 @value
 class WriteHeard:
-    """Journal: what this node has heard of the journals of its peers, by node and incarnation."""
+    """Journal: record the last known positions of the peers' journals, by node and incarnation."""
 
     heard: tuple[tuple[tuple[int, int], JournalMark], ...]
 
 
 @value
 class SaveState:
-    """Lease state: write what has changed since the last save, with its slot and clock."""
+    """Lease state: write all changes since the last save, along with the slot and clock."""
 
 
 @value
 class SaveSome:
-    """Lease state: write up to `count` of the changed records. They become valid only with the next `SaveState`."""
+    """Lease state: write up to `count` changed records. They take effect only with the next `SaveState`."""
 
     count: int
 

@@ -1,7 +1,7 @@
-"""The English text of a refusal, or of why a claim ended, made from its codes and facts.
+"""Formats failures and claim endings as English text, from their codes and details.
 
-The replicated state holds only codes, since texts would differ between releases and versions of Python. But version 1
-of the state holds these very texts, and clients of the first release read causes from them, so they must not change.
+The replicated state stores only codes, because text could differ between releases and Python versions. State version 1,
+however, stores exactly these strings, and 0.1.0 clients parse causes out of them, so they must never change.
 """
 
 from typing import Final
@@ -24,7 +24,7 @@ from .results import (
 )
 from .validation import in_seconds
 
-Told = Failed | Declined | Denied | ClaimStatus | Lapsed | Event
+_Outcome = Failed | Declined | Denied | ClaimStatus | Lapsed | Event
 
 ENDS: Final = {
     causes.HELD_TOO_LONG: HELD_LONG,
@@ -38,9 +38,9 @@ ENDS: Final = {
     causes.FREE: FREE,
     causes.HELD: "it is held",
 }
-"""Why a claim ended, where the cause needs more than its own word ("expired" does not)."""
+"""Text for the causes whose code is not self-explanatory ("expired" is)."""
 
-SENTENCES: Final = {
+_TEMPLATES: Final = {
     "state_bytes": "the state takes {a} bytes and more: nothing can be added",
     "state_full": "the state has reached its limit of {a} bytes: nothing can be added until something is erased, "
     "for example with `lessor register erase --force` or `lessor namespace drop --force`",
@@ -86,59 +86,59 @@ SENTENCES: Final = {
     "needs_manage": "the key of this client may not manage {name}",
     "needs_operate": "the key of this client may not operate the cluster",
 }
-"""The sentence for each value of `Facts.about`. `{b_s}` is the second number as a duration."""
+"""The template for each `Details.kind`. `{a}` to `{d}` are the numbers; `{b_s}` is the second one as a duration."""
 
 
-def in_words(told: Told) -> str:
-    """Return in English why something was refused or how a claim ended, "" if there is nothing to say.
+def in_words(outcome: _Outcome) -> str:
+    """Return why a request failed or a claim ended, or "" if there is nothing to explain.
 
-    A text that came with it, as from a node of the first release, is returned unchanged.
+    Text that is already present, as in a response from a 0.1.0 node, is returned unchanged.
     """
-    match told:
-        case Failed(code, detail, facts):
-            return detail or _sentence(facts) or FAILURES.get(code, code)
-        case Declined(_, _, reason, facts):
-            return reason or _sentence(facts)
-        case Denied(holder, why=why):
-            return why or ("" if holder else _what_blocks(told))
-        case Event(kind=kind, cause=cause, why=why):
-            return why or ("" if cause == kind else ENDS.get(cause, cause))
-        case ClaimStatus(by=by) if by:
-            return f"{ENDS[causes.TAKEN_OVER]} by session {by}"
+    match outcome:
+        case Failed(code, message, details):
+            return message or _format_details(details) or FAILURES.get(code, code)
+        case Declined(_, _, reason, details):
+            return reason or _format_details(details)
+        case Denied(holder, why=reason):
+            return reason or ("" if holder else _format_blocker(outcome))
+        case Event(kind=kind, cause=cause, why=reason):
+            return reason or ("" if cause == kind else ENDS.get(cause, cause))
+        case ClaimStatus(by=session) if session:
+            return f"{ENDS[causes.TAKEN_OVER]} by session {session}"
         case _:
-            return how_it_ended(told.cause, told.why)
+            return how_it_ended(outcome.cause, outcome.why)
 
 
-def how_it_ended(cause: str, why: str) -> str:
-    """Return in English how a claim ended. `why` is the reason that a person gave."""
-    return why or ENDS.get(cause, cause)
+def how_it_ended(cause: str, reason: str) -> str:
+    """Return why a claim ended. A `reason` given by a user takes precedence over the cause."""
+    return reason or ENDS.get(cause, cause)
 
 
-def _sentence(facts: tuple[Facts, ...]) -> str:
-    if not facts:
+def _format_details(optional_details: tuple[Facts, ...]) -> str:
+    if not optional_details:
         return ""
-    (one,) = facts
-    parts = {"name": shown(one.name)}
-    for letter, number in zip("abcd", one.numbers, strict=False):
-        parts |= {letter: str(number), f"{letter}_s": in_seconds(number)}
-    sentence = SENTENCES.get(one.about) or FAILURES.get(one.about, one.about)
+    (details,) = optional_details
+    values = {"name": shown(details.name)}
+    for letter, number in zip("abcd", details.numbers, strict=False):
+        values |= {letter: str(number), f"{letter}_s": in_seconds(number)}
+    template = _TEMPLATES.get(details.about) or FAILURES.get(details.about, details.about)
     try:
-        return sentence.format_map(parts)
-    except KeyError:  # a newer service may send other facts
-        return one.about
+        return template.format_map(values)
+    except KeyError:  # a newer server may send different details
+        return details.about
 
 
-def _what_blocks(denied: Denied) -> str:
-    places = " and ".join([_place(denied.namespace, path) for path in denied.paths])
+def _format_blocker(denied: Denied) -> str:
+    locations = " and ".join([_format_location(denied.namespace, path) for path in denied.paths])
     if not denied.lapsed:
-        return f"something below {places} is held or waited for" if places else ""
-    (lapsed,) = denied.lapsed
-    if lapsed.cause == causes.RESTORED:
-        return f"{places} stays closed for a while: {in_words(lapsed)}"
-    ended = f"a lease of {shown((lapsed.holder,))} ended there, {in_words(lapsed)}"
-    return f"{places} stays closed for a while: {ended}"
+        return f"something below {locations} is held or waited for" if locations else ""
+    (tombstone,) = denied.lapsed
+    reason = in_words(tombstone)
+    if tombstone.cause != causes.RESTORED:
+        reason = f"a lease of {shown((tombstone.holder,))} ended there, {reason}"
+    return f"{locations} stays closed for a while: {reason}"
 
 
-def _place(namespace: str, path: tuple[str, ...]) -> str:
-    where = f"namespace {shown((namespace,))}"
-    return f"{shown(path)} in {where}" if path else f"the whole {where}"
+def _format_location(namespace: str, path: tuple[str, ...]) -> str:
+    scope = f"namespace {shown((namespace,))}"
+    return f"{shown(path)} in {scope}" if path else f"the whole {scope}"

@@ -17,10 +17,10 @@ from .results import ClaimStatus, Result
 @wire(110)
 @value
 class Request:
-    """An operation with the client's own number. A retry has the same number, so the operation takes effect once (P6).
+    """An operation with a client-assigned number. Retries reuse the number, so the operation takes effect once (P6).
 
-    Only the client that is attached to a session can act for it: `number` shows its attachment (`ATTACH_STEP`), and
-    `proof` that it knows the session's key.
+    Only the client attached to a session can act for it: `number` identifies the attachment (see `ATTACH_STEP`), and
+    `proof` shows that the client knows the session key.
     """
 
     session: int
@@ -33,10 +33,10 @@ class Request:
 @wire(129)
 @value
 class Announce:
-    """From a client: it can read the messages of a release with this state version (see `versions`).
+    """Tells the gateway which state version's messages the client can decode (see `versions`).
 
-    Until a connection has sent this, everything sent over it has the form of the first release. There is no answer,
-    except that a node of the first release sends `Rejected` with number 0.
+    Until then, the gateway uses the version 1 formats on the connection. There is no response, except that a node
+    running release 0.1.0 sends `Rejected` with number 0.
     """
 
     version: int
@@ -45,11 +45,11 @@ class Announce:
 @wire(111, added=1)
 @value
 class Answer:
-    """The outcome of request `number`.
+    """The result of request `number`.
 
-    `clock_ms` is the lease clock of its batch, by which the client counts its deadlines. `cluster` is the identity of
-    the cluster that the clock belongs to. It is 0 if the cluster has none yet, or if the client has not sent
-    `Announce`.
+    `clock_ms` is the lease clock of the request's batch, from which the client computes its deadlines. `cluster`
+    identifies the cluster that the clock belongs to. It is 0 if the cluster has no identity yet or the client has not
+    sent `Announce`.
     """
 
     number: int
@@ -61,13 +61,13 @@ class Answer:
 @wire(112, added=2)
 @value
 class Redirect:
-    """This node does not lead. `leader` does, at `endpoint` (0 and "": no leader is known).
+    """This node is not the leader. The leader is `leader` at `endpoint`, or 0 and "" if it is unknown.
 
-    `indefinite`: the request was already passed on, and may still take effect. Number 0 belongs to no request: a client
-    that waits for a push must ask again, since the leader has changed.
+    `indefinite` means that the request was already submitted and may still take effect. Number 0 refers to no request:
+    it tells a client that is waiting for a notification to contact the new leader.
 
-    `members` are the stored endpoints of all members, followed by those in this node's `--cluster` that differ. `epoch`
-    counts how often the members have changed. Both are missing before the first change.
+    `members` lists the stored endpoints of all members, followed by any different ones from this node's `--cluster`.
+    `epoch` counts membership changes. Both are omitted before the first change.
     """
 
     number: int
@@ -81,7 +81,7 @@ class Redirect:
 @wire(113)
 @value
 class Busy:
-    """Too many requests are in flight. This one had no effect; try again later (P10)."""
+    """Too many requests are in flight. This one had no effect and can be retried later (P10)."""
 
     number: int
 
@@ -89,7 +89,7 @@ class Busy:
 @wire(114)
 @value
 class Rejected:
-    """The request itself is invalid and had no effect."""
+    """The request is invalid and had no effect."""
 
     number: int
     reason: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)]
@@ -98,9 +98,9 @@ class Rejected:
 @wire(115, added=1)
 @value
 class Notice:
-    """Pushed: a claim of this session has changed. Only a hint, since it can be lost with a connection.
+    """A push notification that one of the session's claims has changed. Only a hint, since it can be lost.
 
-    `cluster` is as in `Answer`.
+    `cluster` is as in `Response`.
     """
 
     session: int
@@ -120,9 +120,9 @@ class StatusRequest:
 @wire(171)
 @value
 class TransferLeadership:
-    """Ask the leader to let another node lead: `successor`, or the most advanced one if that is 0.
+    """Ask the leader to hand over to `successor`, or to the most up-to-date node if that is 0.
 
-    The answer is a `StatusAnswer`. It says who led when the request came.
+    The response is a `StatusResponse` that names the leader at the time the request arrived.
     """
 
     number: int
@@ -130,7 +130,7 @@ class TransferLeadership:
 
 
 class Change(enum.IntEnum):
-    """How the members change."""
+    """The kind of a membership change."""
 
     ADD = 0
     REMOVE = 1
@@ -143,14 +143,14 @@ class Change(enum.IntEnum):
 class ChangeMember:
     """Ask the leader to add, remove or replace one member, or to update its address.
 
-    `endpoint` is where clients reach a new node, "" for that of the one it replaces. `incarnation` is that of its data
-    directory. `epoch` counts the changes that the asker knows, so a repeated request changes nothing twice. The answer
-    is a `StatusAnswer`; the change has been made once its `epoch` is higher. Repeat the request to learn its
-    `progress`, or its `refusal`.
+    `endpoint` is the new node's client endpoint, or "" to reuse that of the node it replaces. `incarnation` identifies
+    its data directory. `epoch` is the latest epoch that the client knows, which makes retries idempotent. The response
+    is a `StatusResponse`, and the change is complete once its `epoch` is higher. Resend the request to poll its
+    `progress` or `refusal`.
     """
 
     number: int
-    kind: int  # a `Change`
+    kind: int  # a `ChangeKind`
     node: int
     endpoint: Endpoint
     incarnation: int
@@ -160,9 +160,10 @@ class ChangeMember:
 @wire(175)
 @value
 class InitCluster:
-    """Ask the node with the lowest number to found a cluster with the members in its `--cluster`, which all wait empty.
+    """Ask the lowest-numbered node to found a cluster with the members in its `--cluster`, which must all be empty.
 
-    The response is a `StatusAnswer`; the cluster exists once it has an `identity`. Repeat the request until then.
+    The response is a `StatusResponse`. Resend the request until that has an `identity`, which means that the cluster
+    exists.
     """
 
     number: int
@@ -172,10 +173,10 @@ class InitCluster:
 @wire(185)
 @value
 class FetchBackup:
-    """Ask a node for a piece of its state after `slot`, from `offset` on.
+    """Ask a node for the chunk at `offset` of its snapshot taken at `slot`.
 
-    With `slot` 0: the first piece of a state that contains all that the node had applied at the first request over this
-    connection. Making it takes a moment; repeat the request until it is answered.
+    With `slot` 0, ask for the first chunk of a snapshot that includes everything the node had applied when this
+    connection first asked. Building it takes a moment, so resend the request until there is a response.
     """
 
     number: int
@@ -186,7 +187,7 @@ class FetchBackup:
 @wire(186)
 @value
 class BackupChunk:
-    """The answer: a piece of the state after `slot`, which has `total` bytes in the form of a snapshot."""
+    """The response to `FetchBackup`: a chunk of the snapshot taken at `slot`. The whole snapshot has `total` bytes."""
 
     number: int
     slot: int
@@ -198,8 +199,6 @@ class BackupChunk:
 @wire(117)
 @value
 class Counter:
-    """One counter of a node."""
-
     name: Annotated[str, MaxBytes(64)]
     value: int
 
@@ -207,11 +206,11 @@ class Counter:
 @wire(169, added=2)
 @value
 class Member:
-    """A member of the cluster, as a node is configured.
+    """A cluster member as seen by one node.
 
-    `heard`: the node heard this member in the last seconds, or is it itself. `unreached`: the roles of the member to
-    whose ports the node has no connection. `joined_as`: the incarnation of its data directory if it joined later.
-    `incarnation`: the same for any member, if it is on record.
+    `heard` is true if the node has heard from this member in the last few seconds, or is this member. `unreached` lists
+    the member's roles that the node has no connection to. `incarnation` identifies the member's data directory, if it
+    is on record. `joined_as` is the same value, but is set only for a member that joined after founding.
     """
 
     node: int
@@ -225,9 +224,9 @@ class Member:
 @wire(220)
 @value
 class Condition:
-    """Something that is wrong with `node`, or with the whole cluster if that is 0. docs/conditions.md lists them.
+    """A problem with `node`, or with the whole cluster if that is 0. See docs/conditions.md.
 
-    It has its own words and level, so that a client can show a condition of a later release.
+    It carries its own text and level, so that a client can display conditions introduced by later releases.
     """
 
     name: Annotated[str, MaxBytes(64)]
@@ -240,16 +239,17 @@ class Condition:
         return f"{self.cause}; {self.remedy}"
 
     def as_json(self) -> dict[str, str | int | None]:
-        """Return the JSON object that commands and the HTTP API show."""
+        """Return the JSON object used by the CLI and the HTTP API."""
         return asdict(self) | {"node": self.node or None}
 
 
 @wire(118, added=10)
 @value
 class StatusAnswer:
-    """The status of a node, as far as it knows. `namespaces` and `semaphores` count only those that were created.
+    """A node's view of its own status. `namespaces` and `semaphores` count only explicitly created ones.
 
-    `state_version` is the version of the rules in force; `identity` is that of the cluster, 0 until it has one.
+    `state_version` is the state version in effect. `identity` identifies the cluster, and is 0 until it has been
+    assigned.
     """
 
     number: int
@@ -276,20 +276,20 @@ class StatusAnswer:
     state_version: int = versions.FIRST
     identity: int = 0
     members: Annotated[tuple[Member, ...], MaxItems(limits.NODES_MAX)] = ()
-    joined_as: int = 0  # the incarnation of its data directory, if the node was started to join a running cluster
-    epoch: int = 0  # how often the members have changed
-    refusal: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)] = ""  # why a change or `InitCluster` is refused
-    incarnation: int = 0  # of its data directory
+    joined_as: int = 0  # the node's incarnation, if it was started to join a running cluster
+    epoch: int = 0  # the number of membership changes
+    refusal: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)] = ""  # why a change or `InitCluster` was rejected
+    incarnation: int = 0  # identifies the node's data directory
     last_token: int = 0
-    progress: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)] = ""  # what a change or `InitCluster` waits for
-    conditions: Annotated[tuple[Condition, ...], MaxItems(64)] = ()  # the gravest first
+    progress: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)] = ""  # what a change or `InitCluster` is awaiting
+    conditions: Annotated[tuple[Condition, ...], MaxItems(64)] = ()  # most severe first
 
-    def counter(self, name: str, missing: int = 0) -> int:
-        """Return the value of a counter, or `missing` if the node does not report it."""
-        return next((counter.value for counter in self.counters if counter.name == name), missing)
+    def counter(self, name: str, default: int = 0) -> int:
+        """Return the value of a counter, or `default` if the node does not report it."""
+        return next((counter.value for counter in self.counters if counter.name == name), default)
 
     def is_member(self, node: int, joined_as: int, incarnation: int = 0) -> bool:
-        """Return whether a node with this directory is a member, as far as this one knows."""
+        """Return whether this status lists the node, with this data directory, as a member."""
         return any(
             (member.node, member.joined_as) == (node, joined_as)
             and (not incarnation or member.incarnation in (0, incarnation))
@@ -297,11 +297,11 @@ class StatusAnswer:
         )
 
     def includes(self, other: "StatusAnswer") -> bool:
-        """Return whether the node that sent `other` is a member, as far as this one knows."""
+        """Return whether this status lists the sender of `other` as a member."""
         return self.is_member(other.node, other.joined_as, other.incarnation)
 
     def for_version(self, version: int) -> "StatusAnswer":
-        """Return the status without the fields that a client of this state version cannot read."""
+        """Strip the fields that a client of this state version cannot decode."""
         if version >= versions.INCARNATIONS:
             return self
         members = tuple([replace(member, incarnation=0) for member in self.members])
@@ -311,7 +311,7 @@ class StatusAnswer:
 @wire(119)
 @value
 class SessionStolen:
-    """Pushed: another client has attached this session, as attachment number `attach`. Only a hint, as every push."""
+    """A push notification that another client has attached the session, as attachment number `attach`. Only a hint."""
 
     session: int
     attach: int

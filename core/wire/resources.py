@@ -1,4 +1,4 @@
-"""Resources: paths in a namespace, what a claim wants of them, and which resource covers another one."""
+"""Resources: paths within a namespace, the modes in which they are claimed, and when one covers another."""
 
 import enum
 from typing import Annotated, Final
@@ -11,38 +11,37 @@ Name = Annotated[str, MaxBytes(limits.NAME_BYTES_MAX)]
 Path = Annotated[tuple[Name, ...], MaxItems(limits.PATH_SEGMENTS_MAX)]
 
 ALL_UNITS: Final = INT_MAX
-"""The number of units of a resource that is no semaphore: unlimited."""
-
+"""The number of units of a resource that is not a semaphore: unlimited."""
 
 ALL_FREE: Final = INT_MAX - 1
-"""As the count of a claim: all units that are free now, at least one."""
+"""As a claim's count, requests all units that are currently free, and at least one."""
 
 
 class Mode(enum.IntEnum):
-    """What a claim wants of a resource."""
+    """How a claim uses a resource."""
 
     WRITE = 0
-    """Exclusive use: all units of the path."""
+    """Exclusive: takes all units of the path."""
     READ = 1
-    """Use shared with other readers: one unit."""
+    """Shared with other readers: takes one unit."""
     COUNT = 2
-    """A number of units of a semaphore."""
+    """Takes a number of a semaphore's units."""
     OBSERVE = 3
-    """Nothing: the claim only waits until the grants of the moment have ended. It blocks no other claim."""
+    """Takes nothing and blocks no other claim; only waits until the current grants have ended."""
 
 
 WRITE, READ, COUNT, OBSERVE = Mode
-"""For code that runs for every command: in Python 3.11, looking up a member of an enum costs as much as a call."""
+"""Aliases for the hot path: in Python 3.11, looking up an enum member costs as much as a function call."""
 
 
 @wire(43)
 @value
 class Resource:
-    """A path in the claim's namespace, and what the claim wants of it. A plain name is a path of one segment.
+    """A path in the claim's namespace, and the mode in which it is claimed. A plain name is a one-segment path.
 
-    Two paths overlap if they are equal or one is a prefix of the other. The empty path is the whole namespace
-    (Locktopus). Only mode COUNT uses `count` and `limit`. With a `limit`, the semaphore exists as long as claims on it;
-    without, it must have been created (YDB).
+    Two paths overlap if they are equal or one is a prefix of the other. The empty path is the whole namespace, as in
+    Locktopus. `count` and `limit` apply only to mode COUNT. With a `limit`, the semaphore is ephemeral and exists while
+    it has claims; without one, it must have been created first, as in YDB.
     """
 
     path: Path
@@ -52,31 +51,31 @@ class Resource:
 
     @property
     def units(self) -> int:
-        """How many units it takes of those shared on this path. An exclusive claim shares with none."""
+        """The number of shared units that this takes. An exclusive claim shares with nobody."""
         return self.count if self.mode == COUNT else 1
 
 
-def covers(one: Resource, other: Resource) -> bool:
-    """Return whether a claim on `one` makes a claim on `other` unnecessary (Locktopus calls this shadowing)."""
-    if other.path[: len(one.path)] != one.path:
+def covers(resource: Resource, other: Resource) -> bool:
+    """Return whether a claim on `resource` makes one on `other` redundant. Locktopus calls this shadowing."""
+    if other.path[: len(resource.path)] != resource.path:
         return False
-    return one.mode == Mode.WRITE or (one.mode == other.mode == Mode.READ)
+    return resource.mode == Mode.WRITE or (resource.mode == other.mode == Mode.READ)
 
 
 def reduced(resources: tuple[Resource, ...]) -> tuple[Resource, ...]:
-    """Return the resources, in order, without those that another one covers."""
+    """Drop the resources that another one covers, preserving order."""
     if len(resources) == 1:
         return resources
-    kept: list[Resource] = []
-    for place, resource in enumerate(resources):
-        before = any(covers(other, resource) for other in resources[:place])
-        # if two cover each other, keep the first
-        after = any(covers(other, resource) and not covers(resource, other) for other in resources[place + 1 :])
-        if not before and not after:
-            kept.append(resource)
-    return tuple(kept)
+    remaining: list[Resource] = []
+    for index, resource in enumerate(resources):
+        by_earlier = any(covers(other, resource) for other in resources[:index])
+        # If two resources cover each other, keep the first.
+        by_later = any(covers(other, resource) and not covers(resource, other) for other in resources[index + 1 :])
+        if not by_earlier and not by_later:
+            remaining.append(resource)
+    return tuple(remaining)
 
 
 def shown(path: tuple[str, ...]) -> str:
-    """Return a path for people, in quotes."""
+    """Format a path for display, in quotes."""
     return repr("/".join(path))

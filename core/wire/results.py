@@ -1,4 +1,4 @@
-"""The answers to commands."""
+"""The results of commands."""
 
 import enum
 from typing import Annotated, Final
@@ -14,21 +14,19 @@ from .resources import Name, Path
 
 
 class ClaimPhase(enum.IntEnum):
-    """The phases of a claim."""
-
     GONE = 0
     WAITING = 1
     HELD = 2
 
 
 GONE, WAITING, HELD = ClaimPhase
-"""For code that runs for every command, as the modes in `resources`."""
+"""Aliases for the hot path, like the modes in `resources`."""
 
 
 @wire(61)
 @value
 class SessionClosed:
-    """The session has ended, and this many grants were released."""
+    """The session has ended, releasing this many grants."""
 
     released: int
 
@@ -36,11 +34,12 @@ class SessionClosed:
 @wire(62, added=4)
 @value
 class ClaimStatus:
-    """The state of claim `claim`. Times are on the lease clock; `hold_until_ms` 0: renewals have no limit.
+    """The status of a claim. Times are on the lease clock; `hold_until_ms` is 0 if it can be renewed indefinitely.
 
-    For a claim that is GONE, `cause` says how it ended (see `causes`; "": not known, or no longer). `why` is the reason
-    that a person gave, `by` the session that has taken the claim over. A `pinned` claim does not expire, whatever its
-    deadline, until its last pin is removed. `units`: how many a claim for all free units got, in the answer to it.
+    For a claim that is GONE, `cause` says why it ended (see `causes`), or is "" if that is not or no longer known.
+    `reason` is the reason that a user gave, and `taken_over_by` is the session that adopted the claim. A `pinned` claim
+    does not expire, regardless of its deadline, until its last pin is removed. In the response to a claim for all free
+    units, `units` is the number granted.
     """
 
     claim: int
@@ -60,7 +59,7 @@ class ClaimStatus:
 @wire(63)
 @value
 class Pong:
-    """The session lives at least until `expires_at_ms`. `claims` is the state of the requested claims."""
+    """The session is alive until at least `expires_at_ms`. `claims` has the status of the requested claims."""
 
     expires_at_ms: int
     claims: Annotated[tuple[ClaimStatus, ...], MaxItems(limits.CLAIMS_PER_PING_MAX)]
@@ -69,9 +68,9 @@ class Pong:
 @wire(131, added=1)
 @value
 class Lapsed:
-    """A lease that expired or was broken recently. Its name is closed until `closed_until_ms`.
+    """A lease that recently expired or was broken. Its name stays closed until `closed_until_ms`.
 
-    `cause` and `why` are as in `ClaimStatus`.
+    `cause` and `reason` are as in `ClaimStatus`.
     """
 
     claim: int
@@ -87,10 +86,10 @@ class Lapsed:
 @wire(64, added=3)
 @value
 class Denied:
-    """Certainly not held: another claim holds the resource, or waits for it in front of this one (P9).
+    """The claim was definitely not granted: another claim holds the resource or is ahead in the queue (P9).
 
-    Without a holder, no single claim is to blame. Then `paths` in `namespace` are closed until `expires_at_ms`, since
-    the lease `lapsed` ended there; or, without `lapsed`, something under the single path is held or waited for.
+    If `holder` is empty, no single claim is responsible. With a tombstone, `paths` in `namespace` are closed until
+    `expires_at_ms` because that lease ended there. Without one, something under the only path is held or waited for.
     """
 
     holder: Holder
@@ -105,7 +104,7 @@ class Denied:
 @wire(65)
 @value
 class Cancelled:
-    """The claim is gone. `was` is its phase before."""
+    """The claim has been withdrawn."""
 
     was: int
 
@@ -127,24 +126,24 @@ class NotHeld:
 @wire(68)
 @value
 class Released:
-    """The grant of this token was held, and is now released."""
+    """The grant of this token was held and has now been released."""
 
 
 def shortened(text: str) -> str:
-    """Return as much of a text as fits into an answer: it may contain a path, which can be longer.
+    """Truncate text to fit in a response. It may quote a path that exceeds the limit.
 
-    An answer that is too long could be written but not read, and would stop any node that reads it from a snapshot or
-    from disk.
+    An oversized response could be encoded but not decoded, and would stop any node that read it from a snapshot or from
+    disk.
     """
-    whole = text.encode()
-    most = limits.DETAIL_BYTES_MAX
-    return text if len(whole) <= most else whole[: most - len("…".encode())].decode(errors="ignore") + "…"
+    encoded = text.encode()
+    limit = limits.DETAIL_BYTES_MAX
+    return text if len(encoded) <= limit else encoded[: limit - len("…".encode())].decode(errors="ignore") + "…"
 
 
 @wire(149)
 @value
 class Facts:
-    """What a refusal is about: the sentence in `wording`, the name or path in it, and its numbers."""
+    """The specifics of a failure: the key of a template in `reasons`, and the name and numbers to fill into it."""
 
     about: Annotated[str, MaxBytes(32)]
     name: Path = ()
@@ -154,7 +153,7 @@ class Facts:
 @wire(69, added=1)
 @value
 class Failed:
-    """The command had no effect, for the reason `code` (one of `FAILURES`). `facts` may have details."""
+    """The command had no effect. `code` is a key of `FAILURE_MESSAGES`, and `details` may give specifics."""
 
     code: Annotated[str, MaxBytes(64)]
     detail: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)]
@@ -164,7 +163,7 @@ class Failed:
 @wire(70)
 @value
 class ClaimInfo:
-    """Everything known of one claim, for people and tools."""
+    """Everything known about a claim, for display and tooling."""
 
     claim: int
     namespace: Namespace
@@ -185,10 +184,10 @@ class ClaimInfo:
 @wire(60)
 @value
 class SessionOpened:
-    """The session's number, and when on the lease clock it ends unless it is kept alive.
+    """The session's number, and when it expires on the lease clock unless it is kept alive.
 
-    A client that attaches a session also gets the first page of its claims, as in `ClaimPage`. This answer is not kept:
-    a repetition shows the claims as they are then.
+    A client that attaches a session also gets the first page of its claims, as in `ClaimPage`. This response is not
+    cached, so a retry returns the current claims.
     """
 
     session: int
@@ -201,10 +200,10 @@ class SessionOpened:
 @wire(132)
 @value
 class About:
-    """What is known of a path besides its claims.
+    """Everything known about a path apart from its claims.
 
-    `limit` 0: no semaphore. `units` are held by claims that count or read on exactly this path. `version` 0: no
-    register.
+    `limit` is 0 if there is no semaphore, and `version` is 0 if there is no register. `units` are those held by
+    counting or reading claims on exactly this path.
     """
 
     limit: int
@@ -219,10 +218,10 @@ class About:
 @wire(71)
 @value
 class ClaimPage:
-    """Claims in order. If `upto` is not 0, more may follow after claim `upto`, even if this page is empty.
+    """Claims in order. If `upto` is nonzero, more may follow after that claim, even if this page is empty.
 
-    `waiting` counts waiting claims: in the whole queue of a described resource, or in this page of a listing.
-    `revision` is that of the last event before this was read. `about` is set if a resource was described.
+    `waiting` counts the waiting claims: in the whole queue for `Describe`, or on this page for a listing. `revision` is
+    that of the last event before the read. `path_info` is set only for `Describe`.
     """
 
     claims: Annotated[tuple[ClaimInfo, ...], MaxItems(limits.LIST_PAGE_MAX)]
@@ -235,7 +234,7 @@ class ClaimPage:
 @wire(133)
 @value
 class KeptAlive:
-    """Until when each session in a `KeepAlive` lives. 0: it has ended; 1: it was stolen."""
+    """The new expiry of each session in a `KeepAlive`: 0 if the session has ended, and 1 if it was stolen."""
 
     expires_at_ms: Annotated[tuple[int, ...], MaxItems(limits.PINGS_MERGED_MAX)]
 
@@ -243,7 +242,7 @@ class KeptAlive:
 @wire(134)
 @value
 class Done:
-    """The operation ran; `changed` says whether it made a difference."""
+    """The operation succeeded. `changed` says whether it modified anything."""
 
     changed: bool
 
@@ -251,7 +250,7 @@ class Done:
 @wire(135)
 @value
 class ChainLink:
-    """One link of a deadlock: this holder holds the grant of `token` on `path`, and waits for that of the next link."""
+    """One link of a deadlock: `holder` holds the grant of `token` on `path` and waits for the next link's grant."""
 
     holder: Holder
     namespace: Namespace
@@ -262,10 +261,9 @@ class ChainLink:
 @wire(136)
 @value
 class DeadlockDetected:
-    """Not queued, since the claims in `circle` all wait for each other, and none would ever be granted.
+    """The claim was not queued, because the claims in `cycle` would wait for each other forever.
 
-    The last link is the claim that was refused. In a very long deadlock, this many links before the first are
-    `left_out`.
+    The last link is the rejected claim. For a very long cycle, `omitted` counts the links dropped from the start.
     """
 
     circle: Annotated[tuple[ChainLink, ...], MaxItems(limits.DEADLOCK_LINKS_MAX)]
@@ -275,9 +273,10 @@ class DeadlockDetected:
 @wire(137)
 @value
 class Register:
-    """The contents of a register; `version` 0: none. `token` is that of the grant under which it was written.
+    """The contents of a register. `version` is 0 if it does not exist; `token` is the grant it was written under.
 
-    The version is the revision of the write. So it grows with each write, and no earlier register of this name had it.
+    The version is the revision of the write. It therefore increases with every write, and is never reused by a later
+    register of the same name.
     """
 
     version: int
@@ -288,7 +287,7 @@ class Register:
 @wire(138)
 @value
 class VersionDiffers:
-    """Not written, since the register has this version."""
+    """The write was rejected, because the register's current version is `version`."""
 
     version: int
 
@@ -296,7 +295,7 @@ class VersionDiffers:
 @wire(201)
 @value
 class Purged:
-    """This many registers were erased. If `upto` is not 0, more may follow after number `upto`."""
+    """`count` registers were erased. If `upto` is nonzero, more may follow after that number."""
 
     count: int
     upto: int
@@ -305,7 +304,7 @@ class Purged:
 @wire(139)
 @value
 class Valid:
-    """The grant is held; this is its claim."""
+    """The grant is held, by this claim."""
 
     claim: ClaimInfo
 
@@ -313,7 +312,7 @@ class Valid:
 @wire(140)
 @value
 class NamespaceInfo:
-    """A namespace: its config, whether it was created or is only used, and how much is in it."""
+    """A namespace's config and usage. `created` is false for an implicit namespace."""
 
     number: int
     name: Namespace
@@ -326,7 +325,7 @@ class NamespaceInfo:
 @wire(141)
 @value
 class SessionInfo:
-    """A session, for operators."""
+    """A session, as shown to operators."""
 
     number: int
     namespace: Namespace
@@ -341,7 +340,7 @@ class SessionInfo:
 @wire(142)
 @value
 class SemaphoreInfo:
-    """A semaphore that was created, how many units are held, and how many claims wait."""
+    """A persistent semaphore, with the number of units held and of claims waiting."""
 
     number: int
     namespace: Namespace
@@ -355,7 +354,7 @@ class SemaphoreInfo:
 @wire(143)
 @value
 class PinInfo:
-    """A pinned path, and the entities that pin it."""
+    """A pinned path and the entities that pin it."""
 
     number: int
     namespace: Namespace
@@ -375,26 +374,26 @@ class RegisterInfo:
     token: int
 
 
-Listed = NamespaceInfo | SessionInfo | SemaphoreInfo | PinInfo | RegisterInfo
+RecordInfo = NamespaceInfo | SessionInfo | SemaphoreInfo | PinInfo | RegisterInfo
 LISTED: Final = ("namespaces", "sessions", "semaphores", "pins", "registers")
-"""What `ListRecords` lists."""
+"""The kinds that `ListRecords` accepts."""
 
 
 @wire(145)
 @value
 class RecordPage:
-    """Records by number. If `upto` is not 0, more may follow after number `upto`, even if this page is empty."""
+    """Records in order of number. If `upto` is nonzero, more may follow after it, even if this page is empty."""
 
-    records: Annotated[tuple[Listed, ...], MaxItems(limits.LIST_PAGE_MAX)]
+    records: Annotated[tuple[RecordInfo, ...], MaxItems(limits.LIST_PAGE_MAX)]
     upto: int
 
 
 @wire(146)
 @value
 class EventPage:
-    """Events after the requested revision. All events of the path up to revision `upto` are included.
+    """The path's events after the requested revision, complete up to revision `upto`.
 
-    `missed_upto`: events up to this one are no longer kept, so some may be missing (0: none).
+    If `missed_upto` is nonzero, events up to that revision are no longer retained, so some may be missing.
     """
 
     events: Annotated[tuple[Event, ...], MaxItems(limits.EVENT_PAGE_MAX)]
@@ -403,16 +402,16 @@ class EventPage:
 
 
 FREE: Final = "it is free"
-"""Why an observing claim is gone after the path became free."""
+"""Why an observing claim ended once its path became free."""
 
 HELD_LONG: Final = "it was held for as long as it may be"
-"""Why a grant that was renewed has expired."""
+"""Why a grant expired despite being renewed."""
 
 OVERDUE: Final = "it was overdue, and its last pin is gone"
-"""Why a grant that only a pin kept alive has expired."""
+"""Why a grant that only a pin kept alive expired."""
 
 TAKEN_OVER: Final = "it was taken over"
-"""How the reason of a grant that another session adopted begins."""
+"""The prefix of the reason for a grant that another session adopted."""
 
 SESSION_EXPIRED = "session_expired"
 SESSION_STOLEN = "session_stolen"
@@ -435,6 +434,7 @@ CANNOT_GROW = "cannot_grow"
 NOT_COVERED = "not_covered"
 NOT_ALLOWED = "not_allowed"
 
+# These messages are part of state version 1 and must not change; see `reasons`.
 FAILURES = {
     SESSION_EXPIRED: "the session has ended, or never was",
     SESSION_STOLEN: "the session was taken over by another client",
@@ -458,29 +458,21 @@ FAILURES = {
     NOT_ALLOWED: "the key of this client does not allow this",
 }
 
-_Outcome = (
-    Released
-    | Renewed
-    | NotHeld
-    | Done
-    | Register
-    | VersionDiffers
-    | Failed
-)  # fmt: skip
+_StepResult = Released | Renewed | NotHeld | Done | Register | VersionDiffers | Failed
 
 
 @wire(147)
 @value
 class Transacted:
-    """Every check passed and every step ran. These are the results of the steps, in order."""
+    """All checks passed and all steps ran. `results` has one result per step, in order."""
 
-    results: Annotated[tuple[_Outcome, ...], MaxItems(limits.TRANSACTION_ITEMS_MAX)]
+    results: Annotated[tuple[_StepResult, ...], MaxItems(limits.TRANSACTION_ITEMS_MAX)]
 
 
 @wire(148, added=1)
 @value
 class Declined:
-    """Nothing was done: this check failed, or this step was impossible. `index` counts from 0."""
+    """The transaction had no effect, because the check or step at `index` (zero-based) failed."""
 
     part: Annotated[str, MaxBytes(8)]
     index: int

@@ -1,4 +1,7 @@
-"""Checks that a command is valid in itself, whatever the state of the service."""
+"""Stateless validation of operations.
+
+Every `check_*` function raises `BadRequest` with a message that names the violated bound.
+"""
 
 import re
 from typing import Any, Final
@@ -57,7 +60,7 @@ from .resources import ALL_FREE, WRITE, Mode, Resource, reduced
 from .results import LISTED
 
 KEY_NAME: Final = re.compile(r"[0-9A-Za-z][0-9A-Za-z._@-]{0,63}")
-"""The name of a key, which is also the name of its files."""
+"""Valid key names. They are also used as file names."""
 
 _UNPRINTABLE: Final = (
     "["
@@ -68,19 +71,15 @@ _UNPRINTABLE: Final = (
     + "".join(f"{chr(plane + 0xFFFE)}{chr(plane + 0xFFFF)}" for plane in range(0x10000, 0xE0000, 0x10000))
     + "]"
 )
-"""Control and format characters, separators except the space, surrogates, private characters and non-characters.
+"""Control and format characters, separators other than space, surrogates, private-use characters and noncharacters.
 
-The ranges are those of Unicode 14, written out: Python's own tables differ between its versions, and all nodes and
-clients must accept the same names. Code points that Unicode 14 has not assigned are accepted, since a newer version may
-define them. It is compiled on first use, which takes milliseconds."""
+The ranges are spelled out from Unicode 14, because Python's tables vary by version and all nodes and clients must
+accept the same names. Code points unassigned in Unicode 14 are accepted, since a later version may define them. The
+pattern takes milliseconds to compile, so it is compiled on first use."""
 
 
 def check(operation: Operation) -> None:
-    """Check an operation, whose fields may have any value that a caller gave to the client.
-
-    Raises:
-        BadRequest: a name, size, count or duration is of a wrong type or out of bounds; the text names the bound.
-    """
+    """Validate an operation's names, sizes, counts and durations. Its fields may hold anything that a caller passed."""
     match operation:
         case Claim():
             _check_claim(operation)
@@ -89,7 +88,7 @@ def check(operation: Operation) -> None:
         case Renew():
             _check_number("token", operation.token)
             if operation.ttl_ms:
-                _within_time("ttl", operation.ttl_ms, limits.TTL_MS_MIN, limits.TTL_MS_MAX)
+                _check_duration("ttl", operation.ttl_ms, limits.TTL_MS_MIN, limits.TTL_MS_MAX)
         case OpenSession(key, timeout_ms, description, namespace):
             _check_namespace(namespace)
             _check_session(key, timeout_ms, description)
@@ -97,7 +96,7 @@ def check(operation: Operation) -> None:
             _check_number("session", session)
             _check_session(key, timeout_ms, description)
             _check_session(new_key or key, timeout_ms, description)
-            _within("attach number", attach, 1, limits.ATTACHES_MAX)
+            _check_range("attach number", attach, 1, limits.ATTACHES_MAX)
         case CloseSession():
             pass  # it has no fields
         case EndSession(session):
@@ -114,9 +113,9 @@ def check(operation: Operation) -> None:
         case Amend(claim, count, _, wait_ms, _, data):
             _check_number("claim", claim)
             if count != KEEP:
-                _within("count", count, 1, limits.SEMAPHORE_LIMIT_MAX)
+                _check_range("count", count, 1, limits.SEMAPHORE_LIMIT_MAX)
             if wait_ms not in (KEEP, FOREVER):
-                _within_time("wait", wait_ms, 0, limits.WAIT_MS_MAX)
+                _check_duration("wait", wait_ms, 0, limits.WAIT_MS_MAX)
             _check_data(data)
         case Break(token, reason):
             _check_number("token", token)
@@ -136,16 +135,16 @@ def check(operation: Operation) -> None:
             _check_page(namespace, after, limit)
         case ReadEvents(namespace, path, _, after, limit):
             if namespace != "":
-                check_place(namespace, path)
+                _check_location(namespace, path)
             elif path:
                 raise BadRequest("a path needs a namespace")
             _check_number("revision", after)
-            _within("page size", limit, 1, limits.EVENT_PAGE_MAX)
+            _check_range("page size", limit, 1, limits.EVENT_PAGE_MAX)
         case Allow(name, key, grants, quota, bytes_max):
             _check_rule(name, key, grants)
             _check_quota(quota)
             if bytes_max != AS_BEFORE:
-                _within("the quota of bytes", bytes_max, 0, limits.STATE_BYTES_MAX)
+                _check_range("the bytes quota", bytes_max, 0, limits.STATE_BYTES_MAX)
         case Revoke(name, key, grants):
             _check_rule(name, key, grants)
         case ListKeys(after, limit):
@@ -165,36 +164,36 @@ def _check_rule(name: str, key: bytes, grants: tuple[Grant, ...]) -> None:
     if len(grants) > limits.GRANTS_PER_KEY_MAX:
         raise BadRequest(f"a name must have at most {limits.GRANTS_PER_KEY_MAX} rights, got {len(grants)}")
     for grant in grants:
-        _within("right", int(grant.right), min(Right), max(Right))
+        _check_range("right", int(grant.right), min(Right), max(Right))
         if grant.namespace != EVERYWHERE:
             _check_namespace(grant.namespace)
         elif grant.path:
             raise BadRequest("a right on a path needs a namespace")
         if grant.right == Right.OPERATE and grant.namespace != EVERYWHERE:
-            raise BadRequest("the right to operate is for the whole cluster, not for a namespace")
+            raise BadRequest("the operate right applies to the whole cluster, not to a namespace")
         check_path(grant.path)
 
 
 def _check_quota(quota: Quota) -> None:
-    most = {
+    maxima = {
         "sessions": limits.SESSIONS_MAX,
         "claims": limits.CLAIMS_MAX,
         "requests": limits.KEY_REQUESTS_MAX,
     }
-    for name, highest in most.items():
+    for name, maximum in maxima.items():
         number = getattr(quota, name)
         if number != AS_BEFORE:
-            _within(f"the quota of {name}", number, 0, highest)
+            _check_range(f"the {name} quota", number, 0, maximum)
 
 
 def _check_operation_on_path(operation: Any) -> None:
-    check_place(operation.namespace, operation.path)
+    _check_location(operation.namespace, operation.path)
     match operation:
         case CreateSemaphore(_, _, limit, data):
-            _within("limit", limit, 1, limits.SEMAPHORE_LIMIT_MAX)
+            _check_range("limit", limit, 1, limits.SEMAPHORE_LIMIT_MAX)
             _check_data(data)
         case ResizeSemaphore(_, _, limit):
-            _within("limit", limit, 1, limits.SEMAPHORE_LIMIT_MAX)
+            _check_range("limit", limit, 1, limits.SEMAPHORE_LIMIT_MAX)
         case UpdateSemaphore(_, _, data):
             _check_data(data)
         case Pin(_, _, entity) | Unpin(_, _, entity):
@@ -238,36 +237,31 @@ def _check_claim(claim: Claim) -> None:
             )
         _check_combination(claim.resources)
     if all_free and (count > 1 or claim.wait_ms):
-        raise BadRequest("a claim for all free units must have one resource and no time to wait")
+        raise BadRequest("a claim for all free units must have one resource and must not wait")
     check_holder(claim.holder)
     _check_data(claim.data)
     check_flag("detached", claim.detached)
     if claim.ttl_ms:
-        _within_time("ttl", claim.ttl_ms, limits.TTL_MS_MIN, limits.TTL_MS_MAX)
+        _check_duration("ttl", claim.ttl_ms, limits.TTL_MS_MIN, limits.TTL_MS_MAX)
     elif claim.detached:
         raise BadRequest("a detached claim needs a ttl: nothing else would end it")
     if claim.wait_ms != FOREVER:
-        _within_time("wait", claim.wait_ms, 0, limits.WAIT_MS_MAX)
+        _check_duration("wait", claim.wait_ms, 0, limits.WAIT_MS_MAX)
     if claim.max_hold_ms:
-        _within_time("maximum hold", claim.max_hold_ms, limits.TTL_MS_MIN, limits.MAX_HOLD_MS_MAX)
+        _check_duration("maximum hold", claim.max_hold_ms, limits.TTL_MS_MIN, limits.MAX_HOLD_MS_MAX)
     _check_number("chain", claim.chain)
 
 
 def check_resource(resource: Resource) -> None:
-    """Check what a claim wants of one path.
-
-    Raises:
-        BadRequest: with the reason.
-    """
     check_path(resource.path)
     if resource.mode == WRITE and not (resource.count or resource.limit):
         return
     match resource.mode:
         case Mode.COUNT:
-            _within("limit", resource.limit, 0, limits.SEMAPHORE_LIMIT_MAX)
+            _check_range("limit", resource.limit, 0, limits.SEMAPHORE_LIMIT_MAX)
             if resource.count == ALL_FREE:
                 return
-            _within("count", resource.count, 1, limits.SEMAPHORE_LIMIT_MAX)
+            _check_range("count", resource.count, 1, limits.SEMAPHORE_LIMIT_MAX)
             if 0 < resource.limit < resource.count:
                 raise BadRequest(
                     f"a count of {resource.count} is above the limit of {resource.limit}: it could never be granted"
@@ -276,15 +270,15 @@ def check_resource(resource: Resource) -> None:
             if resource.count or resource.limit:
                 raise BadRequest("only a claim on a semaphore has a count or a limit")
         case _:
-            raise BadRequest(f"{resource.mode} is not a mode of a claim")
+            raise BadRequest(f"{resource.mode} is not a valid claim mode")
 
 
 def _check_combination(resources: tuple[Resource, ...]) -> None:
     if any(resource.mode == Mode.OBSERVE for resource in resources):
-        raise BadRequest("a claim that observes must have exactly one resource")
+        raise BadRequest("an observing claim must have exactly one resource")
     paths = [resource.path for resource in reduced(resources)]
     if len(dict.fromkeys(paths)) < len(paths):
-        raise BadRequest("a claim must not name a semaphore twice, to count its units twice or to read it as well")
+        raise BadRequest("a claim must not name a semaphore twice, whether to take more units or to read it")
 
 
 def _check_session(key: bytes, timeout_ms: int, description: str) -> None:
@@ -292,34 +286,32 @@ def _check_session(key: bytes, timeout_ms: int, description: str) -> None:
         _check_text("a description", description, limits.DESCRIPTION_BYTES_MAX)
     if len(key) != limits.SESSION_KEY_BYTES:
         raise BadRequest(f"a session key must have {limits.SESSION_KEY_BYTES} bytes, got {len(key)}")
-    _within_time("session timeout", timeout_ms, limits.SESSION_TIMEOUT_MS_MIN, limits.SESSION_TIMEOUT_MS_MAX)
+    _check_duration("session timeout", timeout_ms, limits.SESSION_TIMEOUT_MS_MIN, limits.SESSION_TIMEOUT_MS_MAX)
 
 
 def _check_transaction(checks: tuple[Any, ...], steps: tuple[Any, ...]) -> None:
-    for what, parts in (("checks", checks), ("steps", steps)):
+    for label, parts in (("checks", checks), ("steps", steps)):
         if len(parts) > limits.TRANSACTION_ITEMS_MAX:
-            raise BadRequest(f"a transaction must have at most {limits.TRANSACTION_ITEMS_MAX} {what}, got {len(parts)}")
+            raise BadRequest(
+                f"a transaction must have at most {limits.TRANSACTION_ITEMS_MAX} {label}, got {len(parts)}"
+            )
     if not steps and not checks:
         raise BadRequest("a transaction needs a check or a step")
-    for one in checks:
-        check_part(one, Check)
-    for one in steps:
-        check_part(one, Step)
-    touched = [touched_by(step) for step in steps]
-    if len(dict.fromkeys(touched)) < len(touched):
+    for part in checks:
+        check_part(part, Check)
+    for part in steps:
+        check_part(part, Step)
+    targets = [touched_by(step) for step in steps]
+    if len(dict.fromkeys(targets)) < len(targets):
         raise BadRequest("two steps of a transaction must not change the same thing")
     size = len(encode(Transact(checks, steps)))
     if size > limits.TRANSACTION_BYTES_MAX:
         raise BadRequest(f"a transaction must have at most {limits.TRANSACTION_BYTES_MAX} bytes, got {size}")
 
 
-def check_part(part: Any, kinds: Any) -> None:
-    """Check a part of a transaction, which must be one of these kinds.
-
-    Raises:
-        BadRequest: with the reason.
-    """
-    if not isinstance(part, kinds):
+def check_part(part: Any, allowed_types: Any) -> None:
+    """Validate a transaction's check or step, which must be one of `allowed_types`."""
+    if not isinstance(part, allowed_types):
         raise BadRequest(f"{type(part).__name__} cannot be part of a transaction")
     if isinstance(part, TokenHeld):
         _check_number("token", part.token)
@@ -328,7 +320,7 @@ def check_part(part: Any, kinds: Any) -> None:
 
 
 def touched_by(step: Any) -> tuple[Any, ...]:
-    """Return what a step of a transaction changes. No other step of the transaction may change the same."""
+    """Return a key for what a transaction step modifies. No two steps may have the same key."""
     match step:
         case PutRegister(namespace, path) | EraseRegister(namespace, path):
             return ("register", namespace, path)
@@ -341,55 +333,38 @@ def touched_by(step: Any) -> tuple[Any, ...]:
 
 
 def _check_config(config: NamespaceConfig) -> None:
-    for what, value, low, high in (
+    for label, value, low, high in (
         ("default ttl", config.default_ttl_ms, limits.TTL_MS_MIN, limits.TTL_MS_MAX),
         ("maximum ttl", config.ttl_max_ms, limits.TTL_MS_MIN, limits.TTL_MS_MAX),
         ("session grace", config.session_grace_ms, 0, limits.SESSION_GRACE_MS_MAX),
         ("lock delay", config.lock_delay_ms, 0, limits.LOCK_DELAY_MS_MAX),
     ):
         if value not in (0, KEEP):
-            _within_time(what, value, low, high)
+            _check_duration(label, value, low, high)
     if type(config.claims_max) is not int or config.claims_max not in (0, KEEP):
-        _within("limit on claims", config.claims_max, 1, limits.CLAIMS_MAX)
+        _check_range("limit on claims", config.claims_max, 1, limits.CLAIMS_MAX)
     if 0 < config.ttl_max_ms < KEEP and config.ttl_max_ms < config.default_ttl_ms < KEEP:
         raise BadRequest("the default ttl is longer than the maximum ttl")
 
 
 def check_flag(name: str, flag: Any) -> None:
-    """Check that a flag is a bool: otherwise "no" would count as True.
-
-    Raises:
-        BadRequest: it is neither True nor False.
-    """
+    """Require a real bool; otherwise "no" would count as true."""
     if type(flag) is not bool:
         raise BadRequest(f"{name} must be True or False, got {flag!r:.80}")
 
 
 def check_holder(holder: str) -> None:
-    """Check a holder's name: not empty, not too long, printable.
-
-    Raises:
-        BadRequest: with the reason.
-    """
+    """Require a holder name to be non-empty, printable and not too long."""
     _check_text("a holder's name", holder, limits.HOLDER_BYTES_MAX)
 
 
-def check_place(namespace: str, path: tuple[str, ...]) -> None:
-    """Check a namespace and a path in it.
-
-    Raises:
-        BadRequest: with the reason.
-    """
+def _check_location(namespace: str, path: tuple[str, ...]) -> None:
     _check_namespace(namespace)
     check_path(path)
 
 
 def check_path(path: tuple[str, ...]) -> None:
-    """Check the segments of a path. The empty path is the whole namespace.
-
-    Raises:
-        BadRequest: with the reason.
-    """
+    """Validate a path's segments. The empty path is valid and means the whole namespace."""
     if len(path) > limits.PATH_SEGMENTS_MAX:
         raise BadRequest(f"a path must have at most {limits.PATH_SEGMENTS_MAX} segments, got {len(path)}")
     for segment in path:
@@ -402,14 +377,14 @@ def _check_page(namespace: str, after: int, limit: int) -> None:
     if namespace != "":
         _check_namespace(namespace)
     _check_number("claim", after)
-    _within("page size", limit, 1, limits.LIST_PAGE_MAX)
+    _check_range("page size", limit, 1, limits.LIST_PAGE_MAX)
 
 
-def _check_number(what: str, number: Any) -> None:
+def _check_number(label: str, number: Any) -> None:
     if type(number) is not int:
-        raise BadRequest(f"the number of a {what} must be a whole number, got {type(number).__name__}")
+        raise BadRequest(f"a {label} number must be a whole number, got {type(number).__name__}")
     if not 0 <= number <= INT_MAX:
-        raise BadRequest(f"the number of a {what} must be between 0 and {INT_MAX}, got {number}")
+        raise BadRequest(f"a {label} number must be between 0 and {INT_MAX}, got {number}")
 
 
 def _check_version(version: int) -> None:
@@ -428,37 +403,36 @@ def _check_data(data: Any) -> None:
         raise BadRequest(f"data must have at most {limits.DATA_BYTES_MAX} bytes, got {len(data)}")
 
 
-def _check_text(what: str, text: Any, bytes_max: int) -> None:
+def _check_text(label: str, text: Any, bytes_max: int) -> None:
     if type(text) is str and 0 < len(text) <= bytes_max and text.isascii() and text.isprintable():
         return
     if not isinstance(text, str):
-        raise BadRequest(f"{what} must be text, got {type(text).__name__}")
+        raise BadRequest(f"{label} must be text, got {type(text).__name__}")
     if not text:
-        raise BadRequest(f"{what} must not be empty")
+        raise BadRequest(f"{label} must not be empty")
     try:
         size = len(text.encode())
     except UnicodeEncodeError:
-        raise BadRequest(f"{what} must be valid Unicode text") from None
+        raise BadRequest(f"{label} must be valid Unicode text") from None
     if size > bytes_max:
-        raise BadRequest(f"{what} must have at most {bytes_max} bytes in UTF-8, got {size}")
+        raise BadRequest(f"{label} must have at most {bytes_max} bytes in UTF-8, got {size}")
     if re.search(_UNPRINTABLE, text):
-        raise BadRequest(f"{what} must be printable: {text[:40]!r}")
+        raise BadRequest(f"{label} must be printable: {text[:40]!r}")
 
 
-def _within(what: str, value: Any, low: int, high: int) -> None:
+def _check_range(label: str, value: Any, low: int, high: int) -> None:
     if type(value) is not int:
-        raise BadRequest(f"{what} must be a whole number, got {type(value).__name__}")
+        raise BadRequest(f"{label} must be a whole number, got {type(value).__name__}")
     if not low <= value <= high:
-        raise BadRequest(f"{what} must be between {low} and {high}, got {value}")
+        raise BadRequest(f"{label} must be between {low} and {high}, got {value}")
 
 
-def _within_time(what: str, value_ms: int, low_ms: int, high_ms: int) -> None:
+def _check_duration(label: str, value_ms: int, low_ms: int, high_ms: int) -> None:
     if not low_ms <= value_ms <= high_ms:
         raise BadRequest(
-            f"{what} must be between {in_seconds(low_ms)} and {in_seconds(high_ms)}, got {in_seconds(value_ms)}"
+            f"{label} must be between {in_seconds(low_ms)} and {in_seconds(high_ms)}, got {in_seconds(value_ms)}"
         )
 
 
 def in_seconds(ms: int) -> str:
-    """Return a duration in seconds, for people."""
     return f"{ms / 1000:.12g} s"
