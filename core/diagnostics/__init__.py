@@ -1,1 +1,1 @@
-"""Derives the health of a node and of a cluster from what they report."""
+"""Derives node and cluster health from status reports."""

@@ -1,4 +1,4 @@
-"""Derives from the counters of a node what is running short: disk, file descriptors, room in the state."""
+"""Detects resource shortages from a node's counters: disk, file descriptors and state capacity."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -8,87 +8,91 @@ from ..wire.requests import Condition, StatusAnswer
 from .conditions import Kind
 
 JOURNAL_SLOW_US: Final = 50_000
-"""A grant waits for one write on a majority of the nodes. That takes a server's disk 1 to 10 ms; with more than this
-something else keeps the disk busy, or it has no fast sync."""
+"""A grant waits for one write on a majority of nodes, which takes 1 to 10 ms on a server's disk. Above this threshold,
+the disk is busy with other work or has no fast sync."""
 
 JOURNAL_STUCK_US: Final = limits.LEADER_STUCK_MS * 1_000 // 3
-"""A leader steps down when nothing is chosen for `LEADER_STUCK_MS`. A median of a third of it makes that likely."""
+"""A leader steps down if nothing is chosen for `LEADER_STUCK_MS`. That is likely once the median write takes a third of
+that time."""
 
 DISK_LOW: Final = limits.SNAPSHOT_BYTES_MAX
-"""A node that catches up stores a snapshot beside its old state, and that may be this large."""
+"""A node that is catching up stores a snapshot of up to this size alongside its old state."""
 
 DISK_FULL: Final = limits.JOURNAL_HELD_BYTES_MAX
-"""The journal may grow by this much within two minutes, while a peer installs a snapshot."""
+"""The journal can grow by this much within two minutes while a peer installs a snapshot."""
 
 INODES_MIN: Final = 8
-"""A node creates fewer files than this when it starts."""
+"""A node creates fewer files than this at startup."""
 
 WAL_SLACK: Final = 16 * 1024 * 1024
-"""The write-ahead log of the lease tables keeps this size even if the state is empty."""
+"""The write-ahead log of the lease tables stays this large even if the state is empty."""
 
 DESCRIPTORS_SHARE: Final = 0.8
-"""A node refuses connections when it has opened all but its reserve. This share leaves time to raise the limit."""
+"""A node refuses connections once only its reserved descriptors are left. Warning earlier leaves time to raise the
+limit."""
 
 STATE_SHARE: Final = 0.8
-"""Nothing can be added to a full state. This share leaves time to find out who fills it."""
+"""A full state accepts no additions. Warning earlier leaves time to find out who is filling it."""
 
 STATE_FULL: Final = limits.STATE_BYTES_MAX - limits.BATCH_BYTES_MAX
-"""The state never reaches its limit exactly: it refuses what would exceed it. No command is larger than a batch."""
+"""The state rejects whatever would exceed its limit, so it never reaches it exactly. No command is larger than a
+batch."""
 
 
-def shortages(status: StatusAnswer) -> list[Condition]:
-    """Return what a node is short of. A counter that it does not report counts as fine."""
-    return [*_disk_space(status), *_disk_speed(status), *_wal(status), *_descriptors(status), *_state(status)]
+def diagnose_capacity(status: StatusAnswer) -> list[Condition]:
+    """Return the node's capacity conditions. A counter that it does not report is assumed to be healthy."""
+    checks = (_check_disk_space, _check_disk_speed, _check_wal, _check_descriptors, _check_state_size)
+    return [condition for check in checks for condition in check(status)]
 
 
-def _disk_space(status: StatusAnswer) -> Iterator[Condition]:
+def _check_disk_space(status: StatusAnswer) -> Iterator[Condition]:
     node, free = status.node, status.counter("disk_free_bytes", DISK_LOW)
-    left = f"the disk of node {node} has {format_size(free)} left"
+    summary = f"the disk of node {node} has {format_size(free)} left"
     if free < DISK_FULL:
-        yield Kind.DISK_FULL.of(node, f"{left}; the node ends when it is full", "free some space")
+        yield Kind.DISK_FULL.of(node, f"{summary}; the node exits when the disk is full", "free some space")
     elif (inodes := status.counter("disk_free_inodes", INODES_MIN)) < INODES_MIN:
-        cause = f"the disk of node {node} has {inodes} inodes left; without any the node cannot start again"
+        cause = f"the disk of node {node} has {inodes} inodes left; the node cannot restart without any"
         yield Kind.DISK_FULL.of(node, cause, "delete files there (see `df -i`)")
     elif free < DISK_LOW:
-        cause = f"{left}; a snapshot can take {format_size(limits.SNAPSHOT_BYTES_MAX)}"
+        cause = f"{summary}; a snapshot can take {format_size(limits.SNAPSHOT_BYTES_MAX)}"
         yield Kind.DISK_LOW.of(node, cause, "free some space")
 
 
-def _disk_speed(status: StatusAnswer) -> Iterator[Condition]:
-    node, took_us = status.node, status.counter("journal_commit_us")
-    cause = f"a write to the journal of node {node} takes {took_us // 1_000}ms"
-    if took_us >= JOURNAL_STUCK_US:
-        remedy = "repair or replace the disk; with this one the node cannot lead for long"
+def _check_disk_speed(status: StatusAnswer) -> Iterator[Condition]:
+    node, commit_us = status.node, status.counter("journal_commit_us")
+    cause = f"a write to the journal of node {node} takes {commit_us // 1_000}ms"
+    if commit_us >= JOURNAL_STUCK_US:
+        remedy = "repair or replace the disk; the node cannot stay leader on a disk this slow"
         yield Kind.DISK_TOO_SLOW.of(node, cause, remedy)
-    elif took_us >= JOURNAL_SLOW_US:
-        remedy = "give --data a disk of its own with fast syncs; every grant waits for a majority of the disks"
+    elif commit_us >= JOURNAL_SLOW_US:
+        remedy = "put --data on a dedicated disk with fast syncs; every grant waits for a majority of the disks"
         yield Kind.DISK_SLOW.of(node, cause, remedy)
 
 
-def _wal(status: StatusAnswer) -> Iterator[Condition]:
-    size, state = status.counter("leases_wal_bytes"), status.counter("state_bytes")
-    if size > WAL_SLACK + 3 * state:
+def _check_wal(status: StatusAnswer) -> Iterator[Condition]:
+    wal_bytes, state_bytes = status.counter("leases_wal_bytes"), status.counter("state_bytes")
+    if wal_bytes > WAL_SLACK + 3 * state_bytes:
         yield Kind.WAL_GROWING.of(
             status.node,
-            f"leases.db-wal of node {status.node} has {format_size(size)}, far more than the state; it grows as long "
-            "as another program keeps a read transaction open on leases.db",
+            f"leases.db-wal of node {status.node} is {format_size(wal_bytes)}, far larger than the state; it grows as "
+            "long as another program keeps a read transaction open on leases.db",
             "close that program (`fuser leases.db` finds it); the file shrinks with later writes. Never delete it",
         )
 
 
-def _descriptors(status: StatusAnswer) -> Iterator[Condition]:
-    node, allowed, taken = status.node, status.counter("descriptors_max"), status.counter("connections_open")
+def _check_descriptors(status: StatusAnswer) -> Iterator[Condition]:
+    node, fd_limit, connections = status.node, status.counter("descriptors_max"), status.counter("connections_open")
     remedy = "raise its limit (LimitNOFILE or `ulimit -Hn`), and restart it"
     if status.counter("descriptors_short"):
         yield Kind.NO_DESCRIPTORS.of(node, f"node {node} has no file descriptors for more clients", remedy)
-    elif allowed and taken > DESCRIPTORS_SHARE * allowed:
-        cause = f"node {node} has {taken} connections, and may open {allowed} files"
+    elif fd_limit and connections > DESCRIPTORS_SHARE * fd_limit:
+        cause = f"node {node} has {connections} connections and a limit of {fd_limit} open files"
         yield Kind.FEW_DESCRIPTORS.of(node, cause, remedy)
 
 
-def _state(status: StatusAnswer) -> Iterator[Condition]:
+def _check_state_size(status: StatusAnswer) -> Iterator[Condition]:
     size = status.counter("state_bytes")
-    remedy = "look for what nobody needs: `lessor ls --all`, `lessor register ls`, `lessor sessions --all`"
+    remedy = "look for unused records: `lessor ls --all`, `lessor register ls`, `lessor sessions --all`"
     records = {
         "sessions": (status.sessions, limits.SESSIONS_MAX),
         "claims": (status.held + status.waiting, limits.CLAIMS_MAX),
@@ -98,16 +102,17 @@ def _state(status: StatusAnswer) -> Iterator[Condition]:
     }
     bytes_used = f"{format_size(size)} of at most {format_size(limits.STATE_BYTES_MAX)}"
     usage = [(size > STATE_FULL, size / limits.STATE_BYTES_MAX, bytes_used)]
-    usage += [(used >= most, used / most, f"{used} of at most {most} {kind}") for kind, (used, most) in records.items()]
-    full, share, has = max(usage)
-    if full:
-        yield Kind.STATE_FULL.of(0, f"the state has {has}, and refuses what does not fit", remedy)
-    elif share > STATE_SHARE:
-        yield Kind.STATE_NEARLY_FULL.of(0, f"the state has {has}; a full one refuses more", remedy)
+    for kind, (used, limit) in records.items():
+        usage.append((used >= limit, used / limit, f"{used} of at most {limit} {kind}"))
+    is_full, ratio, amount = max(usage)
+    if is_full:
+        yield Kind.STATE_FULL.of(0, f"the state has {amount}, and rejects whatever does not fit", remedy)
+    elif ratio > STATE_SHARE:
+        yield Kind.STATE_NEARLY_FULL.of(0, f"the state has {amount}; once full, it rejects additions", remedy)
 
 
 def format_size(count: int) -> str:
-    """Return a number of bytes for people.
+    """Format a byte count for display.
 
     >>> format_size(300 * 1024 * 1024), format_size(5 * 1024**3)
     ('300 MiB', '5.0 GiB')

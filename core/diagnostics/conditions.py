@@ -1,4 +1,4 @@
-"""The conditions that a node or a cluster can be in. `diagnosis.py` derives them, and docs/conditions.md lists them."""
+"""The conditions that a node or cluster can report. `diagnosis.py` derives them; docs/conditions.md lists them."""
 
 import enum
 from collections.abc import Iterable, Sequence
@@ -8,14 +8,14 @@ from ..wire.requests import Condition
 from ..wire.results import shortened
 
 FAULT: Final = "fault"
-"""Something is broken: a node, an address, a disk, a clock."""
+"""Something is broken, such as a node, an address, a disk or a clock."""
 
 WARNING: Final = "warning"
-"""Everything works, but something is likely to fail later, or could not be checked."""
+"""Everything works, but something is likely to fail later or could not be checked."""
 
 
 class Kind(enum.StrEnum):
-    """The name of a condition. They are in the order of display: faults first, and a cause before its effects."""
+    """Condition names in display order: faults before warnings, and causes before their effects."""
 
     NO_RESPONSE = enum.auto()
     TWO_CLUSTERS = enum.auto()
@@ -51,7 +51,7 @@ class Kind(enum.StrEnum):
         return FAULT if _RANK[self] < _RANK[Kind.STARTING] else WARNING
 
     def of(self, node: int, cause: str, remedy: str) -> Condition:
-        """Return this condition of a node, or of the whole cluster if `node` is 0."""
+        """Create a condition of this kind for `node`, or for the whole cluster if `node` is 0."""
         return Condition(self.value, self.level, node, shortened(cause), shortened(remedy))
 
 
@@ -71,26 +71,30 @@ _NOT_READY: Final = (
 
 
 def prevents_readiness(condition: Condition) -> bool:
-    """Return whether a node that reports this condition is not ready.
+    """Return whether this condition makes the node that reports it not ready.
 
-    Others must not count: an orchestrator takes a node that is not ready out of service, which repairs no disk.
+    Other conditions must not: an orchestrator would take the node out of service, and that does not fix a bad disk.
     """
     return condition.name in _NOT_READY
 
 
-def by_gravity(conditions: Iterable[Condition]) -> tuple[Condition, ...]:
-    """Return the conditions in the order of display. Those of a later release come last within their level."""
-    return tuple(sorted(conditions, key=lambda each: (each.level != FAULT, _RANK.get(each.name, len(_RANK)))))
+def sort_by_severity(conditions: Iterable[Condition]) -> tuple[Condition, ...]:
+    """Sort conditions into display order. Unknown ones from a later release come last within their level."""
+    return tuple(sorted(conditions, key=_sort_key))
+
+
+def _sort_key(condition: Condition) -> tuple[bool, int]:
+    return condition.level != FAULT, _RANK.get(condition.name, len(_RANK))
 
 
 def first_of(conditions: Iterable[Condition], *kinds: Kind) -> Condition | None:
-    """Return the first condition of one of these kinds."""
+    """Return the first condition that has one of these kinds."""
     return next((condition for condition in conditions if condition.name in kinds), None)
 
 
 def why_unavailable(conditions: Sequence[Condition], *, leader: int) -> Condition | None:
-    """Return the condition of a cluster that explains why no request gets through, None if requests do."""
+    """Return the condition that explains why the cluster cannot serve requests, or None if it can."""
     outage = first_of(conditions, Kind.NO_RESPONSE, Kind.TWO_CLUSTERS, Kind.NO_MAJORITY, Kind.NO_LEADER)
-    if outage is None and not leader:  # no member is among the nodes that answer
+    if outage is None and not leader:  # none of the responding nodes is a member
         return first_of(conditions, Kind.WAITING_FOR_INIT, Kind.WAITING_FOR_ADMISSION, Kind.REMOVED)
     return outage

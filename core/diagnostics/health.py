@@ -1,4 +1,4 @@
-"""Tracks what only shows over time: whether the roles of a node respond, and whether it keeps up with the log."""
+"""Tracks health over time: whether a node's roles respond, and whether it keeps up with the log."""
 
 from collections import deque
 from typing import Final
@@ -11,78 +11,77 @@ from .diagnosis import Vitals
 ROLES: Final = (Role.GATEWAY, Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER, Role.EXPIRY_TIMER)
 
 DEAD_AFTER: Final = 30
-"""Seconds without a sign of life of a role until the node counts as dead. A restart costs more than a wait: a role may
-be writing much to a slow disk, or installing a large snapshot."""
+"""How long a role may be unresponsive before the node is considered dead. Waiting is cheaper than restarting: the role
+may be writing a lot to a slow disk, or installing a large snapshot."""
 
 BUSY_AFTER: Final = 5
-"""Seconds without a sign of life of a role until the node does not count as ready."""
+"""How long a role may be unresponsive before the node is considered not ready."""
 
 START_WITHIN: Final = 900
-"""Seconds in which a node must have opened its data. It reads and checks all of it, so this is far longer."""
+"""How long a node may take to open its data. This is much longer, because it reads and verifies all of it."""
 
 
 @value
 class Standing:
-    """What a node knows about the cluster, and how far it has applied the log."""
+    """A node's view of the cluster's leadership, and how far it has applied the log."""
 
-    leader: Ballot  # under which a node leads, as far as known
-    term: Ballot  # the last one whose beginning was applied
-    watermark: tuple[Ballot, int]  # what the last leader said: up to which slot the log is chosen
+    leader: Ballot  # the current leader's ballot, if known
+    term: Ballot  # the latest term whose `Lead` entry has been applied
+    watermark: tuple[Ballot, int]  # the chosen slot last announced by a leader, with its ballot
     applied_upto: int
 
 
 class Health:
-    """Judges one node. Its seconds are those in which the node runs: a machine that stalls harms no verdict."""
+    """Tracks one node's health. It counts ticks rather than elapsed time, so a stall causes no false alarm."""
 
     def __init__(self, node: int) -> None:
-        """Start with a node whose roles have not started."""
         self.node = node
-        # These two never change their size, since several threads use them.
-        self._silent: dict[Role, int | None] = dict.fromkeys(ROLES)  # full seconds since it was asked; None: it starts
-        self._asked = dict.fromkeys(ROLES, False)
-        self._chosen: deque[int] = deque(maxlen=2)  # up to which slot the log was chosen, one second ago and now
+        # Several threads use these two dicts, so their keys never change.
+        self._unresponsive_s: dict[Role, int | None] = dict.fromkeys(ROLES)  # None until the role has started
+        self._probe_pending = dict.fromkeys(ROLES, False)
+        self._recent_chosen: deque[int] = deque(maxlen=2)  # the chosen slot one second ago, and now
 
     @property
     def started(self) -> bool:
         """Whether all roles have started."""
-        return None not in self._silent.values()
+        return None not in self._unresponsive_s.values()
 
     def answered(self, role: Role) -> None:
-        """Note a sign of life. Any thread may call this."""
-        self._silent[role] = 0
-        self._asked[role] = False
+        """Record that a role is alive. Safe to call from any thread."""
+        self._unresponsive_s[role] = 0
+        self._probe_pending[role] = False
 
-    def second(self, standing: Standing | None) -> list[Role]:
-        """Note that a second has passed. Return the roles to ask for a sign of life: one question each is enough."""
-        for role, seconds in self._silent.items():
-            if seconds is not None and self._asked[role]:
-                self._silent[role] = seconds + 1
-        if standing is not None and self._hears_the_leader(standing):
-            self._chosen.append(standing.watermark[1])
+    def second(self, progress: Standing | None) -> list[Role]:
+        """Advance by one second, and return the roles to probe: those without an outstanding probe."""
+        for role, seconds in self._unresponsive_s.items():
+            if seconds is not None and self._probe_pending[role]:
+                self._unresponsive_s[role] = seconds + 1
+        if progress is not None and self._is_in_touch_with_leader(progress):
+            self._recent_chosen.append(progress.watermark[1])
         else:
-            self._chosen.clear()
-        free = [role for role in ROLES if not self._asked[role]]
-        for role in free:
-            self._asked[role] = True
-        return free
+            self._recent_chosen.clear()
+        to_probe = [role for role in ROLES if not self._probe_pending[role]]
+        for role in to_probe:
+            self._probe_pending[role] = True
+        return to_probe
 
     def unresponsive(self, limit: int) -> tuple[tuple[Role, int], ...]:
-        """Return the roles that have been silent for at least `limit` seconds, each with its seconds."""
-        silent = self._silent.items()
-        return tuple([(role, seconds) for role, seconds in silent if seconds is not None and seconds >= limit])
+        """Return the roles that have been unresponsive for at least `limit` seconds, and for how long."""
+        durations = self._unresponsive_s.items()
+        return tuple([(role, seconds) for role, seconds in durations if seconds is not None and seconds >= limit])
 
-    def vitals(self, standing: Standing | None) -> Vitals:
-        """Return how the node is now."""
+    def vitals(self, progress: Standing | None) -> Vitals:
         unresponsive = self.unresponsive(BUSY_AFTER)
-        if standing is None or not self.started:
+        if progress is None or not self.started:
             return Vitals(starting=True, unresponsive=unresponsive)
-        if standing.leader == NO_BALLOT:
+        if progress.leader == NO_BALLOT:
             return Vitals(unresponsive=unresponsive)
-        hears = self._hears_the_leader(standing)
-        earlier = next(iter(self._chosen.copy()), standing.watermark[1])  # another thread may be in `second`
-        behind = hears and standing.applied_upto < earlier
-        new_leader = not behind and (standing.term < standing.leader or not hears)
+        in_touch = self._is_in_touch_with_leader(progress)
+        # Copy first, because another thread may be in `tick`.
+        previously_chosen = next(iter(self._recent_chosen.copy()), progress.watermark[1])
+        behind = in_touch and progress.applied_upto < previously_chosen
+        new_leader = not behind and (progress.term < progress.leader or not in_touch)
         return Vitals(unresponsive=unresponsive, new_leader=new_leader, behind=behind)
 
-    def _hears_the_leader(self, standing: Standing) -> bool:
-        return standing.leader.node == self.node or standing.watermark[0] >= standing.leader
+    def _is_in_touch_with_leader(self, progress: Standing) -> bool:
+        return progress.leader.node == self.node or progress.watermark[0] >= progress.leader
