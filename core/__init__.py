@@ -1,1 +1,1 @@
-"""The decisions of lessor as pure code: no thread, socket, file, clock or randomness."""
+"""The pure core of lessor: all decisions, with no threads, sockets, files, clocks or randomness."""

@@ -1,4 +1,4 @@
-"""What a step of a core asks its shell to do: first write, then send. The core itself does neither."""
+"""The output of a core's step: writes and sends. The core performs no I/O; its actor writes first, then sends."""
 
 import enum
 from dataclasses import dataclass, field
@@ -8,7 +8,7 @@ from .value import value
 
 
 class Role(enum.IntEnum):
-    """The roles of a node. The number is also the offset of the role's port from the node's base port."""
+    """The roles of a node. Each value is also the offset of the role's port from the node's base port."""
 
     GATEWAY = 0
     PROPOSER = 1
@@ -20,23 +20,21 @@ class Role(enum.IntEnum):
 
 @value
 class Connection:
-    """A client's connection to this gateway, by the identity that ZeroMQ gave it.
+    """A client's connection to this gateway, identified by its ZeroMQ identity.
 
-    `who` is the name of the client's key, "" without keys. `limited`: it may do only what the rule of that name allows.
-    `requests_max`: how many requests a second that rule allows, 0 for any number. `address`: where the client is, if it
-    has a key. They are a part of the connection, so that a request is never judged without them.
+    The remaining fields travel with the connection so that no request is ever authorized without them.
     """
 
     identity: bytes
-    who: str = field(default="", compare=False)
-    limited: bool = field(default=False, compare=False)
-    requests_max: int = field(default=0, compare=False)
-    address: str = field(default="", compare=False)
+    who: str = field(default="", compare=False)  # "" if keys are not in use
+    limited: bool = field(default=False, compare=False)  # restricted by the key's access rule
+    requests_max: int = field(default=0, compare=False)  # per second; 0 means unlimited
+    address: str = field(default="", compare=False)  # the client's network address, if it has a key
 
 
 @value
 class Address:
-    """One role of one node."""
+    """A role on a given node."""
 
     node: int
     role: Role
@@ -44,7 +42,7 @@ class Address:
 
 @value
 class Direct:
-    """One role of whichever node listens at `endpoint`. Unlike an `Address`, it is tried nowhere else."""
+    """A role on whichever node listens at `endpoint`. Unlike with an `Address`, no other endpoint is tried."""
 
     endpoint: str
     role: Role
@@ -52,7 +50,7 @@ class Direct:
 
 @value
 class Send:
-    """Send `message` to the role at `to`. It may be lost, delayed, repeated or overtaken."""
+    """An outgoing message. It may be lost, delayed, duplicated or reordered."""
 
     to: Address | Direct | Connection
     message: Any
@@ -60,15 +58,15 @@ class Send:
 
 @dataclass(slots=True)
 class Effects:
-    """Writes that must be durable before any of the messages is sent (P2), each in the order of the requests."""
+    """Ordered writes and sends. All writes must be durable before any message is sent (P2)."""
 
     writes: list[Any] = field(default_factory=list)
     sends: list[Send] = field(default_factory=list)
 
     def write(self, row: Any) -> None:
-        """Request a durable write."""
+        """Queue a durable write."""
         self.writes.append(row)
 
     def send(self, to: Address | Direct | Connection, message: Any) -> None:
-        """Request that a message is sent after the writes are durable."""
+        """Queue a message, to be sent once the writes are durable."""
         self.sends.append(Send(to, message))

@@ -1,4 +1,4 @@
-"""Endpoints: where a node listens for clients. The ports of its other roles follow that one."""
+"""Parses and validates endpoints. A node listens for clients on its base port, and for its peers on the next ports."""
 
 import itertools
 import re
@@ -10,35 +10,34 @@ from .errors import BadRequest
 from .wire.codec import INT_MAX
 
 _HOST: Final = re.compile(r"[0-9A-Za-z][0-9A-Za-z._-]*|\[?[0-9A-Fa-f:.]+(%[0-9A-Za-z]+)?\]?")
-"""A host name, or an IPv4 or IPv6 address. ZeroMQ would refuse most other texts only when it connects."""
+"""A host name, or an IPv4 or IPv6 address. ZeroMQ would not reject most other strings until it connects."""
 
 
 def parse(endpoint: str) -> tuple[str, int]:
-    """Return the host and the base port of an endpoint such as `tcp://10.0.0.1:7411`.
+    """Return the host and base port of an endpoint such as `tcp://10.0.0.1:7411`.
 
     Raises:
-        BadRequest: it is not valid; the text says why.
+        BadRequest: the endpoint is invalid.
     """
     scheme, separator, rest = endpoint.strip().partition("://")
     host, colon, port = rest.rpartition(":")
     if not separator or scheme != "tcp" or not colon or not host:
-        raise BadRequest(f"an endpoint must look like tcp://HOST:PORT, got {_shown(endpoint)}")
+        raise BadRequest(f"an endpoint must look like tcp://HOST:PORT, got {_quote(endpoint)}")
     if _HOST.fullmatch(host) is None:
-        raise BadRequest(f"the host of an endpoint must be a name or an address, got {_shown(host)}")
-    highest = 65535 - limits.PORTS_PER_NODE + 1
-    number = _number(port, highest)
-    if number is None:
+        raise BadRequest(f"the host of an endpoint must be a name or an address, got {_quote(host)}")
+    max_port = 65535 - limits.PORTS_PER_NODE + 1
+    base_port = _parse_positive_int(port, max_port)
+    if base_port is None:
         raise BadRequest(
-            f"the port of an endpoint must be between 1 and {highest} (a node also uses the ports above it), "
-            f"got {_shown(port)}"
+            f"the port of an endpoint must be between 1 and {max_port} (a node also uses the ports above it), "
+            f"got {_quote(port)}"
         )
     if len(endpoint) > limits.ENDPOINT_BYTES_MAX:
         raise BadRequest(f"an endpoint must have at most {limits.ENDPOINT_BYTES_MAX} characters, got {len(endpoint)}")
-    return host, number
+    return host, base_port
 
 
 def is_valid(endpoint: str) -> bool:
-    """Return whether `parse` accepts an endpoint."""
     try:
         parse(endpoint)
     except BadRequest:
@@ -47,35 +46,35 @@ def is_valid(endpoint: str) -> bool:
 
 
 def parse_list(endpoints: str) -> list[str]:
-    """Return the endpoints of a comma-separated list, after checking each.
+    """Split and validate a comma-separated list of endpoints.
 
     Raises:
-        BadRequest: one is not valid, or there is none.
+        BadRequest: the list is empty, or an endpoint is invalid.
     """
-    found = [endpoint.strip() for endpoint in endpoints.split(",") if endpoint.strip()]
-    if not found:
+    parsed = [endpoint.strip() for endpoint in endpoints.split(",") if endpoint.strip()]
+    if not parsed:
         raise BadRequest("give at least one endpoint, such as tcp://127.0.0.1:7411")
-    for endpoint in found:
+    for endpoint in parsed:
         parse(endpoint)
-    return found
+    return parsed
 
 
 def parse_cluster(cluster: str) -> dict[int, str]:
-    """Return node numbers and endpoints of `1=tcp://h1:7411,2=tcp://h2:7411`.
+    """Parse `1=tcp://h1:7411,2=tcp://h2:7411` into endpoints by node ID.
 
     Raises:
-        BadRequest: the text names the wrong part.
+        BadRequest: a member is invalid or duplicated, there are too many, or their ports overlap.
     """
     members: dict[int, str] = {}
     for part in cluster.split(","):
-        text, equals, endpoint = part.strip().partition("=")
-        number = _number(text, INT_MAX)
-        if not equals or number is None:
-            raise BadRequest(f"a member must look like 1=tcp://HOST:PORT, got {_shown(part.strip())}")
-        if number in members:
-            raise BadRequest(f"node {number} is in the cluster twice")
+        node_text, equals, endpoint = part.strip().partition("=")
+        node = _parse_positive_int(node_text, INT_MAX)
+        if not equals or node is None:
+            raise BadRequest(f"a member must look like 1=tcp://HOST:PORT, got {_quote(part.strip())}")
+        if node in members:
+            raise BadRequest(f"node {node} is in the cluster twice")
         parse(endpoint)
-        members[number] = endpoint.strip()
+        members[node] = endpoint.strip()
     if len(members) > limits.NODES_MAX:
         raise BadRequest(f"a cluster must have at most {limits.NODES_MAX} nodes, got {len(members)}")
     check_overlap(members)
@@ -83,32 +82,30 @@ def parse_cluster(cluster: str) -> dict[int, str]:
 
 
 def of_role(endpoint: str, role: Role) -> str:
-    """Return the endpoint of one role of the node whose clients connect to `endpoint`."""
+    """Return the endpoint of `role`, given the node's client endpoint."""
     host, port = parse(endpoint)
     return f"tcp://{host}:{port + int(role)}"
 
 
-def _number(text: str, highest: int) -> int | None:
-    """Return the number in the text if it is between 1 and `highest`, else None."""
+def _parse_positive_int(text: str, maximum: int) -> int | None:
+    """Parse an integer from 1 to `maximum`. Return None for anything else."""
     if not text.isascii() or not text.isdigit() or len(text) > len(str(INT_MAX)):
         return None
     number = int(text)
-    return number if 1 <= number <= highest else None
+    return number if 1 <= number <= maximum else None
 
 
-def _shown(text: str) -> str:
+def _quote(text: str) -> str:
     return repr(text if len(text) <= 80 else text[:80] + "…")
 
 
 def check_overlap(members: dict[int, str]) -> None:
-    """Check that no two of these nodes would use the same port.
+    """Check that no two nodes would use the same port.
 
     Raises:
-        BadRequest: two would, or an endpoint is not valid.
+        BadRequest: two nodes overlap, or an endpoint is invalid.
     """
-    places = sorted((parse(endpoint), node) for node, endpoint in members.items())
-    for ((host, port), node), ((other_host, other_port), other) in itertools.pairwise(places):
+    addresses = sorted((parse(endpoint), node) for node, endpoint in members.items())
+    for ((host, port), node), ((other_host, other_port), other) in itertools.pairwise(addresses):
         if host == other_host and other_port - port < limits.PORTS_PER_NODE:
-            raise BadRequest(
-                f"nodes {node} and {other} overlap: each uses {limits.PORTS_PER_NODE} ports from its base on"
-            )
+            raise BadRequest(f"nodes {node} and {other} overlap: each uses {limits.PORTS_PER_NODE} consecutive ports")

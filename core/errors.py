@@ -1,50 +1,47 @@
-"""The errors of lessor.
+"""Base errors.
 
-Each is definite (the request certainly had no effect) or indefinite (it may have had one) (P9).
+An error is either definite (the request certainly had no effect) or indefinite (it may have taken effect) (P9).
 """
 
 from typing import Any
 
 
 class LessorError(Exception):
-    """Base class of all errors of lessor.
+    """Base class of all lessor errors.
 
-    `indefinite` is True if the request may have taken effect, or may still do so; False if it certainly did not.
-    (Jepsen makes this distinction.)
+    `indefinite` is True if the request may have taken effect or still may, and False if it certainly did not. The
+    distinction is Jepsen's.
     """
 
     indefinite: bool = False
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """Copy and pickle the error as it is, whatever its constructor takes.
-
-        Errors cross processes, as in a process pool.
-        """
-        return _again, (type(self), self.args), self.__dict__
+        """Support copying and pickling regardless of the constructor's signature, for example in a process pool."""
+        return _rebuild_error, (type(self), self.args), self.__dict__
 
 
 class BadRequest(LessorError, ValueError):
-    """The request itself is invalid (a name, a size, a duration). Nothing was changed. The text names the limit."""
+    """The request has an invalid name, size or duration, and had no effect. The message states the limit."""
 
 
 class Malformed(LessorError):
-    """Bytes from a socket or a file are no valid message of this protocol version (P11)."""
+    """Bytes from a socket or file are not a valid message in this protocol version (P11)."""
 
 
 class Corrupt(LessorError):
-    """A file of this node has impossible contents. The node stops; the text names the file and the remedy."""
+    """One of the node's files is corrupt. The node stops; the message names the file and the remedy."""
 
 
 class ForeignDatabase(LessorError):
-    """A data directory belongs to another node or cluster, or its journal was lost."""
+    """A data directory belongs to another node or cluster, or has lost its journal."""
 
 
 class InvariantBroken(LessorError):
-    """An assertion of the protocol failed. The node stops instead of continuing with a wrong state."""
+    """A protocol invariant was violated. The node stops rather than continue in an inconsistent state."""
 
 
-def _again(kind: type[LessorError], args: tuple[Any, ...]) -> LessorError:
-    """Return an error of this kind and text without calling its constructor, which may take other arguments."""
-    error = kind.__new__(kind)
+def _rebuild_error(cls: type[LessorError], args: tuple[Any, ...]) -> LessorError:
+    """Recreate an error without calling its constructor, whose parameters may differ from `args`."""
+    error = cls.__new__(cls)
     error.args = args
     return error

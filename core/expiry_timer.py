@@ -1,6 +1,6 @@
-"""The expiry timer: requests a batch soon after a deadline.
+"""The expiry timer, which requests a batch shortly after each deadline.
 
-Only the lease clock decides whether a deadline has passed.
+It is only a trigger: the lease clock alone decides whether a deadline has passed.
 """
 
 from .effects import Address, Effects, Role
@@ -9,21 +9,19 @@ from .wire.messages import Leadership, NextDeadline, Nudge, Tick
 Message = NextDeadline | Leadership | Tick
 
 RENUDGE_MS = 50
-"""If no batch has passed the deadline by then, the timer asks again: the lease clock may be slower than this node's."""
+"""The timer fires again if no batch has passed the deadline by then. The lease clock may lag this node's clock."""
 
 
 class ExpiryTimer:
-    """The pure core of one node's expiry timer. It is active only while this node leads."""
+    """The pure core of a node's expiry timer. It is active only on the leader."""
 
     def __init__(self, node: int) -> None:
-        """Start without a deadline."""
         self.node = node
         self.leads = False
-        self.remaining_ms: int | None = None  # received since the last tick
+        self.remaining_ms: int | None = None  # until the new deadline; the next tick turns it into `due_at_ms`
         self.due_at_ms: int | None = None
 
     def step(self, message: Message) -> Effects:
-        """Handle one message."""
         effects = Effects()
         match message:
             case NextDeadline(clock_ms, deadline_ms):
@@ -44,5 +42,5 @@ class ExpiryTimer:
 
     @property
     def wake_at_ms(self) -> int | None:
-        """When this core needs its next tick, on the node's monotonic clock, if no message arrives before."""
+        """When the next tick is due on the node's monotonic clock, unless a message arrives first."""
         return self.due_at_ms if self.leads else None

@@ -1,7 +1,8 @@
-"""Declares the rights that each message of a client needs, and on what. A message without a declaration is refused.
+"""Declares which rights each client message requires, and on what. Undeclared messages are rejected.
 
-Operations are judged while the log is applied, since only the state knows what a token or a number refers to. So a new
-need must say from which state version on it applies. All other messages are judged by the node that receives them.
+Operations are authorized as the log is applied, because only the state can resolve a token or a claim number. A new
+requirement must therefore name the state version that introduces it. All other messages are authorized by the node that
+receives them.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -63,7 +64,7 @@ from .wire.resources import Mode, Resource, covers
 
 @value
 class Need:
-    """A right that a message needs, from state version `since` on. `anywhere`: on any path of the namespace."""
+    """A right required from state version `since`. With `anywhere`, a grant on any path in the namespace will do."""
 
     right: Right
     namespace: str
@@ -73,33 +74,31 @@ class Need:
 
 
 UNDECLARED: Final = Need(Right.OPERATE, EVERYWHERE, since=versions.FIRST)
-"""What a message without a declaration needs. No grant is enough for it."""
+"""The requirement of an undeclared message. No grant satisfies it."""
 
 
 class Claimed(Protocol):
-    """A claim, as a request or as a record."""
+    """A claim, either as a command or as a stored record."""
 
     @property
-    def namespace(self) -> str:
-        """The namespace of its resources."""
+    def namespace(self) -> str: ...
 
     @property
-    def resources(self) -> tuple[Resource, ...]:
-        """What it holds or waits for."""
+    def resources(self) -> tuple[Resource, ...]: ...
 
 
 class Lookup:
-    """Resolves the tokens and numbers in an operation. This base class finds nothing, as in an empty state."""
+    """Resolves the tokens and numbers in an operation. This base class behaves like an empty state."""
 
     session = 0
-    """The session in which the operation was sent."""
+    """The session that the operation was sent in."""
 
     def lease(self, _token: int, /) -> Iterable[Claimed]:
-        """Return the claim that holds a token, if there is one."""
+        """Return the claim that holds the token, if any."""
         return ()
 
     def claim(self, _number: int, /) -> Iterable[Claimed]:
-        """Return the claim with this number, if there is one."""
+        """Return the claim with this number, if any."""
         return ()
 
     def claims_on(self, _namespace: str, _path: tuple[str, ...], /) -> Iterable[Claimed]:
@@ -107,36 +106,34 @@ class Lookup:
         return ()
 
     def claims_of(self, _session: int, /) -> Iterable[Claimed]:
-        """Return the claims of a session."""
+        """Return the session's claims."""
         return ()
 
     def foreign_claims(self, _session: int, _among: Sequence[int] | None = None, /) -> Iterable[Claimed]:
-        """Return the claims that another key made in a session that another key opened, or those `among` them."""
+        """Return other keys' claims in a session that another key opened, optionally only those in `_among`."""
         return ()
 
     def namespace_of(self, _session: int, /) -> Iterable[str]:
-        """Return the namespace of a session, if it is open."""
+        """Return the session's namespace, if the session is open."""
         return ()
 
 
 NO_STATE: Final = Lookup()
 
 Declaration = Callable[[Any, Lookup], Iterable[Need]]
-"""Returns what a message needs."""
+"""Computes the requirements of a message."""
 
 
-def allows(grants: Sequence[Grant], need: Need) -> bool:
-    """Return whether one of these grants has what is needed."""
+def allows(grants: Sequence[Grant], requirement: Need) -> bool:
     return any(
-        grant.right >= need.right
-        and grant.namespace in (EVERYWHERE, need.namespace)
-        and (need.anywhere or need.path[: len(grant.path)] == grant.path)
+        grant.right >= requirement.right
+        and grant.namespace in (EVERYWHERE, requirement.namespace)
+        and (requirement.anywhere or requirement.path[: len(grant.path)] == grant.path)
         for grant in grants
     )
 
 
 def needs(message: object, lookup: Lookup = NO_STATE) -> Iterable[Need]:
-    """Return what a message needs."""
     declaration = DECLARATIONS.get(type(message))
     return (UNDECLARED,) if declaration is None else declaration(message, lookup)
 
@@ -144,15 +141,15 @@ def needs(message: object, lookup: Lookup = NO_STATE) -> Iterable[Need]:
 def missing(
     grants: Sequence[Grant], message: object, lookup: Lookup = NO_STATE, version: int = versions.LATEST
 ) -> Need | None:
-    """Return what a message needs under a state version and these grants lack, None if it is allowed."""
-    for need in needs(message, lookup):
-        if need is UNDECLARED or (need.since <= version and not allows(grants, need)):
-            return need
+    """Return the first requirement that the grants do not satisfy under this state version, or None."""
+    for requirement in needs(message, lookup):
+        if requirement is UNDECLARED or (requirement.since <= version and not allows(grants, requirement)):
+            return requirement
     return None
 
 
 def _on_claims(right: Right, claims: Iterable[Claimed], since: int = versions.KEYS_HAVE_RIGHTS) -> Iterator[Need]:
-    """Yield a need for every path of these claims. A claim that observes holds nothing, so to see is enough."""
+    """Require `right` on every path of the claims. An observing claim holds nothing, so SEE replaces HOLD for it."""
     for claim in claims:
         for resource in claim.resources:
             observes = right == Right.HOLD and resource.mode == Mode.OBSERVE
@@ -172,7 +169,7 @@ def _on_lease(right: Right) -> Declaration:
 
 
 def _in_session(right: Right, lookup: Lookup, session: int, among: Sequence[int] | None = None) -> Iterator[Need]:
-    """A key may always keep and give up what is its own. The ticket of another key's session adds no rights."""
+    """A key may always renew or release its own claims. A ticket for another key's session confers no rights."""
     return _on_claims(right, lookup.foreign_claims(session, among), versions.INDIRECT_RIGHTS)
 
 
@@ -187,14 +184,14 @@ def _attach_session(operation: AttachSession, lookup: Lookup) -> Iterator[Need]:
 
 
 def _end_session(operation: EndSession, lookup: Lookup) -> Iterator[Need]:
-    """It breaks the leases of the session, which may be in other namespaces than the session itself."""
+    """Ending a session breaks its leases, which may be in other namespaces than the session itself."""
     for namespace in lookup.namespace_of(operation.session):
         yield Need(Right.MANAGE, namespace)
     yield from _on_claims(Right.MANAGE, lookup.claims_of(operation.session), versions.INDIRECT_RIGHTS)
 
 
 def _write_register(operation: PutRegister | EraseRegister, lookup: Lookup) -> Iterator[Need]:
-    """Tokens can be guessed. The holder of a lease above the key's paths relies on nobody else writing under it."""
+    """Require HOLD on the lease's path too: tokens are guessable, and its holder relies on being the only writer."""
     namespace, path = operation.namespace, operation.path
     yield Need(Right.HOLD, namespace, path)
     for claim in lookup.lease(operation.token):
@@ -204,7 +201,7 @@ def _write_register(operation: PutRegister | EraseRegister, lookup: Lookup) -> I
 
 
 def _delete_semaphore(operation: DeleteSemaphore, lookup: Lookup) -> Iterator[Need]:
-    """With force it breaks the leases on the semaphore, which may hold other paths, too."""
+    """A forced delete breaks the semaphore's leases, which may hold other paths as well."""
     yield Need(Right.MANAGE, operation.namespace, operation.path)
     if operation.force:
         claims = lookup.claims_on(operation.namespace, operation.path)
@@ -212,7 +209,7 @@ def _delete_semaphore(operation: DeleteSemaphore, lookup: Lookup) -> Iterator[Ne
 
 
 def _with_data(data: bytes, claims: Iterable[Claimed], since: int) -> Iterator[Need]:
-    """Whoever may only observe has no reason to store data."""
+    """Storing data always requires HOLD, even for a claim that only observes."""
     for claim in claims:
         yield from _on_claims(Right.HOLD, (claim,), since)
         if data:
@@ -220,7 +217,7 @@ def _with_data(data: bytes, claims: Iterable[Claimed], since: int) -> Iterator[N
 
 
 def _pin(operation: Pin, lookup: Lookup) -> Iterator[Need]:
-    """It keeps the leases on the path from expiring, and they may hold other paths, too."""
+    """A pin keeps the leases on its path from expiring, and they may hold other paths as well."""
     yield Need(Right.MANAGE, operation.namespace, operation.path)
     claims = lookup.claims_on(operation.namespace, operation.path)
     yield from _on_claims(Right.MANAGE, claims, versions.INDIRECT_RIGHTS)
@@ -241,7 +238,7 @@ def _any_key(_message: object, _lookup: Lookup) -> Iterable[Need]:
 
 DECLARATIONS: Final[dict[type, Declaration]] = {
     # messages to a node
-    Request: _any_key,  # its operation is judged in the log
+    Request: _any_key,  # its operation is authorized when the log is applied
     Announce: _any_key,
     StatusRequest: _any_key,
     TransferLeadership: _operate,
@@ -254,7 +251,7 @@ DECLARATIONS: Final[dict[type, Declaration]] = {
     CloseSession: lambda _, lookup: _in_session(Right.HOLD, lookup, lookup.session),
     EndSession: _end_session,
     Ping: lambda ping, lookup: _in_session(Right.SEE, lookup, lookup.session, ping.claims),
-    KeepAlive: _any_key,  # a gateway makes it of pings that name no claim
+    KeepAlive: _any_key,  # merged by the gateway from pings without claims
     # claims
     Claim: lambda claim, _: _with_data(claim.data, (claim,), versions.KEYS_HAVE_RIGHTS),
     Cancel: lambda cancel, lookup: _in_session(Right.HOLD, lookup, lookup.session, (cancel.claim,)),
@@ -286,7 +283,7 @@ DECLARATIONS: Final[dict[type, Declaration]] = {
     Describe: _on_path(Right.SEE),
     GetRegister: _on_path(Right.SEE),
     DescribeNamespace: _on_namespace(Right.SEE),
-    # queries that leave out what the key may not see
+    # queries whose results are filtered by what the key may see
     Validate: _any_key,
     ListClaims: _any_key,
     ListRecords: _any_key,

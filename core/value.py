@@ -1,7 +1,7 @@
-"""Values: dataclasses that nobody changes.
+"""Decorators for immutable dataclasses.
 
-The type checker keeps that. `frozen=True` would also check it when the program runs, and makes `__init__` five times as
-slow: each node creates some twenty values for a command.
+`@value` leaves immutability to the type checker. Enforcing it at run time with `frozen=True` makes `__init__` five
+times slower, and every node creates about twenty values per command.
 """
 
 from collections.abc import Callable
@@ -11,33 +11,33 @@ from typing import Any, Final, TypeVar, dataclass_transform
 
 T = TypeVar("T")
 
-_OPTION_OF: Final = {"__init__": "init", "__repr__": "repr", "__eq__": "eq", "__hash__": "unsafe_hash"}
+_DATACLASS_OPTIONS: Final = {"__init__": "init", "__repr__": "repr", "__eq__": "eq", "__hash__": "unsafe_hash"}
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
 def value(cls: type[T]) -> type[T]:
-    """Make a class a dataclass with slots that is compared and hashed by its fields."""
+    """Turn a class into a slotted dataclass that is compared and hashed by its fields."""
     return _with_lazy_methods(cls, frozen=False)
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
 def frozen(cls: type[T]) -> type[T]:
-    """The same, and refuse changes when the program runs: for values that users get."""
+    """Like `value`, but also enforce immutability at run time. For objects that are handed to users."""
     return _with_lazy_methods(cls, frozen=True)
 
 
 def _with_lazy_methods(cls: type[T], *, frozen: bool) -> type[T]:
-    """Let `dataclass` generate each method when it is first used. Generating all would double a command's startup."""
-    made = dataclass(slots=True, frozen=frozen, init=False, repr=False, eq=False)(cls)
-    for name in _OPTION_OF:
-        if name not in vars(made):
-            generate = partial(_generate, made, name, frozen=frozen)
-            setattr(made, name, _LazyInit(generate) if name == "__init__" else _stub(generate))
-    return made
+    """Generate each dataclass method on first use. Generating them eagerly would double the CLI's startup time."""
+    slotted = dataclass(slots=True, frozen=frozen, init=False, repr=False, eq=False)(cls)
+    for name in _DATACLASS_OPTIONS:
+        if name not in vars(slotted):
+            generate = partial(_generate, slotted, name, frozen=frozen)
+            setattr(slotted, name, _LazyInit(generate) if name == "__init__" else _stub(generate))
+    return slotted
 
 
 class _LazyInit:
-    """A descriptor, so that `inspect.signature` finds the real parameters."""
+    """A descriptor rather than a stub, so that `inspect.signature` sees the real parameters."""
 
     def __init__(self, generate: Callable[[], Any]) -> None:
         self._generate = generate
@@ -47,7 +47,7 @@ class _LazyInit:
 
 
 def _stub(generate: Callable[[], Any]) -> Callable[..., Any]:
-    """Return a plain function: Python drops an exception, such as Ctrl-C, from a descriptor for `==` or `hash`."""
+    """Return a plain function. With a descriptor for `==` or `hash`, Python would swallow exceptions such as Ctrl-C."""
 
     def method(*arguments: Any) -> Any:
         return generate()(*arguments)
@@ -56,12 +56,12 @@ def _stub(generate: Callable[[], Any]) -> Callable[..., Any]:
 
 
 def _generate(cls: type, name: str, *, frozen: bool) -> Any:
-    declared: Any = [
-        (each.name, each.type, field(default=each.default, compare=each.compare, repr=each.repr))
-        for each in fields(cls)
+    field_specs: Any = [
+        (spec.name, spec.type, field(default=spec.default, compare=spec.compare, repr=spec.repr))
+        for spec in fields(cls)
     ]
-    options: Any = {option: method == name for method, option in _OPTION_OF.items()}
-    namespace = {kept: vars(cls)[kept] for kept in ("__doc__", "__post_init__") if kept in vars(cls)}
-    method = vars(make_dataclass(cls.__name__, declared, namespace=namespace, frozen=frozen, **options))[name]
+    options: Any = {option: method == name for method, option in _DATACLASS_OPTIONS.items()}
+    namespace = {key: vars(cls)[key] for key in ("__doc__", "__post_init__") if key in vars(cls)}
+    method = vars(make_dataclass(cls.__name__, field_specs, namespace=namespace, frozen=frozen, **options))[name]
     setattr(cls, name, method)
     return method
