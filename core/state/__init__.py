@@ -1,1 +1,1 @@
-"""The replicated lease state: how log entries change sessions, claims and all other records."""
+"""The replicated state machine: applies log entries to sessions, claims and the other records."""

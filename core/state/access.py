@@ -1,4 +1,4 @@
-"""The rules of access in the replicated state: which keys are valid under which name, and what they may do."""
+"""Replicated access rules: the keys, rights and quota that belong to each key name."""
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
@@ -28,8 +28,8 @@ from .records import ClaimRecord, RegisterRecord
 from .registers import Registers
 from .sessions import Sessions
 
-Sight = Callable[[str, tuple[str, ...]], bool]
-"""Returns whether a client may see a path of a namespace."""
+Visibility = Callable[[str, tuple[str, ...]], bool]
+"""A predicate that decides whether a client may see a given namespace and path."""
 
 T = TypeVar("T")
 
@@ -37,23 +37,23 @@ NO_RULE = AccessRule((), ())
 
 
 def all_visible(_namespace: str, _path: tuple[str, ...]) -> bool:
-    """Let a client see everything."""
+    """The `Visibility` of an unrestricted client."""
     return True
 
 
-def refusal_name(need: Need) -> tuple[str, ...]:
-    """Return what a refusal names. With more segments than a path may have, no node could read the kept refusal."""
-    return (need.namespace, *need.path)[: limits.PATH_SEGMENTS_MAX]
+def refusal_path(requirement: Need) -> tuple[str, ...]:
+    """Return the path to report in a refusal, truncated so that nodes can still decode the cached reply."""
+    return (requirement.namespace, *requirement.path)[: limits.PATH_SEGMENTS_MAX]
 
 
-class _Lookup(Lookup):
-    """Resolves the tokens and numbers in one command."""
+class _StateLookup(Lookup):
+    """Resolves the tokens, claim numbers and session numbers in one command against the state."""
 
-    def __init__(self, claims: Claims, sessions: Sessions, who: str, session: int) -> None:
+    def __init__(self, claims: Claims, sessions: Sessions, key_name: str, session: int) -> None:
         self.session = session
         self._claims = claims
         self._sessions = sessions
-        self._who = who
+        self._key_name = key_name
 
     def lease(self, token: int, /) -> Iterable[ClaimRecord]:
         return filter(None, (self._claims.granted(token),))
@@ -65,89 +65,88 @@ class _Lookup(Lookup):
         queues = self._claims.queues.get(namespace)
         return () if queues is None else self._records(sorted(queues.claims_on(path)))
 
-    def claims_of(self, session: int, /) -> Iterable[ClaimRecord]:
-        found = self._sessions.get(session)
-        # sorted, since the refusal names the first one, and a restored session has them in another order (P1)
-        return () if found is None else self._records(sorted(found.claims))
+    def claims_of(self, session_id: int, /) -> Iterable[ClaimRecord]:
+        session = self._sessions.get(session_id)
+        # Sort, because a refusal names the first claim and a restored session may have a different order (P1).
+        return () if session is None else self._records(sorted(session.claims))
 
-    def foreign_claims(self, session: int, among: Sequence[int] | None = None, /) -> Iterable[ClaimRecord]:
-        found = self._sessions.get(session)
-        if found is None or found.record.owner == self._who:
+    def foreign_claims(self, session_id: int, among: Sequence[int] | None = None, /) -> Iterable[ClaimRecord]:
+        session = self._sessions.get(session_id)
+        if session is None or session.record.owner == self._key_name:
             return ()
-        claims = self.claims_of(session) if among is None else self._records(among)
-        return (claim for claim in claims if claim.session == session and claim.owner != self._who)
+        claims = self.claims_of(session_id) if among is None else self._records(among)
+        return (claim for claim in claims if claim.session == session_id and claim.owner != self._key_name)
 
-    def namespace_of(self, session: int, /) -> Iterable[str]:
-        found = self._sessions.get(session)
-        return () if found is None else (found.record.namespace,)
+    def namespace_of(self, session_id: int, /) -> Iterable[str]:
+        session = self._sessions.get(session_id)
+        return () if session is None else (session.record.namespace,)
 
     def _records(self, numbers: Iterable[int]) -> Iterable[ClaimRecord]:
         return filter(None, map(self._claims.all.get, numbers))
 
 
-class Access:
-    """The rules by name. They are stored as registers of the namespace `RULES`."""
+class AccessControl:
+    """Maintains and enforces the access rules, which are stored as registers in the `RULES` namespace."""
 
     def __init__(self, context: Context, registers: Registers, claims: Claims, sessions: Sessions) -> None:
-        """Start without rules."""
         self.rules: dict[str, AccessRule] = {}
-        """By name. A new object after each change, so that other threads can read it."""
+        """Rules by key name. The dict is replaced rather than mutated, so other threads can read it safely."""
         self._context = context
         self._table = registers.table
         self._claims = claims
         self._sessions = sessions
 
     def restore(self) -> None:
-        """Read the rules from restored registers."""
-        self._use(
+        """Load the rules from the restored registers."""
+        self._set_rules(
             {record.path[0]: decode(record.data) for record in self._table.records() if record.namespace == RULES}
         )
 
-    def _use(self, rules: dict[str, AccessRule]) -> None:
+    def _set_rules(self, rules: dict[str, AccessRule]) -> None:
         self.rules = rules
         self._context.quotas = {name: rule.quota for name, rule in rules.items() if rule.quota != NO_QUOTA}
-        self._context.byte_quotas = {name: most for name, rule in rules.items() if (most := _bytes_max(rule))}
+        self._context.byte_quotas = {name: limit for name, rule in rules.items() if (limit := _byte_quota(rule))}
 
-    # --- deciding ----------------------------------------------------------------------------------------------------
+    # --- enforcement -------------------------------------------------------------------------------------------------
 
-    def refusal(self, who: str, operation: object, session: int = 0) -> Failed | None:
-        """Return why a client with this name may not do this in a session, None if it may."""
-        lookup = _Lookup(self._claims, self._sessions, who, session)
-        need = missing(self._grants(who), operation, lookup, self._context.header.version)
-        if need is None:
+    def refusal(self, key_name: str, operation: object, session: int = 0) -> Failed | None:
+        """Return a refusal if the key lacks a right that the operation requires."""
+        lookup = _StateLookup(self._claims, self._sessions, key_name, session)
+        requirement = missing(self._grants(key_name), operation, lookup, self._context.header.version)
+        if requirement is None:
             return None
-        return failed(NOT_ALLOWED, f"needs_{Right(need.right).name.lower()}", name=refusal_name(need))
+        return failed(NOT_ALLOWED, f"needs_{Right(requirement.right).name.lower()}", name=refusal_path(requirement))
 
-    def sight(self, who: str) -> Sight:
-        """Return what a client with this name may see."""
-        grants = self._grants(who)
+    def visibility(self, key_name: str) -> Visibility:
+        """Return a predicate for the paths that the key may see."""
+        grants = self._grants(key_name)
         return lambda namespace, path: allows(grants, Need(Right.SEE, namespace, path))
 
-    def _grants(self, who: str) -> tuple[Grant, ...]:
-        return self.rules.get(who, NO_RULE).grants
+    def _grants(self, key_name: str) -> tuple[Grant, ...]:
+        return self.rules.get(key_name, NO_RULE).grants
 
-    # --- changing ----------------------------------------------------------------------------------------------------
+    # --- updates -----------------------------------------------------------------------------------------------------
 
     def allow(self, operation: Allow) -> Result:
-        """Add a key and rights to a name, and change its quota."""
-        before = self.rules.get(operation.name, NO_RULE)
-        keys = _with(before.keys, (operation.key,) if operation.key else ())
-        grants = _with(before.grants, operation.grants)
+        """Add a key and rights to a rule, and update its quota."""
+        old = self.rules.get(operation.name, NO_RULE)
+        keys = _union(old.keys, (operation.key,) if operation.key else ())
+        grants = _union(old.grants, operation.grants)
         if operation.name not in self.rules and len(self.rules) >= limits.KEY_NAMES_MAX:
             return failed(TOO_MANY, "key_names", limits.KEY_NAMES_MAX)
         if len(keys) > limits.KEYS_PER_NAME_MAX or len(grants) > limits.GRANTS_PER_KEY_MAX:
             return failed(TOO_MANY, "key_rules", limits.KEYS_PER_NAME_MAX, limits.GRANTS_PER_KEY_MAX)
-        quota, bytes_max = _changed(before.quota, operation.quota), _new(before.bytes_max, operation.bytes_max)
+        quota, bytes_max = _merge_quota(old.quota, operation.quota), _merge(old.bytes_max, operation.bytes_max)
         return self._put(operation.name, AccessRule(keys, grants, quota, bytes_max), "key_allowed")
 
     def revoke(self, operation: Revoke) -> Result:
-        """Remove a key or rights from a name, or all of it."""
-        before = self.rules.get(operation.name)
-        if before is None:
+        """Remove a key or rights from a rule. If neither is specified, delete the whole rule."""
+        old = self.rules.get(operation.name)
+        if old is None:
             return Done(changed=False)
-        keys = tuple([key for key in before.keys if key != operation.key])
-        grants = tuple([grant for grant in before.grants if grant not in operation.grants])
-        rule = replace(before, keys=keys, grants=grants) if operation.key or operation.grants else NO_RULE
+        keys = tuple([key for key in old.keys if key != operation.key])
+        grants = tuple([grant for grant in old.grants if grant not in operation.grants])
+        rule = replace(old, keys=keys, grants=grants) if operation.key or operation.grants else NO_RULE
         return self._put(operation.name, rule, "key_revoked")
 
     def _put(self, name: str, rule: AccessRule, kind: str) -> Result:
@@ -156,49 +155,53 @@ class Access:
         key = (RULES, (name,))
         if rule == NO_RULE:
             self._table.drop(key)
-            self._use({other: kept for other, kept in self.rules.items() if other != name})
+            self._set_rules({other: other_rule for other, other_rule in self.rules.items() if other != name})
             self._context.emit(kind, holder=name)
             return Done(changed=True)
         data = encode(rule)
         if len(data) > limits.DATA_BYTES_MAX:
             return failed(TOO_MANY, "key_rules", limits.KEYS_PER_NAME_MAX, limits.GRANTS_PER_KEY_MAX)
-        record = self._table.of(key) or RegisterRecord(self._context.next_item(), *key, 0, 0, b"")
+        record = self._table.of(key) or RegisterRecord(self._context.next_record_number(), *key, 0, 0, b"")
         self._context.emit(kind, holder=name)
         record.version, record.data = self._context.header.revision, data
         self._table.put(key, record)
-        self._use({**self.rules, name: rule})
+        self._set_rules({**self.rules, name: rule})
         return Done(changed=True)
 
-    # --- reading -----------------------------------------------------------------------------------------------------
+    # --- queries -----------------------------------------------------------------------------------------------------
 
     def page(self, query: ListKeys) -> KeyPage:
-        """Return a page of the rules."""
-        found = sorted((record.number, name) for name in self.rules if (record := self._table.of((RULES, (name,)))))
-        later = [(number, name) for number, name in found if number > query.after]
-        page = later[: min(query.limit, limits.KEYS_PAGE_MAX)]
+        """Return a page of rules in creation order."""
+        rows = sorted((record.number, name) for name in self.rules if (record := self._table.of((RULES, (name,)))))
+        remaining = [(number, name) for number, name in rows if number > query.after]
+        page = remaining[: min(query.limit, limits.KEYS_PAGE_MAX)]
         infos = tuple([self.info(name, number) for number, name in page])
-        return KeyPage(infos, page[-1][0] if len(page) < len(later) else 0)
+        return KeyPage(infos, page[-1][0] if len(page) < len(remaining) else 0)
 
     def info(self, name: str, number: int = 0) -> KeyInfo:
-        """Return the rule of a name, with how many bytes it may use, and does."""
-        used = self._context.size.of_owner.get(name, 0)
-        return KeyInfo(number, name, self.rules[name], self._context.bytes_max(name), used)
+        """Return a rule together with its effective byte quota and current usage."""
+        usage = self._context.size.of_owner.get(name, 0)
+        return KeyInfo(number, name, self.rules[name], self._context.bytes_max(name), usage)
 
 
-def _bytes_max(rule: AccessRule) -> int:
-    """Whoever gives a key any quota wants to protect the others from it, so it must not be able to fill the state."""
+def _byte_quota(rule: AccessRule) -> int:
+    """Return a rule's effective byte quota.
+
+    Any quota implies a default byte quota: quotas exist to protect other clients, so the key must not be able to fill
+    the state.
+    """
     return rule.bytes_max or (limits.STATE_BYTES_MAX // limits.KEY_SHARE_OF_STATE if rule.quota != NO_QUOTA else 0)
 
 
-def _changed(quota: Quota, change: Quota) -> Quota:
+def _merge_quota(old: Quota, update: Quota) -> Quota:
     return Quota(
-        _new(quota.sessions, change.sessions), _new(quota.claims, change.claims), _new(quota.requests, change.requests)
+        _merge(old.sessions, update.sessions), _merge(old.claims, update.claims), _merge(old.requests, update.requests)
     )
 
 
-def _new(before: int, after: int) -> int:
-    return before if after == AS_BEFORE else after
+def _merge(old: int, update: int) -> int:
+    return old if update == AS_BEFORE else update
 
 
-def _with(before: tuple[T, ...], added: tuple[T, ...]) -> tuple[T, ...]:
-    return tuple(dict.fromkeys((*before, *added)))
+def _union(first: tuple[T, ...], second: tuple[T, ...]) -> tuple[T, ...]:
+    return tuple(dict.fromkeys((*first, *second)))

@@ -1,4 +1,4 @@
-"""Claims: requested, granted in turn, renewed, amended and ended (docs/protocol.md, "Claims")."""
+"""The life cycle of a claim: request, queue, grant, renew, amend and end (docs/protocol.md, "Claims")."""
 
 import heapq
 from collections import Counter
@@ -37,14 +37,14 @@ from .pins import Pins
 from .queues import Queues
 from .records import ClaimRecord, LapsedRecord
 from .sessions import Session, Sessions, count
-from .tombstones import EndedLeases, lapsed
+from .tombstones import EndedLeases, describe_tombstone
 
-NOT_RELEASED = ("expired", "broken")
-"""Ends of a grant after which its holder may still be working: the lease can be read, and its name may stay closed."""
+_INVOLUNTARY_ENDS = ("expired", "broken")
+"""Ways for a grant to end while its holder may still be working. They leave a tombstone and start any lock delay."""
 
 
 class Claims:
-    """All claims, waiting and granted."""
+    """All waiting and granted claims. Claims are numbered in arrival order."""
 
     def __init__(
         self,
@@ -52,43 +52,38 @@ class Claims:
         deadlines: Deadlines,
         sessions: Sessions,
         namespaces: Namespaces,
-        ended_leases: EndedLeases,
+        tombstones: EndedLeases,
         pins: Pins,
     ) -> None:
-        """Start empty."""
         self.changed: dict[int, None] = {}
         self.all: dict[int, ClaimRecord] = {}
-        """All claims by number. Claims are numbered in the order of arrival."""
-        self.numbers: list[int] = []
-        """The numbers in order, so that a page can begin anywhere; some may have ended."""
         self.by_token: dict[int, int] = {}
-        self.of_owner: Counter[str] = Counter()
-        """How many claims count in the quota of each name."""
-        self.queues: dict[str, Queues] = {}
         self.chains: dict[tuple[int, int], dict[int, None]] = {}
-        """The claims of each flow of control (thread or task), by session and chain."""
+        """The claims of each client thread or task, keyed by session and task ID."""
+        self.of_owner: Counter[str] = Counter()
+        self.queues: dict[str, Queues] = {}
         self.find_deadlock: Callable[[ClaimRecord], DeadlockDetected | None] = lambda _: None
-        self._tokens: dict[int, int] = {}  # by claim: of granted claims, and of ended ones that keep names closed
+        self.numbers: list[int] = []  # sorted, for pagination; may include ended claims
+        self._tokens: dict[int, int] = {}  # by claim number, for grants and for tombstones with closed paths
         self._context = context
         self._deadlines = deadlines
         self._sessions = sessions
         self._namespaces = namespaces
-        self._ended_leases = ended_leases
+        self._ended_leases = tombstones
         self._pins = pins
 
     def __len__(self) -> int:
-        """Return how many claims there are."""
         return len(self.all)
 
-    # --- requesting --------------------------------------------------------------------------------------------------
+    # --- new claims --------------------------------------------------------------------------------------------------
 
     def claim(self, operation: Claim, session: Session, *, strict: bool) -> Result:
-        """Grant the claim, queue it, or return why neither happens."""
+        """Grant, queue or refuse a new claim."""
         namespace, resources, context = operation.namespace, operation.resources, self._context
         config = self._namespaces.config(namespace)
-        refusal = self._refusal(operation, config, strict)
+        refusal = self._check_claim(operation, config, strict)
         if refusal is not None:
-            self.drop_empty(namespace)
+            self.drop_queues_if_empty(namespace)
             return refusal
         if self._ended_leases.closed_by_namespace:
             self._close_after_restore(namespace)
@@ -96,21 +91,22 @@ class Claims:
             resources = reduced(resources)
         queues = self.queues.get(namespace) or self.queues_of(namespace)
         first = resources[0]
-        all_free, observes = first.count == ALL_FREE, first.mode == OBSERVE
-        if all_free:
-            resources = (queues.with_free_units(first),)
+        wants_all_free, is_observer = first.count == ALL_FREE, first.mode == OBSERVE
+        if wants_all_free:
+            resources = (queues.resolve_all_free(first),)
         header = context.header
         number = header.last_claim + 1
-        if observes:
+        if is_observer:
             ready = queues.free(first.path, header.last_token, self._tokens)
             if ready or operation.wait_ms == 0:
-                self.drop_empty(namespace)
+                self.drop_queues_if_empty(namespace)
                 return ClaimStatus(0, ClaimPhase.GONE, 0, 0, 0, cause=causes.FREE if ready else causes.HELD)
         else:
+            # The new claim has the highest number, so it yields to every overlapping waiter (P7).
             ready = queues.ready(number, resources)
             if not ready and operation.wait_ms == 0:
-                return self._denied(queues, namespace, number, resources)
-        claim = ClaimRecord(  # by position, which takes half the time
+                return self._deny(queues, namespace, number, resources)
+        claim = ClaimRecord(  # positional arguments are twice as fast as keywords
             number,
             namespace,
             resources,
@@ -120,12 +116,12 @@ class Claims:
             operation.detached,
             operation.ttl_ms or config.default_ttl_ms,
             header.clock_ms,
-            0,  # the token
-            0,  # when it ends
+            0,  # token
+            0,  # ends_at_ms
             operation.max_hold_ms,
-            0,  # the end of its maximum hold
+            0,  # hold_until_ms
             operation.chain,
-            header.last_token if observes else 0,
+            header.last_token if is_observer else 0,
             context.owner,
         )
         if not ready:
@@ -134,10 +130,10 @@ class Claims:
         self._add_record(claim)
         self._grant(claim, waited=False)
         status = self.status(claim)
-        return replace(status, units=resources[0].count) if all_free else status
+        return replace(status, units=resources[0].count) if wants_all_free else status
 
     def _enqueue(self, claim: ClaimRecord, wait_ms: int) -> Result:
-        """Let a new claim wait, unless that would be a deadlock."""
+        """Queue a new claim, unless waiting would cause a deadlock."""
         claim.ends_at_ms = 0 if wait_ms == FOREVER else claim.since_ms + wait_ms
         if claim.chain and (deadlock := self.find_deadlock(claim)) is not None:
             return deadlock
@@ -150,106 +146,112 @@ class Claims:
         return status
 
     def _close_after_restore(self, namespace: str) -> None:
-        if self._ended_leases.all_closed and (closed := self._ended_leases.close_like_all(namespace)):
-            self.keep_closed(closed)
-            self._deadlines.add(closed.closed_until_ms, NAME_OPENS, closed.number)
+        """Close a namespace on first use while leases from before a restore may still be held (P3)."""
+        if self._ended_leases.all_closed and (tombstone := self._ended_leases.close_namespace(namespace)):
+            self.close_paths(tombstone)
+            self._deadlines.add(tombstone.closed_until_ms, NAME_OPENS, tombstone.number)
 
-    def _refusal(self, operation: Claim, config: NamespaceConfig, strict: bool) -> Failed | None:  # noqa: FBT001
-        """Return why a claim is impossible, whatever is held at the moment."""
-        namespace, context, ended = operation.namespace, self._context, self._ended_leases
-        if strict and not self._namespaces.created(namespace):
+    def _check_claim(self, operation: Claim, config: NamespaceConfig, strict: bool) -> Failed | None:  # noqa: FBT001
+        """Return a refusal if the claim is invalid or exceeds a limit. Conflicts are not checked here."""
+        namespace, context, tombstones = operation.namespace, self._context, self._ended_leases
+        if strict and not self._namespaces.is_created(namespace):
             return failed(NO_SUCH_NAMESPACE, "no_namespace", name=(namespace,))
         if config.ttl_max_ms and operation.ttl_ms > config.ttl_max_ms:
-            return _too_long(operation.ttl_ms, config.ttl_max_ms)
-        # a lease that keeps its name closed still counts as a claim
-        if len(self.all) + (ended.closed if ended.closed_by_namespace else 0) >= limits.CLAIMS_MAX:
+            return _ttl_too_long(operation.ttl_ms, config.ttl_max_ms)
+        # Tombstones with closed paths cannot be evicted, so they count as claims to keep the state bounded (P10).
+        closed_count = tombstones.closed_count if tombstones.closed_by_namespace else 0
+        if len(self.all) + closed_count >= limits.CLAIMS_MAX:
             return failed(TOO_MANY, "claims", limits.CLAIMS_MAX)
-        most = config.claims_max
-        if most and self._namespaces.claims.get(namespace, 0) + ended.closed_in(namespace) >= most:
-            return failed(TOO_MANY, "claims_in_namespace", most, name=(namespace,))
-        if context.owner and (over := context.over_quota("claims_of_key", context.quota.claims, self.of_owner)):
-            return over
+        claims_max, claim_counts = config.claims_max, self._namespaces.claims
+        if claims_max and claim_counts.get(namespace, 0) + tombstones.count_closed_in(namespace) >= claims_max:
+            return failed(TOO_MANY, "claims_in_namespace", claims_max, name=(namespace,))
+        if context.owner and (refusal := context.over_quota("claims_of_key", context.quota.claims, self.of_owner)):
+            return refusal
         for resource in operation.resources:
             if resource.mode != COUNT:
                 continue
-            limit, created = self.queues_of(namespace).capacity(resource.path)
-            if not resource.limit and not created:
+            limit, is_persistent = self.queues_of(namespace).capacity(resource.path)
+            if not resource.limit and not is_persistent:
                 return failed(NO_SUCH_SEMAPHORE, "no_semaphore", name=resource.path)
-            if resource.limit and (created or limit not in (resource.limit, ALL_UNITS)):
+            if resource.limit and (is_persistent or limit not in (resource.limit, ALL_UNITS)):
                 return failed(LIMIT_DIFFERS, "limit", limit, name=resource.path)
-            if resource.count == ALL_FREE and self._context.units_vary:
+            if resource.count == ALL_FREE and context.supports_all_free:
                 continue
             if resource.count > (resource.limit or limit):
                 return failed(COUNT_TOO_LARGE, "count", resource.count, limit)
         return None
 
-    def _denied(self, queues: Queues, namespace: str, number: int, resources: tuple[Resource, ...]) -> Denied:
-        other = queues.first_blocker(number, resources)
-        first, closed = self.all.get(other), self._ended_leases.of(other)
-        if first is not None:
-            return Denied(first.holder, first.token, self.expires_at_ms(first))
-        if closed is not None:
-            paths = tuple([each.path for each in closed.resources])
-            return Denied("", 0, closed.closed_until_ms, "", closed.namespace, paths, (lapsed(closed),))
-        busy = next(each for each in resources if not queues.ready(number, (each,)))
+    def _deny(self, queues: Queues, namespace: str, number: int, resources: tuple[Resource, ...]) -> Denied:
+        """Build the response for a blocked claim that does not want to wait."""
+        blocker_number = queues.first_blocker(number, resources)
+        blocker, tombstone = self.all.get(blocker_number), self._ended_leases.for_claim(blocker_number)
+        if blocker is not None:
+            return Denied(blocker.holder, blocker.token, self.expires_at_ms(blocker))
+        if tombstone is not None:
+            paths = tuple([resource.path for resource in tombstone.resources])
+            info = describe_tombstone(tombstone)
+            return Denied("", 0, tombstone.closed_until_ms, "", tombstone.namespace, paths, (info,))
+        busy = next(resource for resource in resources if not queues.ready(number, (resource,)))
         return Denied("", 0, 0, "", namespace, (busy.path,))
 
-    # --- changing ----------------------------------------------------------------------------------------------------
+    # --- existing claims ---------------------------------------------------------------------------------------------
 
     def cancel(self, number: int, session: Session) -> Cancelled:
-        """Withdraw a claim of this session."""
+        """Withdraw one of the session's claims, whether waiting or granted."""
         claim = self.all.get(number)
         if claim is None or claim.session != session.record.session:
             return Cancelled(ClaimPhase.GONE)
-        was = ClaimPhase.HELD if claim.token else ClaimPhase.WAITING
+        phase = ClaimPhase.HELD if claim.token else ClaimPhase.WAITING
         self.end(claim, "released" if claim.token else "cancelled")
-        return Cancelled(was)
+        return Cancelled(phase)
 
     def renew(self, token: int, ttl_ms: int, session: int) -> Result:
-        """Extend a grant. Never shorten it, and never exceed its maximum hold.
+        """Extend a grant, up to its maximum hold time.
 
-        The holder is notified, unless it is `session`, which learns it from the answer (0: always notify).
+        The holder is notified unless it is `session`, which receives the response. Pass 0 to always notify it.
         """
         claim = self.granted(token)
         if claim is None:
             return NotHeld()
-        refusal = self.renewal_refused(claim, ttl_ms)
+        refusal = self.check_renewal(claim, ttl_ms)
         if refusal is not None:
             return refusal
         ends_at_ms = self._context.clock_ms + (ttl_ms or claim.ttl_ms)
         if claim.hold_until_ms:
             ends_at_ms = min(ends_at_ms, claim.hold_until_ms)
+        # Never shorten the lease: the holder may be relying on the deadline from an earlier response (P4).
         if ends_at_ms > claim.ends_at_ms:
-            if claim.ends_at_ms <= self._context.clock_ms:  # pinned and past its deadline: it has no entry in the heap
+            # The existing heap entry is rescheduled when it fires. Only an overdue, pinned lease has no entry.
+            if claim.ends_at_ms <= self._context.clock_ms:
                 self._deadlines.add(ends_at_ms, LEASE_ENDS, claim.claim)
-            claim.ends_at_ms = ends_at_ms  # otherwise the older entry is replaced when it is due
+            claim.ends_at_ms = ends_at_ms
             self.changed[claim.claim] = None
             self._context.emit_claim("renewed", claim, expires_at_ms=ends_at_ms)
             self.tell_holder(claim, session)
         return Renewed(claim.ends_at_ms)
 
-    def renewal_refused(self, claim: ClaimRecord, ttl_ms: int) -> Failed | None:
-        """Return why a grant cannot be renewed for this ttl, None if it can."""
+    def check_renewal(self, claim: ClaimRecord, ttl_ms: int) -> Failed | None:
+        """Return a refusal if the grant cannot be renewed with this TTL."""
         if claim.ttl_ms == 0:
             return failed(NO_TTL)
-        most_ms = self._namespaces.config(claim.namespace).ttl_max_ms
-        return _too_long(ttl_ms, most_ms) if most_ms and ttl_ms > most_ms else None
+        ttl_max_ms = self._namespaces.config(claim.namespace).ttl_max_ms
+        return _ttl_too_long(ttl_ms, ttl_max_ms) if ttl_max_ms and ttl_ms > ttl_max_ms else None
 
     def adopt(self, token: int, session: Session) -> Result:
-        """Move a grant to this session, and notify its former one."""
+        """Transfer a grant to this session, and notify the previous one."""
         claim = self.granted(token)
         if claim is None:
             return NotHeld()
-        owner = session.record.session
-        if claim.session != owner:
-            gone = ClaimStatus(claim.claim, ClaimPhase.GONE, token, 0, 0, cause=causes.TAKEN_OVER, by=owner)
+        adopter = session.record.session
+        if claim.session != adopter:
+            status = ClaimStatus(claim.claim, ClaimPhase.GONE, token, 0, 0, cause=causes.TAKEN_OVER, by=adopter)
             if claim.session:
                 self._context.tally.losses[causes.TAKEN_OVER] += 1
-            self._leave_session(claim, gone)
-            claim.session = owner
+            self._remove_from_session(claim, status)
+            claim.session = adopter
             session.claims[claim.claim] = None
-            claim.chain = 0  # it is not known which thread or task of the new session uses it
-            if not claim.ttl_ms:  # it now lives as long as its new session, even if only a pin kept it alive
+            claim.chain = 0  # we do not know which task in the new session will use the lease
+            if not claim.ttl_ms:  # bind it to the new session, even if only a pin was keeping it alive
                 claim.detached, claim.ends_at_ms = False, claim.hold_until_ms
                 if claim.hold_until_ms > self._context.clock_ms:
                     self._deadlines.add(claim.hold_until_ms, LEASE_ENDS, claim.claim)
@@ -258,19 +260,19 @@ class Claims:
         return self.status(claim)
 
     def amend(self, operation: Amend, session: Session) -> Result:
-        """Reduce a claim in place, or change its data or how long it waits (YDB's repeated acquire)."""
+        """Shrink a claim in place, or change its data or wait timeout (like a repeated acquire in YDB)."""
         claim = self.all.get(operation.claim)
         if claim is None or (claim.session != session.record.session and not claim.detached):
             return NotHeld()
-        smaller = self._smaller(claim, operation)
-        if isinstance(smaller, Failed):
-            return smaller
+        resources = self._smaller(claim, operation)
+        if isinstance(resources, Failed):
+            return resources
         queues = self.queues_of(claim.namespace)
-        old, held = claim.resources, claim.token > 0
-        for before, after in zip(old, smaller, strict=True):
-            if before != after:
-                queues.shrink(claim.claim, before, after, held=held)
-        claim.resources = smaller
+        old_resources, held = claim.resources, claim.token > 0
+        for old, new in zip(old_resources, resources, strict=True):
+            if old != new:
+                queues.shrink(claim.claim, old, new, held=held)
+        claim.resources = resources
         if operation.new_data:
             self._context.size.remove(claim)
             claim.data = operation.data
@@ -281,34 +283,34 @@ class Claims:
                 self._deadlines.add(claim.ends_at_ms, WAIT_ENDS, claim.claim)
         self.changed[claim.claim] = None
         self._context.emit_claim("amended", claim, expires_at_ms=self.expires_at_ms(claim))
-        if old != smaller:
-            self.grant_ready(claim.namespace, smaller)
-        owner = session.record.session
-        self.tell_holder(claim, owner)
+        if old_resources != resources:
+            self.grant_ready(claim.namespace, resources)
+        requester = session.record.session
+        self.tell_holder(claim, requester)
         if operation.wait_ms == 0 and not claim.token:
-            self.end(claim, "timed_out", notify=claim.session != owner and self._context.holders_are_told)
+            self.end(claim, "timed_out", notify=claim.session != requester and self._context.notifies_holders)
             return ClaimStatus(claim.claim, ClaimPhase.GONE, 0, 0, 0)
         return self.status(claim)
 
     def _smaller(self, claim: ClaimRecord, operation: Amend) -> tuple[Resource, ...] | Failed:
+        """Return the amended resources. Growth is refused: it could exceed a limit (P3) or overtake a waiter (P7)."""
         resources = claim.resources
         if operation.count != KEEP:
-            counted = [resource for resource in resources if resource.mode == Mode.COUNT]
-            if len(counted) != 1 or operation.count > counted[0].count:
-                most = counted[0].count if len(counted) == 1 else 0
-                return failed(CANNOT_GROW, "units", most, operation.count)
-            new = Resource(counted[0].path, Mode.COUNT, operation.count, counted[0].limit)
-            resources = tuple([new if resource is counted[0] else resource for resource in resources])
+            semaphores = [resource for resource in resources if resource.mode == Mode.COUNT]
+            if len(semaphores) != 1 or operation.count > semaphores[0].count:
+                current_count = semaphores[0].count if len(semaphores) == 1 else 0
+                return failed(CANNOT_GROW, "units", current_count, operation.count)
+            old = semaphores[0]
+            new = Resource(old.path, Mode.COUNT, operation.count, old.limit)
+            resources = tuple([new if resource is old else resource for resource in resources])
         if operation.to_read:
-            resources = tuple(
-                [Resource(each.path, Mode.READ) if each.mode == Mode.WRITE else each for each in resources]
-            )
+            resources = tuple([Resource(r.path, Mode.READ) if r.mode == Mode.WRITE else r for r in resources])
         return resources
 
     # --- granting and ending -----------------------------------------------------------------------------------------
 
     def add(self, claim: ClaimRecord) -> None:
-        """Add a waiting claim or, from a record, a granted one."""
+        """Add a waiting claim, or a granted claim that is being restored."""
         self._add_record(claim)
         queues = self.queues_of(claim.namespace)
         if claim.watermark:
@@ -329,7 +331,7 @@ class Claims:
         self.all[number] = claim
         self._context.size.add(claim)
         self.numbers.append(number)
-        self._namespaces.count_claim(claim.namespace, 1)
+        self._namespaces.adjust_claim_count(claim.namespace, 1)
         if claim.owner:
             count(self.of_owner, claim.owner, 1)
         if (session := self._sessions.get(claim.session)) is not None:
@@ -342,10 +344,11 @@ class Claims:
         header = context.header
         clock_ms = header.clock_ms
         self.queues[claim.namespace].hold(number, claim.resources, waited=waited)
+        # The counter is replicated, so tokens keep increasing across leader changes and restarts (P5).
         claim.token = header.last_token = token = header.last_token + 1
         context.tally.waits_ms.observe(clock_ms - claim.since_ms)
         claim.since_ms = clock_ms
-        ends_at_ms = clock_ms + claim.ttl_ms if claim.ttl_ms else 0
+        ends_at_ms = clock_ms + claim.ttl_ms if claim.ttl_ms else 0  # time spent waiting does not use up the TTL (P4)
         if claim.max_hold_ms:
             claim.hold_until_ms = clock_ms + claim.max_hold_ms
             ends_at_ms = min(ends_at_ms or claim.hold_until_ms, claim.hold_until_ms)
@@ -359,14 +362,14 @@ class Claims:
         context.emit_claim("granted", claim, ends_at_ms if claim.ttl_ms else self.expires_at_ms(claim))
 
     def end(self, claim: ClaimRecord, kind: str, cause: str = "", *, notify: bool = False, why: str = "") -> None:
-        """End a claim, and grant those that it blocked. Without a cause, the kind says it all."""
+        """End a claim and grant the claims that it was blocking. `cause` defaults to the event kind."""
         number, namespace, context = claim.claim, claim.namespace, self._context
         cause = cause or kind
-        gone = ClaimStatus(number, ClaimPhase.GONE, claim.token, 0, 0, why=why, cause=cause) if notify else None
-        self._leave_session(claim, gone)
+        status = ClaimStatus(number, ClaimPhase.GONE, claim.token, 0, 0, why=why, cause=cause) if notify else None
+        self._remove_from_session(claim, status)
         del self.all[number]
         context.size.remove(claim)
-        self._namespaces.count_claim(namespace, -1)
+        self._namespaces.adjust_claim_count(namespace, -1)
         if claim.owner:
             count(self.of_owner, claim.owner, -1)
         self.changed[number] = None
@@ -382,54 +385,55 @@ class Claims:
         else:
             queues.leave(number, claim.resources)
             self.grant_ready(namespace, claim.resources)
-        self.drop_empty(namespace)
+        self.drop_queues_if_empty(namespace)
 
-    def _end_grant(self, claim: ClaimRecord, kind: str, cause: str, why: str) -> None:
-        if kind in NOT_RELEASED:
+    def _end_grant(self, claim: ClaimRecord, kind: str, cause: str, reason: str) -> None:
+        if kind in _INVOLUNTARY_ENDS:
             delay_ms = self._namespaces.config(claim.namespace).lock_delay_ms
             self._context.tally.losses[cause] += 1
-            number = self._ended_leases.add(claim, cause, why, delay_ms)
-            if delay_ms:
+            number = self._ended_leases.add(claim, cause, reason, delay_ms)
+            if delay_ms:  # the resources stay held in the queues until the lock delay has passed
                 self._deadlines.add(self._context.clock_ms + delay_ms, NAME_OPENS, number)
                 return
         self.open(claim.claim, claim.namespace, claim.resources)
 
     def open(self, number: int, namespace: str, resources: tuple[Resource, ...]) -> None:
-        """Make the resources of an ended grant available to others."""
+        """Make the resources of an ended grant available to other claims."""
         del self._tokens[number]
         queues = self.queues[namespace]
         if queues.release(number, resources):
             self.grant_ready(namespace, resources, ended=True)
             self._free_observers(namespace, resources)
-            self.drop_empty(namespace)
+            self.drop_queues_if_empty(namespace)
         elif queues.empty():
             del self.queues[namespace]
 
-    def keep_closed(self, lapsed: LapsedRecord) -> None:
-        """Keep the names of a lapsed lease closed; used when records are restored."""
-        self._tokens[lapsed.claim] = lapsed.token
-        queues = self.queues_of(lapsed.namespace)
-        if lapsed.token:
-            queues.hold(lapsed.claim, lapsed.resources, waited=False)
+    def close_paths(self, tombstone: LapsedRecord) -> None:
+        """Block the paths of a restored tombstone. One without a token blocks its entire namespace."""
+        self._tokens[tombstone.claim] = tombstone.token
+        queues = self.queues_of(tombstone.namespace)
+        if tombstone.token:
+            queues.hold(tombstone.claim, tombstone.resources, waited=False)
         else:
-            queues.close(lapsed.claim)
+            queues.close(tombstone.claim)
 
     def grant_ready(self, namespace: str, resources: tuple[Resource, ...], *, ended: bool = False) -> None:
-        """Grant, in the order of arrival, the claims that a change on these resources has unblocked (P7).
+        """Grant the claims that a change to these resources has unblocked, in arrival order (P7).
 
-        `ended`: the change was the end of a grant.
+        `ended` indicates that the change was the end of a grant.
         """
         queues = self.queues_of(namespace)
-        heads = sorted(queues.may_be_ready(resources, ended=ended))  # a sorted list is a heap
-        while heads:
-            claim = self.all[heapq.heappop(heads)]
+        candidates = sorted(queues.may_be_ready(resources, ended=ended))  # a sorted list is a valid heap
+        while candidates:
+            claim = self.all[heapq.heappop(candidates)]
+            # Check at the last moment, because a grant made earlier in this loop may conflict (P3).
             if claim.token or not queues.ready(claim.claim, claim.resources):
                 continue
             self._grant(claim, waited=True)
-            self._context.notify(claim.session, self.status(claim))  # a waiting claim ends with its session
-            if any(resource.mode != WRITE for resource in claim.resources):
-                for head in queues.may_be_ready(claim.resources):  # the next ones may share with it
-                    heapq.heappush(heads, head)
+            self._context.notify(claim.session, self.status(claim))  # a waiting claim always has a session
+            if any(resource.mode != WRITE for resource in claim.resources):  # the next in line may be able to share
+                for candidate in queues.may_be_ready(claim.resources):
+                    heapq.heappush(candidates, candidate)
 
     def _free_observers(self, namespace: str, resources: tuple[Resource, ...]) -> None:
         queues = self.queues_of(namespace)
@@ -438,45 +442,59 @@ class Claims:
             if queues.free(observer.resources[0].path, observer.watermark, self._tokens):
                 self.end(observer, "cancelled", causes.FREE, notify=True)
 
-    def _leave_session(self, claim: ClaimRecord, status: ClaimStatus | None) -> None:
+    def _remove_from_session(self, claim: ClaimRecord, notification: ClaimStatus | None) -> None:
         session = self._sessions.get(claim.session)
         if session is not None:
             del session.claims[claim.claim]
-            if status is not None:
-                self._context.notify(claim.session, status)
-        chain = self.chains.get((claim.session, claim.chain)) if claim.chain else None
-        if chain is not None:
-            chain.pop(claim.claim, None)
-            if not chain:
+            if notification is not None:
+                self._context.notify(claim.session, notification)
+        task_claims = self.chains.get((claim.session, claim.chain)) if claim.chain else None
+        if task_claims is not None:
+            task_claims.pop(claim.claim, None)
+            if not task_claims:
                 del self.chains[claim.session, claim.chain]
 
     def _join_chain(self, claim: ClaimRecord) -> None:
         self.chains.setdefault((claim.session, claim.chain), {})[claim.claim] = None
 
-    # --- time --------------------------------------------------------------------------------------------------------
+    def tell_holder(self, claim: ClaimRecord | None, requester: int = 0) -> None:
+        """Send a grant's status to its session, unless that is the `requester`, which receives a response instead."""
+        if claim is None or not claim.token or claim.session in (0, requester) or not self._context.notifies_holders:
+            return
+        self._context.notify(claim.session, self.status(claim))
+
+    # --- expiry ------------------------------------------------------------------------------------------------------
 
     def due(self, number: int, kind: int, deadline_ms: int) -> None:
-        """End a lease or a wait whose deadline has passed."""
+        """Expire a lease or time out a waiter, unless the deadline has been superseded."""
         claim = self.all.get(number)
         if claim is None or (claim.token == 0) != (kind == WAIT_ENDS) or not claim.ends_at_ms:
             return
-        if claim.ends_at_ms > deadline_ms:  # renewed in the meantime
+        # The record is authoritative: a heap entry that predates a renewal must not end the lease (P4).
+        if claim.ends_at_ms > deadline_ms:
             self._deadlines.add(claim.ends_at_ms, kind, number)
         elif kind == WAIT_ENDS:
             self.end(claim, "timed_out", notify=True)
         elif not self._pins.pinned(claim):
-            bounded = claim.ends_at_ms == claim.hold_until_ms
+            reached_max_hold = claim.ends_at_ms == claim.hold_until_ms
             self._context.tally.lateness_ms.observe(self._context.clock_ms - deadline_ms)
-            self.end(claim, "expired", causes.HELD_TOO_LONG if bounded else "", notify=True)
+            self.end(claim, "expired", causes.HELD_TOO_LONG if reached_max_hold else "", notify=True)
 
-    def pinned(self, namespace: str, path: tuple[str, ...]) -> None:
+    def outdated(self, number: int, kind: int) -> bool:
+        claim = self.all.get(number)
+        return claim is None or (claim.token == 0) != (kind == WAIT_ENDS) or not claim.ends_at_ms
+
+    def on_pinned(self, namespace: str, path: tuple[str, ...]) -> None:
         """Notify the holders of a path that it is now pinned."""
         queues = self.queues.get(namespace)
         for number in queues.claims_on(path) if queues is not None else ():
             self.tell_holder(self.all.get(number))
 
     def unpinned(self, namespace: str, path: tuple[str, ...]) -> None:
-        """End leases on a path that only a pin kept alive."""
+        """Expire the leases on a path that only a pin was keeping alive, and notify the remaining holders.
+
+        Immediate expiry is safe because a pin never extends the deadline that the holder relies on (P3).
+        """
         for number in self.queues_of(namespace).claims_on(path):
             claim = self.all.get(number)
             if claim is None or not claim.token or self._pins.pinned(claim):
@@ -485,28 +503,28 @@ class Claims:
                 self.end(claim, "expired", causes.UNPINNED, notify=True)
             else:
                 self.tell_holder(claim)
-        self.drop_empty(namespace)
+        self.drop_queues_if_empty(namespace)
 
     def end_of_session(self, session: Session, kind: str, *, broken: bool = False) -> int:
-        """End the claims of a session that ends, and return how many grants ended with it.
+        """End or detach the claims of a session that is ending, and return the number of grants ended.
 
-        A grant with a ttl survives the *expiry* of its session as a detached lease, since its ttl is a promise (P4). So
-        does a pinned grant, until its last pin is removed. `broken`: an operator ended the session, and its client may
-        still be working.
+        If the session *expired*, a grant with a TTL lives on as a detached lease, because its holder was promised the
+        full TTL (P4). So does a pinned grant, until its last pin is removed. `broken` means that an operator ended the
+        session, so its client may still be working.
         """
         ended = 0
-        claims = [self.all[claim] for claim in sorted(session.claims)]
-        # First waiting claims, the last one first, so that ending one grants no other.
+        expired = kind == "session_expired"
+        claims = [self.all[number] for number in sorted(session.claims)]
+        # Cancel the waiters first, newest to oldest, so that none of them is granted along the way.
         for claim in reversed(claims):
             if claim.token == 0:
                 self.end(claim, "cancelled")
         for claim in claims:
             if claim.token == 0:
                 continue
-            expired = kind == "session_expired"
             if claim.detached or (expired and (claim.ttl_ms or self._pins.pinned(claim))):
-                self._leave_session(claim, None)
-                if not claim.ttl_ms:  # its deadline is now, and only the pin keeps it alive
+                self._remove_from_session(claim, None)
+                if not claim.ttl_ms:  # overdue from now on: only the pin keeps it alive
                     claim.ends_at_ms = min(claim.ends_at_ms or self._context.clock_ms, self._context.clock_ms)
                 claim.detached, claim.session = True, 0
                 self.changed[claim.claim] = None
@@ -520,37 +538,29 @@ class Claims:
                     self.end(claim, "released")
         return ended
 
-    # --- notifying ---------------------------------------------------------------------------------------------------
-
-    def tell_holder(self, claim: ClaimRecord | None, session: int = 0) -> None:
-        """Notify the session of a grant of its state, unless it is `session`, which learns it from an answer."""
-        if claim is None or not claim.token or claim.session in (0, session) or not self._context.holders_are_told:
-            return
-        self._context.notify(claim.session, self.status(claim))
-
-    # --- reading -----------------------------------------------------------------------------------------------------
+    # --- lookups -----------------------------------------------------------------------------------------------------
 
     def granted(self, token: int) -> ClaimRecord | None:
-        """Return the claim that holds this token, None if no claim does."""
+        """Return the claim that currently holds this token, if any."""
         number = self.by_token.get(token)
         return None if number is None else self.all[number]
 
     def held(self, namespace: str, path: tuple[str, ...]) -> bool:
-        """Return whether anything that overlaps the path is held, or keeps names closed."""
+        """Return whether any overlapping path is held or closed."""
         queues = self.queues.get(namespace)
         return self._ended_leases.all_closed or (queues is not None and queues.held(path))
 
     def expires_at_ms(self, claim: ClaimRecord) -> int:
-        """Return when a grant ends if it is not renewed, 0 for a waiting claim."""
+        """Return when a grant will end unless it is renewed, or 0 for a waiting claim."""
         if claim.token == 0:
             return 0
         if claim.ttl_ms or not claim.session:
             return claim.ends_at_ms
-        session_ms = self._sessions[claim.session].record.expires_at_ms
-        return min(session_ms, claim.ends_at_ms) if claim.ends_at_ms else session_ms
+        session_end_ms = self._sessions[claim.session].record.expires_at_ms
+        return min(session_end_ms, claim.ends_at_ms) if claim.ends_at_ms else session_end_ms
 
     def status(self, claim: ClaimRecord, count_max: int | None = None) -> ClaimStatus:
-        """Return the state of a claim. Queue places are counted up to `count_max`; beyond that, it says the limit."""
+        """Return a claim's status. If `count_max` or more waiters are ahead of it, report `WAITERS_COUNTED_MAX`."""
         if claim.token:
             expires_at_ms = claim.ends_at_ms if claim.ttl_ms else self.expires_at_ms(claim)
             pinned = self._pins.pinned(claim)
@@ -559,62 +569,57 @@ class Claims:
             )
         ahead = 0
         if not claim.watermark:
-            most = limits.WAITERS_COUNTED_MAX if count_max is None else count_max
-            ahead = self.queues_of(claim.namespace).ahead(claim.claim, claim.resources, most)
-            ahead = ahead if ahead < most else limits.WAITERS_COUNTED_MAX
+            limit = limits.WAITERS_COUNTED_MAX if count_max is None else count_max
+            ahead = self.queues_of(claim.namespace).ahead(claim.claim, claim.resources, limit)
+            ahead = ahead if ahead < limit else limits.WAITERS_COUNTED_MAX
         return ClaimStatus(claim.claim, ClaimPhase.WAITING, 0, 0, ahead, claim.ttl_ms)
 
     def status_for(self, number: int, session: Session, count_max: int) -> ClaimStatus:
-        """Return the state of a claim for a session, which must own it."""
+        """Return a claim's status as seen by a session. Claims of other sessions are reported as gone."""
         claim = self.all.get(number)
         if claim is None or claim.session != session.record.session:
-            lapse = self._ended_leases.of(number)
-            cause, why = ("", "") if lapse is None else (lapse.cause, lapse.why)
-            return ClaimStatus(number, ClaimPhase.GONE, 0, 0, 0, why=why, cause=cause)
+            tombstone = self._ended_leases.for_claim(number)
+            cause, reason = ("", "") if tombstone is None else (tombstone.cause, tombstone.why)
+            return ClaimStatus(number, ClaimPhase.GONE, 0, 0, 0, why=reason, cause=cause)
         return self.status(claim, count_max)
 
-    def outdated(self, number: int, kind: int) -> bool:
-        """Return whether a deadline no longer applies."""
-        claim = self.all.get(number)
-        return claim is None or (claim.token == 0) != (kind == WAIT_ENDS) or not claim.ends_at_ms
+    def numbers_after(self, number: int) -> Iterator[int]:
+        """Yield the higher claim numbers in ascending order. Some may belong to ended claims."""
+        return numbers_after(self.numbers, number)
+
+    def record(self, number: int) -> ClaimRecord | None:
+        return self.all.get(number)
+
+    def records(self) -> list[ClaimRecord]:
+        """Return all claims, sorted by number."""
+        return [self.all[number] for number in sorted(self.all)]
+
+    # --- index maintenance -------------------------------------------------------------------------------------------
 
     def queues_of(self, namespace: str) -> Queues:
-        """Return the queues of a namespace, created if they are missing."""
+        """Return a namespace's queues, creating them if necessary."""
         queues = self.queues.get(namespace)
         if queues is None:
             queues = self.queues[namespace] = Queues()
         return queues
 
-    def drop_empty(self, namespace: str) -> None:
-        """Delete the queues of a namespace if they are empty."""
+    def drop_queues_if_empty(self, namespace: str) -> None:
         queues = self.queues.get(namespace)
         if queues is not None and queues.empty():
             del self.queues[namespace]
 
     def prune(self) -> None:
-        """Forget the numbers of ended claims when they are too many."""
+        """Compact the pagination index once it consists mostly of ended claims."""
         if len(self.numbers) > 2 * len(self.all) + 1000:
             self.numbers = list(self.all)
 
     def restored(self) -> None:
-        """Sort everything by number after claims were restored from records, so that all nodes have the same order."""
+        """Sort the indexes, so that a restored node iterates in the same order as every other node (P1)."""
         self.numbers = sorted(self.all)
         self.all = {number: self.all[number] for number in self.numbers}
         self.by_token = {token: self.by_token[token] for token in sorted(self.by_token)}
-        self.chains = {flow: dict.fromkeys(sorted(chain)) for flow, chain in self.chains.items()}
-
-    def numbers_after(self, number: int) -> Iterator[int]:
-        """Yield the numbers above this one, in order. Some may belong to ended claims."""
-        return numbers_after(self.numbers, number)
-
-    def record(self, number: int) -> ClaimRecord | None:
-        """Return a claim as it is stored, None if it has ended."""
-        return self.all.get(number)
-
-    def records(self) -> list[ClaimRecord]:
-        """Return all claims, by number."""
-        return [self.all[number] for number in sorted(self.all)]
+        self.chains = {task: dict.fromkeys(sorted(numbers)) for task, numbers in self.chains.items()}
 
 
-def _too_long(ttl_ms: int, most_ms: int) -> Failed:
-    return failed(TTL_TOO_LONG, "ttl_max", most_ms, ttl_ms)
+def _ttl_too_long(ttl_ms: int, ttl_max_ms: int) -> Failed:
+    return failed(TTL_TOO_LONG, "ttl_max", ttl_max_ms, ttl_ms)

@@ -1,4 +1,4 @@
-"""Context shared by all parts of the lease state: the header, and the results of the log entry being applied."""
+"""Context shared by all components of the state machine while an entry is applied."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
@@ -16,98 +16,106 @@ from .size import StateSize
 from .statistics import Tally
 
 Key = tuple[str, tuple[str, ...]]
-"""Namespace and path of a record."""
+"""The namespace and path of a record."""
 
 
 @dataclass(slots=True)
 class Outcome:
-    """What applying one entry produced, besides the new state."""
+    """The output of applying one entry."""
 
     answers: list[tuple[int, Result]] = field(default_factory=list)
     notices: list[Notice] = field(default_factory=list)
     events: list[Event] = field(default_factory=list)
 
 
+@dataclass(slots=True, eq=False)
 class Context:
-    """The numbers given so far, the lease clock, events and notices."""
+    """The header, quotas and statistics of the state, plus the details of the current entry and command."""
 
-    __slots__ = ("address", "byte_quotas", "header", "outcome", "owner", "quotas", "size", "tally", "wall_ms", "who")
-
-    def __init__(self, header: StateHeader) -> None:
-        """Continue with the numbers of this header."""
-        self.header = header
-        self.outcome = Outcome()
-        self.size = StateSize()
-        self.tally = Tally()
-        self.who = ""  # the name of the key of the command being applied
-        self.address = ""  # where the client was, if that is to be in the events
-        self.owner = ""  # the same name if a rule limits that key: for whom new sessions and claims count
-        self.quotas: dict[str, Quota] = {}  # by name, of those that have one
-        self.byte_quotas: dict[str, int] = {}  # in the same way
-        self.wall_ms = 0  # wall-clock time of the entry being applied, for people
+    header: StateHeader
+    outcome: Outcome = field(default_factory=Outcome)
+    size: StateSize = field(default_factory=StateSize)
+    tally: Tally = field(default_factory=Tally)
+    key_name: str = ""  # name of the key that authenticated the current command
+    address: str = ""  # the client's address, if events should include it
+    owner: str = ""  # `key_name` if access rules restrict that key; new sessions and claims are charged to it
+    quotas: dict[str, Quota] = field(default_factory=dict)  # by key name; unlimited keys are omitted
+    byte_quotas: dict[str, int] = field(default_factory=dict)  # likewise
+    wall_ms: int = 0  # wall-clock time of the current entry; informational only
 
     @property
     def clock_ms(self) -> int:
         """The lease clock."""
         return self.header.clock_ms
 
-    @property
-    def quota(self) -> Quota:
-        """How much the client may have whose command is being applied."""
-        return self.quotas.get(self.owner, NO_QUOTA)
-
-    def over_quota(self, about: str, most: int, there: Mapping[str, int]) -> Failed | None:
-        """Return a refusal if the client already has as many as its quota allows; `there`: how many each name has."""
-        if not most or there.get(self.owner, 0) < most:
-            return None
-        return failed(TOO_MANY, about, most, name=(self.owner,))
-
-    @property
-    def sessions_max(self) -> int:
-        """How many sessions that client may have, 0 for any number. They run out long before its bytes do."""
-        share = limits.SESSIONS_MAX // limits.KEY_SHARE_OF_STATE if self.bytes_max(self.owner) else 0
-        return self.quota.sessions or share
-
-    @property
-    def data_owner(self) -> str:
-        """For whom the registers, semaphores and pins count that are written now."""
-        return self.owner if self.header.version >= versions.BYTE_QUOTAS else ""
-
-    def bytes_max(self, owner: str) -> int:
-        """Return how many bytes a name may store, 0 if there is no limit."""
-        return self.byte_quotas.get(owner, 0) if self.header.version >= versions.BYTE_QUOTAS else 0
-
-    def over_bytes(self, owner: str, added: int, *, reserve: bool) -> Failed | None:
-        """Return a refusal if so many more bytes would exceed the quota of a name, with or without its reserve."""
-        most, used = self.bytes_max(owner), self.size.of_owner.get(owner, 0)
-        if not most or used + added <= most + (limits.KEY_RESERVE_BYTES if reserve else 0):
-            return None
-        return failed(TOO_MANY, "bytes_of_key", most, used, added, name=(owner,))
-
-    @property
-    def codes(self) -> bool:
-        """Whether causes and refusals are stored and sent as codes, not as texts of the first release."""
-        return self.header.version >= versions.CODES
-
-    @property
-    def units_vary(self) -> bool:
-        """Whether a claim can ask for all free units."""
-        return self.header.version >= versions.UNITS_VARY
-
-    @property
-    def holders_are_told(self) -> bool:
-        """Whether a holder is notified of what others do with its lease."""
-        return self.header.version >= versions.HOLDERS_ARE_TOLD
-
-    def next_item(self) -> int:
-        """Return a number for a new record. No number is used twice."""
+    def next_record_number(self) -> int:
+        """Allocate a number for a new record. Numbers are never reused."""
         self.header.last_item += 1
         return self.header.last_item
 
+    # --- quotas ------------------------------------------------------------------------------------------------------
+
+    @property
+    def quota(self) -> Quota:
+        """The current client's quota."""
+        return self.quotas.get(self.owner, NO_QUOTA)
+
+    def over_quota(self, kind: str, limit: int, usage: Mapping[str, int]) -> Failed | None:
+        """Return a refusal if the current client's entry in `usage` has reached `limit` (0 means unlimited)."""
+        if not limit or usage.get(self.owner, 0) < limit:
+            return None
+        return failed(TOO_MANY, kind, limit, name=(self.owner,))
+
+    @property
+    def sessions_max(self) -> int:
+        """The current client's session limit, or 0 if unlimited.
+
+        A byte quota implies a default limit, because the cluster would run out of sessions long before the client
+        ran out of bytes.
+        """
+        default = limits.SESSIONS_MAX // limits.KEY_SHARE_OF_STATE if self.bytes_max(self.owner) else 0
+        return self.quota.sessions or default
+
+    @property
+    def data_owner(self) -> str:
+        """The key name that is charged for registers, semaphores and pins written by the current command."""
+        return self.owner if self.header.version >= versions.BYTE_QUOTAS else ""
+
+    def bytes_max(self, owner: str) -> int:
+        """Return an owner's byte quota, or 0 if unlimited."""
+        return self.byte_quotas.get(owner, 0) if self.header.version >= versions.BYTE_QUOTAS else 0
+
+    def check_byte_quota(self, owner: str, extra_bytes: int, *, reserve: bool) -> Failed | None:
+        """Return a refusal if `extra_bytes` would exceed an owner's quota, optionally including its reserve."""
+        limit, usage = self.bytes_max(owner), self.size.of_owner.get(owner, 0)
+        if not limit or usage + extra_bytes <= limit + (limits.KEY_RESERVE_BYTES if reserve else 0):
+            return None
+        return failed(TOO_MANY, "bytes_of_key", limit, usage, extra_bytes, name=(owner,))
+
+    # --- version gates -----------------------------------------------------------------------------------------------
+    # The version is part of the replicated state, so every node switches to a new rule at the same slot (P1).
+
+    @property
+    def codes(self) -> bool:
+        """Whether causes and refusals are stored and sent as codes rather than as the first release's English text."""
+        return self.header.version >= versions.CODES
+
+    @property
+    def supports_all_free(self) -> bool:
+        """Whether a claim may request all free units of a semaphore."""
+        return self.header.version >= versions.UNITS_VARY
+
+    @property
+    def notifies_holders(self) -> bool:
+        """Whether a holder is notified when another client modifies its lease."""
+        return self.header.version >= versions.HOLDERS_ARE_TOLD
+
+    # --- notices and events ------------------------------------------------------------------------------------------
+
     def notify(self, session: int, status: ClaimStatus) -> None:
         """Notify a session about one of its claims."""
-        reported = status if self.codes else as_first_release(status)
-        self.outcome.notices.append(Notice(session, self.clock_ms, reported))
+        payload = status if self.codes else as_first_release(status)
+        self.outcome.notices.append(Notice(session, self.clock_ms, payload))
 
     def emit(
         self,
@@ -137,16 +145,18 @@ class Context:
                 expires_at_ms=expires_at_ms,
                 wall_ms=self.wall_ms,
                 cause=cause,
-                who=self.who,
+                who=self.key_name,
                 address=self.address,
             )
         )
 
-    def emit_claim(self, kind: str, claim: ClaimRecord, expires_at_ms: int = 0, cause: str = "", why: str = "") -> None:
+    def emit_claim(
+        self, kind: str, claim: ClaimRecord, expires_at_ms: int = 0, cause: str = "", reason: str = ""
+    ) -> None:
         """Publish an event about a claim."""
         header, resources = self.header, claim.resources
         self._append(
-            Event(  # by position, which takes half the time
+            Event(  # positional arguments are twice as fast as keywords
                 header.revision + 1,
                 header.applied_upto,
                 header.clock_ms,
@@ -159,10 +169,10 @@ class Context:
                 claim.holder,
                 expires_at_ms,
                 tuple([other.path for other in resources[1:]]) if len(resources) > 1 else (),
-                why,
+                reason,
                 self.wall_ms,
                 cause,
-                self.who,
+                self.key_name,
                 self.address,
             )
         )
@@ -175,6 +185,6 @@ class Context:
         self.outcome.events.append(event)
 
 
-def failed(code: str, about: str = "", *numbers: int, name: tuple[str, ...] = ()) -> Failed:
-    """Return a failure with this code. For `about` and the following arguments see `Facts`."""
-    return Failed(code, "", (Facts(about, name, numbers),) if about else ())
+def failed(code: str, kind: str = "", *numbers: int, name: tuple[str, ...] = ()) -> Failed:
+    """Build a failure result. `kind` selects the message template, which `name` and `numbers` fill in."""
+    return Failed(code, "", (Facts(kind, name, numbers),) if kind else ())

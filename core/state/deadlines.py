@@ -1,46 +1,42 @@
-"""Deadlines on the lease clock, in a heap. Outdated entries stay in it and are skipped."""
+"""A min-heap of deadlines on the lease clock, with lazy deletion of stale entries."""
 
 import heapq
 from collections.abc import Callable, Iterator
 
 LEASE_ENDS, NAME_OPENS, WAIT_ENDS, SESSION_ENDS = range(4)
-"""The order at the same millisecond: leases end and names open before waits time out, so that the waiter gets its
-turn."""
+"""Deadline kinds, in the order in which they fire within one millisecond. Leases expire and closed names reopen before
+waits time out, so that a waiter still gets its turn."""
 
 Deadline = tuple[int, int, int]
-"""When, which kind, and the number of the claim, session or lapsed lease."""
+"""The time, the kind, and the number of the claim, session or tombstone."""
 
 
 class Deadlines:
-    """What is due, earliest first."""
-
     def __init__(self) -> None:
-        """Start without deadlines."""
         self._heap: list[Deadline] = []
 
     def __len__(self) -> int:
-        """Return how many entries there are, including outdated ones."""
+        """Return the number of entries, including stale ones."""
         return len(self._heap)
 
     def add(self, at_ms: int, kind: int, number: int) -> None:
-        """Add a deadline."""
         heapq.heappush(self._heap, (at_ms, kind, number))
 
-    def due(self, clock_ms: int) -> Iterator[Deadline]:
-        """Yield what is due at this time, in order. More deadlines may be added while this runs."""
+    def pop_due(self, clock_ms: int) -> Iterator[Deadline]:
+        """Remove and yield the deadlines up to `clock_ms`, in order. The caller may add more while iterating."""
         while self._heap and self._heap[0][0] <= clock_ms:
             yield heapq.heappop(self._heap)
 
-    def next_ms(self, outdated: Callable[[Deadline], bool]) -> int:
-        """Return the next deadline, 0 if there is none."""
-        while self._heap and outdated(self._heap[0]):
+    def next_ms(self, is_stale: Callable[[Deadline], bool]) -> int:
+        """Return the time of the next deadline that is not stale, or 0 if there is none."""
+        while self._heap and is_stale(self._heap[0]):
             heapq.heappop(self._heap)
         return self._heap[0][0] if self._heap else 0
 
-    def prune(self, outdated: Callable[[Deadline], bool]) -> None:
-        """Remove outdated entries, and all but the first of several entries for one thing."""
-        first: dict[tuple[int, int], Deadline] = {}
+    def prune(self, is_stale: Callable[[Deadline], bool]) -> None:
+        """Remove stale entries, and keep only the earliest entry for each kind and number."""
+        earliest: dict[tuple[int, int], Deadline] = {}
         for deadline in sorted(self._heap):
-            if not outdated(deadline):
-                first.setdefault(deadline[1:], deadline)
-        self._heap = list(first.values())  # a sorted list is a heap
+            if not is_stale(deadline):
+                earliest.setdefault(deadline[1:], deadline)
+        self._heap = list(earliest.values())  # a sorted list is a valid heap

@@ -1,7 +1,7 @@
-"""Deadlock detection: a cycle of flows of control (threads or tasks) that all wait for each other.
+"""Deadlock detection: finds cycles in the wait-for graph of client tasks (or threads).
 
-A flow that requests one claim after another blocks while it waits for one. A claim on several resources at once cannot
-cause a deadlock by itself, since it enters all its queues together.
+A task that acquires claims one at a time holds the earlier ones while it waits for the next. A single claim on several
+resources cannot deadlock by itself, because it joins all of its queues atomically.
 """
 
 import itertools
@@ -11,74 +11,73 @@ from ..wire.results import ChainLink, DeadlockDetected
 from .claims import Claims
 from .records import ClaimRecord
 
-NAME_FRAME_BYTES = 3
+_STRING_HEADER_BYTES = 3
 
 
 class Deadlocks:
-    """Finds the deadlock that a waiting claim would cause."""
-
     def __init__(self, claims: Claims) -> None:
-        """Search among these claims."""
         self._claims = claims
-        claims.find_deadlock = self.find
 
     def find(self, claim: ClaimRecord) -> DeadlockDetected | None:
-        """Return the deadlock that would arise if this claim had to wait, None if there is none.
+        """Return the deadlock that would arise if this claim were queued, if any.
 
-        The search has limits that are the same on every node. It does not find longer cycles.
+        The search is bounded, so very long cycles go undetected. Every node uses the same bound and therefore reaches
+        the same verdict (P1).
         """
         claims = self._claims
-        own = (claim.session, claim.chain)
-        oldest = itertools.islice(claims.chains.get(own, ()), limits.DEADLOCK_SEARCH_MAX)
-        if not any(claims.all[other].token for other in oldest):
-            return None  # no claim waits for a flow that holds nothing
-        came_from: dict[int, int] = {}
-        reached: dict[tuple[int, int], None] = {}
-        waiting = [claim]
-        left = limits.DEADLOCK_SEARCH_MAX
-        while waiting and left >= 0:
-            one = waiting.pop()
-            blockers, looked = claims.queues_of(one.namespace).blockers(one.claim, one.resources, left)
-            left -= looked
+        origin = (claim.session, claim.chain)
+        oldest = itertools.islice(claims.chains.get(origin, ()), limits.DEADLOCK_SEARCH_MAX)
+        if not any(claims.all[number].token for number in oldest):
+            return None  # nobody waits for a task that holds nothing
+        predecessors: dict[int, int] = {}
+        visited: dict[tuple[int, int], None] = {}
+        stack = [claim]
+        budget = limits.DEADLOCK_SEARCH_MAX
+        while stack and budget >= 0:
+            waiter = stack.pop()
+            blockers, cost = claims.queues_of(waiter.namespace).blockers(waiter.claim, waiter.resources, budget)
+            budget -= cost
             for number in blockers:
                 blocker = claims.all.get(number)
                 if blocker is None or not blocker.chain:
                     continue
-                chain = (blocker.session, blocker.chain)
-                if chain in reached or (one.watermark and not _observed(one, blocker)):
+                task = (blocker.session, blocker.chain)
+                if task in visited or (waiter.watermark and not _is_waiting_for(waiter, blocker)):
                     continue
-                reached[chain] = None
-                came_from[number] = one.claim
-                if chain == own:
-                    return self._describe(number, claim.claim, came_from)
-                latest = reversed(claims.chains.get(chain, {}))  # a blocked flow waits for its latest claim
-                for other in itertools.islice(latest, max(0, left)):
-                    next_one = claims.all[other]
-                    left -= 1 if next_one.token else len(next_one.resources)
-                    if not next_one.token:
+                visited[task] = None
+                predecessors[number] = waiter.claim
+                if task == origin:
+                    return self._describe_cycle(number, claim.claim, predecessors)
+                newest_first = reversed(claims.chains.get(task, {}))  # a blocked task waits for its newest claim
+                for other in itertools.islice(newest_first, max(0, budget)):
+                    other_claim = claims.all[other]
+                    budget -= 1 if other_claim.token else len(other_claim.resources)
+                    if not other_claim.token:
                         if other != number:
-                            came_from[other] = number
-                        waiting.append(next_one)
+                            predecessors[other] = number
+                        stack.append(other_claim)
         return None
 
-    def _describe(self, last: int, first: int, came_from: dict[int, int]) -> DeadlockDetected:
+    def _describe_cycle(self, last: int, first: int, predecessors: dict[int, int]) -> DeadlockDetected:
+        """Walk back from `last` to `first` and list the grants on the way, truncated to fit in a response."""
         links: list[ChainLink] = []
-        number, size, left_out = last, 0, 0
+        number, size, omitted = last, 0, 0
         while number != first:
             claim = self._claims.all[number]
             if claim.token or not links:
                 link = ChainLink(claim.holder, claim.namespace, claim.resources[0].path, claim.token)
-                size += sum(len(name.encode()) + NAME_FRAME_BYTES for name in (link.holder, link.namespace, *link.path))
+                names = (link.holder, link.namespace, *link.path)
+                size += sum(len(name.encode()) + _STRING_HEADER_BYTES for name in names)
                 if not links or (size <= limits.DEADLOCK_BYTES_MAX and len(links) < limits.DEADLOCK_LINKS_MAX):
                     links.append(link)
                 else:
-                    left_out += 1
-            number = came_from[number]
-        return DeadlockDetected(tuple(reversed(links)), left_out)
+                    omitted += 1
+            number = predecessors[number]
+        return DeadlockDetected(tuple(reversed(links)), omitted)
 
 
-def _observed(observer: ClaimRecord, other: ClaimRecord) -> bool:
-    """Return whether an observing claim waits for another to end: a grant that it found, or any under its path."""
+def _is_waiting_for(observer: ClaimRecord, other: ClaimRecord) -> bool:
+    """Return whether `other` is a grant that delays an observer: one that predates it, or any below its path."""
     path = observer.resources[0].path
-    below = any(len(each.path) > len(path) and each.path[: len(path)] == path for each in other.resources)
-    return other.token > 0 and (below or other.token <= observer.watermark)
+    is_below = any(len(r.path) > len(path) and r.path[: len(path)] == path for r in other.resources)
+    return other.token > 0 and (is_below or other.token <= observer.watermark)

@@ -1,7 +1,7 @@
-"""The latest events, for readers that continue from a revision.
+"""A ring buffer of recent events, for readers that resume from a revision.
 
-Each node keeps them beside the replicated state, saves them with it, and sends them along with its snapshots. The log
-gives every node the same events under the same revisions. How many a node still has may differ.
+The history is saved with the state and sent along with snapshots, but is not itself replicated state. The log gives
+every node the same events at the same revisions, but nodes may differ in how many they retain.
 """
 
 from collections import deque
@@ -15,64 +15,62 @@ from ..wire.results import EventPage
 
 
 class History:
-    """The latest events, without a gap up to the newest revision. Earlier ones are reported as missed."""
+    """A contiguous run of events that ends at the current revision. Older events are reported as missed."""
 
     __slots__ = ("_events",)
 
     def __init__(self) -> None:
-        """Start without events."""
         self._events: deque[Event] = deque(maxlen=limits.EVENTS_KEPT)
 
     def __len__(self) -> int:
-        """Return how many events there are."""
         return len(self._events)
 
     def add(self, events: Iterable[Event]) -> None:
-        """Add the next events."""
         self._events.extend(events)
 
     def restore(self, events: Sequence[Event], revision: int) -> None:
-        """Replace all events by the latest of `events` that lead to `revision` without a gap."""
+        """Replace the history with the longest contiguous suffix of `events` that ends at `revision`."""
         self._events.clear()
-        # no more than fit: a full deque would drop the newest for an older one
+        # Slice first, because `appendleft` on a full deque would evict the newest event.
         for event in reversed(events[-limits.EVENTS_KEPT :]):
             if event.revision != revision - len(self._events):
                 break
             self._events.appendleft(event)
 
     def after(self, revision: int) -> list[Event]:
-        """Return the kept events after this revision."""
+        """Return the retained events after this revision."""
         if not self._events or self._events[-1].revision <= revision:
             return []
         count = min(self._events[-1].revision - revision, len(self._events))
-        found = list(islice(reversed(self._events), count))
-        found.reverse()
-        return found
+        events = list(islice(reversed(self._events), count))
+        events.reverse()
+        return events
 
     def page(
         self,
         query: ReadEvents,
         latest: int,
         in_batch: int = 0,
-        sees: Callable[[str, tuple[str, ...]], bool] = lambda *_: True,
+        can_see: Callable[[str, tuple[str, ...]], bool] = lambda *_: True,
     ) -> EventPage:
-        """Return the next events that a reader asks for and may see; `latest` is the newest revision.
+        """Return the next page of events that match the query and are visible to the reader.
 
-        `in_batch`: how many of the newest events are of the batch being applied. They are added after it.
+        `latest` is the current revision. The last `in_batch` revisions belong to the batch being applied, so their
+        events are not in the history yet.
         """
         first = self._events[0].revision if self._events else latest - in_batch + 1
         missed_upto = first - 1 if query.after + 1 < first else 0
-        start = min(max(0, query.after + 1 - first), len(self._events))  # any number may be requested
-        found: list[Event] = []
+        start = min(max(0, query.after + 1 - first), len(self._events))  # the client may request any revision
+        events: list[Event] = []
         upto, size = max(query.after, missed_upto), 0
         for event in islice(self._events, start, start + limits.LIST_SEARCH_MAX):
-            if len(found) >= query.limit or size >= limits.PAGE_BYTES:
+            if len(events) >= query.limit or size >= limits.PAGE_BYTES:
                 break
             if event.concerns(query.namespace, query.path, below=query.below) and any(
-                sees(event.namespace, path) for path in (event.path, *event.others)
+                can_see(event.namespace, path) for path in (event.path, *event.others)
             ):
-                found.append(event)
+                events.append(event)
                 paths = (event.path, *event.others)
-                size += sum(len(name.encode()) for path in paths for name in path) + len(event.why.encode())
+                size += sum(len(segment.encode()) for path in paths for segment in path) + len(event.why.encode())
             upto = event.revision
-        return EventPage(tuple(found), min(upto, latest), missed_upto)
+        return EventPage(tuple(events), min(upto, latest), missed_upto)

@@ -1,4 +1,7 @@
-"""Namespaces. Those that were created have their own config; all others exist while they are used (as nodes in YDB)."""
+"""Namespaces, the counterpart of YDB's coordination nodes.
+
+An explicitly created namespace has its own config. Any other namespace exists implicitly while it is in use.
+"""
 
 from .. import limits
 from ..wire.commands import KEEP, AlterNamespace, CreateNamespace, NamespaceConfig
@@ -7,52 +10,48 @@ from .context import Context, failed
 from .records import NamespaceRecord
 from .table import Table
 
-_PLAIN = NamespaceConfig()
+_DEFAULT_CONFIG = NamespaceConfig()
 
 
 class Namespaces:
-    """The created namespaces, and how many claims each namespace has."""
+    """The explicitly created namespaces, and the number of claims in every namespace."""
 
     def __init__(self, context: Context) -> None:
-        """Start empty."""
         self.table: Table[NamespaceRecord] = Table(context.size)
         self.claims: dict[str, int] = {}
         self._context = context
 
-    def created(self, name: str) -> bool:
-        """Return whether a namespace was created, not only used."""
+    def is_created(self, name: str) -> bool:
+        """Return whether a namespace was created explicitly."""
         return self.table.of(name) is not None
 
     def config(self, name: str) -> NamespaceConfig:
-        """Return the config of a namespace."""
         record = self.table.by_key.get(name)
-        return record.config if record is not None else _PLAIN
+        return record.config if record is not None else _DEFAULT_CONFIG
 
-    def count_claim(self, name: str, change: int) -> None:
-        """Count a claim that was added or has ended."""
-        left = self.claims.get(name, 0) + change
-        if left:
-            self.claims[name] = left
+    def adjust_claim_count(self, name: str, delta: int) -> None:
+        count = self.claims.get(name, 0) + delta
+        if count:
+            self.claims[name] = count
         else:
             self.claims.pop(name, None)
 
     def create(self, operation: CreateNamespace) -> Result:
-        """Create a namespace."""
-        if self.created(operation.name):
+        if self.is_created(operation.name):
             return failed(NAMESPACE_EXISTS, "namespace_exists", name=(operation.name,))
         if len(self.table) >= limits.NAMESPACES_MAX:
             return failed(TOO_MANY, "namespaces", limits.NAMESPACES_MAX)
-        record = NamespaceRecord(self._context.next_item(), operation.name, _changed(_PLAIN, operation.config))
-        self.table.put(operation.name, record)
+        config = _merge_config(_DEFAULT_CONFIG, operation.config)
+        self.table.put(operation.name, NamespaceRecord(self._context.next_record_number(), operation.name, config))
         self._context.emit("namespace_created", namespace=operation.name)
         return Done(changed=True)
 
     def alter(self, operation: AlterNamespace) -> Result:
-        """Change the config of a namespace. Existing leases keep what they were promised."""
+        """Update a namespace's config. Existing leases keep the deadlines that they were promised (P4)."""
         record = self.table.of(operation.name)
         if record is None:
             return failed(NO_SUCH_NAMESPACE, "namespace_not_created", name=(operation.name,))
-        config = _changed(record.config, operation.config)
+        config = _merge_config(record.config, operation.config)
         if 0 < config.ttl_max_ms < config.default_ttl_ms:
             return failed(BAD_CONFIG, "default_ttl")
         if config == record.config:
@@ -63,20 +62,20 @@ class Namespaces:
         return Done(changed=True)
 
     def drop(self, name: str) -> None:
-        """Remove a namespace, which is empty."""
-        if self.created(name):
+        """Remove a namespace. The caller must have emptied it."""
+        if self.is_created(name):
             self.table.drop(name)
         self._context.emit("namespace_dropped", namespace=name)
 
 
-def _changed(config: NamespaceConfig, change: NamespaceConfig) -> NamespaceConfig:
-    def new(before: int, after: int) -> int:
-        return before if after == KEEP else after
+def _merge_config(config: NamespaceConfig, update: NamespaceConfig) -> NamespaceConfig:
+    def merge(old: int, new: int) -> int:
+        return old if new == KEEP else new
 
     return NamespaceConfig(
-        default_ttl_ms=new(config.default_ttl_ms, change.default_ttl_ms),
-        ttl_max_ms=new(config.ttl_max_ms, change.ttl_max_ms),
-        session_grace_ms=new(config.session_grace_ms, change.session_grace_ms),
-        lock_delay_ms=new(config.lock_delay_ms, change.lock_delay_ms),
-        claims_max=new(config.claims_max, change.claims_max),
+        default_ttl_ms=merge(config.default_ttl_ms, update.default_ttl_ms),
+        ttl_max_ms=merge(config.ttl_max_ms, update.ttl_max_ms),
+        session_grace_ms=merge(config.session_grace_ms, update.session_grace_ms),
+        lock_delay_ms=merge(config.lock_delay_ms, update.lock_delay_ms),
+        claims_max=merge(config.claims_max, update.claims_max),
     )

@@ -1,4 +1,4 @@
-"""Pages of records for queries: limited in size and in the number of records examined."""
+"""Cursor-based pagination that bounds both the size of a page and the number of records scanned (P10)."""
 
 import bisect
 import itertools
@@ -13,50 +13,49 @@ T = TypeVar("T")
 
 
 def numbers_after(numbers: list[int], after: int) -> Iterator[int]:
-    """Return the numbers above `after` from a sorted list, without walking through those before."""
-    return (numbers[place] for place in range(bisect.bisect_right(numbers, after), len(numbers)))
+    """Yield the numbers above `after` from a sorted list, without scanning the earlier ones."""
+    return (numbers[index] for index in range(bisect.bisect_right(numbers, after), len(numbers)))
 
 
-def page_of(
+def paginate(
     numbers: Iterator[int],
     find: Callable[[int], Any],
     namespace: str,
     count_max: int,
-    inform: Callable[[Any], T],
-    weigh: Callable[[T], int],
+    describe: Callable[[Any], T],
+    measure: Callable[[T], int],
 ) -> tuple[list[T], int]:
-    """Return a page of the records with these numbers in `namespace` ("": any), and the number up to which it goes.
+    """Return a page of the records in `namespace` ("" for all), and the cursor for the next page.
 
-    The number is 0 if the page goes to the end. A page can be empty and not the last one, if too many records were
-    examined.
+    The cursor is 0 on the last page. Earlier pages can be empty if the scan limit was reached without a match.
     """
     page: list[T] = []
-    size = last = shown = 0
+    size = last_scanned = last_included = 0
     for number in itertools.islice(numbers, limits.LIST_SEARCH_MAX):
-        last = number
+        last_scanned = number
         record = find(number)
         if record is None or namespace not in ("", record.namespace):
             continue
         if len(page) >= count_max or size >= limits.PAGE_BYTES:
-            return page, shown
-        page.append(inform(record))
-        size += weigh(page[-1])
-        shown = number
-    return page, last if next(numbers, None) is not None else 0
+            return page, last_included
+        page.append(describe(record))
+        size += measure(page[-1])
+        last_included = number
+    return page, last_scanned if next(numbers, None) is not None else 0
 
 
-def claim_page(
+def paginate_claims(
     numbers: Iterator[int],
     find: Callable[[int], ClaimRecord | None],
     namespace: str,
     count_max: int,
-    inform: Callable[[ClaimRecord], ClaimInfo],
+    describe: Callable[[ClaimRecord], ClaimInfo],
 ) -> ClaimPage:
-    """Return a page of the claims with these numbers in `namespace` ("": any)."""
-
-    def weigh(claim: ClaimInfo) -> int:
-        return len(claim.data) + sum(len(part.encode()) for each in claim.resources for part in each.path)
-
-    page, upto = page_of(numbers, find, namespace, count_max, inform, weigh)
+    """Return a page of the claims in `namespace` ("" for all)."""
+    page, cursor = paginate(numbers, find, namespace, count_max, describe, _claim_bytes)
     waiting = sum(claim.phase == ClaimPhase.WAITING for claim in page)
-    return ClaimPage(tuple(page), waiting, upto)
+    return ClaimPage(tuple(page), waiting, cursor)
+
+
+def _claim_bytes(claim: ClaimInfo) -> int:
+    return len(claim.data) + sum(len(segment.encode()) for resource in claim.resources for segment in resource.path)

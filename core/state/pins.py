@@ -1,4 +1,4 @@
-"""Pins: the leases on a pinned path do not expire, whoever holds them, now or later (Juju)."""
+"""Pins, as in Juju: while a path is pinned, no current or future lease on it expires."""
 
 from .. import limits
 from ..wire.commands import Pin, Unpin
@@ -12,7 +12,6 @@ class Pins:
     """All pinned paths, each with the entities that pin it."""
 
     def __init__(self, context: Context) -> None:
-        """Start empty."""
         self.table: Table[PinRecord] = Table(context.size)
         self._context = context
 
@@ -30,26 +29,26 @@ class Pins:
         record = self.table.of((namespace, path))
         return record.entities if record is not None else ()
 
-    def refusal(self, operation: Pin, added_here: int = 0, added: int = 0) -> Result | None:
-        """Return why a path cannot be pinned, after this many pins were added on it and in total."""
+    def check_pin(self, operation: Pin, pending_on_path: int = 0, pending_total: int = 0) -> Result | None:
+        """Return a refusal if the pin would exceed a limit. `pending_*` count earlier pins in the same transaction."""
         entities = self.of(operation.namespace, operation.path)
         if operation.entity in entities:
             return None
-        if len(entities) + added_here >= limits.PINS_PER_NAME_MAX:
+        if len(entities) + pending_on_path >= limits.PINS_PER_NAME_MAX:
             return failed(TOO_MANY, "pins_of_name", limits.PINS_PER_NAME_MAX)
-        if not entities and len(self.table) + added >= limits.PINS_MAX:
+        if not entities and len(self.table) + pending_total >= limits.PINS_MAX:
             return failed(TOO_MANY, "pins", limits.PINS_MAX)
         return None
 
     def pin(self, operation: Pin) -> Result:
-        """Pin a path for an entity, unless it already does."""
-        refusal = self.refusal(operation)
+        """Pin a path on behalf of an entity. Pinning it again has no effect."""
+        refusal = self.check_pin(operation)
         if refusal is not None:
             return refusal
         key: Key = (operation.namespace, operation.path)
         record = self.table.of(key)
         if record is None:
-            record = PinRecord(self._context.next_item(), operation.namespace, operation.path, ())
+            record = PinRecord(self._context.next_record_number(), operation.namespace, operation.path, ())
         if operation.entity in record.entities:
             return Done(changed=False)
         record.entities = (*record.entities, operation.entity)
@@ -59,7 +58,7 @@ class Pins:
         return Done(changed=True)
 
     def unpin(self, operation: Unpin) -> Done:
-        """Remove the pin of an entity."""
+        """Remove an entity's pin. The path stays pinned while other entities pin it."""
         key: Key = (operation.namespace, operation.path)
         record = self.table.of(key)
         if record is None or operation.entity not in record.entities:

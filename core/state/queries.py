@@ -1,4 +1,4 @@
-"""Queries, which do not change the lease state: descriptions, listings and recent events."""
+"""Read-only queries: descriptions, listings and recent events."""
 
 import itertools
 from collections.abc import Callable, Iterator
@@ -34,12 +34,12 @@ from ..wire.results import (
     SessionOpened,
     Valid,
 )
-from .access import Sight, all_visible
+from .access import Visibility, all_visible
 from .claims import Claims
 from .context import Context
 from .history import History
 from .namespaces import Namespaces
-from .paging import claim_page, numbers_after, page_of
+from .paging import paginate, paginate_claims
 from .pins import Pins
 from .records import ClaimRecord, PinRecord, RegisterRecord, SemaphoreRecord, SessionRecord
 from .registers import Registers
@@ -49,53 +49,50 @@ from .tombstones import EndedLeases
 
 
 class _ListedNamespace(NamedTuple):
-    """A namespace in a listing, whether created or only used."""
+    """An explicit or implicit namespace in a listing."""
 
     number: int
     namespace: str
 
 
 class Queries:
-    """Answers queries."""
-
     def __init__(
         self,
         context: Context,
         sessions: Sessions,
         claims: Claims,
-        ended_leases: EndedLeases,
+        tombstones: EndedLeases,
         pins: Pins,
         semaphores: Semaphores,
         registers: Registers,
         namespaces: Namespaces,
     ) -> None:
-        """Read from these parts of the state."""
         self.history = History()
         self._context = context
         self._sessions = sessions
         self._claims = claims
-        self._ended_leases = ended_leases
+        self._tombstones = tombstones
         self._pins = pins
         self._semaphores = semaphores
         self._registers = registers
         self._namespaces = namespaces
-        self._sees: Sight = all_visible
+        self._can_see: Visibility = all_visible
 
-    def answer(self, query: Query, sees: Sight = all_visible) -> Result:
-        """Return the result of a query, as far as the client may see it.
+    def answer(self, query: Query, can_see: Visibility = all_visible) -> Result:
+        """Return the result of a query, omitting anything that the client may not see.
 
-        A claim on several paths is shown as a whole to whoever may see one of them.
+        A claim on several paths is visible in full to anyone who may see one of them.
         """
-        self._sees = sees
+        self._can_see = can_see
         match query:
             case Describe(namespace, path):
                 return self._describe(namespace, path)
             case ListClaims(namespace, after, limit):
-                numbers = numbers_after(self._claims.numbers, after)
-                return claim_page(numbers, self._claim, namespace, limit, self.info)
+                numbers = self._claims.numbers_after(after)
+                return paginate_claims(numbers, self._find_claim, namespace, limit, self.info)
             case Validate(token):
                 claim = self._claims.granted(token)
-                return Valid(self.info(claim)) if claim is not None and self._shows(claim) else NotHeld()
+                return Valid(self.info(claim)) if claim is not None and self._is_claim_visible(claim) else NotHeld()
             case GetRegister(namespace, path):
                 return self._registers.get(namespace, path)
             case DescribeNamespace(name):
@@ -104,45 +101,45 @@ class Queries:
                 return self._list(query)
             case ReadEvents():
                 in_batch = len(self._context.outcome.events)
-                return self.history.page(query, self._context.header.revision, in_batch, sees)
+                return self.history.page(query, self._context.header.revision, in_batch, can_see)
 
-    def _shows(self, claim: ClaimRecord) -> bool:
-        return any(self._sees(claim.namespace, resource.path) for resource in claim.resources)
+    def _is_claim_visible(self, claim: ClaimRecord) -> bool:
+        return any(self._can_see(claim.namespace, resource.path) for resource in claim.resources)
 
-    def _claim(self, number: int) -> ClaimRecord | None:
+    def _find_claim(self, number: int) -> ClaimRecord | None:
         claim = self._claims.all.get(number)
-        return claim if claim is not None and self._shows(claim) else None
+        return claim if claim is not None and self._is_claim_visible(claim) else None
 
     # --- claims ------------------------------------------------------------------------------------------------------
 
     def _describe(self, namespace: str, path: tuple[str, ...]) -> ClaimPage:
         queues = self._claims.queues.get(namespace)
-        overlapping: Iterator[int] = iter(()) if queues is None else _once(queues.overlapping(path))
-        page = claim_page(overlapping, self._claim, "", limits.LIST_PAGE_MAX, self.info)
-        waiting = 0 if queues is None else queues.waiting_on(path)
-        lapsed = self._ended_leases.find(namespace, path)
+        overlapping: Iterator[int] = iter(()) if queues is None else _unique(queues.overlapping(path))
+        page = paginate_claims(overlapping, self._find_claim, "", limits.LIST_PAGE_MAX, self.info)
+        waiting = 0 if queues is None else queues.count_waiters(path)
+        tombstone = self._tombstones.find(namespace, path)
         semaphore = self._semaphores.table.of((namespace, path))
-        limit, created = (0, False) if queues is None else queues.capacity(path)
-        counted = semaphore is not None or (queues is not None and limit != ALL_UNITS)
-        about = About(
-            limit=limit if counted else 0,
-            ephemeral=counted and not created,
-            units=0 if queues is None else queues.units(path),
+        limit, is_persistent = (0, False) if queues is None else queues.capacity(path)
+        is_semaphore = semaphore is not None or (queues is not None and limit != ALL_UNITS)
+        path_info = About(
+            limit=limit if is_semaphore else 0,
+            ephemeral=is_semaphore and not is_persistent,
+            units=0 if queues is None else queues.units_held(path),
             data=semaphore.data if semaphore is not None else b"",
             version=self._registers.version(namespace, path),
             pins=self._pins.of(namespace, path),
-            lapsed=(lapsed,) if lapsed is not None else (),
+            lapsed=(tombstone,) if tombstone is not None else (),
         )
-        return ClaimPage(page.claims, waiting, page.upto, self._context.header.revision, (about,))
+        return ClaimPage(page.claims, waiting, page.upto, self._context.header.revision, (path_info,))
 
-    def attached(self, opened: SessionOpened) -> SessionOpened:
-        """Return the answer for a client that has attached a session: with the first page of its claims."""
-        numbers = iter(sorted(self._sessions[opened.session].claims))
-        page = claim_page(numbers, self._claims.all.get, "", limits.LIST_PAGE_MAX, self.info)
-        return replace(opened, claims=page.claims, upto=page.upto)
+    def with_claims(self, response: SessionOpened) -> SessionOpened:
+        """Add the first page of the session's claims to the response to an attach request."""
+        numbers = iter(sorted(self._sessions[response.session].claims))
+        page = paginate_claims(numbers, self._claims.all.get, "", limits.LIST_PAGE_MAX, self.info)
+        return replace(response, claims=page.claims, upto=page.upto)
 
     def info(self, claim: ClaimRecord) -> ClaimInfo:
-        """Return everything known of a claim, for people and tools."""
+        """Describe a claim in full, for operators and tools."""
         return ClaimInfo(
             claim=claim.claim,
             namespace=claim.namespace,
@@ -165,52 +162,54 @@ class Queries:
     def _list(self, query: ListRecords) -> RecordPage:
         table: Any
         find: Callable[[int], Any]
-        inform: Callable[[Any], Any]
+        describe: Callable[[Any], Any]
         match query.kind:
             case "sessions":
-                table, find, inform = self._sessions, self._session, self._session_info
+                table, find, describe = self._sessions, self._find_session, self._session_info
             case "semaphores":
-                table, find, inform = self._semaphores.table, self._semaphores.table.record, self._semaphore_info
+                table, find, describe = self._semaphores.table, self._semaphores.table.record, self._semaphore_info
             case "pins":
-                table, find, inform = self._pins.table, self._pins.table.record, _pin_info
+                table, find, describe = self._pins.table, self._pins.table.record, _pin_info
             case "registers":
-                table, find, inform = self._registers.table, self._registers.table.record, _register_info
+                table, find, describe = self._registers.table, self._registers.table.record, _register_info
             case _:
                 return self._list_namespaces(query)
 
-        def visible(number: int) -> Any:
+        def find_visible(number: int) -> Any:
             record = find(number)
-            return record if record is not None and self._is_listed(record) else None
+            return record if record is not None and self._is_record_visible(record) else None
 
-        page, upto = page_of(
-            table.numbers_after(query.after), visible, query.namespace, query.limit, inform, _bytes_of_row
+        page, cursor = paginate(
+            table.numbers_after(query.after), find_visible, query.namespace, query.limit, describe, _row_bytes
         )
-        return RecordPage(tuple(page), upto)
+        return RecordPage(tuple(page), cursor)
 
-    def _is_listed(self, record: Any) -> bool:
-        """Return whether the client may see a record; a session is one of its whole namespace."""
-        return record.namespace != RULES and self._sees(record.namespace, getattr(record, "path", ()))
+    def _is_record_visible(self, record: Any) -> bool:
+        """Return whether the client may see a record. A session has no path, so the namespace's root is checked."""
+        return record.namespace != RULES and self._can_see(record.namespace, getattr(record, "path", ()))
 
     def _list_namespaces(self, query: ListRecords) -> RecordPage:
-        """List created namespaces by number, and after them those that are only used."""
-        created, last = self._namespaces.table, self._context.header.last_item
-        used = dict.fromkeys([*self._claims.queues, *self._sessions.in_namespace])
-        only_used = sorted(name for name in used if not self._namespaces.created(name) and self._sees(name, ()))
+        """List explicit namespaces by number, then implicit ones by name with temporary numbers above all others."""
+        table, last = self._namespaces.table, self._context.header.last_item
+        in_use = dict.fromkeys([*self._claims.queues, *self._sessions.in_namespace])
+        implicit = sorted(name for name in in_use if not self._namespaces.is_created(name) and self._can_see(name, ()))
 
         def find(number: int) -> _ListedNamespace | None:
             if number > last:
-                return _ListedNamespace(number, only_used[number - last - 1])
-            record = created.record(number)
-            return None if record is None or not self._sees(record.name, ()) else _ListedNamespace(number, record.name)
+                return _ListedNamespace(number, implicit[number - last - 1])
+            record = table.record(number)
+            return (
+                None if record is None or not self._can_see(record.name, ()) else _ListedNamespace(number, record.name)
+            )
 
-        behind = range(max(query.after, last) + 1, last + 1 + len(only_used))
-        numbers = itertools.chain(created.numbers_after(query.after), behind)
+        implicit_numbers = range(max(query.after, last) + 1, last + 1 + len(implicit))
+        numbers = itertools.chain(table.numbers_after(query.after), implicit_numbers)
 
-        def inform(one: _ListedNamespace) -> NamespaceInfo:
-            return self._namespace_info(one.namespace, one.number)
+        def describe(entry: _ListedNamespace) -> NamespaceInfo:
+            return self._namespace_info(entry.namespace, entry.number)
 
-        page, upto = page_of(numbers, find, query.namespace, query.limit, inform, _bytes_of_row)
-        return RecordPage(tuple(page), upto)
+        page, cursor = paginate(numbers, find, query.namespace, query.limit, describe, _row_bytes)
+        return RecordPage(tuple(page), cursor)
 
     def _namespace_info(self, name: str, number: int = 0) -> NamespaceInfo:
         record = self._namespaces.table.of(name)
@@ -223,7 +222,7 @@ class Queries:
             sessions=self._sessions.in_namespace[name],
         )
 
-    def _session(self, number: int) -> SessionRecord | None:
+    def _find_session(self, number: int) -> SessionRecord | None:
         session = self._sessions.get(number)
         return None if session is None else session.record
 
@@ -248,32 +247,33 @@ class Queries:
             namespace=record.namespace,
             path=record.path,
             limit=record.limit,
-            units=record.limit if _written(self._claims, record) else queues.units(record.path),
-            waiting=queues.waiting_on(record.path),
+            units=record.limit if _has_writer(self._claims, record) else queues.units_held(record.path),
+            waiting=queues.count_waiters(record.path),
             data=record.data,
         )
 
 
-def _written(claims: Claims, record: SemaphoreRecord) -> bool:
-    """Return whether the semaphore is held exclusively."""
+def _has_writer(claims: Claims, record: SemaphoreRecord) -> bool:
+    """Return whether the semaphore is held exclusively, which takes all of its units."""
     for number in itertools.islice(claims.queues_of(record.namespace).claims_on(record.path), 1):
         claim = claims.all.get(number)
         if claim is not None and claim.token:
-            return any(each.path == record.path and each.mode == Mode.WRITE for each in claim.resources)
+            return any(r.path == record.path and r.mode == Mode.WRITE for r in claim.resources)
     return False
 
 
-def _bytes_of_row(row: Any) -> int:
-    paths = _bytes_of(getattr(row, "path", ())) + _bytes_of(getattr(row, "entities", ()))
-    return len(getattr(row, "data", b"")) + 200 + paths
+def _row_bytes(row: Any) -> int:
+    """Estimate the encoded size of a row in a listing."""
+    names = _utf8_bytes(getattr(row, "path", ())) + _utf8_bytes(getattr(row, "entities", ()))
+    return len(getattr(row, "data", b"")) + 200 + names
 
 
-def _bytes_of(names: tuple[str, ...]) -> int:
+def _utf8_bytes(names: tuple[str, ...]) -> int:
     return sum(len(name.encode()) for name in names)
 
 
-def _once(numbers: Iterator[int]) -> Iterator[int]:
-    """Yield each number once."""
+def _unique(numbers: Iterator[int]) -> Iterator[int]:
+    """Yield the numbers lazily, skipping duplicates."""
     seen: dict[int, None] = {}
     for number in numbers:
         if number not in seen:

@@ -1,9 +1,9 @@
-"""The queues of a namespace: a tree of paths that knows which claims block each other.
+"""The wait queues of a namespace: a trie of paths that determines which claims block each other.
 
-A claim is granted when no earlier claim that overlaps it still waits, and nothing that is held conflicts (as in
-Locktopus; in YDB, too, the first in a queue blocks all behind it). Every claim is counted at each prefix of its paths.
-So one check for each segment is enough, however many claims there are. Claims are known by their numbers, which are in
-the order of arrival.
+A claim is granted when no held claim conflicts with it (P3) and no earlier overlapping claim is still waiting (P7).
+This follows Locktopus; in YDB, too, the head of a queue blocks everything behind it. Each claim is counted at every
+prefix of its paths, so a check costs one step per path segment, regardless of the number of claims. Claims are
+identified by their numbers, which increase in arrival order.
 """
 
 import itertools
@@ -18,17 +18,17 @@ from ..wire.resources import ALL_UNITS, COUNT, OBSERVE, READ, WRITE, Resource
 ResourceByClaim = OrderedDict[int, Resource]
 
 NO_BLOCKER = 0
-"""Marks an examined item that does not block; no claim has this number."""
+"""Placeholder for an item that was examined but does not block. No claim has this number."""
 
 _UNUSED: Final[Any] = OrderedDict()
-"""Stays empty: a node replaces it before it adds something. Most paths are only ever held by one claim."""
+"""Shared empty dict, replaced before the first insertion. This saves allocations, since most paths are uncontended."""
 
 
 class _Node:
-    """One path of the tree. The `below` fields are about paths under it, without itself.
+    """One path in the trie. The `below_*` fields cover its descendants only.
 
-    A node does not refer to its parent. So unused nodes of a large tree are freed at once, without Python's cycle
-    collector, which stops every thread.
+    Nodes have no parent pointer. Without cycles, reference counting frees unused nodes immediately, and a large trie
+    does not depend on the cyclic garbage collector, which pauses every thread.
     """
 
     __slots__ = (
@@ -51,61 +51,60 @@ class _Node:
     def __init__(self, segment: str) -> None:
         self.segment = segment
         self.children: dict[str, _Node] = {}
-        self.active: dict[str, _Node] = _UNUSED  # children with waiting or observing claims on or under them
+        self.active: dict[str, _Node] = _UNUSED  # children with waiters or observers in their subtree
         self.held: ResourceByClaim = OrderedDict()
         self.waiting: ResourceByClaim = _UNUSED
         self.observers: ResourceByClaim = _UNUSED
-        self.units = 0  # taken by claims that read or count
-        self.shared = 0  # how many of `held` read
-        self.claim_limits: dict[int, int] = {}  # by claim: the semaphore limit that it brought; all have the same
-        self.limited_held = 0  # how many claims with a limit are held
+        self.units = 0  # units held by READ and COUNT claims
+        self.shared = 0  # number of readers in `held`
+        self.claim_limits: dict[int, int] = {}  # the semaphore limit that each claim specified; all are equal
+        self.limited_held = 0  # number of holders that specified a limit
         self.below_held = 0
         self.below_shared = 0
         self.below_observers = 0
-        self.below_waiting: OrderedDict[int, int] = _UNUSED  # by claim: on how many paths it waits
+        self.below_waiting: OrderedDict[int, int] = _UNUSED  # the number of descendants that each claim waits for
 
 
 NodePath = list[_Node]
-"""The nodes from the root to a path, including both."""
+"""The nodes from the root down to a path, inclusive."""
 
 
 class Queues:
-    """What is held, waited for and observed in one namespace."""
+    """The holders, waiters and observers in one namespace."""
 
     def __init__(self) -> None:
-        """Start empty."""
-        self._root = _Node("")
         self.limits: dict[tuple[str, ...], int] = {}
-        """The units of created semaphores."""
-        self._observers = 0
+        """The limits of persistent semaphores, by path."""
+        self._root = _Node("")
+        self._observer_count = 0
 
-    # --- changing ----------------------------------------------------------------------------------------------------
+    # --- updates -----------------------------------------------------------------------------------------------------
 
     def wait(self, claim: int, resources: tuple[Resource, ...]) -> None:
-        """Put a claim at the end of all its queues."""
+        """Append a claim to the queue of each of its resources."""
         for resource in resources:
-            *above, node = nodes = self._nodes_to(resource.path)
+            *ancestors, node = nodes = self._ensure_nodes(resource.path)
             node.waiting = node.waiting or OrderedDict()
             node.waiting[claim] = resource
             if resource.limit:
                 node.claim_limits[claim] = resource.limit
-            for each in above:
-                each.below_waiting = each.below_waiting or OrderedDict()
-                each.below_waiting[claim] = each.below_waiting.get(claim, 0) + 1
+            for ancestor in ancestors:
+                ancestor.below_waiting = ancestor.below_waiting or OrderedDict()
+                ancestor.below_waiting[claim] = ancestor.below_waiting.get(claim, 0) + 1
             _mark_active(nodes)
 
     def leave(self, claim: int, resources: tuple[Resource, ...]) -> None:
-        """Remove a waiting claim from its queues."""
+        """Remove a waiting claim from all of its queues."""
         for resource in resources:
-            nodes = self._nodes_to(resource.path)
+            nodes = self._ensure_nodes(resource.path)
             _stop_waiting(nodes, claim)
             nodes[-1].claim_limits.pop(claim, None)
             _prune(nodes)
 
     def hold(self, claim: int, resources: tuple[Resource, ...], *, waited: bool) -> None:
-        """Mark resources as held by a claim. `waited`: it was in their queues until now."""
+        """Mark resources as held by a claim. If it `waited`, also remove it from their queues."""
         for resource in resources:
-            nodes = self._nodes_to(resource.path)
+            nodes = self._ensure_nodes(resource.path)
             if waited:
                 _stop_waiting(nodes, claim)
             node = nodes[-1]
@@ -116,17 +115,16 @@ class Queues:
                 node.limited_held += 1
 
     def close(self, claim: int) -> None:
-        """Block everything, also beside what is held on the same path, until `claim` is released."""
-        whole = Resource((), WRITE)
-        self.hold(claim, (whole,), waited=False)
-        self._root.held.move_to_end(claim, last=False)  # the first holder of a path decides who may share it
+        """Block the entire namespace until `claim` is released, even if the root already has holders."""
+        self.hold(claim, (Resource((), WRITE),), waited=False)
+        self._root.held.move_to_end(claim, last=False)  # the first holder's mode decides whether a path can be shared
 
     def release(self, claim: int, resources: tuple[Resource, ...]) -> bool:
-        """Mark resources as no longer held by a claim. Return False if that concerns no waiting or observing claim."""
+        """Release a claim's resources, and return whether any waiter or observer may be affected."""
         root = self._root
-        concerns = bool(root.waiting or root.observers)
+        affects_others = bool(root.waiting or root.observers)
         for resource in resources:
-            nodes = self._nodes_to(resource.path)
+            nodes = self._ensure_nodes(resource.path)
             node = nodes[-1]
             del node.held[claim]
             _count_held(nodes, resource, -1)
@@ -134,62 +132,61 @@ class Queues:
                 del node.claim_limits[claim]
                 node.limited_held -= 1
             if root.active and (node is root or nodes[1].segment in root.active):
-                concerns = True
+                affects_others = True
             _prune(nodes)
-        return concerns
+        return affects_others
 
     def observe(self, claim: int, path: tuple[str, ...]) -> None:
-        """Add a claim that observes a path."""
-        self._observers += 1
-        *above, node = nodes = self._nodes_to(path)
+        """Add an observer: a claim that waits for a path to become free, and blocks nobody."""
+        self._observer_count += 1
+        *ancestors, node = nodes = self._ensure_nodes(path)
         node.observers = node.observers or OrderedDict()
         node.observers[claim] = Resource(path, OBSERVE)
-        for each in above:
-            each.below_observers += 1
+        for ancestor in ancestors:
+            ancestor.below_observers += 1
         _mark_active(nodes)
 
     def stop_observing(self, claim: int, path: tuple[str, ...]) -> None:
-        """Remove a claim that observes a path."""
-        self._observers -= 1
-        *above, node = nodes = self._nodes_to(path)
+        self._observer_count -= 1
+        *ancestors, node = nodes = self._ensure_nodes(path)
         del node.observers[claim]
-        for each in above:
-            each.below_observers -= 1
+        for ancestor in ancestors:
+            ancestor.below_observers -= 1
         _unmark_active(nodes)
         _prune(nodes)
 
     def shrink(self, claim: int, old: Resource, new: Resource, *, held: bool) -> None:
-        """Reduce what a claim wants of one path, in place."""
-        nodes = self._nodes_to(old.path)
+        """Replace one of a claim's resources with a smaller one, keeping the claim's position."""
+        nodes = self._ensure_nodes(old.path)
         node = nodes[-1]
         if held:
             _count_held(nodes, old, -1)
             _count_held(nodes, new, 1)
-        wants = node.held if held else node.waiting
-        wants[claim] = new
-
-    def empty(self) -> bool:
-        """Return whether these queues have no content at all."""
-        root = self._root
-        return not (root.children or root.held or root.waiting or root.observers or self.limits)
+        entries = node.held if held else node.waiting
+        entries[claim] = new
 
     # --- queries -----------------------------------------------------------------------------------------------------
 
+    def empty(self) -> bool:
+        root = self._root
+        return not (root.children or root.held or root.waiting or root.observers or self.limits)
+
     def ready(self, claim: int, resources: tuple[Resource, ...]) -> bool:
-        """Return whether nothing blocks the claim. It need not be in a queue itself."""
-        for resource in resources:  # noqa: SIM110 - `all` with a generator takes twice as long
+        """Return whether a claim can be granted now. The claim does not have to be queued."""
+        for resource in resources:  # noqa: SIM110 - `all` with a generator is twice as slow
             if not self._ready_on(claim, resource):
                 return False
         return True
 
-    def free(self, path: tuple[str, ...], watermark: int, token_of: dict[int, int]) -> bool:
-        """Return whether no grant up to token `watermark` still overlaps the path.
+    def free(self, path: tuple[str, ...], watermark: int, tokens: dict[int, int]) -> bool:
+        """Return whether every grant on or above the path with a token up to `watermark` has ended.
 
-        Under the path, nothing at all may be held, since it is not known which grant is the oldest there.
+        Nothing at all may be held below the path, because the trie does not track the oldest grant in a subtree.
+        `tokens` maps claim numbers to tokens.
         """
         node = self._root
         for segment in path:
-            if node.held and token_of[next(iter(node.held))] <= watermark:
+            if node.held and tokens[next(iter(node.held))] <= watermark:
                 return False
             child = node.children.get(segment)
             if child is None:
@@ -197,156 +194,156 @@ class Queues:
             node = child
         if node.below_held:
             return False
-        return not node.held or token_of[next(iter(node.held))] > watermark
+        return not node.held or tokens[next(iter(node.held))] > watermark
 
     def capacity(self, path: tuple[str, ...]) -> tuple[int, bool]:
-        """Return the units of the semaphore on a path, and whether it was created."""
-        created = self.limits.get(path)
-        if created is not None:
-            return created, True
+        """Return the limit of the semaphore on a path, and whether that semaphore is persistent."""
+        limit = self.limits.get(path)
+        if limit is not None:
+            return limit, True
         node = self._find(path)
-        return (self._limit(node) if node is not None else ALL_UNITS), False
+        return (_ephemeral_limit(node) if node is not None else ALL_UNITS), False
 
-    def units(self, path: tuple[str, ...]) -> int:
-        """Return how many units of a path are held."""
+    def units_held(self, path: tuple[str, ...]) -> int:
         node = self._find(path)
         return node.units if node is not None else 0
 
-    def occupied(self, path: tuple[str, ...]) -> bool:
-        """Return whether a claim holds exactly this path or waits for it."""
+    def is_claimed(self, path: tuple[str, ...]) -> bool:
+        """Return whether this exact path has a holder or a waiter."""
         node = self._find(path)
         return node is not None and bool(node.held or node.waiting)
 
     def held(self, path: tuple[str, ...]) -> bool:
-        """Return whether anything that overlaps the path is held."""
-        node: _Node | None = self._root
+        """Return whether any overlapping path is held."""
+        node = self._root
         for segment in path:
-            assert node is not None
             if node.held:
                 return True
-            node = node.children.get(segment)
-            if node is None:
+            child = node.children.get(segment)
+            if child is None:
                 return False
-        assert node is not None
+            node = child
         return bool(node.held or node.below_held)
 
     def claims_on(self, path: tuple[str, ...]) -> list[int]:
-        """Return the claims that hold exactly this path, then those that wait for it."""
+        """Return the holders of this exact path, followed by its waiters."""
         node = self._find(path)
         return [] if node is None else [*node.held, *node.waiting]
 
-    def waiting_on(self, path: tuple[str, ...]) -> int:
-        """Return how many claims wait for exactly this path."""
+    def count_waiters(self, path: tuple[str, ...]) -> int:
+        """Return the number of claims waiting for this exact path."""
         node = self._find(path)
         return 0 if node is None else len(node.waiting)
 
-    def most_units_waited_for(self, path: tuple[str, ...]) -> int:
-        """Return the largest number of units of this path that one claim waits for."""
+    def max_units_requested(self, path: tuple[str, ...]) -> int:
+        """Return the largest number of units that a single waiter on this path has requested."""
         node = self._find(path)
         return 0 if node is None else max((resource.count for resource in node.waiting.values()), default=0)
 
-    def with_free_units(self, resource: Resource) -> Resource:
-        """Return a claim for all free units of a semaphore as one for so many units: at least one, free or not."""
-        free = (resource.limit or self.limits[resource.path]) - self.units(resource.path)
-        return Resource(resource.path, COUNT, max(1, free), resource.limit)
+    def resolve_all_free(self, resource: Resource) -> Resource:
+        """Turn a request for all free units into one for a specific count: at least one, even if none is free."""
+        free_units = (resource.limit or self.limits[resource.path]) - self.units_held(resource.path)
+        return Resource(resource.path, COUNT, max(1, free_units), resource.limit)
 
     def overlapping(self, path: tuple[str, ...]) -> Iterator[int]:
         """Yield all claims that overlap the path.
 
-        Those on the path itself come first, in the order in which they got it or will get it. A claim on several paths
-        may appear several times.
+        Claims on the path itself come first, in the order in which they were or will be granted. A claim on several
+        paths may be yielded more than once.
         """
         node: _Node | None = self._root
-        above: list[_Node] = []
+        ancestors: list[_Node] = []
         for segment in path:
             assert node is not None
-            above.append(node)
+            ancestors.append(node)
             node = node.children.get(segment)
             if node is None:
                 break
         if node is not None:
             yield from itertools.chain(node.held, node.waiting, node.observers)
-        for other in reversed(above):
-            yield from itertools.chain(other.held, other.waiting)
+        for ancestor in reversed(ancestors):
+            yield from itertools.chain(ancestor.held, ancestor.waiting)
         if node is not None:
-            yield from _below(node)
+            yield from _claims_below(node)
 
     def ahead(self, claim: int, resources: tuple[Resource, ...], count_max: int) -> int:
-        """Return how many waiting claims come before this one, at most `count_max`."""
-        found: dict[int, None] = {}
+        """Return the number of waiters ahead of a claim, capped at `count_max`."""
+        waiters: dict[int, None] = {}
         for resource in resources:
-            for queue in self._queues_of(resource.path):
+            for queue in self._overlapping_queues(resource.path):
                 for other in itertools.islice(queue, count_max):
                     if other >= claim:
                         break
-                    found[other] = None
-                    if len(found) >= count_max:
+                    waiters[other] = None
+                    if len(waiters) >= count_max:
                         return count_max
-        return len(found)
+        return len(waiters)
 
-    def blockers(self, claim: int, resources: tuple[Resource, ...], examined_max: int) -> tuple[list[int], int]:
-        """Return the claims that block this one, by number, and how many items were examined to find them.
+    def blockers(self, claim: int, resources: tuple[Resource, ...], budget: int) -> tuple[list[int], int]:
+        """Return the sorted numbers of the claims that block this one, and the number of items examined.
 
-        If there are more than `examined_max`, none is returned: each node could find others first.
+        If the search exceeds `budget` items, no blockers are returned. The traversal order can differ between
+        replicas, so a partial result would not be deterministic (P1).
         """
         conflicts = (other for resource in resources for other in self._conflicts(claim, resource))
-        examined = list(itertools.islice(conflicts, examined_max + 1))
-        found = dict.fromkeys(examined if len(examined) <= examined_max else ())
-        found.pop(NO_BLOCKER, None)
-        return sorted(found), len(examined)
+        items = list(itertools.islice(conflicts, budget + 1))
+        blockers = dict.fromkeys(items if len(items) <= budget else ())
+        blockers.pop(NO_BLOCKER, None)
+        return sorted(blockers), len(items)
 
     def first_blocker(self, claim: int, resources: tuple[Resource, ...]) -> int:
-        """Return one claim that blocks this one; 0 if only claims under its paths do.
+        """Return one claim that blocks this one, or 0 if all blockers are below its paths.
 
-        The result is the same on every node, whatever the order in which a node learned of the paths.
+        Descendants are skipped because their order can differ between replicas, and the result must not (P1).
         """
         for resource in resources:
-            shares = resource.mode == READ
+            is_reader = resource.mode == READ
             node: _Node | None = self._root
             for segment in resource.path:
                 assert node is not None
-                for other, has in node.held.items():
-                    if not (shares and has.mode == READ):
-                        return other
+                for holder, held_resource in node.held.items():
+                    if not (is_reader and held_resource.mode == READ):
+                        return holder
                 if _first(node.waiting) < claim:
                     return _first(node.waiting)
                 node = node.children.get(segment)
                 if node is None:
                     break
-            if node is not None and node.held and not self._shares_units(node, resource):
+            if node is not None and node.held and not self._can_share(node, resource):
                 return next(iter(node.held))
             if node is not None and _first(node.waiting) < claim:
                 return _first(node.waiting)
         return 0
 
-    # --- claims to check after a change ------------------------------------------------------------------------------
+    # --- claims to recheck after a change ----------------------------------------------------------------------------
 
     def may_be_ready(self, resources: tuple[Resource, ...], *, ended: bool = False) -> Iterator[int]:
-        """Yield the first claim of each queue that a change on these resources may have unblocked.
+        """Yield the head of each queue that a change to these resources may have unblocked.
 
-        `ended`: the change was the end of a grant. A claim is left out if an earlier one waits above it. So is one
-        under a held path that it cannot share: it is checked again when that grant ends. After the end of one of
-        several readers, nothing under it is unblocked: readers did not wait for it, and other claims still wait for the
-        other readers.
+        `ended` indicates that the change was the end of a grant. Claims that are certainly still blocked are skipped:
+        - A claim with an earlier waiter on an ancestor.
+        - A claim below an exclusively held path. It is rechecked when that grant ends.
+        - Every claim below a reader that ended while other readers remain. Readers were not waiting for it, and all
+          other claims still have to wait for the remaining readers.
         """
         for resource in resources:
-            node, before, others = self._root, INT_MAX, False
+            node, earliest, ancestor_held = self._root, INT_MAX, False
             for segment in resource.path:
-                others = others or bool(node.held)
-                if _first(node.waiting) < before:
-                    before = _first(node.waiting)
-                    yield before
+                ancestor_held = ancestor_held or bool(node.held)
+                if _first(node.waiting) < earliest:
+                    earliest = _first(node.waiting)
+                    yield earliest
                 child = node.children.get(segment)
-                if child is None or _exclusively_held(node):
+                if child is None or _is_held_exclusively(node):
                     break
                 node = child
             else:
-                below = not (ended and resource.mode == READ and (others or node.held))
-                yield from _heads(node, before, below=below)
+                descend = not (ended and resource.mode == READ and (ancestor_held or node.held))
+                yield from _heads(node, earliest, descend=descend)
 
     def may_be_free(self, resources: tuple[Resource, ...]) -> Iterator[int]:
-        """Yield the observing claims that the end of a grant on these resources may concern."""
-        for resource in resources if self._observers else ():
+        """Yield the observers that may be affected when a grant on these resources ends."""
+        for resource in resources if self._observer_count else ():
             node: _Node | None = self._root
             for segment in resource.path:
                 assert node is not None
@@ -357,61 +354,63 @@ class Queues:
             if node is not None:
                 yield from _observers(node)
 
-    # --- parts -------------------------------------------------------------------------------------------------------
+    # --- internals ---------------------------------------------------------------------------------------------------
 
     def _ready_on(self, claim: int, resource: Resource) -> bool:
-        shares = resource.mode == READ
+        is_reader = resource.mode == READ
         node = self._root
         for segment in resource.path:
-            if node.held and (not shares or len(node.held) > node.shared):
+            # A holder of an ancestor covers this path, so only two readers can coexist (P3).
+            if node.held and (not is_reader or len(node.held) > node.shared):
                 return False
+            # Earlier waiters block even compatible claims; otherwise a stream of readers could starve a writer (P7).
             if node.waiting and _first(node.waiting) < claim:
                 return False
             child = node.children.get(segment)
             if child is None:
                 return True
             node = child
-        if node.below_held > (node.below_shared if shares else 0) or _first(node.below_waiting) < claim:
+        # The same two rules apply to descendants.
+        if node.below_held > (node.below_shared if is_reader else 0) or _first(node.below_waiting) < claim:
             return False
         if _first(node.waiting) < claim:
             return False
-        return not node.held or self._shares_units(node, resource)
-
-    def _limit(self, node: _Node) -> int:
-        return next(iter(node.claim_limits.values()), ALL_UNITS)
+        return not node.held or self._can_share(node, resource)
 
     def _units_for(self, node: _Node, resource: Resource) -> int:
-        """Return how many units the claims on a path can share.
+        """Return the number of units that the claims on a path can share.
 
-        A limit that comes with a claim applies only to that claim, and to claims beside it once it is held: no claim
-        waits because of a later one.
+        A limit specified by a claim applies to other claims only once that claim is held, so no claim ever waits
+        because of a later one (P7).
         """
-        created = self.limits.get(resource.path)
-        return created or resource.limit or (self._limit(node) if node.limited_held else ALL_UNITS)
+        persistent_limit = self.limits.get(resource.path)
+        return persistent_limit or resource.limit or (_ephemeral_limit(node) if node.limited_held else ALL_UNITS)
 
     def _conflicts(self, claim: int, resource: Resource) -> Iterator[int]:
         """Yield the claims that block this one on a resource, and `NO_BLOCKER` for every other item examined."""
-        shares = resource.mode == READ
+        is_reader = resource.mode == READ
         node = self._root
         for segment in resource.path:
-            yield from _conflicts_on(node, claim, shares=shares)
+            yield from _conflicts_on(node, claim, is_reader=is_reader)
             child = node.children.get(segment)
             if child is None:
                 return
             node = child
-        if resource.mode == OBSERVE or not self._shares_units(node, resource):
+        if resource.mode == OBSERVE or not self._can_share(node, resource):
             yield from node.held
         yield from itertools.takewhile(lambda other: other < claim, node.waiting)
-        yield from _conflicts_below(node, claim, shares=shares)
+        yield from _conflicts_below(node, claim, is_reader=is_reader)
 
-    def _shares_units(self, node: _Node, resource: Resource) -> bool:
-        """Return whether the resource fits beside the holders of the same path."""
+    def _can_share(self, node: _Node, resource: Resource) -> bool:
+        """Return whether the resource is compatible with the current holders of the same path."""
         first = next(iter(node.held.values()), None)
-        if first is not None and WRITE in (resource.mode, first.mode):  # an exclusive claim shares with none
+        if first is not None and WRITE in (resource.mode, first.mode):  # a writer never shares (P3)
             return False
         return node.units + resource.units <= self._units_for(node, resource)
 
-    def _queues_of(self, path: tuple[str, ...]) -> Iterator[OrderedDict[int, Resource] | OrderedDict[int, int]]:
+    def _overlapping_queues(
+        self, path: tuple[str, ...]
+    ) -> Iterator[OrderedDict[int, Resource] | OrderedDict[int, int]]:
         node = self._root
         for segment in path:
             yield node.waiting
@@ -423,16 +422,16 @@ class Queues:
         yield node.below_waiting
 
     def _find(self, path: tuple[str, ...]) -> _Node | None:
-        node: _Node | None = self._root
+        node = self._root
         for segment in path:
-            assert node is not None
-            node = node.children.get(segment)
-            if node is None:
+            child = node.children.get(segment)
+            if child is None:
                 return None
+            node = child
         return node
 
-    def _nodes_to(self, path: tuple[str, ...]) -> NodePath:
-        """Return the nodes down to a path, created if they are missing."""
+    def _ensure_nodes(self, path: tuple[str, ...]) -> NodePath:
+        """Return the nodes from the root down to a path, creating any that are missing."""
         node = self._root
         nodes = [node]
         for segment in path:
@@ -444,82 +443,89 @@ class Queues:
 
 
 def _first(queue: OrderedDict[int, Resource] | OrderedDict[int, int]) -> int:
+    """Return the earliest claim in a queue, or `INT_MAX` if the queue is empty."""
     return next(iter(queue), INT_MAX)
 
 
-def _upwards(nodes: NodePath) -> Iterator[tuple[_Node, _Node]]:
-    """Yield each node with its parent, the last node first."""
+def _ephemeral_limit(node: _Node) -> int:
+    """Return the semaphore limit specified by the claims on a node."""
+    return next(iter(node.claim_limits.values()), ALL_UNITS)
+
+
+def _walk_up(nodes: NodePath) -> Iterator[tuple[_Node, _Node]]:
+    """Yield (node, parent) pairs, deepest first."""
     return zip(reversed(nodes), reversed(nodes[:-1]), strict=False)
 
 
 def _stop_waiting(nodes: NodePath, claim: int) -> None:
-    *above, node = nodes
+    *ancestors, node = nodes
     del node.waiting[claim]
-    for each in above:
-        left = each.below_waiting[claim] - 1
-        if left:
-            each.below_waiting[claim] = left
+    for ancestor in ancestors:
+        remaining = ancestor.below_waiting[claim] - 1
+        if remaining:
+            ancestor.below_waiting[claim] = remaining
         else:
-            del each.below_waiting[claim]
+            del ancestor.below_waiting[claim]
     _unmark_active(nodes)
 
 
-def _count_held(nodes: NodePath, resource: Resource, change: int) -> None:
+def _count_held(nodes: NodePath, resource: Resource, delta: int) -> None:
     node, mode = nodes[-1], resource.mode
-    for each in nodes:
-        if each is not node:
-            each.below_held += change
+    for ancestor in nodes:
+        if ancestor is not node:
+            ancestor.below_held += delta
     if mode != WRITE:
-        node.units += change * resource.units
+        node.units += delta * resource.units
         if mode == READ:
-            node.shared += change
-            for each in nodes[:-1]:
-                each.below_shared += change
+            node.shared += delta
+            for ancestor in nodes[:-1]:
+                ancestor.below_shared += delta
 
 
 def _mark_active(nodes: NodePath) -> None:
-    for node, above in _upwards(nodes):
-        if node.segment in above.active:
+    for node, parent in _walk_up(nodes):
+        if node.segment in parent.active:
             return
-        above.active = above.active or {}
-        above.active[node.segment] = node
+        parent.active = parent.active or {}
+        parent.active[node.segment] = node
 
 
 def _unmark_active(nodes: NodePath) -> None:
-    for node, above in _upwards(nodes):
+    for node, parent in _walk_up(nodes):
         if node.waiting or node.observers or node.active:
             return
-        if node.segment in above.active:
-            del above.active[node.segment]
+        if node.segment in parent.active:
+            del parent.active[node.segment]
 
 
 def _prune(nodes: NodePath) -> None:
-    """Delete the empty nodes at the end of a path, which is used up."""
+    """Delete the empty nodes at the end of a path. This consumes `nodes`."""
     node = nodes.pop()
     while nodes and not (node.children or node.held or node.waiting or node.observers):
         segment, node = node.segment, nodes.pop()
         del node.children[segment]
 
 
-def _below(node: _Node) -> Iterator[int]:
+def _claims_below(node: _Node) -> Iterator[int]:
     for child in node.children.values():
         yield from itertools.chain(child.held, child.waiting)
-        yield from _below(child)
+        yield from _claims_below(child)
 
 
-def _exclusively_held(node: _Node) -> bool:
-    """Return whether a grant on this node blocks everything under it."""
+def _is_held_exclusively(node: _Node) -> bool:
+    """Return whether a grant on this node blocks its entire subtree."""
     return len(node.held) > node.shared
 
 
-def _heads(node: _Node, before: int, *, below: bool = True) -> Iterator[int]:
-    first = _first(node.waiting)
-    if first < before:
-        yield first
-        before = first
-    if below and _first(node.below_waiting) < before and not _exclusively_held(node):
+def _heads(node: _Node, earliest: int, *, descend: bool = True) -> Iterator[int]:
+    """Yield the queue heads in a subtree that precede `earliest`, the first waiter on any ancestor."""
+    head = _first(node.waiting)
+    if head < earliest:
+        yield head
+        earliest = head
+    if descend and _first(node.below_waiting) < earliest and not _is_held_exclusively(node):
         for child in node.active.values():
-            yield from _heads(child, before)
+            yield from _heads(child, earliest)
 
 
 def _observers(node: _Node) -> Iterator[int]:
@@ -529,19 +535,19 @@ def _observers(node: _Node) -> Iterator[int]:
             yield from _observers(child)
 
 
-def _conflicts_on(node: _Node, claim: int, *, shares: bool) -> Iterator[int]:
-    yield from (NO_BLOCKER if shares and has.mode == READ else other for other, has in node.held.items())
+def _conflicts_on(node: _Node, claim: int, *, is_reader: bool) -> Iterator[int]:
+    yield from (NO_BLOCKER if is_reader and resource.mode == READ else holder for holder, resource in node.held.items())
     yield from itertools.takewhile(lambda other: other < claim, node.waiting)
 
 
-def _conflicts_below(node: _Node, claim: int, *, shares: bool) -> Iterator[int]:
+def _conflicts_below(node: _Node, claim: int, *, is_reader: bool) -> Iterator[int]:
     if not node.below_held and _first(node.below_waiting) > claim:
         return
     for child in node.children.values():
         if not child.held and _first(child.waiting) > claim:
             yield NO_BLOCKER
-        yield from _conflicts_on(child, claim, shares=shares)
-        yield from _conflicts_below(child, claim, shares=shares)
+        yield from _conflicts_on(child, claim, is_reader=is_reader)
+        yield from _conflicts_below(child, claim, is_reader=is_reader)
 
 
-assert limits.PATH_SEGMENTS_MAX < 500, "these functions recurse once for each segment"
+assert limits.PATH_SEGMENTS_MAX < 500, "these functions recurse once per path segment"

@@ -1,4 +1,8 @@
-"""The records of the lease state, as they are stored in the lease tables and in snapshots."""
+"""The records of the state machine, as stored in the lease tables and in snapshots.
+
+Field names are column names and field order is the wire format, so neither may change. `owner` is always the key name
+whose quota the record is charged to, or "" if that key is unrestricted.
+"""
 
 from dataclasses import dataclass
 from typing import Annotated, Final
@@ -29,13 +33,13 @@ from ..wire.results import Result
 @wire(120, added=3)
 @dataclass(slots=True)
 class StateHeader:
-    """What belongs to no record: the last applied slot, the lease clock, and the last numbers given.
+    """Cluster-wide state: the last applied slot, the lease clock and the ID counters.
 
-    `base_ms` is the lease clock when the leader of `term` took over: the time stamps of its batches count from there.
-    Items are semaphores, pins, registers, created namespaces and lapsed leases.
+    `base_ms` is the lease clock at the moment the leader of `term` took over; its batch timestamps are relative to it.
+    `last_item` is the counter shared by semaphores, pins, registers, namespaces and tombstones.
 
-    `version` says which rules are in force (see `versions`). `cluster` is the cluster's random identity, 0 until it has
-    one. `members` are those of the last change.
+    `version` selects the rules in force (see `versions`). `cluster` is the random cluster ID, or 0 until one is
+    assigned. `members` is the most recent membership.
     """
 
     applied_upto: int = 0
@@ -55,7 +59,7 @@ class StateHeader:
 @wire(121)
 @value
 class KeptReply:
-    """An answer that is kept for retries until the client acknowledges it (P6)."""
+    """A result that is cached for retries until the client acknowledges it (P6)."""
 
     number: int
     result: Result
@@ -64,10 +68,10 @@ class KeptReply:
 @wire(122, added=1)
 @dataclass(slots=True)
 class SessionRecord:
-    """A client's session. `replies` is updated only when the record is read.
+    """A client session, charged to the key that opened it.
 
-    Requests below `refused_below` were refused because too many answers were kept, or are older than one that was.
-    `owner` is the name in whose quota it counts, "" if no rule limits the key that opened it.
+    `replies` is only brought up to date when the record is read. `refused_below` is one more than the number of the
+    last request that was refused because the reply cache was full; lower-numbered requests are no longer executed.
     """
 
     session: int
@@ -86,12 +90,15 @@ class SessionRecord:
 @wire(123, added=1)
 @dataclass(slots=True)
 class ClaimRecord:
-    """A claim. It waits while its token is 0, and is granted afterwards.
+    """A claim: waiting while its token is 0, granted otherwise.
 
-    `session` is 0 once only its ttl and its token keep it. `ends_at_ms`, on the lease clock: for a granted claim, the
-    end of its ttl or maximum hold (0: it has neither); for a waiting claim, when its wait times out (0: never). A claim
-    that observes keeps the last token given when it arrived in `watermark`. `owner` is as for a session, and stays when
-    another session takes the claim over.
+    Attributes:
+        session: 0 once the lease has outlived its session.
+        ends_at_ms: a deadline on the lease clock, or 0 for none. For a grant, the end of its TTL or maximum hold time;
+            for a waiter, its timeout.
+        chain: the ID of the client thread or task that made the claim, or 0 to opt out of deadlock detection.
+        watermark: for an observer, the last token issued before it arrived; otherwise 0.
+        owner: the key that made the claim, even after another session adopts it.
     """
 
     claim: int
@@ -115,10 +122,10 @@ class ClaimRecord:
 @wire(124, added=2)
 @dataclass(slots=True)
 class LapsedRecord:
-    """A lease that expired or was broken. It can be read for a while, and may keep its name closed.
+    """A lease that expired or was broken. It remains readable for a while, and may keep its paths closed.
 
-    `cause` and `why` are as in `ClaimStatus`. Without a cause, `why` is a text of the first release. `owner` is that of
-    the claim while the name is closed, and empty afterwards.
+    `cause` and `why` are as in `ClaimStatus`. If `cause` is empty, `why` holds the first release's English text. The
+    claim's owner is charged only while the paths are closed.
     """
 
     number: int
@@ -138,7 +145,7 @@ class LapsedRecord:
 @wire(125, added=1)
 @dataclass(slots=True)
 class SemaphoreRecord:
-    """A semaphore that was created and not yet deleted. `owner` is as for a register."""
+    """A persistent semaphore, charged to the key that last wrote it."""
 
     number: int
     namespace: Namespace
@@ -151,7 +158,7 @@ class SemaphoreRecord:
 @wire(126, added=1)
 @dataclass(slots=True)
 class PinRecord:
-    """A path whose leases do not expire, and the entities that pin it. `owner` is as for a register."""
+    """A path whose leases do not expire, and the entities that pin it. Charged to the key that last added a pin."""
 
     number: int
     namespace: Namespace
@@ -163,10 +170,7 @@ class PinRecord:
 @wire(127, added=1)
 @dataclass(slots=True)
 class RegisterRecord:
-    """A fenced register: data that a holder wrote under its token.
-
-    `owner` is the name in whose byte quota it counts: that of the key that last wrote it, "" if no rule limits that.
-    """
+    """A fenced register: data that a holder wrote under its token. Charged to the key that last wrote it."""
 
     number: int
     namespace: Namespace
@@ -180,7 +184,7 @@ class RegisterRecord:
 @wire(128)
 @dataclass(slots=True)
 class NamespaceRecord:
-    """A namespace that was created."""
+    """An explicitly created namespace."""
 
     number: int
     name: Namespace
@@ -196,4 +200,4 @@ RECORD_KINDS: Final[dict[str, type]] = {
     "registers": RegisterRecord,
     "namespaces": NamespaceRecord,
 }
-"""Every kind of record except the header, by the name of its table, in the order of a snapshot."""
+"""Every record type except the header, keyed by table name, in snapshot order."""

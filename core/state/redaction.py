@@ -1,8 +1,8 @@
-"""Removes from a response what the client's key may not see.
+"""Removes from a response anything that the client's key may not see.
 
-This is done on the way out, and the state keeps the whole response for retries. So it is the same under every state
-version, and a retry is judged by the rights of the moment. What can no longer be looked up by then is left out.
-Queries need none of this: they skip what the key may not see.
+Responses are redacted on the way out, and the reply cache stores them in full. Redaction therefore does not depend on
+the state version, and a retry is filtered by the key's current rights. Anything that can no longer be looked up by then
+is omitted. Query results need no redaction, because queries skip invisible records in the first place.
 """
 
 from dataclasses import replace
@@ -25,7 +25,7 @@ from ..wire.results import (
     Pong,
     Result,
 )
-from .access import Sight, refusal_name
+from .access import Visibility, refusal_path
 from .claims import Claims
 from .records import ClaimRecord, LapsedRecord
 from .tombstones import EndedLeases
@@ -33,60 +33,62 @@ from .tombstones import EndedLeases
 HIDDEN_BLOCKER: Final = Denied("", 0, 0, "it is blocked by a claim that the key of this client may not see")
 
 
-class Redaction:
-    """Looks up the claims that responses mention."""
-
-    def __init__(self, claims: Claims, ended_leases: EndedLeases) -> None:
-        """Read from these parts of the state."""
+class Redactor:
+    def __init__(self, claims: Claims, tombstones: EndedLeases) -> None:
         self._claims = claims
-        self._ended_leases = ended_leases
+        self._tombstones = tombstones
 
-    def redact(self, result: Result, operation: object, sees: Sight) -> Result:
-        """Return as much of the result of an operation as a client may see."""
+    def redact(self, result: Result, operation: object, can_see: Visibility) -> Result:
+        """Return the part of an operation's result that the client may see."""
         match result:
             case Denied():
-                return result if self._shows_blocker(result, operation, sees) else HIDDEN_BLOCKER
-            case DeadlockDetected(circle, left_out):
-                visible = tuple([link for link in circle if self._shows_link(link, sees)])
-                return DeadlockDetected(visible, left_out + len(circle) - len(visible))
+                return result if self._is_blocker_visible(result, operation, can_see) else HIDDEN_BLOCKER
+            case DeadlockDetected(cycle, omitted):
+                visible = tuple([link for link in cycle if self._is_link_visible(link, can_see)])
+                return DeadlockDetected(visible, omitted + len(cycle) - len(visible))
             case Pong(_, claims):
-                return replace(result, claims=tuple([self._status(status, sees) for status in claims]))
-            case Failed(code, _, (facts,)) if code == NOT_ALLOWED:
-                # The refusal of a token or a number names the path behind it, which the client did not send.
-                sent = any(refusal_name(need) == facts.name for need in needs(operation))
-                return result if sent or sees(facts.name[0], facts.name[1:]) else Failed(code, "")
+                return replace(result, claims=tuple([self._redact_status(status, can_see) for status in claims]))
+            case Failed(code, _, (details,)) if code == NOT_ALLOWED:
+                # If the client sent only a token or a number, the refusal would leak the path that it refers to.
+                client_sent_path = details.name in map(refusal_path, needs(operation))
+                return result if client_sent_path or can_see(details.name[0], details.name[1:]) else Failed(code, "")
             case _:
                 return result
 
-    def _shows_blocker(self, denied: Denied, operation: object, sees: Sight) -> bool:
-        if denied.paths:
-            # after a restore a whole namespace is closed, by no lease
-            restored = any(lapsed.cause == causes.RESTORED and not lapsed.token for lapsed in denied.lapsed)
-            return restored or any(sees(denied.namespace, path) for path in denied.paths)
-        if not isinstance(operation, Claim):  # the number of a claim was used again
+    def _is_blocker_visible(self, denial: Denied, operation: object, can_see: Visibility) -> bool:
+        if denial.paths:
+            # After a restore the whole namespace is closed. No lease is involved, so there is nothing to hide.
+            after_restore = any(info.cause == causes.RESTORED and not info.token for info in denial.lapsed)
+            return after_restore or any(can_see(denial.namespace, path) for path in denial.paths)
+        if not isinstance(operation, Claim):  # the client reused the request number of a claim
             return False
-        # The operation says nothing about a kept response: a client may repeat a request number with another claim.
-        if sees(EVERYWHERE, ()):
+        # The operation alone proves nothing about a cached reply: the number may have been reused for another claim.
+        if can_see(EVERYWHERE, ()):
             return True
-        if denied.token:
-            return _shows(self._claims.granted(denied.token), sees)
+        if denial.token:
+            return _is_visible(self._claims.granted(denial.token), can_see)
         queues = self._claims.queues.get(operation.namespace)
         if queues is None:
             return False
         numbers = (number for resource in operation.resources for number in queues.overlapping(resource.path))
-        others = map(self._claims.all.get, islice(numbers, limits.LIST_PAGE_MAX))
-        return any(other is not None and other.holder == denied.holder and _shows(other, sees) for other in others)
+        claims = map(self._claims.all.get, islice(numbers, limits.LIST_PAGE_MAX))
+        return any(
+            claim is not None and claim.holder == denial.holder and _is_visible(claim, can_see) for claim in claims
+        )
 
-    def _shows_link(self, link: ChainLink, sees: Sight) -> bool:
-        return sees(link.namespace, link.path) or _shows(self._claims.granted(link.token), sees)
+    def _is_link_visible(self, link: ChainLink, can_see: Visibility) -> bool:
+        return can_see(link.namespace, link.path) or _is_visible(self._claims.granted(link.token), can_see)
 
-    def _status(self, status: ClaimStatus, sees: Sight) -> ClaimStatus:
-        """A ping may name any claim. It learns the state only of its session's, but how any has ended."""
-        if status.phase != ClaimPhase.GONE or _shows(self._ended_leases.of(status.claim), sees):
+    def _redact_status(self, status: ClaimStatus, can_see: Visibility) -> ClaimStatus:
+        """Hide how an invisible claim ended.
+
+        A ping may name any claim. It reports live claims only to their own session, but tombstones to anyone.
+        """
+        if status.phase != ClaimPhase.GONE or _is_visible(self._tombstones.for_claim(status.claim), can_see):
             return status
         return ClaimStatus(status.claim, ClaimPhase.GONE, 0, 0, 0)
 
 
-def _shows(claim: ClaimRecord | LapsedRecord | None, sees: Sight) -> bool:
-    """A claim on several paths is shown as a whole to whoever may see one of them."""
-    return claim is not None and any(sees(claim.namespace, resource.path) for resource in claim.resources)
+def _is_visible(claim: ClaimRecord | LapsedRecord | None, can_see: Visibility) -> bool:
+    """A claim on several paths is visible in full to anyone who may see one of them."""
+    return claim is not None and any(can_see(claim.namespace, resource.path) for resource in claim.resources)

@@ -1,7 +1,7 @@
-"""Fenced registers: a small value for each path, which only the holder of a covering grant can write (P5).
+"""Fenced registers: a small value per path, writable only by the holder of a grant that covers the path (P5).
 
-The version of a register is the revision of its last write, as in etcd's mod_revision. So no later register of the same
-name ever has the same version again, although an erased register leaves nothing behind (P10).
+A register's version is the revision of its last write, like etcd's mod_revision. Versions therefore never repeat when a
+register is erased and recreated, even though erasing it leaves nothing behind (P10).
 """
 
 from .. import limits
@@ -10,33 +10,33 @@ from ..wire.resources import Mode
 from ..wire.results import NOT_COVERED, TOO_MANY, Done, NotHeld, Purged, Register, Result, VersionDiffers
 from .claims import Claims
 from .context import Context, Key, failed
-from .namespaces import Namespaces
 from .records import RegisterRecord
 from .table import Table
 
 
 class Registers:
-    """All registers: data of holders, for themselves and for later holders."""
+    """All registers. A register outlives the lease that wrote it, so holders can pass data to their successors."""
 
-    def __init__(self, context: Context, claims: Claims, namespaces: Namespaces) -> None:
-        """Start empty."""
+    def __init__(self, context: Context, claims: Claims) -> None:
         self.table: Table[RegisterRecord] = Table(context.size)
         self._context = context
         self._claims = claims
-        self._namespaces = namespaces
 
     def get(self, namespace: str, path: tuple[str, ...]) -> Register:
-        """Return the contents of a register."""
+        """Return a register's contents. A missing register is empty and has version 0."""
         record = self.table.of((namespace, path))
         return Register(record.version, record.token, record.data) if record is not None else Register(0, 0, b"")
 
     def version(self, namespace: str, path: tuple[str, ...]) -> int:
-        """Return the version of a register, 0 if there is none."""
+        """Return a register's version, or 0 if it does not exist."""
         record = self.table.of((namespace, path))
         return record.version if record is not None else 0
 
-    def refusal(self, operation: PutRegister | EraseRegister, added: int = 0) -> Result | None:
-        """Return why this write is impossible now, or after this many registers were added."""
+    def refusal(self, operation: PutRegister | EraseRegister, pending: int = 0) -> Result | None:
+        """Return a refusal if the write is not allowed. `pending` counts earlier puts in the same transaction.
+
+        The token is checked in the same log entry that performs the write, so the lease cannot end in between (P5).
+        """
         namespace, path = operation.namespace, operation.path
         claim = self._claims.granted(operation.token)
         if claim is None:
@@ -48,19 +48,19 @@ class Registers:
         version = self.version(namespace, path)
         if operation.version not in (ANY_VERSION, version):
             return VersionDiffers(version)
-        if not version and isinstance(operation, PutRegister) and len(self.table) + added >= limits.REGISTERS_MAX:
+        if not version and isinstance(operation, PutRegister) and len(self.table) + pending >= limits.REGISTERS_MAX:
             return failed(TOO_MANY, "registers", limits.REGISTERS_MAX)
         return None
 
     def put(self, operation: PutRegister) -> Result:
-        """Write a register. Its new version is larger than any that a register of this path had."""
+        """Write a register. Its new version is higher than any previous version at this path."""
         refusal = self.refusal(operation)
         if refusal is not None:
             return refusal
         key: Key = (operation.namespace, operation.path)
         record = self.table.of(key)
         if record is None:
-            record = RegisterRecord(self._context.next_item(), *key, 0, 0, b"")
+            record = RegisterRecord(self._context.next_record_number(), *key, 0, 0, b"")
         self._emit("written", operation)
         record.version = self._context.header.revision
         record.token, record.data, record.owner = operation.token, operation.data, self._context.data_owner
@@ -68,7 +68,6 @@ class Registers:
         return Register(record.version, record.token, b"")
 
     def erase(self, operation: EraseRegister) -> Result:
-        """Remove a register."""
         refusal = self.refusal(operation)
         if refusal is not None:
             return refusal
@@ -80,33 +79,33 @@ class Registers:
         return Done(changed=True)
 
     def purge(self, operation: PurgeRegisters) -> Result:
-        """Erase a register without a lease, or the next ones under a path."""
+        """Erase a register, or the next batch of registers below a path, without requiring a lease."""
         namespace, path = operation.namespace, operation.path
         if operation.below:
-            paths, upto = self._find_below(namespace, path, operation.after)
+            paths, cursor = self._find_below(namespace, path, operation.after)
         else:
             version = self.version(namespace, path)
             if operation.version not in (ANY_VERSION, version):
                 return VersionDiffers(version)
-            paths, upto = [path] if version else [], 0
-        for each in paths:
-            self.table.drop((namespace, each))
-            self._context.emit("erased", namespace=namespace, path=each)
+            paths, cursor = [path] if version else [], 0
+        for register_path in paths:
+            self.table.drop((namespace, register_path))
+            self._context.emit("erased", namespace=namespace, path=register_path)
         if paths:
             self._context.emit("registers_purged", namespace=namespace, path=path)
-        return Purged(len(paths), upto)
+        return Purged(len(paths), cursor)
 
     def _find_below(self, namespace: str, path: tuple[str, ...], after: int) -> tuple[list[tuple[str, ...]], int]:
-        """Return the next paths with a register on or under a path, and the number to continue after (0: the end)."""
-        found: list[tuple[str, ...]] = []
-        # Only existing records count as examined: which deleted numbers a table remembers differs between nodes (P1).
+        """Return the next batch of register paths at or below `path`, and the cursor to resume from (0 when done)."""
+        matches: list[tuple[str, ...]] = []
+        # Count only live records toward the scan limit: nodes differ in which deleted numbers they still index (P1).
         records = filter(None, map(self.table.record, self.table.numbers_after(after)))
-        for examined, record in enumerate(records):
-            if examined >= limits.PURGE_SEARCH_MAX or len(found) >= limits.PURGE_REGISTERS_MAX:
-                return found, record.number - 1
+        for scanned, record in enumerate(records):
+            if scanned >= limits.PURGE_SEARCH_MAX or len(matches) >= limits.PURGE_REGISTERS_MAX:
+                return matches, record.number - 1
             if record.namespace == namespace and record.path[: len(path)] == path:
-                found.append(record.path)
-        return found, 0
+                matches.append(record.path)
+        return matches, 0
 
     def _emit(self, kind: str, operation: PutRegister | EraseRegister) -> None:
         claim = self._claims.granted(operation.token)

@@ -1,4 +1,7 @@
-"""Created semaphores, which stay until they are deleted (YDB). All others exist only as long as claims on them."""
+"""Persistent semaphores, which are created and deleted explicitly, as in YDB.
+
+Ephemeral semaphores have no record: they exist only in the queues, for as long as they have claims.
+"""
 
 from .. import limits
 from ..wire.causes import SEMAPHORE_DELETED
@@ -22,10 +25,7 @@ from .table import Table
 
 
 class Semaphores:
-    """All created semaphores."""
-
     def __init__(self, context: Context, claims: Claims, namespaces: Namespaces) -> None:
-        """Start empty."""
         self.table: Table[SemaphoreRecord] = Table(context.size)
         self._context = context
         self._claims = claims
@@ -34,34 +34,33 @@ class Semaphores:
     def create(self, operation: CreateSemaphore, *, strict: bool) -> Result:
         """Create a semaphore, unless its path already has one or has claims."""
         namespace, path = operation.namespace, operation.path
-        if strict and not self._namespaces.created(namespace):
+        if strict and not self._namespaces.is_created(namespace):
             return failed(NO_SUCH_NAMESPACE, "no_namespace", name=(namespace,))
         if self.table.of((namespace, path)) is not None:
             return failed(SEMAPHORE_EXISTS, "semaphore_exists", name=path)
         if len(self.table) >= limits.SEMAPHORES_MAX:
             return failed(TOO_MANY, "semaphores", limits.SEMAPHORES_MAX)
         queues = self._claims.queues.get(namespace)
-        if queues is not None and queues.occupied(path):
+        if queues is not None and queues.is_claimed(path):
             return failed(SEMAPHORE_IN_USE, "claimed", name=path)
-        record = SemaphoreRecord(self._context.next_item(), namespace, path, operation.limit, operation.data)
+        record = SemaphoreRecord(self._context.next_record_number(), namespace, path, operation.limit, operation.data)
         record.owner = self._context.data_owner
-        self.restore(record)
+        self.insert(record)
         self._emit("semaphore_created", record)
         return Done(changed=True)
 
-    def restore(self, record: SemaphoreRecord) -> None:
-        """Add a record."""
+    def insert(self, record: SemaphoreRecord) -> None:
         self.table.put((record.namespace, record.path), record)
         self._claims.queues_of(record.namespace).limits[record.path] = record.limit
 
-    def missing(self, namespace: str, path: tuple[str, ...]) -> Failed | None:
-        """Return a failure if there is no such semaphore."""
+    def check_exists(self, namespace: str, path: tuple[str, ...]) -> Failed | None:
+        """Return a refusal if the semaphore does not exist."""
         if self.table.of((namespace, path)) is None:
             return failed(NO_SUCH_SEMAPHORE, "no_semaphore", name=path)
         return None
 
     def update(self, operation: UpdateSemaphore) -> Result:
-        """Replace the data of a semaphore."""
+        """Replace a semaphore's data."""
         key: Key = (operation.namespace, operation.path)
         record = self.table.of(key)
         if record is None:
@@ -74,9 +73,9 @@ class Semaphores:
         return Done(changed=True)
 
     def resize(self, operation: ResizeSemaphore) -> Result:
-        """Change the limit of a semaphore, and grant the claims that now fit. Whoever holds units keeps them.
+        """Change a semaphore's limit and grant the claims that now fit. Current holders keep their units (P4).
 
-        A smaller limit is refused while a claim waits for more units: it would block the queue for ever.
+        The new limit is refused if a waiter needs more units than that, since the waiter would block the queue forever.
         """
         namespace, path, limit = operation.namespace, operation.path, operation.limit
         record = self.table.of((namespace, path))
@@ -85,9 +84,9 @@ class Semaphores:
         if record.limit == limit:
             return Done(changed=False)
         queues = self._claims.queues_of(namespace)
-        most = queues.most_units_waited_for(path)
-        if most > limit:
-            return failed(SEMAPHORE_IN_USE, "waited_for", most, name=path)
+        largest_request = queues.max_units_requested(path)
+        if largest_request > limit:
+            return failed(SEMAPHORE_IN_USE, "waited_for", largest_request, name=path)
         record.limit = queues.limits[path] = limit
         self.table.put((namespace, path), record)
         self._emit("semaphore_updated", record)
@@ -95,16 +94,16 @@ class Semaphores:
         return Done(changed=True)
 
     def delete(self, operation: DeleteSemaphore) -> Result:
-        """Delete a semaphore. With force also end all claims on it, and notify their sessions."""
+        """Delete a semaphore. With `force`, also end all claims on it and notify their sessions."""
         namespace, path = operation.namespace, operation.path
-        missing = self.missing(namespace, path)
-        if missing is not None:
-            return missing
+        refusal = self.check_exists(namespace, path)
+        if refusal is not None:
+            return refusal
         queues = self._claims.queues_of(namespace)
-        if queues.occupied(path):
+        if queues.is_claimed(path):
             if not operation.force:
                 return failed(SEMAPHORE_IN_USE, "semaphore_used", name=path)
-            # the last first, so that ending one claim grants no other
+            # Newest first, so that ending one claim does not grant another.
             for number in reversed(queues.claims_on(path)):
                 claim = self._claims.all.get(number)
                 if claim is not None:
@@ -114,10 +113,10 @@ class Semaphores:
         return Done(changed=True)
 
     def drop(self, key: Key) -> SemaphoreRecord:
-        """Remove a semaphore without claims."""
+        """Remove a semaphore. The caller must have ended its claims."""
         namespace, path = key
         self._claims.queues_of(namespace).limits.pop(path)
-        self._claims.drop_empty(namespace)
+        self._claims.drop_queues_if_empty(namespace)
         return self.table.drop(key)
 
     def _emit(self, kind: str, record: SemaphoreRecord) -> None:

@@ -1,4 +1,4 @@
-"""Sessions: opened, kept alive, taken over and ended; and the answers kept for retries."""
+"""Client sessions, and the reply cache that makes retries safe (P6)."""
 
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -26,24 +26,24 @@ from .size import record_bytes, reply_bytes
 
 @dataclass(slots=True)
 class Session:
-    """A client's session with its claims and kept answers."""
+    """An open session with its claims and cached replies."""
 
     record: SessionRecord
     replies: dict[int, Result] = field(default_factory=dict)
     claims: dict[int, None] = field(default_factory=dict)
     kept_bytes: int = 0
     proof: int = field(init=False)
-    """Of the key in its record."""
+    """Derived from the session key. Every request must carry it."""
 
     def __post_init__(self) -> None:
         self.proof = proof_of(self.record.key)
 
     def refuses(self, number: int, proof: int) -> str:
-        """Return the code with which to refuse a request that is not from the attached client, "" if it is.
+        """Return "" if a request comes from the currently attached client, or else an error code.
 
-        The former client is told by its request number that the session was stolen. To all others the session does not
-        seem to exist: a client that guesses numbers learns nothing, and one whose session was lost with the old state
-        (the service was restored from a backup) opens a new one.
+        A previously attached client, recognized by its request number, learns that the session was stolen. To anyone
+        else the session appears not to exist. Guessing session numbers therefore reveals nothing, and a client whose
+        session was lost in a restore from backup simply opens a new one.
         """
         attach, record = number // ATTACH_STEP, self.record
         if attach == record.attach and proof == self.proof:
@@ -51,59 +51,54 @@ class Session:
         return SESSION_STOLEN if attach < record.attach else SESSION_EXPIRED
 
 
-def count(owners: Counter[str], owner: str, change: int) -> None:
-    """Count what was added to the quota of a name, or has left it. Names with nothing are not kept."""
+def count(usage: Counter[str], owner: str, delta: int) -> None:
+    """Add `delta` to an owner's quota usage, removing the entry when it reaches zero."""
     if owner:
-        owners[owner] += change
-        if not owners[owner]:
-            del owners[owner]
+        usage[owner] += delta
+        if not usage[owner]:
+            del usage[owner]
 
 
 class Sessions:
-    """All open sessions, by number and by key."""
+    """All open sessions, indexed by number and by key."""
 
     def __init__(self, context: Context, deadlines: Deadlines) -> None:
-        """Start empty."""
         self.changed: dict[int, None] = {}
+        self.in_namespace: Counter[str] = Counter()
+        self.of_owner: Counter[str] = Counter()
         self._context = context
         self._deadlines = deadlines
         self._sessions: dict[int, Session] = {}
-        self.get: Callable[[int], Session | None] = self._sessions.get
-        """Returns a session, None if it has ended."""
         self._by_key: dict[bytes, int] = {}
-        self._numbers: list[int] = []  # in order; some may have ended
-        self.in_namespace: Counter[str] = Counter()
-        """How many sessions each namespace has."""
-        self.of_owner: Counter[str] = Counter()
-        """How many sessions count in the quota of each name."""
+        self._numbers: list[int] = []  # sorted, for pagination; may include ended sessions
+        self.get: Callable[[int], Session | None] = self._sessions.get
 
     def __len__(self) -> int:
-        """Return how many sessions are open."""
         return len(self._sessions)
 
     def __getitem__(self, number: int) -> Session:
-        """Return a session that must exist."""
         return self._sessions[number]
 
     def numbers_after(self, number: int) -> Iterator[int]:
-        """Yield the numbers above this one, in order. Some may belong to ended sessions."""
+        """Yield the higher session numbers in ascending order. Some may belong to ended sessions."""
         return numbers_after(self._numbers, number)
 
     def every(self) -> Iterator[Session]:
-        """Yield all sessions, by number."""
+        """Yield all sessions, sorted by number."""
         return (self._sessions[number] for number in sorted(self._sessions))
 
     # --- opening and attaching ---------------------------------------------------------------------------------------
 
     def open(self, operation: OpenSession) -> Result:
-        """Open a session, or return the one that was opened with this key."""
+        """Open a session. A retry has the same key, and returns the existing session (P6)."""
+        context = self._context
         number = self._by_key.get(operation.key)
         if number is None:
             if len(self._sessions) >= limits.SESSIONS_MAX:
                 return failed(TOO_MANY, "sessions", limits.SESSIONS_MAX)
-            if over := self._context.over_quota("sessions_of_key", self._context.sessions_max, self.of_owner):
-                return over
-            header = self._context.header
+            if refusal := context.over_quota("sessions_of_key", context.sessions_max, self.of_owner):
+                return refusal
+            header = context.header
             number = header.last_session + 1
             record = SessionRecord(
                 session=number,
@@ -115,13 +110,13 @@ class Sessions:
                 refused_below=0,
                 replies=(),
                 namespace=operation.namespace,
-                owner=self._context.owner,
+                owner=context.owner,
             )
-            if over := self._context.over_bytes(record.owner, record_bytes(record), reserve=True):
-                return over
+            if refusal := context.check_byte_quota(record.owner, record_bytes(record), reserve=True):
+                return refusal
             header.last_session = number
             self.add(Session(record))
-            self._context.emit(
+            context.emit(
                 "session_opened", session=number, namespace=operation.namespace, expires_at_ms=record.expires_at_ms
             )
         session = self._sessions[number]
@@ -129,26 +124,27 @@ class Sessions:
         return SessionOpened(number, session.record.expires_at_ms, session.record.attach)
 
     def attach(self, operation: AttachSession) -> Result:
-        """Move a session to the client that knows its key (YDB: by session id, sequence number and protection key)."""
+        """Hand a session over to a client that knows its key (YDB: session ID, sequence number and protection key)."""
         session = self._sessions.get(operation.session)
         if session is None:
             return failed(SESSION_EXPIRED)
         record = session.record
-        repeated = operation.new_key and (record.attach, record.key) == (operation.attach, operation.new_key)
-        if not repeated and record.key != operation.key:
-            # only attaching replaces a key, so a client with an older attachment probably had the right one
-            behind = operation.new_key and operation.attach <= record.attach
-            return failed(OUT_OF_SEQUENCE if behind else WRONG_KEY)
+        is_retry = operation.new_key and (record.attach, record.key) == (operation.attach, operation.new_key)
+        if not is_retry and record.key != operation.key:
+            # Only attaching changes the key, so a client with an outdated sequence number probably had the right one.
+            is_outdated = operation.new_key and operation.attach <= record.attach
+            return failed(OUT_OF_SEQUENCE if is_outdated else WRONG_KEY)
         if operation.attach < record.attach or (
-            operation.new_key and not repeated and operation.attach == record.attach
+            operation.new_key and not is_retry and operation.attach == record.attach
         ):
             return failed(OUT_OF_SEQUENCE, "attached", record.attach)
-        if not repeated and operation.new_key in self._by_key:
+        if not is_retry and operation.new_key in self._by_key:
             return failed(WRONG_KEY)
         if operation.attach > record.attach:
+            # The previous client's requests now fail authentication, so its replies are no longer needed (P6).
             record.attach = operation.attach
             record.acked_below = record.refused_below = operation.attach * ATTACH_STEP
-            self._forget(session, list(session.replies))
+            self._evict_replies(session, list(session.replies))
             if operation.new_key:
                 del self._by_key[record.key]
                 record.key, session.proof = operation.new_key, proof_of(operation.new_key)
@@ -164,7 +160,7 @@ class Sessions:
         return SessionOpened(record.session, record.expires_at_ms, record.attach)
 
     def add(self, session: Session) -> None:
-        """Add an open session, with a higher number than all before."""
+        """Add a session. Its number must be higher than all previous ones."""
         record = session.record
         self._sessions[record.session] = session
         self._by_key[record.key] = record.session
@@ -173,62 +169,62 @@ class Sessions:
         count(self.of_owner, record.owner, 1)
         self._context.size.add(record)
         for number, result in session.replies.items():
-            self.keep(session, number, result)
+            self.cache_reply(session, number, result)
         self.changed[record.session] = None
         self._deadlines.add(record.expires_at_ms, SESSION_ENDS, record.session)
 
     def remove(self, session: Session) -> None:
-        """Remove a session that has ended."""
-        number = session.record.session
-        del self._sessions[number]
-        del self._by_key[session.record.key]
+        record = session.record
+        del self._sessions[record.session]
+        del self._by_key[record.key]
         if len(self._numbers) > 2 * len(self._sessions) + 1000:
             self._numbers = sorted(self._sessions)
-        self.in_namespace[session.record.namespace] -= 1
-        if not self.in_namespace[session.record.namespace]:
-            del self.in_namespace[session.record.namespace]
-        count(self.of_owner, session.record.owner, -1)
-        self._context.size.remove(session.record)
-        self._forget(session, list(session.replies))
-        self.changed[number] = None
+        self.in_namespace[record.namespace] -= 1
+        if not self.in_namespace[record.namespace]:
+            del self.in_namespace[record.namespace]
+        count(self.of_owner, record.owner, -1)
+        self._context.size.remove(record)
+        self._evict_replies(session, list(session.replies))
+        self.changed[record.session] = None
 
-    # --- keeping alive -----------------------------------------------------------------------------------------------
+    # --- keepalives --------------------------------------------------------------------------------------------------
 
     def touch(self, session: Session, acked_below: int) -> None:
-        """Keep the session alive, and forget the answers that its client has acknowledged."""
+        """Extend the session, and evict the replies that its client has acknowledged."""
         record = session.record
-        alive_ms = self._context.header.clock_ms + record.timeout_ms
-        if alive_ms > record.expires_at_ms:  # noqa: PLR1730 - `max` takes several times as long
-            record.expires_at_ms = alive_ms
+        expires_at_ms = self._context.header.clock_ms + record.timeout_ms
+        # Never move the expiry back: leases without a TTL rely on the one that was last reported (P4).
+        if expires_at_ms > record.expires_at_ms:  # noqa: PLR1730 - `max` is several times slower
+            record.expires_at_ms = expires_at_ms
         if acked_below > record.acked_below:
             record.acked_below = acked_below
-            self._forget(session, [number for number in session.replies if number < acked_below])
+            self._evict_replies(session, [number for number in session.replies if number < acked_below])
         self.changed[record.session] = None
 
     def add_grace(self, grace_ms: dict[str, int]) -> None:
-        """Let each session of these namespaces live its full timeout from now, plus this grace time (YDB)."""
+        """Restart the timeout of every session in these namespaces, and add the namespace's grace period (YDB)."""
         for session in self._sessions.values() if grace_ms else ():
             record = session.record
             if record.namespace in grace_ms:
-                alive_ms = self._context.clock_ms + record.timeout_ms + grace_ms[record.namespace]
-                record.expires_at_ms = max(record.expires_at_ms, alive_ms)
+                expires_at_ms = self._context.clock_ms + record.timeout_ms + grace_ms[record.namespace]
+                record.expires_at_ms = max(record.expires_at_ms, expires_at_ms)
                 self.changed[record.session] = None
 
-    def keep_alive(self, session: int, number: int, acked_below: int, proof: int) -> int:
-        """Handle one ping of a `KeepAlive`, and return its result as `KeptAlive` defines it."""
-        found = self._sessions.get(session)
-        refused = SESSION_EXPIRED if found is None else found.refuses(number, proof)
-        if found is None or refused:
-            return int(refused == SESSION_STOLEN)
-        self.touch(found, acked_below)
-        return found.record.expires_at_ms
+    def keep_alive(self, session_id: int, number: int, acked_below: int, proof: int) -> int:
+        """Handle one ping in a `KeepAlive`. Return the new expiry, 0 if the session has ended, or 1 if stolen."""
+        session = self._sessions.get(session_id)
+        error_code = SESSION_EXPIRED if session is None else session.refuses(number, proof)
+        if session is None or error_code:
+            return int(error_code == SESSION_STOLEN)
+        self.touch(session, acked_below)
+        return session.record.expires_at_ms
 
-    # --- answers for retries -----------------------------------------------------------------------------------------
+    # --- reply cache -------------------------------------------------------------------------------------------------
 
     def kept(self, session: Session, number: int) -> Result | None:
-        """Return the answer to a request that was handled before, None if the request is new (P6)."""
+        """Return the cached reply or a refusal for a request, or None if the request should be executed (P6)."""
         record = session.record
-        if number < record.acked_below:
+        if number < record.acked_below:  # its reply may have been evicted, so running it could repeat its effect
             return failed(STALE_NUMBER)
         replies, context = session.replies, self._context
         if number in replies:
@@ -239,34 +235,35 @@ class Sessions:
             or session.kept_bytes >= limits.REPLIES_BYTES_PER_SESSION_MAX
             or (
                 len(replies) >= limits.REPLIES_WHEN_FULL_MAX
-                and (context.size.full or (record.owner and context.over_bytes(record.owner, 0, reserve=True)))
+                and (context.size.full or (record.owner and context.check_byte_quota(record.owner, 0, reserve=True)))
             )
         ):
-            # The refusal itself is not kept, only this number: a late copy of the command must not take effect.
+            # There is no room to cache the refusal, so remember its number instead: the client now believes that the
+            # request had no effect, and a delayed duplicate must not execute (P9).
             record.refused_below = max(record.refused_below, min(number + 1, INT_MAX))
             return failed(TOO_MANY, "answers", len(session.replies), session.kept_bytes)
         return None
 
-    def keep(self, session: Session, number: int, result: Result) -> None:
-        """Keep the answer to a request until its client acknowledges it."""
+    def cache_reply(self, session: Session, number: int, result: Result) -> None:
+        """Cache the result of a request until the client acknowledges it."""
         session.replies[number] = result
-        taken = reply_bytes(result)
-        session.kept_bytes += taken
-        self._context.size.total_bytes += taken
+        size = reply_bytes(result)
+        session.kept_bytes += size
+        self._context.size.total_bytes += size
         if session.record.owner:
-            self._context.size.charge(session.record.owner, taken)
+            self._context.size.charge(session.record.owner, size)
 
-    def _forget(self, session: Session, numbers: list[int]) -> None:
-        given = sum(map(reply_bytes, map(session.replies.pop, numbers)))
-        session.kept_bytes -= given
-        self._context.size.total_bytes -= given
+    def _evict_replies(self, session: Session, numbers: list[int]) -> None:
+        size = sum(map(reply_bytes, map(session.replies.pop, numbers)))
+        session.kept_bytes -= size
+        self._context.size.total_bytes -= size
         if session.record.owner:
-            self._context.size.charge(session.record.owner, -given)
+            self._context.size.charge(session.record.owner, -size)
 
     # --- records -----------------------------------------------------------------------------------------------------
 
     def record(self, number: int) -> SessionRecord | None:
-        """Return a session as it is stored, None if it has ended."""
+        """Return a session's record with its `replies` up to date, or None if the session has ended."""
         session = self._sessions.get(number)
         if session is None:
             return None
@@ -274,5 +271,5 @@ class Sessions:
         return session.record
 
     def records(self) -> list[SessionRecord]:
-        """Return all sessions, by number."""
+        """Return all session records, sorted by number."""
         return [record for number in sorted(self._sessions) if (record := self.record(number)) is not None]

@@ -1,14 +1,15 @@
-"""How many bytes the state takes, counted from its records. It must always fit into a snapshot (P10).
+"""Size accounting, which ensures that the state always fits in a snapshot (P10).
 
-Each record counts for at least its bytes in a snapshot. So the total is the same on every node that applied the same
-slots or received them as a snapshot (P1), and no snapshot is larger.
+Each record is charged at least its encoded size, so the total is an upper bound on the snapshot. The total depends only
+on the records, so it is the same whether a node applied the log or installed a snapshot (P1). Because it decides when
+commands are refused, any change to these formulas requires a new state version.
 """
 
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from .. import limits
 from ..wire.codec import encode
-from ..wire.resources import Resource
 from ..wire.results import ClaimStatus, Denied, Done, Failed, NotHeld, Released, Renewed, Result
 from .records import (
     ClaimRecord,
@@ -21,112 +22,102 @@ from .records import (
 )
 
 ROW_BYTES: Final = 160
-"""The numbers of a record and the CBOR headers of its fields: ten numbers of nine bytes, and some more."""
+"""Fixed cost of a record: ten nine-byte integers, plus room for the CBOR headers of its other fields."""
 
 FRAME_BYTES: Final = 32
-"""The numbers of one resource with its CBOR headers, or the headers of a kept answer."""
+"""Fixed cost of a resource (integers and CBOR headers) or of a cached reply (headers)."""
 
-SEGMENT_BYTES: Final = 3
-"""The CBOR header of a text."""
+STRING_HEADER_BYTES: Final = 3
 
-SHORT: Final = {ClaimStatus: 96, Denied: 48, Renewed: 48, Failed: 16, Released: 16, NotHeld: 16, Done: 16}
-"""Bytes of the numbers in common answers; their texts are added. Other answers are encoded to measure them."""
+_FIXED_BYTES: Final = {ClaimStatus: 96, Denied: 48, Renewed: 48, Failed: 16, Released: 16, NotHeld: 16, Done: 16}
+"""Size of common results, excluding their strings. Other results are measured by encoding them."""
 
-_RELEASED_BYTES: Final = FRAME_BYTES + SHORT[Released]
-_STATUS_BYTES: Final = FRAME_BYTES + SHORT[ClaimStatus] + SEGMENT_BYTES
+_RELEASED_BYTES: Final = FRAME_BYTES + _FIXED_BYTES[Released]
+_STATUS_BYTES: Final = FRAME_BYTES + _FIXED_BYTES[ClaimStatus] + STRING_HEADER_BYTES
 
 
+@dataclass(slots=True)
 class StateSize:
-    """The size of the records of a state: in total, and by the name in whose quota they count."""
+    """The size of all records, in total and per quota owner."""
 
-    __slots__ = ("of_owner", "total_bytes")
-
-    def __init__(self) -> None:
-        """Start without records."""
-        self.total_bytes = 0
-        self.of_owner: dict[str, int] = {}
+    total_bytes: int = 0
+    of_owner: dict[str, int] = field(default_factory=dict)
 
     @property
     def full(self) -> bool:
-        """Whether nothing more can be added, except what ends something or keeps it alive."""
+        """Whether the state has reached its size limit. Releases and keepalives are still accepted."""
         return self.total_bytes >= limits.STATE_BYTES_MAX
 
     def add(self, record: Any) -> None:
-        """Count a new record."""
-        taken = record_bytes(record)
-        self.total_bytes += taken
+        size = record_bytes(record)
+        self.total_bytes += size
         if record.owner:
-            self.charge(record.owner, taken)
+            self.charge(record.owner, size)
 
     def remove(self, record: Any) -> None:
-        """Subtract a record that is deleted. It must be unchanged since it was added."""
-        given = record_bytes(record)
-        self.total_bytes -= given
+        """Subtract a record. Its size and owner must not have changed since it was added."""
+        size = record_bytes(record)
+        self.total_bytes -= size
         if record.owner:
-            self.charge(record.owner, -given)
+            self.charge(record.owner, -size)
 
-    def charge(self, owner: str, change: int) -> None:
-        """Count bytes for a name, besides the total. Names with nothing are not kept."""
-        left = self.of_owner.pop(owner, 0) + change
-        if left:
-            self.of_owner[owner] = left
+    def charge(self, owner: str, delta: int) -> None:
+        """Adjust an owner's usage, but not the total. The entry is removed when it reaches zero."""
+        usage = self.of_owner.pop(owner, 0) + delta
+        if usage:
+            self.of_owner[owner] = usage
 
 
 def record_bytes(record: Any) -> int:
-    """Return how many bytes a record takes at most, without the answers that a session keeps."""
+    """Return an upper bound on a record's encoded size, excluding a session's cached replies."""
     kind = type(record)
-    if kind is ClaimRecord:
-        text: str = record.namespace + record.holder + record.owner  # measured together: this runs for every claim
-        size: int = ROW_BYTES + len(record.data) + SEGMENT_BYTES * (3 if record.owner else 2)
+    if kind is ClaimRecord:  # hot path: concatenate the strings and measure them once
+        text: str = record.namespace + record.holder + record.owner
+        size: int = ROW_BYTES + len(record.data) + STRING_HEADER_BYTES * (3 if record.owner else 2)
         for resource in record.resources:
-            size += FRAME_BYTES + SEGMENT_BYTES * len(resource.path)
+            size += FRAME_BYTES + STRING_HEADER_BYTES * len(resource.path)
             text += "".join(resource.path)
         return size + (len(text) if text.isascii() else len(text.encode()))
+    if kind is NamespaceRecord:
+        return ROW_BYTES + _str_bytes(record.name)
+    size = ROW_BYTES + _str_bytes(record.namespace) + _optional_str_bytes(record.owner)
     if kind is LapsedRecord:
-        texts = _text(record.namespace) + _text(record.holder) + _text(record.why) + _added(record.cause)
-        return ROW_BYTES + _all(record.resources) + texts + _added(record.owner)
+        size += sum(FRAME_BYTES + _tuple_bytes(resource.path) for resource in record.resources)
+        return size + _str_bytes(record.holder) + _str_bytes(record.why) + _optional_str_bytes(record.cause)
     if kind is SessionRecord:
-        return ROW_BYTES + _text(record.namespace) + _text(record.description) + _added(record.owner)
+        return size + _str_bytes(record.description)
     if kind is SemaphoreRecord or kind is RegisterRecord:
-        return ROW_BYTES + _text(record.namespace) + _texts(record.path) + len(record.data) + _added(record.owner)
-    if kind is PinRecord:
-        return (
-            ROW_BYTES + _text(record.namespace) + _texts(record.path) + _texts(record.entities) + _added(record.owner)
-        )
-    assert kind is NamespaceRecord, f"{kind.__name__} is no record of the state"
-    return ROW_BYTES + _text(record.name)
+        return size + _tuple_bytes(record.path) + len(record.data)
+    assert kind is PinRecord, f"{kind.__name__} is not a state record"
+    return size + _tuple_bytes(record.path) + _tuple_bytes(record.entities)
 
 
 def reply_bytes(result: Result) -> int:
-    """Return how many bytes a kept answer takes at most."""
+    """Return an upper bound on a cached reply's encoded size."""
     if type(result) is Released:
         return _RELEASED_BYTES
     if type(result) is ClaimStatus and not result.why and not result.cause:
         return _STATUS_BYTES
-    short = SHORT.get(type(result))
-    if short is None or (isinstance(result, Denied) and result.paths) or (isinstance(result, Failed) and result.facts):
+    fixed = _FIXED_BYTES.get(type(result))
+    if fixed is None or (isinstance(result, Denied) and result.paths) or (isinstance(result, Failed) and result.facts):
         return FRAME_BYTES + len(encode(result))
     if isinstance(result, ClaimStatus):
-        return FRAME_BYTES + short + _text(result.why) + _added(result.cause)
+        return FRAME_BYTES + fixed + _str_bytes(result.why) + _optional_str_bytes(result.cause)
     if isinstance(result, Denied):
-        return FRAME_BYTES + short + _text(result.holder) + _text(result.why)
+        return FRAME_BYTES + fixed + _str_bytes(result.holder) + _str_bytes(result.why)
     if isinstance(result, Failed):
-        return FRAME_BYTES + short + _text(result.code) + _text(result.detail)
-    return FRAME_BYTES + short
+        return FRAME_BYTES + fixed + _str_bytes(result.code) + _str_bytes(result.detail)
+    return FRAME_BYTES + fixed
 
 
-def _added(name: str) -> int:
-    """Return the size of a text that the first release did not have. An empty one must count for nothing there."""
-    return _text(name) if name else 0
+def _optional_str_bytes(text: str) -> int:
+    """Measure a field added after the first release. Empty ones must be free, so that old nodes agree on the total."""
+    return _str_bytes(text) if text else 0
 
 
-def _all(resources: tuple[Resource, ...]) -> int:
-    return sum(FRAME_BYTES + _texts(resource.path) for resource in resources)
+def _tuple_bytes(texts: tuple[str, ...]) -> int:
+    return sum(map(_str_bytes, texts))
 
 
-def _texts(names: tuple[str, ...]) -> int:
-    return sum(map(_text, names))
-
-
-def _text(name: str) -> int:
-    return SEGMENT_BYTES + (len(name) if name.isascii() else len(name.encode()))
+def _str_bytes(text: str) -> int:
+    return STRING_HEADER_BYTES + (len(text) if text.isascii() else len(text.encode()))

@@ -1,7 +1,7 @@
-"""Reads the records of a snapshot one by one.
+"""Decodes a snapshot one record at a time.
 
-Decoding one value blocks all other threads, and a snapshot may have a gigabyte. Decoded as one value, it would keep the
-node's acceptor from voting.
+The CBOR decoder blocks all other threads while it decodes a value. A snapshot can be as large as a gigabyte, so
+decoding it in a single call would stop the node's acceptor from voting.
 """
 
 from typing import IO, Any, cast
@@ -14,16 +14,16 @@ from ..wire.events import Event
 from .records import RECORD_KINDS
 
 
-class _File:
-    """Bytes with the interface of a file, for the decoder."""
+class _BufferReader:
+    """A read-only file object over a buffer. Unlike `BytesIO`, it never copies the whole buffer."""
 
     def __init__(self, data: bytes | bytearray) -> None:
         self._data = memoryview(data)
-        self._at = 0
+        self._position = 0
 
     def read(self, count: int) -> bytes:
-        begin, self._at = self._at, min(self._at + count, len(self._data))
-        return bytes(self._data[begin : self._at])
+        start, self._position = self._position, min(self._position + count, len(self._data))
+        return bytes(self._data[start : self._position])
 
     def readable(self) -> bool:
         return True
@@ -32,30 +32,30 @@ class _File:
         return True
 
     def seek(self, offset: int, whence: int = 0) -> int:
-        self._at = offset + (0, self._at, len(self._data))[whence]
-        return self._at
+        self._position = offset + (0, self._position, len(self._data))[whence]
+        return self._position
 
     def tell(self) -> int:
-        return self._at
+        return self._position
 
 
 def read_snapshot(data: bytes | bytearray) -> tuple[Any, list[list[Any]], list[Event]]:
-    """Return the header, the lists of records in the order of `RECORD_KINDS`, and the latest events.
+    """Return the header, the record lists in `RECORD_KINDS` order, and the recent events.
 
-    The state does not depend on the events. If they are missing or unreadable, there are none.
+    The state does not depend on the events, so missing or unreadable events yield an empty list.
 
     Raises:
-        Malformed: the bytes do not begin with a header and this many lists of records.
+        Malformed: the data does not start with a header and the expected number of record lists.
     """
-    decoder = cbor2.CBORDecoder(cast(IO[bytes], _File(data)), **DECODER_OPTIONS)
+    decoder = cbor2.CBORDecoder(cast(IO[bytes], _BufferReader(data)), **DECODER_OPTIONS)
     try:
-        count = _begin_list(decoder)
+        count = _read_list_header(decoder)
         header = from_list(decoder.decode())
         rows = [_read_list(decoder) for _ in range(count - 1)]
     except Malformed:
         raise
-    except Exception as error:  # noqa: BLE001 - hostile bytes can raise anything in the decoder (P11)
-        raise Malformed(f"not CBOR: {type(error).__name__}: {str(error)[:80]}") from None
+    except Exception as error:  # noqa: BLE001 - hostile input can make the decoder raise anything (P11)
+        raise Malformed(f"invalid CBOR: {type(error).__name__}: {str(error)[:80]}") from None
     if len(rows) != len(RECORD_KINDS):
         raise Malformed(f"a snapshot must have a header and {len(RECORD_KINDS)} lists of records")
     try:
@@ -66,13 +66,13 @@ def read_snapshot(data: bytes | bytearray) -> tuple[Any, list[list[Any]], list[E
 
 
 def _read_list(decoder: cbor2.CBORDecoder) -> list[Any]:
-    return [from_list(decoder.decode()) for _ in range(_begin_list(decoder))]
+    return [from_list(decoder.decode()) for _ in range(_read_list_header(decoder))]
 
 
-def _begin_list(decoder: cbor2.CBORDecoder) -> int:
-    """Return how many items the list that begins here has."""
-    (first,) = decoder.read(1)
-    kind, size = divmod(first, 32)
-    if kind != 4 or size > 27:
+def _read_list_header(decoder: cbor2.CBORDecoder) -> int:
+    """Read a CBOR array header (RFC 8949, section 3), and return the length of the array."""
+    (initial_byte,) = decoder.read(1)
+    major_type, info = divmod(initial_byte, 32)
+    if major_type != 4 or info > 27:
         raise Malformed("a snapshot must consist of lists")
-    return size if size < 24 else int.from_bytes(decoder.read(1 << (size - 24)), "big")
+    return info if info < 24 else int.from_bytes(decoder.read(1 << (info - 24)), "big")

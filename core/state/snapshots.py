@@ -1,8 +1,8 @@
-"""Snapshots: encoded in slices while the state changes, and sent to the peers that fetch them.
+"""Builds snapshots incrementally while the state keeps changing, and serves them to peers.
 
-Encoding a large state takes seconds, and the learner has other work. So the records are encoded by number, some at a
-time. Records that change in the meantime are noted and encoded again, in rounds that get shorter. The last round is one
-step, so the snapshot is exactly the state at one slot.
+Encoding a large state takes seconds, and the learner cannot block for that long. Records are therefore encoded in
+number order, one slice at a time. Records that change in the meantime are marked dirty and re-encoded in progressively
+shorter rounds. The final round runs without yielding, so the snapshot is exactly the state at a single slot (P1).
 """
 
 from bisect import bisect_right
@@ -21,33 +21,33 @@ from ..wire.requests import BackupChunk, FetchBackup
 from .machine import LeaseState
 
 BLOCK_RECORDS = 1000
-"""Encoded records that are kept together, so that no step has to move all of them."""
+"""Encoded records are stored in blocks of this size, so that no single step has to copy all of them."""
 
 PACKED_BYTES = 1024 * 1024
-"""Encoded records that are joined in one slice, about."""
+"""Approximate amount of encoded data to concatenate per slice."""
 
 EVENTS_IN_A_SLICE = 500
-"""Events that are encoded in one slice: about two milliseconds."""
+"""Events to encode per slice. This takes about two milliseconds."""
 
 EVENTS_BYTES_MAX = 4 * 1024 * 1024
-"""The most that events add to a snapshot. All that a node keeps take a third of it, unless their names are long."""
+"""Maximum size of the events in a snapshot. A full history takes about a third of this, unless names are long."""
 
-BYTES_AS_A_RECORD = 256
-"""This many bytes count as one more record in a slice, since a session may keep thousands of answers."""
+BYTES_PER_COST_UNIT = 256
+"""Large records count extra toward a slice, one unit per this many bytes: a session may cache thousands of replies."""
 
 BACKUP = 0
-"""Stands for all clients that make a backup, in place of a node."""
+"""The pseudo node ID shared by all backup clients."""
 
 SILENT_MS = 5 * limits.FETCH_RETRY_MS
-"""A peer that has not asked for so long gives its snapshot up if another one waits."""
+"""A peer that has sent no request for this long loses its snapshot if another peer is waiting for one."""
 
-SNAPSHOTS_KEPT = 2
-"""Snapshots in memory, including the one being made: one that peers fetch, and a newer one for peers that need it."""
+SNAPSHOTS_MAX = 2
+"""Snapshots in memory, including one in progress: one that peers are fetching, and a newer one for later peers."""
 
 
 @value
 class BackupAsked:
-    """From the gateway: a client makes a backup."""
+    """A client's request for a backup chunk, forwarded by the gateway."""
 
     connection: Connection
     request: FetchBackup
@@ -55,7 +55,7 @@ class BackupAsked:
 
 @value
 class BackupPart:
-    """To the gateway: a piece for a client that makes a backup."""
+    """A backup chunk for the gateway to forward to a client."""
 
     connection: Connection
     chunk: BackupChunk
@@ -63,330 +63,329 @@ class BackupPart:
 
 @value
 class Snapshot:
-    """The state after `slot`, in pieces of equal size except the last."""
+    """The state after `slot`, split into chunks. All chunks but the last have the same size."""
 
     slot: int
     total: int
-    piece_bytes: int
+    chunk_bytes: int
     pieces: tuple[bytes, ...]
 
     def cut(self, offset: int) -> bytes:
-        """Return the bytes from `offset` to the end of its piece."""
-        piece, start = divmod(offset, self.piece_bytes)
-        return self.pieces[piece][start:]
+        """Return the bytes from `offset` to the end of the chunk that contains it."""
+        index, start = divmod(offset, self.chunk_bytes)
+        return self.pieces[index][start:]
 
 
-Generation = Generator[Snapshot | None, None, None]
-"""Yields None after each slice of work, and the snapshot at the end."""
+SnapshotJob = Generator[Snapshot | None, None, None]
+"""Yields None after each slice of work, and finally the snapshot."""
 
 
 class _Changes(dict[int, None]):
-    """The records that changed since the last save. `noted` are those that changed while a snapshot is made."""
+    """Replaces a table's `changed` dict during a snapshot, and also records every change in `dirty`."""
 
-    __slots__ = ("noted",)
+    __slots__ = ("dirty",)
 
     def __init__(self, changed: dict[int, None]) -> None:
         super().__init__(changed)
-        self.noted: dict[int, None] = {}
+        self.dirty: dict[int, None] = {}
 
     def __setitem__(self, number: int, _: None) -> None:
         super().__setitem__(number, None)
-        self.noted[number] = None
+        self.dirty[number] = None
 
 
-class _Part:
-    """The encoded records of one table."""
+class _TableEncoder:
+    """Accumulates the encoded records of one table."""
 
     def __init__(self, table: Any) -> None:
-        self.numbers: Iterable[int] = table.numbers_after(0)  # the current ones; later ones are noted as changes
+        self.numbers: Iterable[int] = table.numbers_after(0)  # existing records; newer ones will be marked dirty
         self.table = table
         self.changes = table.changed = _Changes(table.changed)
         self.blocks: list[dict[int, bytes]] = [{}]
-        self._firsts = [0]
-        self._last = 0
+        self._block_starts = [0]
+        self._last_number = 0
 
     def encode(self, number: int) -> int:
-        """Encode the current form of a record, or drop it if it is deleted. Return the cost, in usual records."""
-        self.changes.noted.pop(number, None)
-        block = self.blocks[bisect_right(self._firsts, number) - 1]
+        """Encode a record's current value, or drop it if it was deleted. Return the cost in typical records."""
+        self.changes.dirty.pop(number, None)
+        block = self.blocks[bisect_right(self._block_starts, number) - 1]
         record = self.table.record(number)
         if record is None:
             block.pop(number, None)
             return 1
         if number not in block:
-            assert number > self._last, "a new record has the highest number"
-            self._last = number
+            assert number > self._last_number, "a new record must have the highest number"
+            self._last_number = number
             if len(block) >= BLOCK_RECORDS:
                 block = {}
                 self.blocks.append(block)
-                self._firsts.append(number)
+                self._block_starts.append(number)
         data = block[number] = encode(record)
-        return 1 + len(data) // BYTES_AS_A_RECORD
+        return 1 + len(data) // BYTES_PER_COST_UNIT
 
-    def take_noted(self) -> list[int]:
-        """Return the noted numbers in order, and clear them."""
-        noted, self.changes.noted = self.changes.noted, {}
-        return sorted(noted)
+    def take_dirty(self) -> list[int]:
+        """Return the sorted numbers of the dirty records, and mark them clean."""
+        dirty, self.changes.dirty = self.changes.dirty, {}
+        return sorted(dirty)
 
 
-def make_snapshot(state: LeaseState) -> Generation:
-    """Make a snapshot of this state. Entries may be applied between any two slices."""
-    parts = [_Part(table) for table in state.tables.values()]
-    spent, slice_records = 0, limits.SNAPSHOT_SLICE_RECORDS
+def make_snapshot(state: LeaseState) -> SnapshotJob:
+    """Build a snapshot incrementally. The caller may apply entries between slices."""
+    encoders = [_TableEncoder(table) for table in state.tables.values()]
+    cost, slice_records = 0, limits.SNAPSHOT_SLICE_RECORDS
     try:
-        before = sum(len(part.table) for part in parts)
-        todo = [(part, part.numbers) for part in parts]
-        while todo:
-            for part, numbers in todo:
+        round_size = sum(len(encoder.table) for encoder in encoders)
+        pending = [(encoder, encoder.numbers) for encoder in encoders]
+        while pending:
+            for encoder, numbers in pending:
                 for number in numbers:
-                    spent += part.encode(number)
-                    if spent >= slice_records:
-                        spent = 0
+                    cost += encoder.encode(number)
+                    if cost >= slice_records:
+                        cost = 0
                         yield None
-            left = sum(len(part.changes.noted) for part in parts)
-            if 2 * left > before:  # records change faster than they are encoded: use larger slices, to finish
+            dirty_count = sum(len(encoder.changes.dirty) for encoder in encoders)
+            if 2 * dirty_count > round_size:  # records are changing too fast: use larger slices in order to converge
                 slice_records *= 2
-            before = left
-            todo = [(part, part.take_noted()) for part in parts] if left > slice_records else []
-        # no entry is applied from here to the header, so everything is the state at one slot
-        for part in parts:
-            for number in part.take_noted():
-                part.encode(number)
+            round_size = dirty_count
+            pending = [(encoder, encoder.take_dirty()) for encoder in encoders] if dirty_count > slice_records else []
+        # Do not yield again until the header is encoded, so that everything reflects the same slot.
+        for encoder in encoders:
+            for number in encoder.take_dirty():
+                encoder.encode(number)
         slot, header = state.applied_upto, encode(state.header)
         events = state.history.after(0) if state.header.version >= versions.EVENTS_ARE_SAVED else []
     finally:
-        for part in parts:
-            part.table.changed = dict(part.changes)
-    yield from _pack(slot, header, parts, events)
+        for encoder in encoders:
+            encoder.table.changed = dict(encoder.changes)
+    yield from _pack(slot, header, encoders, events)
 
 
-def _pack(slot: int, header: bytes, parts: list[_Part], events: list[Event]) -> Generation:
-    """Join the parts to the same bytes that `LeaseState.snapshot` returns, then the events, in pieces."""
+def _pack(slot: int, header: bytes, encoders: list[_TableEncoder], events: list[Event]) -> SnapshotJob:
+    """Assemble the same bytes as `StateMachine.snapshot`, append the events, and split the result into chunks."""
     size = limits.SNAPSHOT_CHUNK_BYTES
-    pieces: list[bytes] = []
-    rest = bytearray(_begin_list(1 + len(parts)) + header)
-    joined = 0
-    for part in parts:
-        rest += _begin_list(sum(map(len, part.blocks)))
-        part.blocks.reverse()
-        while part.blocks:
-            records = b"".join(part.blocks.pop().values())  # frees their memory
-            rest += records
-            while len(rest) > size:
-                pieces.append(bytes(rest[:size]))
-                del rest[:size]
-            joined += len(records)
-            if joined >= PACKED_BYTES:
-                joined = 0
+    chunks: list[bytes] = []
+    buffer = bytearray(_list_header(1 + len(encoders)) + header)
+
+    def flush_full_chunks() -> None:
+        while len(buffer) > size:
+            chunks.append(bytes(buffer[:size]))
+            del buffer[:size]
+
+    slice_bytes = 0
+    for encoder in encoders:
+        buffer += _list_header(sum(map(len, encoder.blocks)))
+        encoder.blocks.reverse()
+        while encoder.blocks:
+            records = b"".join(encoder.blocks.pop().values())  # pop, to free each block as we go
+            buffer += records
+            flush_full_chunks()
+            slice_bytes += len(records)
+            if slice_bytes >= PACKED_BYTES:
+                slice_bytes = 0
                 yield None
-    rest += yield from _encode_events(events)
-    while len(rest) > size:
-        pieces.append(bytes(rest[:size]))
-        del rest[:size]
-    pieces.append(bytes(rest))
-    yield Snapshot(slot, (len(pieces) - 1) * size + len(rest), size, tuple(pieces))
+    buffer += yield from _encode_events(events)
+    flush_full_chunks()
+    chunks.append(bytes(buffer))
+    yield Snapshot(slot, (len(chunks) - 1) * size + len(buffer), size, tuple(chunks))
 
 
 def _encode_events(events: list[Event]) -> Generator[None, None, bytes]:
-    """Return a list of the latest events, as many as may be in a snapshot; nothing if there are none."""
-    parts: list[bytes] = []
+    """Encode as many of the newest events as fit in `EVENTS_BYTES_MAX`. Return no bytes if there are none."""
+    blocks: list[bytes] = []
     count = size = 0
     while count < len(events):
         end = len(events) - count
-        part = [encode(event) for event in events[max(0, end - EVENTS_IN_A_SLICE) : end]]
-        size += sum(map(len, part))
+        block = [encode(event) for event in events[max(0, end - EVENTS_IN_A_SLICE) : end]]
+        size += sum(map(len, block))
         if size > EVENTS_BYTES_MAX:
             break
-        count += len(part)
-        parts.append(b"".join(part))
+        count += len(block)
+        blocks.append(b"".join(block))
         yield None
-    return _begin_list(count) + b"".join(reversed(parts)) if count else b""
+    return _list_header(count) + b"".join(reversed(blocks)) if count else b""
 
 
-def _begin_list(count: int) -> bytes:
-    """Return the bytes with which CBOR begins a list of this length."""
-    first, *others = dumps(count)
-    return bytes([first | 0x80, *others])
+def _list_header(length: int) -> bytes:
+    """Return a CBOR array header: the length encoded as an unsigned integer, with the major type set to 4."""
+    initial_byte, *rest = dumps(length)
+    return bytes([initial_byte | 0x80, *rest])
 
 
 @dataclass(slots=True)
 class _Reader:
-    """A peer that fetches a snapshot, waits for one, or installs it."""
+    """A peer or backup client that is waiting for, fetching or installing a snapshot."""
 
-    applied_upto: int  # up to where it had applied slots when it asked for the first piece
-    slot: int = 0  # the slot of its snapshot, 0 while it waits for one
+    applied_upto: int  # its last applied slot when it requested the first chunk
+    slot: int = 0  # the slot of its snapshot, or 0 while it is waiting for one
     snapshot: Snapshot | None = None
-    done: bool = False  # its last piece was sent
-    asked: bool = True  # since the last tick
-    asked_at_ms: int = 0
-    client: BackupAsked | None = None  # the request of a client that makes a backup
-    least: int = 0  # its backup must contain more slots than these
+    done: bool = False  # whether the last chunk has been sent
+    seen_since_tick: bool = True
+    last_seen_ms: int = 0
+    backup: BackupAsked | None = None  # the latest request, if this is a backup client
+    backup_after: int = 0  # the backup must be newer than this slot
 
     def assign(self, snapshot: Snapshot | None) -> None:
-        """Let it read this snapshot from now on, or wait for one."""
+        """Switch to another snapshot, or back to waiting if it is None."""
         self.snapshot, self.slot, self.done = snapshot, snapshot.slot if snapshot is not None else 0, False
 
-    def next_end_ms(self) -> int:
-        """Return when its snapshot can be dropped or, once it has all of it, the journal after the snapshot."""
-        if self.client is not None:
-            return self.asked_at_ms + limits.BACKUP_KEPT_MS + 1
+    def deadline_ms(self) -> int:
+        """Return when to release the reader's snapshot or, once that is done, the log entries that follow it."""
+        if self.backup is not None:
+            return self.last_seen_ms + limits.BACKUP_KEPT_MS + 1
         if not self.done:
-            return self.asked_at_ms + limits.SNAPSHOT_KEPT_MS + 1
-        kept_ms = limits.SNAPSHOT_KEPT_DONE_MS if self.snapshot is not None else limits.JOURNAL_HELD_MS
-        return self.asked_at_ms + kept_ms + 1
+            return self.last_seen_ms + limits.SNAPSHOT_KEPT_MS + 1
+        retention_ms = limits.SNAPSHOT_KEPT_DONE_MS if self.snapshot is not None else limits.JOURNAL_HELD_MS
+        return self.last_seen_ms + retention_ms + 1
 
 
 class SnapshotSender:
-    """Sends peers the pieces of a snapshot. Peers that ask at about the same time share one."""
+    """Serves snapshot chunks. Peers whose requests arrive at about the same time share one snapshot."""
 
     def __init__(self, node: int) -> None:
-        """Start without readers."""
         self._node = node
         self._readers: dict[int, _Reader] = {}
-        self._running: Generation | None = None
-        self._state: LeaseState | None = None  # the state that it is made of
-        self._slice_at_ms = 0
+        self._job: SnapshotJob | None = None
+        self._state: LeaseState | None = None  # the state that `_job` is encoding
+        self._next_slice_ms = 0
         self._now_ms = 0
 
     def __len__(self) -> int:
-        """Return how many peers fetch, await or install a snapshot."""
+        """Return the number of readers."""
         return len(self._readers)
 
     @property
     def kept(self) -> list[Snapshot]:
-        """The snapshots being fetched, the newest first."""
-        found = {reader.snapshot.slot: reader.snapshot for reader in self._readers.values() if reader.snapshot}
-        return [found[slot] for slot in sorted(found, reverse=True)]
+        """The snapshots being fetched, newest first."""
+        by_slot = {reader.snapshot.slot: reader.snapshot for reader in self._readers.values() if reader.snapshot}
+        return [by_slot[slot] for slot in sorted(by_slot, reverse=True)]
 
     @property
     def log_needed_after(self) -> int:
-        """The slot after which a peer that fetches or installs a snapshot will need the log, 0 if none will."""
-        needed = (reader.slot for reader in self._readers.values() if reader.slot and reader.client is None)
-        return min(needed, default=0)
+        """The slot after which peers will need the log once they have installed their snapshots, or 0 if none will."""
+        slots = (reader.slot for reader in self._readers.values() if reader.slot and reader.backup is None)
+        return min(slots, default=0)
 
     @property
     def wake_at_ms(self) -> int:
-        """When the next slice is due, or something can be dropped."""
-        due = [reader.next_end_ms() for reader in self._readers.values()]
-        if self._running is not None:
-            due.append(self._slice_at_ms)
-        return min(due)
+        """When the next slice is due or a reader times out."""
+        deadlines = [reader.deadline_ms() for reader in self._readers.values()]
+        if self._job is not None:
+            deadlines.append(self._next_slice_ms)
+        return min(deadlines)
 
-    def ask(self, ask: FetchSnapshot, state: LeaseState, effects: Effects) -> None:
-        """Answer with a piece, or later if no existing snapshot helps."""
-        reader = self._readers.get(ask.node)
+    def ask(self, request: FetchSnapshot, state: LeaseState, effects: Effects) -> None:
+        """Respond with a chunk. If no existing snapshot is suitable, respond once a new one is ready."""
+        reader = self._readers.get(request.node)
         if reader is None:
-            reader = self._readers[ask.node] = _Reader(0)
-        reader.asked = True
-        if ask.slot:
-            same = next((snapshot for snapshot in self.kept if snapshot.slot == ask.slot), None)
-            if same is not None:
-                if same is not reader.snapshot:
-                    reader.assign(same)
-                self._send(ask.node, ask.offset if ask.offset < same.total else 0, effects)
+            reader = self._readers[request.node] = _Reader(0)
+        reader.seen_since_tick = True
+        if request.slot:
+            snapshot = next((candidate for candidate in self.kept if candidate.slot == request.slot), None)
+            if snapshot is not None:
+                if snapshot is not reader.snapshot:
+                    reader.assign(snapshot)
+                self._send_chunk(request.node, request.offset if request.offset < snapshot.total else 0, effects)
                 return
-        reader.applied_upto = reader.least if ask.slot else ask.offset
-        # a peer in the middle of one gets no newer one, or it might never finish any
+        # An initial request has no slot, and its offset field carries the peer's last applied slot.
+        reader.applied_upto = reader.backup_after if request.slot else request.offset
+        # Never switch a peer to a newer snapshot in mid-transfer, or it might not finish any of them.
         if reader.snapshot is None or reader.done or reader.snapshot.slot <= reader.applied_upto:
-            reader.assign(self._shared(reader, state))
+            reader.assign(self._find_reusable(reader, state))
         if reader.snapshot is not None:
-            self._send(ask.node, 0, effects)
-        elif self._running is None:
-            self._begin(state, effects)
+            self._send_chunk(request.node, 0, effects)
+        elif self._job is None:
+            self._start_job(state, effects)
 
-    def ask_for_backup(self, asked: BackupAsked, state: LeaseState, effects: Effects) -> None:
-        """Answer a client that makes a backup, with all that was applied when it first asked.
+    def ask_for_backup(self, message: BackupAsked, state: LeaseState, effects: Effects) -> None:
+        """Serve a backup that includes everything applied before the client's first request.
 
-        One is served at a time. Another one is answered later.
+        Only one client is served at a time. Others are ignored, and succeed on a later retry.
         """
-        reader, slot, offset = self._readers.get(BACKUP), asked.request.slot, asked.request.offset
-        if reader is None or reader.client is None or reader.client.connection != asked.connection:
+        reader, slot, offset = self._readers.get(BACKUP), message.request.slot, message.request.offset
+        if reader is None or reader.backup is None or reader.backup.connection != message.connection:
             if reader is not None and reader.snapshot is not None and not reader.done:
                 return
-            reader = self._readers[BACKUP] = _Reader(0, least=max(0, state.applied_upto - 1))
-        reader.client = asked
-        self.ask(FetchSnapshot(BACKUP, slot, offset if slot else reader.least), state, effects)
+            reader = self._readers[BACKUP] = _Reader(0, backup_after=max(0, state.applied_upto - 1))
+        reader.backup = message
+        self.ask(FetchSnapshot(BACKUP, slot, offset if slot else reader.backup_after), state, effects)
 
     def tick(self, now_ms: int, state: LeaseState, effects: Effects) -> None:
-        """Do one slice of work if it is due, and drop peers that have not asked for long."""
+        """Drop the readers that have timed out, and run one slice of work if it is due."""
         self._now_ms = now_ms
         for reader in self._readers.values():
-            if reader.asked:
-                reader.asked, reader.asked_at_ms = False, now_ms
+            if reader.seen_since_tick:
+                reader.seen_since_tick, reader.last_seen_ms = False, now_ms
         for node, reader in list(self._readers.items()):
-            if now_ms >= reader.next_end_ms():
+            if now_ms >= reader.deadline_ms():
                 if reader.done and reader.snapshot is not None:
-                    reader.snapshot = None  # it has everything, and installs it
+                    reader.snapshot = None  # it has every chunk; keep the log while it installs them
                 else:
                     del self._readers[node]
-        waiting = any(not reader.slot for reader in self._readers.values())
-        if self._running is not None and (self._state is not state or not waiting):
+        has_waiters = any(not reader.slot for reader in self._readers.values())
+        if self._job is not None and (self._state is not state or not has_waiters):
             self.stop()
-        if waiting and now_ms >= self._slice_at_ms:
-            self._slice_at_ms = now_ms + limits.SNAPSHOT_SLICE_EVERY_MS
-            if self._running is None:
-                self._begin(state, effects)
+        if has_waiters and now_ms >= self._next_slice_ms:
+            self._next_slice_ms = now_ms + limits.SNAPSHOT_SLICE_EVERY_MS
+            if self._job is None:
+                self._start_job(state, effects)
             else:
-                self._continue(effects)
+                self._run_slice(effects)
 
     def stop(self) -> None:
-        """Stop making a snapshot."""
-        if self._running is not None:
-            self._running.close()
-        self._running = self._state = None
+        """Abandon the snapshot in progress, if any."""
+        if self._job is not None:
+            self._job.close()
+        self._job = self._state = None
 
-    def _shared(self, reader: _Reader, state: LeaseState) -> Snapshot | None:
-        """Return an existing snapshot that helps this peer, if the log after it will still be available."""
+    def _find_reusable(self, reader: _Reader, state: LeaseState) -> Snapshot | None:
+        """Return an existing snapshot that is ahead of the reader and recent enough for the log to cover the rest."""
         for snapshot in self.kept:
-            behind = state.applied_upto - snapshot.slot
-            helps = snapshot.slot > reader.applied_upto and (snapshot is not reader.snapshot or not behind)
-            if helps and behind <= limits.JOURNAL_RETAIN_SLOTS // 2:
+            lag = state.applied_upto - snapshot.slot
+            is_useful = snapshot.slot > reader.applied_upto and (snapshot is not reader.snapshot or not lag)
+            if is_useful and lag <= limits.JOURNAL_RETAIN_SLOTS // 2:
                 return snapshot
         return None
 
-    def _begin(self, state: LeaseState, effects: Effects) -> None:
-        backup = self._readers.get(BACKUP)
-        if backup is not None and len(self.kept) >= SNAPSHOTS_KEPT:
-            backup.assign(None)  # a node that has to catch up comes first
-        if len(self.kept) >= SNAPSHOTS_KEPT:
-            self._take_from_silent()
-        if len(self.kept) < SNAPSHOTS_KEPT:
-            self._state, self._running = state, make_snapshot(state)
-            self._continue(effects)
+    def _start_job(self, state: LeaseState, effects: Effects) -> None:
+        backup_reader = self._readers.get(BACKUP)
+        if backup_reader is not None and len(self.kept) >= SNAPSHOTS_MAX:
+            backup_reader.assign(None)  # a node that needs to catch up takes priority
+        if len(self.kept) >= SNAPSHOTS_MAX:
+            self._reclaim_idle_snapshots()
+        if len(self.kept) < SNAPSHOTS_MAX:
+            self._state, self._job = state, make_snapshot(state)
+            self._run_slice(effects)
 
-    def _take_from_silent(self) -> None:
-        """Drop the snapshots of peers that have stopped asking: another one waits, and they may be gone for good."""
-        silent = [
-            reader
-            for reader in self._readers.values()
-            if not reader.asked and self._now_ms - reader.asked_at_ms >= SILENT_MS
-        ]
-        for reader in silent:
+    def _reclaim_idle_snapshots(self) -> None:
+        """Make room for a new snapshot by releasing those of unresponsive peers, which may never return."""
+        for reader in self._readers.values():
+            if reader.seen_since_tick or self._now_ms - reader.last_seen_ms < SILENT_MS:
+                continue
             if reader.done:
-                reader.snapshot = None  # it has everything, and may be installing it
+                reader.snapshot = None  # it has every chunk, and may be busy installing them
             elif reader.snapshot is not None:
                 reader.assign(None)
 
-    def _continue(self, effects: Effects) -> None:
-        assert self._running is not None
-        snapshot = next(self._running)
+    def _run_slice(self, effects: Effects) -> None:
+        assert self._job is not None
+        snapshot = next(self._job)
         if snapshot is None:
             return
-        self._running = self._state = None
+        self._job = self._state = None
         for node, reader in self._readers.items():
             if not reader.slot:
                 reader.assign(snapshot)
-                self._send(node, 0, effects)
+                self._send_chunk(node, 0, effects)
 
-    def _send(self, node: int, offset: int, effects: Effects) -> None:
+    def _send_chunk(self, node: int, offset: int, effects: Effects) -> None:
         reader = self._readers[node]
         snapshot = reader.snapshot
         assert snapshot is not None
-        piece = snapshot.cut(offset)
-        reader.done = offset + len(piece) >= snapshot.total
-        if reader.client is not None:
-            part = BackupChunk(reader.client.request.number, snapshot.slot, offset, snapshot.total, piece)
-            effects.send(Address(self._node, Role.GATEWAY), BackupPart(reader.client.connection, part))
+        data = snapshot.cut(offset)
+        reader.done = offset + len(data) >= snapshot.total
+        if reader.backup is not None:
+            backup_chunk = BackupChunk(reader.backup.request.number, snapshot.slot, offset, snapshot.total, data)
+            effects.send(Address(self._node, Role.GATEWAY), BackupPart(reader.backup.connection, backup_chunk))
             return
-        chunk = SnapshotChunk(self._node, snapshot.slot, offset, snapshot.total, piece)
+        chunk = SnapshotChunk(self._node, snapshot.slot, offset, snapshot.total, data)
         effects.send(Address(node, Role.LEARNER), chunk)

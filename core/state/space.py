@@ -1,7 +1,7 @@
-"""Refuses operations for which there is no space: in the state as a whole, or in the byte quota of a key (P10).
+"""Refuses operations that would exceed the state's size limit or a key's byte quota (P10).
 
-Everything that adds nothing must continue: ending something makes space, and keeping something alive was promised. An
-operation is judged here as a whole before it runs, so that no transaction can stop halfway.
+Operations that do not grow the state must always succeed: releases and deletions free up space, and holders depend on
+renewals. Each operation is checked as a whole before it runs, so a transaction never runs out of space halfway through.
 """
 
 from typing import Final
@@ -20,7 +20,7 @@ from ..wire.commands import (
     UpdateSemaphore,
 )
 from ..wire.results import TOO_MANY, Failed
-from .access import Access
+from .access import AccessControl
 from .claims import Claims
 from .context import Context, failed
 from .pins import Pins
@@ -29,7 +29,7 @@ from .registers import Registers
 from .semaphores import Semaphores
 from .size import record_bytes
 
-_ADDING_BEFORE_VERSION_4: Final = (
+_GROWING_BEFORE_V4: Final = (
     Claim,
     CreateSemaphore,
     UpdateSemaphore,
@@ -41,13 +41,16 @@ _ADDING_BEFORE_VERSION_4: Final = (
 )
 
 
-class Space:
-    """Works out how many bytes an operation would add."""
-
+class SpaceChecker:
     def __init__(
-        self, context: Context, claims: Claims, pins: Pins, registers: Registers, semaphores: Semaphores, access: Access
+        self,
+        context: Context,
+        claims: Claims,
+        pins: Pins,
+        registers: Registers,
+        semaphores: Semaphores,
+        access: AccessControl,
     ) -> None:
-        """Read from these parts of the state."""
         self._context = context
         self._claims = claims
         self._pins = pins
@@ -55,34 +58,35 @@ class Space:
         self._semaphores = semaphores
         self._access = access
 
-    def refusal_when_full(self, operation: object) -> Failed | None:
-        """Return a refusal if the operation would add to the state, which is full.
+    def check_when_full(self, operation: object) -> Failed | None:
+        """Return a refusal if the operation would grow a state that is already full.
 
-        A session can still be opened: a client without one could not even clean up.
+        Sessions can still be opened, because a client needs one to clean up.
         """
         if self._context.header.version < versions.SPACE_IS_RECOVERABLE:
-            adds = isinstance(operation, _ADDING_BEFORE_VERSION_4) or (isinstance(operation, Amend) and operation.data)
-            return failed(TOO_MANY, "state_bytes", limits.STATE_BYTES_MAX) if adds else None
-        if isinstance(operation, Allow):  # a quota can be set, or the client that filled the state would do it again
-            adds = bool(operation.key or operation.grants) or operation.name not in self._access.rules
+            grows = isinstance(operation, _GROWING_BEFORE_V4) or (isinstance(operation, Amend) and operation.data)
+            return failed(TOO_MANY, "state_bytes", limits.STATE_BYTES_MAX) if grows else None
+        if isinstance(operation, Allow):  # permit quota changes, or the offending client would fill the state again
+            grows = bool(operation.key or operation.grants) or operation.name not in self._access.rules
         else:
-            adds = isinstance(operation, CreateNamespace) or self._growth(operation) > 0
-        return failed(TOO_MANY, "state_full", limits.STATE_BYTES_MAX) if adds else None
+            grows = isinstance(operation, CreateNamespace) or self._estimate_growth(operation) > 0
+        return failed(TOO_MANY, "state_full", limits.STATE_BYTES_MAX) if grows else None
 
-    def refusal_over_quota(self, operation: object) -> Failed | None:
+    def check_quota(self, operation: object) -> Failed | None:
         """Return a refusal if the operation would exceed a byte quota."""
         context = self._context
         owner = context.owner
         if isinstance(operation, Amend) and (claim := self._claims.all.get(operation.claim)) is not None:
-            owner = claim.owner or owner  # a claim counts for the key that made it, whoever changes it
+            owner = claim.owner or owner  # a claim is charged to the key that made it, whoever amends it
         if not context.bytes_max(owner):
             return None
-        added = self._growth(operation)
-        reserve = isinstance(operation, Claim) and not operation.data  # erasing a register takes a lease
-        return context.over_bytes(owner, added, reserve=reserve) if added > 0 else None
+        growth = self._estimate_growth(operation)
+        # Claims without data may use the reserve: a client at its quota needs a lease to erase its registers.
+        reserve = isinstance(operation, Claim) and not operation.data
+        return context.check_byte_quota(owner, growth, reserve=reserve) if growth > 0 else None
 
-    def _growth(self, operation: object) -> int:
-        """Return at most how many bytes an operation adds to what its key has stored."""
+    def _estimate_growth(self, operation: object) -> int:
+        """Return an upper bound on the bytes that an operation adds to its key's usage."""
         owner = self._context.owner
         match operation:
             case Claim(namespace, resources, holder, data):
@@ -93,22 +97,22 @@ class Space:
                 return len(data) - len(self._claims.all[number].data)
             case PutRegister(namespace, path, _, _, data):
                 register = RegisterRecord(0, namespace, path, 0, 0, data, owner)
-                return _replacing(self._registers.table.of((namespace, path)), register)
+                return _net_growth(self._registers.table.of((namespace, path)), register)
             case CreateSemaphore(namespace, path, _, data) | UpdateSemaphore(namespace, path, data):
                 semaphore = SemaphoreRecord(0, namespace, path, 0, data, owner)
-                return _replacing(self._semaphores.table.of((namespace, path)), semaphore)
+                return _net_growth(self._semaphores.table.of((namespace, path)), semaphore)
             case Pin(namespace, path, entity) if entity not in (entities := self._pins.of(namespace, path)):
                 pin = PinRecord(0, namespace, path, (*entities, entity), owner)
-                return _replacing(self._pins.table.of((namespace, path)), pin)
+                return _net_growth(self._pins.table.of((namespace, path)), pin)
             case Transact(_, steps):
-                return sum(max(0, self._growth(step)) for step in steps)
+                return sum(max(0, self._estimate_growth(step)) for step in steps)
             case _:
                 return 0
 
 
-_Stored = RegisterRecord | SemaphoreRecord | PinRecord
+_DataRecord = RegisterRecord | SemaphoreRecord | PinRecord
 
 
-def _replacing(old: _Stored | None, new: _Stored) -> int:
-    """A record counts as a whole for the key that wrote it last."""
+def _net_growth(old: _DataRecord | None, new: _DataRecord) -> int:
+    """The last writer is charged for the entire record, so only its own previous version is credited."""
     return record_bytes(new) - (record_bytes(old) if old is not None and old.owner == new.owner else 0)

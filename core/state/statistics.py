@@ -1,9 +1,11 @@
-"""What happened in the log since a node started, in numbers for monitoring. No decision reads them.
+"""Counters and histograms for monitoring, accumulated since the node started. They never affect a decision.
 
-Every node counts the same, since it counts what it applies. A snapshot leaves out what a node has missed.
+Every node counts the entries that it applies, so all nodes count the same things. Entries that a node skips by
+installing a snapshot are not counted.
 """
 
 from collections import Counter
+from dataclasses import dataclass, field
 from typing import Final
 
 from ..histogram import Histogram
@@ -21,39 +23,37 @@ LOSSES: Final = (
     causes.NAMESPACE_DROPPED,
     causes.SEMAPHORE_DELETED,
 )
-"""Every cause by which a holder loses a lease that it did not release."""
+"""Every way for a holder to lose a lease without releasing it."""
 
-DURATIONS_MS: Final = (
+DURATION_BUCKETS_MS: Final = (
     *(0, 10, 30, 100, 300, 1_000, 3_000, 10_000, 30_000),
     *(60_000, 300_000, 1_800_000, 3_600_000, 21_600_000, 86_400_000),
 )
-"""For waits and holds, from none at all to a day."""
+"""For wait and hold times, from zero to one day."""
 
-LATENESS_MS: Final = (0, 10, 30, 100, 300, 1_000, 3_000, 10_000)
+LATENESS_BUCKETS_MS: Final = (0, 10, 30, 100, 300, 1_000, 3_000, 10_000)
+
 PLACES: Final = (0, 1, 3, 10, 30, 100, 300, 999)
-"""The state counts up to 1,000 claims ahead (`WAITERS_COUNTED_MAX`)."""
+"""Queue positions are capped at 1,000 (`WAITERS_COUNTED_MAX`)."""
 
-BATCHES: Final = (1, 2, 4, 8, 16, 32, 64, 128, 256, 512)
+BATCH_SIZE_BUCKETS: Final = (1, 2, 4, 8, 16, 32, 64, 128, 256, 512)
 
 
+@dataclass(slots=True, eq=False)
 class Tally:
-    """The numbers. Durations are on the lease clock."""
+    """The state machine's metrics. All durations are measured on the lease clock."""
 
-    __slots__ = ("batch_commands", "events", "holds_ms", "lateness_ms", "leaders", "losses", "queue_places", "waits_ms")
-
-    def __init__(self) -> None:
-        """Start at zero."""
-        self.events = Counter(dict.fromkeys(KINDS, 0))
-        self.losses = Counter(dict.fromkeys(LOSSES, 0))
-        self.leaders = 0
-        """How often a node began to lead."""
-        self.waits_ms = Histogram(DURATIONS_MS)
-        """From each request to its grant."""
-        self.holds_ms = Histogram(DURATIONS_MS)
-        """From each grant to its end."""
-        self.lateness_ms = Histogram(LATENESS_MS)
-        """From the deadline of each expired lease or session to its end."""
-        self.queue_places = Histogram(PLACES)
-        """How many others waited ahead of each claim that had to queue."""
-        self.batch_commands = Histogram(BATCHES)
-        """The commands of each batch."""
+    events: Counter[str] = field(default_factory=lambda: Counter(dict.fromkeys(KINDS, 0)))
+    losses: Counter[str] = field(default_factory=lambda: Counter(dict.fromkeys(LOSSES, 0)))
+    leaders: int = 0
+    """Number of leader terms started."""
+    waits_ms: Histogram = field(default_factory=lambda: Histogram(DURATION_BUCKETS_MS))
+    """Time from request to grant."""
+    holds_ms: Histogram = field(default_factory=lambda: Histogram(DURATION_BUCKETS_MS))
+    """Time from a grant to its end."""
+    lateness_ms: Histogram = field(default_factory=lambda: Histogram(LATENESS_BUCKETS_MS))
+    """Time from the deadline of a lease or session to its actual expiry."""
+    queue_places: Histogram = field(default_factory=lambda: Histogram(PLACES))
+    """Number of waiters ahead of a claim when it joined the queue."""
+    batch_commands: Histogram = field(default_factory=lambda: Histogram(BATCH_SIZE_BUCKETS))
+    """Number of commands per batch."""

@@ -1,10 +1,10 @@
-"""Lapsed leases: those that expired or were broken. They can be read for a while, and may keep their names closed.
+"""Tombstones: records of leases that expired or were broken. A released lease leaves no tombstone.
 
-TrexLock shows an entry after its expiry until the lock is taken again. Consul keeps a lock closed for a delay if its
-holder did not release it. A released lease leaves nothing behind.
+A tombstone stays readable for a while, just as TrexLock shows an expired entry until the lock is acquired again. It can
+also keep the lease's paths *closed* (not grantable) for a while, like Consul's lock delay.
 
-A lease that keeps names closed counts as a claim until the names open, so its number is limited as that of claims. Only
-leases whose names are open are forgotten early.
+A closed tombstone counts as a claim until its paths reopen, so the claim limits bound it (P10). Only open tombstones
+are evicted early.
 """
 
 import bisect
@@ -22,61 +22,56 @@ from .paging import numbers_after
 from .records import ClaimRecord, LapsedRecord
 
 ALL_NAMESPACES: Final = ""
-"""The namespace of the record that keeps every name closed after a restore. Each namespace that is used meanwhile gets
-a record of its own."""
+"""The namespace of the global tombstone that closes every path after a restore. Each namespace that is used during that
+period gets its own copy."""
 
 
 class EndedLeases:
-    """The leases that lapsed recently."""
-
     def __init__(self, context: Context) -> None:
-        """Start empty."""
         self.changed: dict[int, None] = {}
-        self._context = context
-        self._records: dict[int, LapsedRecord] = {}  # by number, which is the order in which they ended
-        self._open: list[int] = []  # those that keep no name closed, in the same order
         self.closed_by_namespace: dict[str, int] = {}
-        """How many keep names closed. Usually it is empty."""
+        """The number of closed tombstones in each namespace. Usually empty."""
+        self._context = context
+        self._records: dict[int, LapsedRecord] = {}  # by number, which is the order in which the leases ended
+        self._open: list[int] = []  # sorted numbers of the tombstones that no longer close any path
         self._by_key: dict[Key, dict[int, None]] = {}
         self._by_claim: dict[int, int] = {}
 
     def __len__(self) -> int:
-        """Return how many there are."""
         return len(self._records)
 
     @property
-    def closed(self) -> int:
-        """How many keep names closed."""
+    def closed_count(self) -> int:
         return len(self._records) - len(self._open)
 
-    def closed_in(self, namespace: str) -> int:
-        """Return how many keep names in this namespace closed."""
+    def count_closed_in(self, namespace: str) -> int:
         return self.closed_by_namespace.get(namespace, 0)
 
     @property
     def all_closed(self) -> bool:
-        """Whether every name is closed, since the cluster was restored from a backup."""
+        """Whether every path is closed because the cluster was recently restored from a backup."""
         return ALL_NAMESPACES in self.closed_by_namespace
 
     @property
     def all_closed_until_ms(self) -> int:
-        """Until when every name is closed, 0 if not all are."""
-        record = self._keeps_closed(ALL_NAMESPACES)
+        """When the global tombstone reopens, or 0 if it is not in effect."""
+        record = self._find_restore_tombstone(ALL_NAMESPACES)
         return 0 if record is None else record.closed_until_ms
 
-    def close_like_all(self, namespace: str) -> LapsedRecord | None:
-        """Return a new record that keeps a namespace closed as long as all of them, None if there is one."""
-        found = self._keeps_closed(namespace)
-        if found is None or found.namespace == namespace:
+    def close_namespace(self, namespace: str) -> LapsedRecord | None:
+        """Copy the global tombstone into a namespace and return the copy, or None if no new copy is needed."""
+        template = self._find_restore_tombstone(namespace)
+        if template is None or template.namespace == namespace:
             return None
         header = self._context.header
         header.last_claim += 1
-        record = replace(found, number=self._context.next_item(), claim=header.last_claim, namespace=namespace)
-        self.restore(record)
+        number = self._context.next_record_number()
+        record = replace(template, number=number, claim=header.last_claim, namespace=namespace)
+        self.insert(record)
         return record
 
-    def _keeps_closed(self, namespace: str) -> LapsedRecord | None:
-        """Return what keeps a whole namespace closed after a restore, None if nothing does."""
+    def _find_restore_tombstone(self, namespace: str) -> LapsedRecord | None:
+        """Return the tombstone that closes an entire namespace after a restore: its own, or else the global one."""
         for name in (namespace, ALL_NAMESPACES):
             for number in self._by_key.get((name, ()), ()):
                 record = self._records[number]
@@ -84,13 +79,13 @@ class EndedLeases:
                     return record
         return None
 
-    def add(self, claim: ClaimRecord, cause: str, why: str, delay_ms: int) -> int:
-        """Add a lease that has just lapsed, and return its number."""
+    def add(self, claim: ClaimRecord, cause: str, reason: str, delay_ms: int) -> int:
+        """Create a tombstone for a lease that has just ended, and return its number."""
         if not self._context.codes:
-            cause, why = "", how_it_ended(cause, why)
+            cause, reason = "", how_it_ended(cause, reason)
         clock_ms = self._context.clock_ms
         record = LapsedRecord(
-            number=self._context.next_item(),
+            number=self._context.next_record_number(),
             claim=claim.claim,
             namespace=claim.namespace,
             resources=claim.resources,
@@ -99,19 +94,19 @@ class EndedLeases:
             since_ms=claim.since_ms,
             ended_at_ms=clock_ms,
             closed_until_ms=clock_ms + delay_ms if delay_ms else 0,
-            why=why,
+            why=reason,
             cause=cause,
             owner=claim.owner if delay_ms and self._context.header.version >= versions.BYTE_QUOTAS else "",
         )
-        self.restore(record)
-        self._forget_the_oldest()
+        self.insert(record)
+        self._evict_oldest()
         return record.number
 
-    def restore(self, record: LapsedRecord) -> None:
-        """Add a record with a higher number than all before."""
+    def insert(self, record: LapsedRecord) -> None:
+        """Add a record. Its number must be higher than all previous ones."""
         self._records[record.number] = record
         if record.closed_until_ms:
-            self.closed_by_namespace[record.namespace] = self.closed_in(record.namespace) + 1
+            self.closed_by_namespace[record.namespace] = self.count_closed_in(record.namespace) + 1
         else:
             self._open.append(record.number)
         self._context.size.add(record)
@@ -121,7 +116,7 @@ class EndedLeases:
         self.changed[record.number] = None
 
     def opened(self, number: int) -> LapsedRecord | None:
-        """Open the names of a lease, and return it; None if it is gone."""
+        """Mark a tombstone as open and return it, or return None if it is missing or already open."""
         record = self._records.get(number)
         if record is None or not record.closed_until_ms:
             return None
@@ -129,57 +124,55 @@ class EndedLeases:
         record.closed_until_ms, record.owner = 0, ""
         self._context.size.add(record)
         self.changed[number] = None
-        left = self.closed_by_namespace.pop(record.namespace) - 1
-        if left:
-            self.closed_by_namespace[record.namespace] = left
+        remaining = self.closed_by_namespace.pop(record.namespace) - 1
+        if remaining:
+            self.closed_by_namespace[record.namespace] = remaining
         bisect.insort(self._open, number)
-        self._forget_the_oldest()
+        self._evict_oldest()
         return record
 
     def forget(self, namespace: str, resources: tuple[Resource, ...]) -> None:
-        """Forget lapsed leases on paths that are granted again."""
+        """Delete the open tombstones on paths that have been granted again."""
         for resource in resources if self._by_key else ():
             for number in list(self._by_key.get((namespace, resource.path), ())):
                 if not self._records[number].closed_until_ms:
                     self._drop(self._records[number])
 
     def sweep(self) -> None:
-        """Forget leases that were readable for long enough and keep no name closed."""
-        late_ms = self._context.clock_ms - limits.LAPSED_KEPT_MS
-        while self._open and self._records[self._open[0]].ended_at_ms <= late_ms:
+        """Delete the open tombstones whose retention period has passed."""
+        cutoff_ms = self._context.clock_ms - limits.LAPSED_KEPT_MS
+        while self._open and self._records[self._open[0]].ended_at_ms <= cutoff_ms:
             self._drop(self._records[self._open[0]])
 
     def find(self, namespace: str, path: tuple[str, ...]) -> Lapsed | None:
-        """Return the lease that lapsed last on a path, if it is remembered."""
+        """Describe the most recent tombstone on a path, if any."""
         numbers = self._by_key.get((namespace, path))
         if numbers:
-            return lapsed(self._records[max(numbers)])
-        closed = self._keeps_closed(namespace) if self.all_closed and not path else None
-        return lapsed(closed) if closed is not None else None
+            return describe_tombstone(self._records[max(numbers)])
+        record = self._find_restore_tombstone(namespace) if self.all_closed and not path else None
+        return describe_tombstone(record) if record is not None else None
 
-    def of(self, claim: int) -> LapsedRecord | None:
-        """Return the record of a claim that lapsed, None if it is forgotten."""
+    def for_claim(self, claim: int) -> LapsedRecord | None:
         number = self._by_claim.get(claim)
         return None if number is None else self._records[number]
 
     def numbers_after(self, number: int) -> Iterator[int]:
-        """Yield the numbers above this one, in order."""
+        """Yield the higher tombstone numbers in ascending order."""
         return numbers_after(list(self._records), number)
 
     def record(self, number: int) -> LapsedRecord | None:
-        """Return a lapsed lease as it is stored, None if it is forgotten."""
         return self._records.get(number)
 
     def records(self) -> list[LapsedRecord]:
-        """Return all lapsed leases, by number."""
+        """Return all tombstones, sorted by number."""
         return list(self._records.values())
 
-    def _forget_the_oldest(self) -> None:
+    def _evict_oldest(self) -> None:
         while len(self._open) > limits.LAPSED_MAX:
             self._drop(self._records[self._open[0]])
 
     def _drop(self, record: LapsedRecord) -> None:
-        """Forget a lease that keeps no name closed."""
+        """Delete a tombstone, which must be open."""
         del self._records[record.number]
         del self._open[bisect.bisect_left(self._open, record.number)]
         self._context.size.remove(record)
@@ -193,7 +186,7 @@ class EndedLeases:
                 del self._by_key[key]
 
 
-def lapsed(record: LapsedRecord) -> Lapsed:
-    """Return what clients are told of a lapsed lease."""
+def describe_tombstone(record: LapsedRecord) -> Lapsed:
+    """Convert a tombstone to the form that is sent to clients."""
     times = (record.since_ms, record.ended_at_ms, record.closed_until_ms)
     return Lapsed(record.claim, record.holder, record.token, *times, record.why, record.cause)

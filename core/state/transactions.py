@@ -1,5 +1,6 @@
-"""Transactions: checks and steps that run between two other commands, all or none (Juju's trapdoor)."""
+"""Atomic transactions: a list of preconditions and a list of steps (the counterpart of Juju's trapdoor)."""
 
+from collections.abc import Callable
 from typing import Any
 
 from ..errors import InvariantBroken
@@ -28,56 +29,55 @@ from .semaphores import Semaphores
 
 
 class Transactions:
-    """Checks everything first, and then runs all steps."""
+    """Runs transactions in two phases. There is no rollback, so everything is validated before the first step runs."""
 
     def __init__(self, claims: Claims, pins: Pins, registers: Registers, semaphores: Semaphores) -> None:
-        """Work on these parts of the state."""
         self._claims = claims
         self._pins = pins
         self._registers = registers
         self._semaphores = semaphores
 
     def first_refusal(self, operation: Transact) -> Declined | None:
-        """Return the first check that fails or step that is impossible, None if there is none."""
-        for index, item in enumerate(operation.checks):
-            unmet = self._failed_check(item)
-            if unmet is not None:
-                return Declined("check", index, "", (unmet,))
+        """Return a refusal for the first precondition or step that would fail, if any."""
+        for index, condition in enumerate(operation.checks):
+            details = self._failed_check(condition)
+            if details is not None:
+                return Declined("check", index, "", (details,))
         for index, step in enumerate(operation.steps):
             refusal = self._refusal(step, operation.steps[:index])
             if refusal is not None:
                 return Declined("step", index, "", (_facts(refusal),))
         return None
 
-    def run(self, operation: Transact, run: Any) -> Transacted:
-        """Run all steps, each of which must be possible."""
-        # Steps that end grants come last: a register may be written under a token that the same transaction releases,
-        # and a lease past its deadline ends with its pin, unless it was renewed or released before.
-        order = sorted(range(len(operation.steps)), key=lambda place: _order(operation.steps[place]))
+    def run(self, operation: Transact, run_step: Callable[[Step], Result]) -> Transacted:
+        """Run the steps of a validated transaction, and return their results in the original order."""
+        # Steps that can end a grant run last, so that they cannot invalidate other steps. A transaction may write a
+        # register under a token that it also releases, or renew or release an overdue lease whose pin it also removes.
+        order = sorted(range(len(operation.steps)), key=lambda index: _step_rank(operation.steps[index]))
         results: list[Any] = [None] * len(order)
-        for place in order:
-            result: Result = run(operation.steps[place])
+        for index in order:
+            result = run_step(operation.steps[index])
             if isinstance(result, Failed | VersionDiffers | NotHeld):
-                raise InvariantBroken(f"a step of a transaction failed although it was checked: {result}")
-            results[place] = result
+                raise InvariantBroken(f"a transaction step failed after passing validation: {result}")
+            results[index] = result
         return Transacted(tuple(results))
 
-    def _failed_check(self, item: Any) -> Facts | None:
-        """Return why a check fails, None if it passes."""
-        match item:
+    def _failed_check(self, condition: Any) -> Facts | None:
+        """Return the reason why a precondition fails, or None if it holds."""
+        match condition:
             case TokenHeld(token):
                 return None if self._claims.granted(token) is not None else Facts("token", (), (token,))
             case HeldBy(namespace, path, holder):
-                return None if self._held_by(namespace, path, holder) else Facts("holder", (holder,))
+                return None if self._is_held_by(namespace, path, holder) else Facts("holder", (holder,))
             case Unheld(namespace, path):
                 return Facts("held") if self._claims.held(namespace, path) else None
             case RegisterIs(namespace, path, version):
-                found = self._registers.version(namespace, path)
-                return None if found == version else Facts("version", (), (found,))
+                actual = self._registers.version(namespace, path)
+                return None if actual == version else Facts("version", (), (actual,))
             case _:
-                raise InvariantBroken(f"{type(item).__name__} is not a check")
+                raise InvariantBroken(f"{type(condition).__name__} is not a transaction precondition")
 
-    def _held_by(self, namespace: str, path: tuple[str, ...], holder: str) -> bool:
+    def _is_held_by(self, namespace: str, path: tuple[str, ...], holder: str) -> bool:
         queues = self._claims.queues.get(namespace, Queues())
         for number in queues.claims_on(path):
             claim = self._claims.all.get(number)
@@ -85,27 +85,27 @@ class Transactions:
                 return any(r.path == path and r.mode != Mode.OBSERVE for r in claim.resources)
         return False
 
-    def _refusal(self, step: Step, before: tuple[Step, ...]) -> Result | None:
-        """Return why a step would be impossible after the steps before it, which may add records."""
+    def _refusal(self, step: Step, earlier_steps: tuple[Step, ...]) -> Result | None:
+        """Return a refusal if the step would fail. Records added by `earlier_steps` count toward the limits."""
         match step:
             case PutRegister() | EraseRegister():
-                return self._registers.refusal(step, sum(isinstance(one, PutRegister) for one in before))
+                return self._registers.refusal(step, sum(isinstance(other, PutRegister) for other in earlier_steps))
             case Release(token):
                 return None if self._claims.granted(token) is not None else NotHeld()
             case Renew(token, ttl_ms):
                 claim = self._claims.granted(token)
-                return NotHeld() if claim is None else self._claims.renewal_refused(claim, ttl_ms)
+                return NotHeld() if claim is None else self._claims.check_renewal(claim, ttl_ms)
             case Pin(namespace, path):
-                pins = [one for one in before if isinstance(one, Pin)]
-                here = sum((one.namespace, one.path) == (namespace, path) for one in pins)
-                return self._pins.refusal(step, here, len(pins))
+                pins = [other for other in earlier_steps if isinstance(other, Pin)]
+                on_path = sum((pin.namespace, pin.path) == (namespace, path) for pin in pins)
+                return self._pins.check_pin(step, on_path, len(pins))
             case UpdateSemaphore(namespace, path):
-                return self._semaphores.missing(namespace, path)
+                return self._semaphores.check_exists(namespace, path)
             case Unpin():
                 return None
 
 
-def _order(step: Step) -> int:
+def _step_rank(step: Step) -> int:
     return 2 if isinstance(step, Unpin) else int(isinstance(step, Release))
 
 
@@ -113,7 +113,7 @@ def _facts(refusal: Result) -> Facts:
     match refusal:
         case VersionDiffers(version):
             return Facts("version", (), (version,))
-        case Failed(code, facts=facts):
-            return facts[0] if facts else Facts(code)
+        case Failed(code, facts=details):
+            return details[0] if details else Facts(code)
         case _:
             return Facts("not_held")
