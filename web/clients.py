@@ -23,7 +23,7 @@ class _Shared:
     @property
     def failed(self) -> bool:
         """Whether the client has ended by itself; one that is closed here is forgotten first."""
-        return self.client._caller.protocol.closed  # noqa: SLF001 - a client has no public state
+        return self.client._connection.protocol.closed  # noqa: SLF001 - a client has no public state
 
 
 class Clients:

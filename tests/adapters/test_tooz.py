@@ -111,7 +111,7 @@ def test_one_heartbeat_renews_groups_and_leaderships_in_one_packet(
         one.join_group_create(group)
         one.watch_elected_as_leader(group, lambda event: event.group_id)
     assert sorted(one.run_watchers()) == []
-    protocol = one._connection._caller.protocol
+    protocol = one._connection._connection.protocol
     sent, take = [], protocol.take_output
 
     def take_output() -> Any:

@@ -16,7 +16,7 @@ import lessor
 from lessor.cli import exit_codes
 from lessor.cli.commands import watch as cli_watch
 from lessor.client.resources import write
-from lessor.client.sansio.watch import Missed, Told
+from lessor.client.sansio.watch import Missed, WatchEvent
 from lessor.core.wire.events import Event
 
 from ..support.progress import without_progress
@@ -141,7 +141,7 @@ def test_an_event_of_another_day_has_its_date() -> None:
 class Scripted:
     """A client whose watch returns these events, and then raises KeyboardInterrupt."""
 
-    def __init__(self, *told: Told) -> None:
+    def __init__(self, *told: WatchEvent) -> None:
         self._told = iter(told)
 
     def __enter__(self) -> Self:
@@ -154,7 +154,7 @@ class Scripted:
         assert (below, since) == (True, 4)
         return self
 
-    def next(self, timeout: float) -> Told:
+    def next(self, timeout: float) -> WatchEvent:
         assert timeout > 0
         for told in self._told:
             return told

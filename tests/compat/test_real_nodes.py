@@ -71,7 +71,7 @@ def claim(*resources: Resource, wait_ms: int = FOREVER, ttl_ms: int = 0) -> Clai
 
 def ask(client: lessor.Client, operation: Operation) -> Any:
     """Send an operation that has no public method."""
-    return client._ask(operation)
+    return client._execute(operation)
 
 
 def run(client: lessor.Client, steps: holders.Steps[T]) -> T:

@@ -92,7 +92,11 @@ def test_the_holder_of_a_broken_lease_gets_the_reason(web: Web, client: lessor.C
 
 
 def test_a_name_and_a_namespace_are_described(web: Web, client: lessor.Client) -> None:
-    with client.lock(("users", "42"), data=b"\xff"), lessor.connect(client._nodes, "other") as other, other.lock("y"):
+    with (
+        client.lock(("users", "42"), data=b"\xff"),
+        lessor.connect(client._config.endpoints, "other") as other,
+        other.lock("y"),
+    ):
         told = ask(web, "GET", "/api/name?path=users&path=42")
         assert [(each["holder"], each["data"], each["data_base64"]) for each in told["leases"]] == [
             ("tester", None, "/w==")
