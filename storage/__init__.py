@@ -1,1 +1,1 @@
-"""The SQLite files of a node: its journal, its lease state and its identity."""
+"""A node's durable storage: its identity, its Paxos journal and its lease state, in SQLite or PostgreSQL."""

@@ -1,8 +1,8 @@
-"""How many commits a node has seen succeed in an external database, in a file of its data directory.
+"""High-water marks of a node's commits to an external database, stored in its data directory.
 
-A database that was restored from a backup, or whose standby took over without the last commits, looks correct. But it
-has fewer commits than this file says. The file is written after each commit. It reaches the disk at the latest with the
-next save of the lease state, which happens twice a second. Peers remember what it may lack after a power failure.
+A database that was restored from a backup, or that failed over to a lagging standby, looks consistent but has fewer
+commits than this file records. The file is written after every commit and synced no later than the next save of the
+lease state, which happens twice a second. Peers remember any commits that the file may miss after a power failure.
 """
 
 import os
@@ -11,53 +11,52 @@ from pathlib import Path
 from struct import Struct
 from typing import Final
 
-from .failures import damaged, lost
+from .failures import corruption_error, data_loss_error
 from .fsync import sync_file
 
-_RECORD: Final = Struct(">QI")
-_PLACES: Final = {"journal": 0, "leases": 512}
-"""Where the count of each kind of tables is: in different sectors, since two threads write them."""
+_RECORD: Final = Struct(">QI")  # commit count, checksum
+_OFFSETS: Final = {"journal": 0, "leases": 512}
+"""File offset of each schema's record. They are in different sectors because different threads write them."""
 
 
 class CommitMarks:
-    """The open file. Each kind of tables has its own thread."""
+    """The file of commit counts, with one record per schema kind."""
 
     def __init__(self, path: Path, node: int) -> None:
-        """Nothing is opened yet."""
         self.path = path
         self._node = node
 
     def create(self, kind: str) -> None:
-        """Create the file if it is missing, and note that there is no commit yet."""
+        """Create the file if necessary and reset the count for `kind` to zero."""
         self.path.touch(mode=0o600)
         self.write(kind, 0, sync=True)
 
     def read(self, kind: str) -> int:
-        """Return how many commits were seen.
+        """Return the recorded commit count.
 
         Raises:
             ForeignDatabase: the file is missing.
-            Corrupt: it is damaged.
+            Corrupt: the record is damaged.
         """
         try:
-            data = self.path.read_bytes()[_PLACES[kind] :][: _RECORD.size]
+            data = self.path.read_bytes()[_OFFSETS[kind] :][: _RECORD.size]
         except FileNotFoundError:
-            raise lost(self.path, self._node, "is missing") from None
+            raise data_loss_error(self.path, self._node, "is missing") from None
         if len(data) == _RECORD.size:
-            count, stored = _RECORD.unpack(data)
-            if stored == _checksum(count):
+            count, stored_checksum = _RECORD.unpack(data)
+            if stored_checksum == _checksum(count):
                 return int(count)
-        raise damaged(self.path, self._node, f"it does not say how many commits the {kind} database has")
+        raise corruption_error(self.path, self._node, f"the commit count of the {kind} database is unreadable")
 
     def write(self, kind: str, count: int, *, sync: bool) -> None:
-        """Note a commit. `sync`: also those noted before are on disk when this returns."""
-        file = os.open(self.path, os.O_WRONLY)
+        """Record a commit count. With `sync`, flush the whole file, including earlier unsynced writes."""
+        fd = os.open(self.path, os.O_WRONLY)
         try:
-            os.pwrite(file, _RECORD.pack(count, _checksum(count)), _PLACES[kind])
+            os.pwrite(fd, _RECORD.pack(count, _checksum(count)), _OFFSETS[kind])
             if sync:
-                sync_file(file)
+                sync_file(fd)
         finally:
-            os.close(file)
+            os.close(fd)
 
 
 def _checksum(count: int) -> int:

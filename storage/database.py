@@ -1,11 +1,11 @@
-"""What the journal and the lease tables need of a store. `sqlite.py` and `postgresql.py` provide it.
+"""The storage interface behind the journal and the lease tables, implemented by `sqlite.py` and `postgresql.py`.
 
-What each store guarantees:
-- A transaction that has returned is durable (P2).
-- After a failure, nothing is written through this connection again: it is unknown what the failed write has left.
-- A database that belongs to another node, is damaged, or comes from a newer version is not changed.
+Every backend guarantees that:
+- a committed transaction is durable (P2);
+- a connection is never written to again after a failure, because the outcome of the failed write is unknown;
+- a database that is damaged, belongs to another node or was written by a newer release is left untouched.
 
-Statements are in the SQL that all stores share, with `?` for each parameter.
+Statements use the SQL subset common to all backends, with `?` placeholders.
 """
 
 import zlib
@@ -19,21 +19,24 @@ from typing import Any, ClassVar, Final, Literal, Protocol
 import sqlite_utils
 from sqlite_utils.migrations import Migrations
 
-from ..core.errors import ForeignDatabase, LessorError
+from ..core.errors import Corrupt, ForeignDatabase, LessorError
 from ..core.wire.codec import dumps
-from .failures import damaged, lost
+from .failures import corruption_error, data_loss_error
 
 PAGE_BYTES: Final = 4096
-"""SQLite's default page size, and the least that a commit adds to the log for each table that it changed."""
+"""SQLite's default page size. A commit adds at least one page to the write-ahead log for each table it changes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Schema:
-    """A kind of database, with its migrations. A released migration never changes.
+    """One kind of database and its migrations. A released migration must never change.
 
-    `irreplaceable`: losing a transaction from it breaks a promise, so its log is checked, too. `exclusive`: no other
-    process reads it while it is open. `deferred` is the first migration that waits for `Database.upgrade`; until then
-    an older release can open it. `deferred_next` is the first one that waits for a second upgrade.
+    Attributes:
+        irreplaceable: losing a transaction would break a promise, so the write-ahead log is verified as well.
+        exclusive: no other process reads the database while it is open.
+        deferred: the first migration that is postponed until `Database.upgrade`, so that older releases can still open
+            the database.
+        deferred_next: the first migration that is postponed until a second upgrade.
     """
 
     kind: str
@@ -43,24 +46,24 @@ class Schema:
     deferred: str = ""
     deferred_next: str = ""
 
-    def first_waiting(self, applied: Collection[str]) -> str | None:
-        """Return the first migration that waits for an upgrade after these, None if none does."""
+    def next_deferred(self, applied: Collection[str]) -> str | None:
+        """Return the first deferred migration that is not in `applied`, or None."""
         return next((name for name in (self.deferred, self.deferred_next) if name and name not in applied), None)
 
 
 @dataclass(frozen=True, slots=True)
 class Owner:
-    """The owner of a database: the node, its cluster, and the incarnation of the node's data directory."""
+    """Identifies the cluster, node and data directory incarnation that a database belongs to."""
 
     cluster: str
     node: int
     incarnation: int
 
 
-def new_schema(
+def define_schema(
     kind: str, *, irreplaceable: bool, exclusive: bool = False, deferred: str = "", deferred_next: str = ""
 ) -> Schema:
-    """Return a schema whose first migration creates the table for the owner."""
+    """Return a new schema whose first migration creates the `meta` table, which records the owner."""
     migrations = Migrations(f"lessor.{kind}")
 
     @migrations()
@@ -72,14 +75,14 @@ def new_schema(
 
 
 def checksum(*columns: object) -> int:
-    """Return the checksum of these columns, which is stored in the last column of the row."""
+    """Compute the checksum that is stored in the last column of a row."""
     return zlib.crc32(dumps(columns))
 
 
-def without_defaults(columns: Sequence[Any], defaults: Sequence[Any]) -> Sequence[Any]:
-    """Return the columns without those at the end that were added later and have their defaults.
+def strip_defaults(columns: Sequence[Any], defaults: Sequence[Any]) -> Sequence[Any]:
+    """Drop trailing columns that were added by a migration and still hold their default value.
 
-    Only these count in the checksum of a row, so rows need not be rewritten when their table gets new columns.
+    A row's checksum covers only the remaining columns, so adding a column does not require rewriting existing rows.
     """
     count = len(columns)
     for default in reversed(defaults):
@@ -89,291 +92,283 @@ def without_defaults(columns: Sequence[Any], defaults: Sequence[Any]) -> Sequenc
     return columns[:count]
 
 
-def put(table: str, columns: Iterable[str]) -> str:
-    """Return the statement that writes a row in place of the one with the same key, which is the first column."""
+def build_upsert(table: str, columns: Iterable[str]) -> str:
+    """Build a statement that inserts or replaces a row. The first column is the primary key."""
     names = [f'"{column}"' for column in columns]
-    changes = ", ".join(f"{name} = excluded.{name}" for name in names[1:])
+    assignments = ", ".join(f"{name} = excluded.{name}" for name in names[1:])
     return (
         f"INSERT INTO {table} ({', '.join(names)}) VALUES ({', '.join('?' * len(names))}) "  # noqa: S608 - constants
-        f"ON CONFLICT ({names[0]}) DO UPDATE SET {changes}"
+        f"ON CONFLICT ({names[0]}) DO UPDATE SET {assignments}"
     )
 
 
-class Rows(Protocol):
-    """The result of a statement."""
+class StoreCursor(Protocol):
+    """The subset of a DB-API cursor that the storage layer uses."""
 
     @property
     def rowcount(self) -> int:
-        """How many rows it has changed, -1 if that is not known yet."""
+        """The number of affected rows, or -1 if it is not known yet."""
 
-    def fetchone(self) -> Any:
-        """Return the next row, None after the last one."""
+    def fetchone(self) -> Any: ...
 
-    def fetchall(self) -> list[Any]:
-        """Return all other rows."""
+    def fetchall(self) -> list[Any]: ...
 
-    def __iter__(self) -> Iterator[Any]:
-        """Iterate over the rows."""
+    def __iter__(self) -> Iterator[Any]: ...
 
-    def close(self) -> None:
-        """Forget the other rows."""
+    def close(self) -> None: ...
 
 
-class Connection(Protocol):
-    """A connection to a database."""
+class StoreConnection(Protocol):
+    """The subset of `sqlite3.Connection` that every backend provides."""
 
-    def execute(self, statement: str, parameters: Sequence[Any] = ..., /) -> Rows:
-        """Execute a statement."""
+    def execute(self, statement: str, parameters: Sequence[Any] = ..., /) -> StoreCursor: ...
 
-    def executemany(self, statement: str, rows: Iterable[Sequence[Any]], /) -> object:
-        """Execute a statement once for each row of parameters."""
+    def executemany(self, statement: str, rows: Iterable[Sequence[Any]], /) -> object: ...
 
 
 class Transaction:
-    """`with database.transaction as connection:` after the block, all of it is durable, or none of it.
+    """A reusable context manager that yields the connection inside a transaction.
 
-    `with database.uncommitted as connection:` does not commit: the next block of either kind continues the transaction.
+    `with database.transaction` commits the block atomically and durably. `with database.uncommitted` leaves the
+    transaction open for the next block of either kind. Any failure rolls back and disables the database.
     """
 
-    __slots__ = ("_commits", "_database")
+    __slots__ = ("_commit_on_exit", "_database")
 
-    def __init__(self, database: "Database", *, commits: bool = True) -> None:
+    def __init__(self, database: "Database", *, commit_on_exit: bool = True) -> None:
         self._database = database
-        self._commits = commits
+        self._commit_on_exit = commit_on_exit
 
-    def __enter__(self) -> Connection:
-        """Begin a transaction. Raises if the database has failed before."""
+    def __enter__(self) -> StoreConnection:
         database = self._database
         database.raise_if_failed()
         try:
             database.begin()
-        except database.errors as error:
+        except database.driver_errors as error:
             raise database.fail(error, "write to") from error
         return database.connection
 
     def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+        self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> Literal[False]:
-        """Commit, or roll back after an exception. After any failure, nothing more is written."""
         database = self._database
         if error is None:
             try:
-                if self._commits:
+                if self._commit_on_exit:
                     database.commit()
-            except database.errors as refused:
-                raise database.fail(refused, "write to") from refused
+            except database.driver_errors as commit_error:
+                raise database.fail(commit_error, "write to") from commit_error
         else:
             failure = database.fail(error, "write to")
-            if isinstance(error, database.errors):
+            if isinstance(error, database.driver_errors):
                 raise failure from error
         return False
 
 
 class Database(ABC):
-    """One kind of tables of a node. Only one thread at a time may use it."""
+    """An open database holding one schema. Only one thread may use it at a time."""
 
-    errors: ClassVar[tuple[type[Exception], ...]]
-    """What the driver raises."""
+    driver_errors: ClassVar[tuple[type[Exception], ...]]
+    """The exception types that are translated into lessor errors."""
 
-    connection: Connection
-    """Where statements are executed."""
+    wrong_owner_hint: ClassVar[str] = "point --data at another directory"
+    """Advice for the operator if the database belongs to another node."""
+
+    connection: StoreConnection
 
     upgraded: bool
-    """Whether the first deferred migrations have run."""
+    """Whether the first group of deferred migrations has been applied."""
 
-    waiting: str | None
-    """The first migration that waits for `upgrade`, None if all have run."""
+    pending_migration: str | None
+    """The first migration that the next `upgrade` will apply, or None if the schema is up to date."""
 
     def __init__(self, name: str, schema: Schema, node: int) -> None:
-        """`name` says in errors which database it is."""
-        self.name = name
+        self.name = name  # identifies the database in error messages
         self.schema = schema
         self.node = node
         self.transaction = Transaction(self)
-        self.uncommitted = Transaction(self, commits=False)
+        self.uncommitted = Transaction(self, commit_on_exit=False)
         self._failure: LessorError | None = None
 
-    # --- what a store provides ---------------------------------------------------------------------------------------
+    # --- backend interface -------------------------------------------------------------------------------------------
 
     @abstractmethod
     def begin(self) -> None:
-        """Begin a transaction, unless one is open."""
+        """Begin a transaction unless one is already open."""
 
     @abstractmethod
     def commit(self) -> None:
-        """Commit the transaction. When this returns, it is durable."""
+        """Commit the transaction durably."""
 
     @abstractmethod
-    def roll_back(self) -> None:
-        """Roll back the open transaction, if there is one."""
+    def rollback(self) -> None:
+        """Roll back the open transaction, if any."""
 
     @abstractmethod
-    def explain(self, error: BaseException, doing: str, *, reading: bool) -> LessorError:
-        """Return our error for one of the driver. `doing` completes the sentence "cannot ... DATABASE"."""
+    def translate_error(self, error: BaseException, action: str, *, reading: bool) -> LessorError:
+        """Convert a driver error into a lessor error. `action` is the verb in "cannot <action> <database>"."""
 
     @abstractmethod
     def upgrade(self) -> None:
-        """Run the next deferred migrations. From then on no older release can open the database.
+        """Apply the next group of deferred migrations. Older releases cannot open the database afterwards.
 
         Raises:
-            StorageFailed: they may or may not have run; the node must stop.
+            StorageFailed: the outcome is unknown; the node must stop.
         """
 
     @abstractmethod
-    def check(self) -> None:
-        """Check what can be checked besides the rows.
+    def check_integrity(self) -> None:
+        """Verify the backend's own structures, which row checksums do not cover.
 
         Raises:
-            Corrupt: it is damaged.
-            StorageFailed: it cannot be read.
+            Corrupt: the database is damaged.
+            StorageFailed: the database cannot be read.
         """
 
-    def probe(self) -> None:  # noqa: B027 - a file can show that its disk works only by being written
-        """Wait for the store to respond, so that one that hangs is noticed while the cluster is idle.
+    def probe(self) -> None:  # noqa: B027 - optional: a local disk can only be probed by writing to it
+        """Make a round trip to the backend, so that a hung store is noticed even while the cluster is idle.
 
         Raises:
-            StorageFailed: it has failed.
-        """
-
-    @abstractmethod
-    def note_written(self, count: int) -> None:
-        """Note that about `count` bytes were committed. A store may use the time to tidy up.
-
-        Raises:
-            StorageFailed: that failed.
+            StorageFailed: the backend has failed.
         """
 
     @abstractmethod
-    def tidy_up(self) -> None:
-        """Tidy up after a large transaction.
+    def maybe_checkpoint(self, bytes_committed: int) -> None:
+        """Account for the approximate size of a commit, and checkpoint if enough has accumulated.
 
         Raises:
-            StorageFailed: that failed.
+            StorageFailed: the checkpoint failed.
+        """
+
+    @abstractmethod
+    def checkpoint(self) -> None:
+        """Checkpoint the write-ahead log now, typically after a large transaction.
+
+        Raises:
+            StorageFailed: the checkpoint failed.
         """
 
     @abstractmethod
     def close(self) -> None:
-        """Close the connection; may be called twice."""
+        """Close the connection. Idempotent."""
 
     # --- ownership ---------------------------------------------------------------------------------------------------
 
-    def owner(self) -> Owner | None:
-        """Return the owner of the database, None if none was ever written.
+    def read_owner(self) -> Owner | None:
+        """Return the recorded owner, or None if there is none yet.
 
         Raises:
-            Corrupt: the row with the owner is damaged.
-            StorageFailed: it cannot be read.
+            Corrupt: the owner row is damaged.
+            StorageFailed: the database cannot be read.
         """
-        row = self.read_row("meta", ("id", "kind", "cluster", "node", "incarnation"))
+        row = self.read_single_row("meta", ("id", "kind", "cluster", "node", "incarnation"))
         if row is None:
             return None
         _, kind, cluster, node, incarnation = row
         if kind != self.schema.kind:
-            raise damaged(
-                self.name, self.node, f"it says that it is a {kind} database, not a {self.schema.kind} database"
-            )
+            raise self.corruption_error(f"it is marked as a {kind} database, not a {self.schema.kind} database")
         return Owner(cluster, node, incarnation)
 
     def write_owner(self, owner: Owner) -> None:
-        """Write the owner of the database, within a transaction."""
+        """Record the owner. Must be called inside a transaction."""
         row = (1, self.schema.kind, owner.cluster, owner.node, owner.incarnation)
         self.connection.execute("INSERT INTO meta VALUES (?, ?, ?, ?, ?, ?)", (*row, checksum(*row)))
 
-    def read_row(self, table: str, columns: Sequence[str], defaults: Sequence[Any] = ()) -> tuple[Any, ...] | None:
-        """Return these columns of a table with one row and a checksum, None if there is no row.
+    def verify_owner(self, expected: Owner) -> None:
+        """Check that the database belongs to `expected`.
 
-        `defaults` are those of the last columns, if they were added later.
+        Raises:
+            ForeignDatabase: it belongs to another node, another cluster, or another data directory of this node.
+            Corrupt: it has no recorded owner.
+            StorageFailed: it cannot be read.
+        """
+        actual = self.read_owner()
+        if actual is None:
+            raise self.corruption_error("it has no recorded owner")
+        if (actual.cluster, actual.node) != (expected.cluster, expected.node):
+            raise ForeignDatabase(
+                f"{self.name} belongs to node {actual.node} of cluster {actual.cluster!r}, but this is node "
+                f"{expected.node} of cluster {expected.cluster!r}: {self.wrong_owner_hint}"
+            )
+        if actual.incarnation != expected.incarnation:
+            raise data_loss_error(self.name, expected.node, "belongs to another data directory")
+
+    # --- reading and error handling ----------------------------------------------------------------------------------
+
+    def read_single_row(
+        self, table: str, columns: Sequence[str], defaults: Sequence[Any] = ()
+    ) -> tuple[Any, ...] | None:
+        """Read and verify the only row of a table. Return None if the table is empty.
+
+        `defaults` holds the default values of any trailing columns that were added by migrations.
 
         Raises:
             Corrupt: the row is damaged.
-            StorageFailed: it cannot be read.
+            StorageFailed: the database cannot be read.
         """
         with self.reading():
             rows = self.connection.execute(f"SELECT {', '.join(columns)}, checksum FROM {table}").fetchall()  # noqa: S608 - constants
         if not rows:
             return None
-        *values, stored = rows[0]
-        if len(rows) != 1 or checksum(*without_defaults(values, defaults)) != stored:
-            raise damaged(self.name, self.node, f"the row in its table {table} is wrong")
+        *values, stored_checksum = rows[0]
+        if len(rows) != 1 or checksum(*strip_defaults(values, defaults)) != stored_checksum:
+            raise self.corruption_error(f"the row in table {table} is invalid")
         return tuple(values)
-
-    def require(self, owner: Owner) -> None:
-        """Raise unless the database has this owner.
-
-        Raises:
-            ForeignDatabase: it belongs to another node, another cluster, or another data directory of this node.
-            Corrupt: it does not say who owns it.
-            StorageFailed: it cannot be read.
-        """
-        found = self.owner()
-        if found is None:
-            raise damaged(self.name, self.node, "it does not say who owns it")
-        if (found.cluster, found.node) != (owner.cluster, owner.node):
-            raise ForeignDatabase(
-                f"{self.name} belongs to node {found.node} of cluster {found.cluster!r}, this is node {owner.node} of "
-                f"cluster {owner.cluster!r}: {self.another}"
-            )
-        if found.incarnation != owner.incarnation:
-            raise lost(self.name, owner.node, "belongs to another data directory than the files beside it")
-
-    another: ClassVar[str] = "give --data another directory"
-    """What to do if the database belongs to another node."""
-
-    # --- reading and writing -----------------------------------------------------------------------------------------
 
     @contextmanager
     def reading(self) -> Iterator[None]:
-        """Translate the driver's errors in this block into ours.
+        """Wrap a block of reads, translating driver errors.
 
         Raises:
-            Corrupt: the data read makes no sense.
-            StorageFailed: it could not be read, or the database has failed before.
+            Corrupt: the data is invalid.
+            StorageFailed: the read failed, or the database had already failed.
         """
         self.raise_if_failed()
         with self.translating_errors("read"):
             yield
 
     @contextmanager
-    def translating_errors(self, doing: str) -> Iterator[None]:
-        """As `reading`, also while the database is being opened."""
+    def translating_errors(self, action: str) -> Iterator[None]:
+        """Translate driver errors as `reading` does. Also usable while the database is being opened."""
         try:
             yield
-        except self.errors as error:
-            raise self.fail(error, doing, reading=True) from error
+        except self.driver_errors as error:
+            raise self.fail(error, action, reading=True) from error
 
-    def fail(self, error: BaseException, doing: str, *, reading: bool = False) -> LessorError:
-        """Roll back if possible, refuse all further use, and return the error to raise."""
-        self._failure = self.explain(error, doing, reading=reading)
-        self.roll_back()
+    def corruption_error(self, detail: str) -> Corrupt:
+        return corruption_error(self.name, self.node, detail)
+
+    def fail(self, error: BaseException, action: str, *, reading: bool = False) -> LessorError:
+        """Mark the database as failed, roll back if possible, and return the error to raise."""
+        self._failure = self.translate_error(error, action, reading=reading)
+        self.rollback()
         return self._failure
 
     def raise_if_failed(self) -> None:
-        """Raise the error with which this database has failed before, if any."""
+        """Re-raise the earlier failure, if there was one."""
         if self._failure is not None:
             raise type(self._failure)(*self._failure.args)
 
 
 class Store(Protocol):
-    """Where a node keeps its journal and its lease tables."""
+    """A backend that holds a node's journal and lease tables."""
 
-    def used(self) -> bool:
-        """Return whether a node has stored anything there."""
+    def is_initialized(self) -> bool:
+        """Return whether a node has already stored data here."""
 
     def create(self, schema: Schema, owner: Owner) -> Database:
-        """Create the empty tables of a schema, and return them open.
-
-        What an interrupted first opening of this owner has left is deleted.
+        """Create and open an empty database, discarding leftovers from this owner's interrupted initialization.
 
         Raises:
-            ForeignDatabase: there are tables of another owner; they are not changed.
-            StorageFailed: they cannot be written.
+            ForeignDatabase: the store holds another owner's tables, which are left untouched.
+            StorageFailed: the database cannot be written.
         """
 
     def open(self, schema: Schema, owner: Owner) -> Database:
-        """Open the tables of a schema.
+        """Open an existing database.
 
         Raises:
-            ForeignDatabase: they are missing, have another owner, or were written by a newer version of lessor.
-            Corrupt: they are damaged.
-            StorageFailed: they cannot be opened, read or written.
+            ForeignDatabase: it is missing, has another owner, or was written by a newer release.
+            Corrupt: it is damaged.
+            StorageFailed: it cannot be opened, read or written.
         """

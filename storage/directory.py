@@ -1,9 +1,9 @@
-"""The data directory of a node: its identity, its lock, the peers it knows, and checks that no file is missing.
+"""A node's data directory: its identity, process lock and roster of peers, and the checks for missing files.
 
-It contains `lock`, `node.db`, `journal.db` and `leases.db`. The last two may be in a PostgreSQL database instead. All
-databases have the incarnation, a random number drawn when the directory was created. So one that was lost, or came from
-a copy of another directory, is detected. So is a peer that lost its directory and came back with an empty one: it has a
-new incarnation.
+The directory contains `lock`, `node.db`, `journal.db` and `leases.db`; the last two may live in PostgreSQL instead.
+Every database records the directory's incarnation, a random number chosen when the directory was created. This exposes
+a database that was lost or copied from another directory. It also exposes a peer that lost its directory and came back
+with an empty one, because that peer has a new incarnation.
 """
 
 import fcntl
@@ -15,15 +15,14 @@ import weakref
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from types import TracebackType
 from typing import Final, Self
 
 import sqlite_utils
 
 from ..core.errors import ForeignDatabase
 from ..core.wire.codec import INT_MAX
-from .database import Owner, Store, checksum, new_schema, put
-from .failures import DirectoryInUse, StorageFailed, damaged, lost, unusable
+from .database import Owner, Store, build_upsert, checksum, define_schema
+from .failures import DirectoryInUse, StorageFailed, data_loss_error, translate_os_error
 from .fsync import sync_directory
 from .journal import Journal
 from .lease_tables import LeaseTables
@@ -31,18 +30,18 @@ from .postgresql_url import PostgresqlUrl
 from .sqlite import SqliteDatabase, SqliteStore
 
 JOINED, CHANGED = "[]", "{}"
-"""Stored in place of the members: the node joined a running cluster, or the members have changed. Then the lease state
-has the members, and not the command line."""
+"""Sentinels stored instead of the member list when the node joined a running cluster, or after a membership change.
+In both cases the membership comes from the lease state rather than from the command line."""
 
-SCHEMA: Final = new_schema("node", irreplaceable=True)
+SCHEMA: Final = define_schema("node", irreplaceable=True)
 
-_PUT_CLUSTER: Final = put("cluster", ("id", "members", "roster_sum", "checksum"))
-_PUT_PEER: Final = put("roster", ("node", "incarnation", "checksum"))
+_UPSERT_CLUSTER: Final = build_upsert("cluster", ("id", "members", "roster_sum", "checksum"))
+_UPSERT_PEER: Final = build_upsert("roster", ("node", "incarnation", "checksum"))
 
 
 @SCHEMA.migrations()
 def m001_cluster(db: sqlite_utils.Database) -> None:
-    """Create the row with the cluster's members, and the roster: the incarnations of this node and its peers."""
+    """Create the tables for the member list and for the roster, which maps each known node to its incarnation."""
     cluster = {"id": int, "members": str, "roster_sum": int, "checksum": int}
     db.table("cluster").create(cluster, pk="id", not_null=cluster.keys() - {"id"})
     roster = {"node": int, "incarnation": int, "checksum": int}
@@ -51,7 +50,7 @@ def m001_cluster(db: sqlite_utils.Database) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """The identity of a node: its number, its cluster's name, and the numbers of all members, including itself."""
+    """A node's cluster name, its own ID, and the IDs of all members including itself."""
 
     cluster: str
     node: int
@@ -59,115 +58,115 @@ class Identity:
 
 
 class DataDirectory:
-    """An open data directory. No other process can use it until it is closed."""
+    """An open data directory, locked against other processes until it is closed."""
 
     def __init__(
         self, path: Path | str, identity: Identity, *, joins: bool = False, store: PostgresqlUrl | None = None
     ) -> None:
-        """Open the directory, or create it.
+        """Open the directory, creating it if necessary.
 
-        `joins`: a new directory belongs to a node that does not vote until the log names it.
-        `store`: the database for journal and lease state, if they are not in the directory.
+        Args:
+            path: the location of the directory.
+            identity: the node that must own it.
+            joins: if the directory is new, the node does not vote until the log adds it as a member.
+            store: an external database for the journal and the lease state.
 
         Raises:
-            ForeignDatabase: another process uses it; or it belongs to another node, cluster or list of members, or to a
-                newer version of lessor; or a file is missing. The text names the file and the remedy.
+            ForeignDatabase: the directory is in use by another process, belongs to another node, cluster or member
+                list, was written by a newer release, or is missing a file. The message names the file and the remedy.
             Corrupt: `node.db` is damaged.
-            StorageFailed: it cannot be created, read or written.
+            StorageFailed: the directory cannot be created, read or written.
         """
         self.path: Final = Path(path)
         self.identity: Final = identity
         self._joins = joins
         self._node_db = self.path / "node.db"
-        self._peer_lock = threading.Lock()
+        self._write_lock = threading.Lock()
         try:
             if not self._node_db.exists():
                 self.refuse_misplaced_files()
-            _make_directory(self.path)
-            self._lock = _take_lock(self.path / "lock", identity.node)
+            _create_directory(self.path)
+            self._lock_fd = _take_lock(self.path / "lock", identity.node)
         except OSError as error:
-            raise unusable(error, self.path) from error
-        _open.add(self)
+            raise translate_os_error(error, self.path) from error
+        _open_directories.add(self)
         try:
-            self._store = self._choose_store(store)
+            self._store = self._select_store(store)
             self._database = self._open_node_db()
             try:
-                self._owner = self._find_owner()
-                self._require_members()
+                self._owner = self._load_or_create_owner()
+                self._verify_members()
                 self._roster = self._read_roster()
                 if not self._roster:
                     self._create_databases()
-                self._check_databases()
+                self._verify_databases()
             except BaseException:
                 self._database.close()
                 raise
         except BaseException:
-            _open.discard(self)
-            os.close(self._lock)
+            _open_directories.discard(self)
+            os.close(self._lock_fd)
             raise
 
     def refuse_misplaced_files(self) -> None:
-        """Raise if the files of a node lie below this directory, as after `cp -r` into one that existed.
+        """Raise `ForeignDatabase` if a subdirectory holds a node's files, as after `cp -r` into an existing directory.
 
-        Call this while the node has no state: it would start a new cluster beside the one that was meant.
-
-        Raises:
-            ForeignDatabase: they do.
+        Call this while the node has no state. It would otherwise start a new cluster instead of the intended one.
         """
         for pattern in ("*/node.db", "*/node*/node.db"):
-            for found in sorted(self.path.glob(pattern)):
+            for node_db in sorted(self.path.glob(pattern)):
                 raise ForeignDatabase(
-                    f"{self.path} has no state, but {found.parent} has the files of a node: give --data that "
+                    f"{self.path} has no state, but {node_db.parent} has the files of a node: point --data at that "
                     f"directory, or move its files up into {self.path}. If they are not needed, move them elsewhere"
                 )
 
-    def _choose_store(self, url: PostgresqlUrl | None) -> Store:
-        """Return the store, which is the same for the whole life of a directory."""
-        files, marks = SqliteStore(self.path), self.path / "commits"
+    def _select_store(self, url: PostgresqlUrl | None) -> Store:
+        """Return the storage backend. A directory can never switch backends."""
+        sqlite_store, marks_path = SqliteStore(self.path), self.path / "commits"
         if url is None:
-            if marks.exists():
+            if marks_path.exists():
                 raise ForeignDatabase(
-                    f"{self.path} belongs to a node whose journal is in a PostgreSQL database: name it in --store"
+                    f"{self.path} belongs to a node whose journal is in a PostgreSQL database: pass its URL in --store"
                 )
-            return files
-        if files.used():
+            return sqlite_store
+        if sqlite_store.is_initialized():
             raise ForeignDatabase(
-                f"{self.path} has the journal of its node, which cannot move to --store: start the node without it, or "
-                'replace the node by one with an empty directory and --store (docs/operations.md, "PostgreSQL")'
+                f"{self.path} already contains a journal, which cannot be moved to --store: start the node without "
+                '--store, or replace it with a node that has an empty directory (docs/operations.md, "PostgreSQL")'
             )
-        from .postgresql import PostgresqlStore  # noqa: PLC0415 - its driver is optional
+        from .postgresql import PostgresqlStore  # noqa: PLC0415 - psycopg is optional
 
-        return PostgresqlStore(url, marks, self.identity.node)
+        return PostgresqlStore(url, marks_path, self.identity.node)
 
     @property
     def incarnation(self) -> int:
-        """A random number of 63 bits, drawn when the directory was created, never 0."""
+        """A nonzero random 63-bit number, chosen when the directory was created."""
         return self._owner.incarnation
 
     def _open_node_db(self) -> SqliteDatabase:
-        others = self._store.used()
-        if others and not self._node_db.exists():
-            raise lost(self._node_db, self.identity.node, "is missing")
-        return SqliteDatabase(self._node_db, SCHEMA, self.identity.node, create=not others)
+        initialized = self._store.is_initialized()
+        if initialized and not self._node_db.exists():
+            raise data_loss_error(self._node_db, self.identity.node, "is missing")
+        return SqliteDatabase(self._node_db, SCHEMA, self.identity.node, create=not initialized)
 
-    def _find_owner(self) -> Owner:
-        self._database.check()
-        found = self._database.owner()
-        if found is None:
-            return self._create_identity()
-        owner = Owner(self.identity.cluster, self.identity.node, found.incarnation)
-        self._database.require(owner)
+    def _load_or_create_owner(self) -> Owner:
+        self._database.check_integrity()
+        stored_owner = self._database.read_owner()
+        if stored_owner is None:
+            return self._create_owner()
+        owner = Owner(self.identity.cluster, self.identity.node, stored_owner.incarnation)
+        self._database.verify_owner(owner)
         return owner
 
-    def _check_databases(self) -> None:
+    def _verify_databases(self) -> None:
         self.open_journal().close()
         self.open_lease_tables().close()
 
-    # --- the first opening -------------------------------------------------------------------------------------------
+    # --- initialization ----------------------------------------------------------------------------------------------
 
-    def _create_identity(self) -> Owner:
-        if self._store.used():
-            raise lost(self._node_db, self.identity.node, "is empty")
+    def _create_owner(self) -> Owner:
+        if self._store.is_initialized():
+            raise data_loss_error(self._node_db, self.identity.node, "is empty")
         owner = Owner(self.identity.cluster, self.identity.node, 1 + secrets.randbelow(INT_MAX))
         self._stored_members = JOINED if self._joins else json.dumps(sorted(self.identity.members))
         with self._database.transaction:
@@ -178,203 +177,196 @@ class DataDirectory:
     def _create_databases(self) -> None:
         """Create the journal and the lease tables.
 
-        Until the node is in its own roster, no opening has ever finished, so nothing was promised. Files that an
-        interrupted first opening left can be deleted.
+        Initialization is complete only once the node is in its own roster. Until then it has promised nothing, so files
+        left over from an interrupted attempt are safe to delete.
         """
         Journal.create(self._store, self._owner)
         LeaseTables.create(self._store, self._owner)
         sync_directory(self.path)
         self._write_roster(self.identity.node, self.incarnation)
 
+    # --- members and roster ------------------------------------------------------------------------------------------
+
     def _write_cluster(self, *, roster_sum: int) -> None:
         row = (1, self._stored_members, roster_sum)
-        self._database.connection.execute(_PUT_CLUSTER, (*row, checksum(*row)))
+        self._database.connection.execute(_UPSERT_CLUSTER, (*row, checksum(*row)))
 
     def _read_cluster(self) -> tuple[str, int]:
-        row = self._database.read_row("cluster", ("id", "members", "roster_sum"))
+        """Return the member list as JSON, and the sum of the roster's row checksums."""
+        row = self._database.read_single_row("cluster", ("id", "members", "roster_sum"))
         if row is None:
-            raise damaged(self._node_db, self.identity.node, "it does not say which nodes are in the cluster")
-        _, text, roster_sum = row
-        return text, roster_sum
+            raise self._database.corruption_error("its member list is missing")
+        _, members_json, roster_sum = row
+        return members_json, roster_sum
 
-    def _require_members(self) -> None:
+    def _verify_members(self) -> None:
         self._stored_members, _ = self._read_cluster()
-        members, ours = json.loads(self._stored_members), sorted(self.identity.members)
-        if members and members != ours:
+        stored, configured = json.loads(self._stored_members), sorted(self.identity.members)
+        if stored and stored != configured:
             raise ForeignDatabase(
-                f"{self._node_db} belongs to a cluster of nodes {_listed(members)}, this is one of {_listed(ours)}:"
-                " start the node with its original members, or give --data another directory"
+                f"{self._node_db} belongs to a cluster of nodes {_format_nodes(stored)}, but the configured nodes are "
+                f"{_format_nodes(configured)}: start the node with its original members, or point --data at another "
+                "directory"
             )
-
-    # --- the roster --------------------------------------------------------------------------------------------------
 
     @property
     def roster(self) -> Mapping[int, int]:
-        """What `record` has stored, always up to date: see `core/paxos/admission.py`."""
+        """A live view of the entries stored by `record`. See `core/paxos/admission.py`."""
         return self._roster
 
     def record(self, node: int, incarnation: int) -> None:
-        """Add an entry to the roster durably, unless it has one for `node`. Any thread may call this.
+        """Durably add `node` to the roster unless it already has an entry. Thread-safe.
 
         Raises:
-            StorageFailed: it may or may not have been written; the node must stop.
+            StorageFailed: the outcome is unknown; the node must stop.
         """
-        with self._peer_lock:
+        with self._write_lock:
             if node not in self._roster:
                 self._write_roster(node, incarnation)
 
     @property
     def joined(self) -> bool:
-        """Whether the node votes only if the log names it: it was started with `--join`, or restored."""
+        """Whether the node was started with `--join` or restored, and so votes only if the log lists it as a member."""
         return self._stored_members == JOINED
 
     def release_members(self) -> None:
-        """Accept any members in `--cluster` from now on, since the lease state has them.
+        """Stop checking `--cluster` against the original members, now that the lease state tracks the membership.
 
         Raises:
-            StorageFailed: this may or may not have been written; the node must stop.
+            StorageFailed: the outcome is unknown; the node must stop.
         """
-        with self._peer_lock:
+        with self._write_lock:
             if self._stored_members not in (JOINED, CHANGED):
                 self._stored_members = CHANGED
                 with self._database.transaction:
                     self._write_cluster(roster_sum=self._read_cluster()[1])
 
     def _read_roster(self) -> dict[int, int]:
-        """Return the incarnations of all known nodes, none if the first opening has never finished.
+        """Return the incarnation of every known node. The roster is empty if initialization never completed.
 
-        As in the journal, a page that is older than the last write is detected. Otherwise a directory that looks as if
-        its first opening was interrupted would delete its journal, with all promises of the node.
+        As in the journal, a sum of checksums detects stale pages. Without it, a lost write could make the directory
+        look uninitialized, and the node would delete its journal along with all its promises.
         """
         roster: dict[int, int] = {}
-        found = 0
+        roster_sum = 0
         with self._database.reading():
             rows = self._database.connection.execute("SELECT node, incarnation, checksum FROM roster").fetchall()
-        for node, incarnation, stored in rows:
-            if checksum(node, incarnation) != stored:
-                raise damaged(self._node_db, self.identity.node, f"the row of node {node} in its roster is wrong")
+        for node, incarnation, stored_checksum in rows:
+            if checksum(node, incarnation) != stored_checksum:
+                raise self._database.corruption_error(f"the roster entry for node {node} is invalid")
             roster[node] = incarnation
-            found += stored
-        if found != self._read_cluster()[1]:
-            raise damaged(self._node_db, self.identity.node, "its roster is not the last one written")
+            roster_sum += stored_checksum
+        if roster_sum != self._read_cluster()[1]:
+            raise self._database.corruption_error("its roster does not match the last write")
         return roster
 
     def _write_roster(self, node: int, incarnation: int) -> None:
         row = (node, incarnation)
-        row_sum = checksum(*row)
+        row_checksum = checksum(*row)
         with self._database.transaction as connection:
-            connection.execute(_PUT_PEER, (*row, row_sum))
-            self._write_cluster(roster_sum=self._read_cluster()[1] + row_sum)
+            connection.execute(_UPSERT_PEER, (*row, row_checksum))
+            self._write_cluster(roster_sum=self._read_cluster()[1] + row_checksum)
         self._roster[node] = incarnation
 
-    # --- the other databases -----------------------------------------------------------------------------------------
+    # --- journal, lease tables and lifecycle -------------------------------------------------------------------------
 
     def check(self) -> None:
-        """Raise if the directory was removed: then nobody would find again what is written now.
-
-        Raises:
-            StorageFailed: it was removed or replaced.
-        """
+        """Raise `StorageFailed` if the directory was removed or replaced, since writes would not survive a restart."""
         try:
-            there = (self.path / "lock").stat().st_ino == os.fstat(self._lock).st_ino
+            in_place = (self.path / "lock").stat().st_ino == os.fstat(self._lock_fd).st_ino
         except OSError:
-            there = False
-        if not there:
+            in_place = False
+        if not in_place:
             raise StorageFailed(
                 f"the data directory {self.path} was removed or replaced while the node was using it; "
-                "put it back and start the node again"
+                "put it back and restart the node"
             )
 
     def open_journal(self) -> Journal:
         """Open the journal. The caller must close it.
 
         Raises:
-            ForeignDatabase: it is not the journal that was created with this directory.
+            ForeignDatabase: it was not created with this directory.
             Corrupt: it is damaged.
             StorageFailed: it cannot be opened, read or written.
         """
         return Journal(self._store, self._owner)
 
     def open_lease_tables(self) -> LeaseTables:
-        """Open the lease tables. The caller must close them.
-
-        Raises:
-            ForeignDatabase: they were not created with this directory.
-            Corrupt: they are damaged.
-            StorageFailed: they cannot be opened, read or written.
-        """
+        """Open the lease tables. The caller must close them. Raises the same errors as `open_journal`."""
         return LeaseTables(self._store, self._owner)
 
     def close(self) -> None:
-        """Release the directory, after its journal and lease tables were closed. May be called twice."""
-        if self._lock >= 0:
+        """Release the directory. Close the journal and the lease tables first. Idempotent."""
+        if self._lock_fd >= 0:
             self._database.close()
-            _open.discard(self)
-            self.leave_to_parent()
+            _open_directories.discard(self)
+            self.close_lock_file()
 
-    def leave_to_parent(self) -> None:
-        """In the child of a fork: close the lock, which the child would otherwise hold as long as it lives."""
-        lock, self._lock = self._lock, -1
-        if lock >= 0:
-            os.close(lock)
+    def close_lock_file(self) -> None:
+        """Close this process's descriptor for the lock file."""
+        fd, self._lock_fd = self._lock_fd, -1
+        if fd >= 0:
+            os.close(fd)
 
     def __enter__(self) -> Self:
-        """Return the directory, to be closed after the block."""
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
-        """Close the directory."""
+    def __exit__(self, *exc_info: object) -> None:
         self.close()
 
 
-_open: "weakref.WeakSet[DataDirectory]" = weakref.WeakSet()
+_open_directories: "weakref.WeakSet[DataDirectory]" = weakref.WeakSet()
 
 
-def _after_fork() -> None:
-    for directory in list(_open):
-        directory.leave_to_parent()
-    _open.clear()
+def _after_fork_in_child() -> None:
+    """Drop inherited locks, which the child would otherwise hold until it exits."""
+    for directory in list(_open_directories):
+        directory.close_lock_file()
+    _open_directories.clear()
 
 
-os.register_at_fork(after_in_child=_after_fork)
+os.register_at_fork(after_in_child=_after_fork_in_child)
 
 
-def _listed(nodes: Iterable[int]) -> str:
+def _format_nodes(nodes: Iterable[int]) -> str:
     return ", ".join(map(str, nodes))
 
 
-def _make_directory(path: Path) -> None:
-    """Create the directory and its missing parents, durably. Only its user may read the session keys in it."""
-    made = []
+def _create_directory(path: Path) -> None:
+    """Durably create a directory and any missing parents. They are private because the node stores session keys."""
+    missing = []
     while not path.exists():
-        made.append(path)
+        missing.append(path)
         path = path.parent
-    for directory in reversed(made):
+    for directory in reversed(missing):
         directory.mkdir(mode=0o700, exist_ok=True)
         sync_directory(directory.parent)
 
 
-def _take_lock(path: Path, node: int) -> int:
-    """Return the descriptor of the lock file. The lock is held until it is closed.
+def read_lock_holder(fd: int) -> str:
+    """Return the process ID recorded in a lock file, for use in error messages."""
+    return os.read(fd, 32).decode("ascii", "replace").strip() or "unknown"
 
-    A `flock` belongs to the open file. Unlike an `fcntl` lock, it also stops a second opening in the same process, and
-    is not lost when that closes the file.
+
+def _take_lock(path: Path, node: int) -> int:
+    """Lock the file and return its descriptor. Closing the descriptor releases the lock.
+
+    `flock` locks belong to the open file description. Unlike `fcntl` locks, they also exclude a second open from the
+    same process, and they survive when that second descriptor is closed.
     """
-    lock = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
+    fd = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
     try:
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            holder = os.read(lock, 32).decode("ascii", "replace").strip() or "unknown"
             raise DirectoryInUse(
-                f"{path.parent} is in use by process {holder}: end that process, or give --data of node {node} "
-                "another directory"
+                f"{path.parent} is in use by process {read_lock_holder(fd)}: stop that process, or start node {node} "
+                "with a different --data"
             ) from None
-        os.ftruncate(lock, 0)
-        os.write(lock, f"{os.getpid()}\n".encode())
+        os.ftruncate(fd, 0)
+        os.write(fd, f"{os.getpid()}\n".encode())
     except BaseException:
-        os.close(lock)
+        os.close(fd)
         raise
-    return lock
+    return fd

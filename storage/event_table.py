@@ -1,7 +1,7 @@
-"""The latest events, in a table of `leases.db`: after a restart, readers can continue from a revision.
+"""Persists recent events in `leases.db`, so that readers can resume from a revision after a restart.
 
-They are written in the transactions that save the state, so they end with its newest revision, and what the journal
-replays continues there. The state does not depend on them: events whose row is damaged or missing, and all before them,
+Events are written in the same transaction as the state, so the table ends at the saved revision and journal replay
+continues from there. The state does not depend on them: if a row is damaged or missing, its events and all earlier ones
 are reported to readers as missed.
 """
 
@@ -14,80 +14,77 @@ from ..core.errors import Malformed
 from ..core.state.history import History
 from ..core.wire.codec import dumps, from_list, loads, to_list
 from ..core.wire.events import Event
-from .database import Connection, checksum, put
+from .database import StoreConnection, build_upsert, checksum
 
-EVENTS_IN_ROW: Final = 500
-"""The most events of one row. Together they take a third of the time and half of the space of a row for each."""
+EVENTS_PER_ROW: Final = 500
+"""Maximum batch size. Batching takes a third of the time and half the space of storing one event per row."""
 
-_PUT: Final = put("events", ("last", "count", "events", "checksum"))
-_ALL: Final = "SELECT last, count, events, checksum FROM events ORDER BY last"
-_DROP_UPTO: Final = "DELETE FROM events WHERE last <= ?"
-_DROP_ALL: Final = "DELETE FROM events"
+_UPSERT: Final = build_upsert("events", ("last", "count", "events", "checksum"))
+_SELECT_ALL: Final = "SELECT last, count, events, checksum FROM events ORDER BY last"
+_DELETE_UPTO: Final = "DELETE FROM events WHERE last <= ?"
+_DELETE_ALL: Final = "DELETE FROM events"
 
 
 def create(db: sqlite_utils.Database) -> None:
-    """Create the table. A row has `count` events, and `last` is the revision of its last one."""
+    """Create the table. Each row holds `count` events, ending at revision `last`."""
     columns = {"last": int, "count": int, "events": bytes, "checksum": int}
     db.table("events").create(columns, pk="last", not_null=columns.keys() - {"last"})
 
 
 class EventTable:
-    """Writes the events of a history that are not in the table yet, and deletes those that the history has dropped."""
+    """Mirrors a `History` in the table: appends new events and deletes those that the history no longer retains."""
 
     def __init__(self) -> None:
-        """Start without knowing any."""
         self._written_upto = 0
-        self._saved_upto = 0
+        self._committed_upto = 0
 
-    def write(self, connection: Connection, history: History, count: int = limits.EVENTS_KEPT) -> int:
-        """Write up to `count` new events. Return how many bytes that adds to the log, about."""
+    def write(self, connection: StoreConnection, history: History, count: int = limits.EVENTS_KEPT) -> int:
+        """Write up to `count` new events and return the approximate number of bytes added to the write-ahead log."""
         events = history.after(self._written_upto)[:count]
         if not events:
             return 0
-        rows = [_row(events[start : start + EVENTS_IN_ROW]) for start in range(0, len(events), EVENTS_IN_ROW)]
-        connection.executemany(_PUT, rows)
+        rows = [_encode_row(events[start : start + EVENTS_PER_ROW]) for start in range(0, len(events), EVENTS_PER_ROW)]
+        connection.executemany(_UPSERT, rows)
         self._written_upto = events[-1].revision
-        connection.execute(_DROP_UPTO, (self._written_upto - limits.EVENTS_KEPT,))
+        connection.execute(_DELETE_UPTO, (self._written_upto - limits.EVENTS_KEPT,))
         return sum(len(data) for _, _, data, _ in rows)
 
-    def replace(self, connection: Connection, history: History) -> None:
-        """Replace all events by those of a history."""
-        connection.execute(_DROP_ALL)
+    def replace(self, connection: StoreConnection, history: History) -> None:
+        """Replace the table's contents with the events in `history`."""
+        connection.execute(_DELETE_ALL)
         self._written_upto = 0
         self.write(connection, history)
 
-    def committed(self) -> None:
-        """Note that what was written is on disk."""
-        self._saved_upto = self._written_upto
+    def on_commit(self) -> None:
+        self._committed_upto = self._written_upto
 
-    def rolled_back(self) -> None:
-        """Note that what was written since the last commit is not in the table."""
-        self._written_upto = self._saved_upto
+    def on_rollback(self) -> None:
+        self._written_upto = self._committed_upto
 
-    def load(self, connection: Connection, history: History, revision: int) -> None:
-        """Fill the history of a state whose newest event has this revision."""
+    def load(self, connection: StoreConnection, history: History, revision: int) -> None:
+        """Restore `history` for a state that was saved at `revision`."""
         events: list[Event] = []
-        for row in connection.execute(_ALL).fetchall():
-            found = _events(row)
-            if not found:
+        for row in connection.execute(_SELECT_ALL).fetchall():
+            batch = _decode_row(row)
+            if not batch:
                 events.clear()
-            events += found
+            events += batch
         history.restore(events, revision)
-        self._written_upto = self._saved_upto = revision
+        self._written_upto = self._committed_upto = revision
 
 
-def _row(events: list[Event]) -> tuple[int, int, bytes, int]:
+def _encode_row(events: list[Event]) -> tuple[int, int, bytes, int]:
     columns = (events[-1].revision, len(events), dumps(list(map(to_list, events))))
     return (*columns, checksum(*columns))
 
 
-def _events(row: tuple[int, int, bytes, int]) -> list[Event]:
-    """Return the events of a row, none if it is damaged."""
-    *columns, stored = row
-    if checksum(*columns) != stored:
+def _decode_row(row: tuple[int, int, bytes, int]) -> list[Event]:
+    """Return the events in a row, or an empty list if the row is damaged."""
+    *columns, stored_checksum = row
+    if checksum(*columns) != stored_checksum:
         return []
     try:
-        found = list(map(from_list, loads(row[2])))
+        events = list(map(from_list, loads(row[2])))
     except Malformed:
         return []
-    return found if all(isinstance(event, Event) for event in found) else []
+    return events if all(isinstance(event, Event) for event in events) else []

@@ -1,4 +1,4 @@
-"""The errors of a node's storage: each names the file, the cause and the remedy."""
+"""Storage errors. Each message names the file, the cause and the remedy."""
 
 import errno
 import os
@@ -12,117 +12,123 @@ from ..core.errors import Corrupt, ForeignDatabase, LessorError
 
 
 class StorageFailed(LessorError):
-    """A file of this node could not be read or written: a full disk, missing rights, a failing device.
+    """One of the node's files could not be read or written: a full disk, missing permissions or a failing device.
 
-    The node stops. What it was writing may or may not be there when it starts again. A failed sync is never repeated:
-    the operating system reports a lost page only once, and the next sync succeeds.
+    The node stops, and the write in progress may or may not be present after a restart. A failed sync is never retried:
+    the operating system reports a lost page only once, so the retry would appear to succeed.
     """
 
     indefinite = True
 
     cause = ""
-    """The message without its remedy, which is for a node. It is empty if the two cannot be separated."""
+    """The message without the remedy, which only applies to a running node. Empty if the two cannot be separated."""
 
 
 class StorageForbidden(StorageFailed):
-    """The node's user has no access to a file or directory, or it is read-only. An operator must change that."""
+    """A file or directory is read-only or inaccessible to the node's user. This needs operator intervention."""
 
 
 class DirectoryInUse(ForeignDatabase):
-    """Another process has the data directory open. It may be this node's last process, which is still ending."""
+    """Another process has the data directory open, possibly this node's previous process while it shuts down."""
 
 
-_REMEDIES: Final = {
-    sqlite3.SQLITE_FULL: "the disk is full: make room, then start the node again",
-    sqlite3.SQLITE_IOERR_SHMSIZE: "the disk is full: make room, then start the node again",  # as reported at a start
+_DISK_FULL: Final = "the disk is full: free some space, then restart the node"
+_NO_ACCESS: Final = "let the node's user read and write this file and its directory, then restart the node"
+_LOCKED: Final = "another program is using this file: stop it, then restart the node"
+
+_SQLITE_REMEDIES: Final = {
+    sqlite3.SQLITE_FULL: _DISK_FULL,
+    sqlite3.SQLITE_IOERR_SHMSIZE: _DISK_FULL,  # how a full disk is reported at startup
     sqlite3.SQLITE_IOERR: (
-        "the disk reports an error, or a quota or a limit on the size of files is reached: read the kernel's log, "
-        "fix the cause, then start the node again"
+        "the disk reported an error, or a quota or file size limit was reached: check the kernel log, fix the cause, "
+        "then restart the node"
     ),
-    sqlite3.SQLITE_CANTOPEN: "let the node's user read and write this file and its directory, then start it again",
-    sqlite3.SQLITE_PERM: "let the node's user read and write this file and its directory, then start it again",
-    sqlite3.SQLITE_READONLY: "let the node's user write this file and its directory, then start it again",
-    sqlite3.SQLITE_BUSY: "another program works on this file: end it, then start the node again",
-    sqlite3.SQLITE_LOCKED: "another program works on this file: end it, then start the node again",
-    sqlite3.SQLITE_PROTOCOL: "another program works on this file: end it, then start the node again",
-    sqlite3.SQLITE_NOMEM: "the machine is out of memory: give it more, then start the node again",
+    sqlite3.SQLITE_CANTOPEN: _NO_ACCESS,
+    sqlite3.SQLITE_PERM: _NO_ACCESS,
+    sqlite3.SQLITE_READONLY: "let the node's user write to this file and its directory, then restart the node",
+    sqlite3.SQLITE_BUSY: _LOCKED,
+    sqlite3.SQLITE_LOCKED: _LOCKED,
+    sqlite3.SQLITE_PROTOCOL: _LOCKED,
+    sqlite3.SQLITE_NOMEM: "the machine is out of memory: add or free memory, then restart the node",
 }
-_SHORTAGES: Final[dict[int | None, str]] = {
-    errno.ENOSPC: "the disk is full: make room",
-    errno.EDQUOT: "the disk quota of the node's user is used up: make room or raise it",
+_EXHAUSTION_REMEDIES: Final[dict[int | None, str]] = {
+    errno.ENOSPC: "the disk is full: free some space",
+    errno.EDQUOT: "the node's user has exceeded its disk quota: free some space or raise the quota",
     errno.EMFILE: "raise the limit on open files (LimitNOFILE or `ulimit -Hn`)",
     errno.ENFILE: "the machine has too many open files: close some, or raise fs.file-max",
 }
-_DAMAGE: Final = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
-_FORBIDDEN: Final = (sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_PERM, sqlite3.SQLITE_READONLY)
-_FORBIDDEN_ERRNO: Final = (errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOENT, errno.ENOTDIR, errno.EISDIR)
+_CORRUPTION_CODES: Final = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
+_ACCESS_CODES: Final = (sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_PERM, sqlite3.SQLITE_READONLY)
+_ACCESS_ERRNOS: Final = (errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOENT, errno.ENOTDIR, errno.EISDIR)
 
 
 def exclusion_advice(node: int) -> str:
-    """Return what to do with a node whose promises are lost."""
-    steps = f"start it there with --join, and run `lessor member replace {node}`"
-    return f'replace node {node} by one with an empty directory (docs/operations.md, "A lost node"): {steps}'
+    """Return instructions for replacing a node that has lost its promises."""
+    steps = f"start it with --join, then run `lessor member replace {node}`"
+    return f'replace node {node} by starting over with an empty directory (docs/operations.md, "A lost node"): {steps}'
 
 
-def damaged(name: Path | str, node: int, what: str) -> Corrupt:
-    """Return the error for a file or database of `node` with impossible contents."""
+def corruption_error(name: Path | str, node: int, detail: str) -> Corrupt:
+    """Build the error for a file or database whose contents are invalid."""
     return Corrupt(
-        f"{name} is damaged: {what}. Do not restore it from a copy, which would lack the node's later promises: "
+        f"{name} is damaged: {detail}. Do not restore it from a copy, which would lack the node's later promises: "
         + exclusion_advice(node)
     )
 
 
-def lost(name: Path | str, node: int, what: str) -> ForeignDatabase:
-    """Return the error for stored data of which a part is missing or does not match the others."""
+def data_loss_error(name: Path | str, node: int, problem: str) -> ForeignDatabase:
+    """Build the error for a file or database that is missing or does not match the rest of the node's data."""
     return ForeignDatabase(
-        f"{name} {what}: it was lost or replaced by a copy. The promises of node {node} are lost, so it must "
-        f"not come back as node {node}: {exclusion_advice(node)}"
+        f"{name} {problem}: it was lost or replaced with a copy. Node {node} has lost its promises, so it must "
+        f"not rejoin as node {node}: {exclusion_advice(node)}"
     )
 
 
-def failed(error: BaseException, path: Path, node: int, doing: str, *, reading: bool) -> LessorError:
-    """Return the error for an SQLite failure: `Corrupt` if the data read makes no sense, else `StorageFailed`.
+def translate_sqlite_error(error: BaseException, path: Path, node: int, action: str, *, reading: bool) -> LessorError:
+    """Convert an SQLite error into `Corrupt` if the data is invalid, and into `StorageFailed` otherwise.
 
-    `doing` completes the sentence "cannot ... FILE". An error without a known external cause counts as damage if the
-    file was being read, since our statements are constant and match the schema.
+    `action` is the verb in "cannot <action> <file>". A read error with no known external cause counts as corruption,
+    because all statements are constant and match the schema.
     """
-    code = getattr(error, "sqlite_errorcode", None)  # missing in Python's own errors, as for text not in UTF-8
-    primary = None if code is None else code & 0xFF
-    remedy = None if code is None else _REMEDIES.get(code) or _REMEDIES.get(code & 0xFF)
-    if primary in _DAMAGE or (reading and remedy is None):
-        return damaged(path, node, str(error))
-    name = getattr(error, "sqlite_errorname", type(error).__name__)
-    cause = f"cannot {doing} {path}: {error} ({name})"
-    if primary in _FORBIDDEN:
-        # SQLite reports missing rights and a shortage that passes with the same code.
-        obstacle = _obstacle_to_creating(path.parent)
-        if obstacle is not None and obstacle.errno not in _FORBIDDEN_ERRNO:
-            cause = f"cannot {doing} {path}: {obstacle.strerror}"
-            return _error(StorageFailed, cause, _shortage_remedy(obstacle, path.parent))
-        if obstacle is not None or primary != sqlite3.SQLITE_CANTOPEN or not _is_accessible(path):
-            return _error(StorageForbidden, cause, remedy)
-        remedy = "its permissions are right, so the cause may have passed: start the node again"
-    return _error(StorageFailed, cause, remedy)
+    code = getattr(error, "sqlite_errorcode", None)  # absent if Python raised the error, e.g. for invalid UTF-8
+    primary_code = None if code is None else code & 0xFF
+    remedy = None if code is None else _SQLITE_REMEDIES.get(code) or _SQLITE_REMEDIES.get(code & 0xFF)
+    if primary_code in _CORRUPTION_CODES or (reading and remedy is None):
+        return corruption_error(path, node, str(error))
+    error_name = getattr(error, "sqlite_errorname", type(error).__name__)
+    cause = f"cannot {action} {path}: {error} ({error_name})"
+    if primary_code in _ACCESS_CODES:
+        # SQLite uses the same code for missing permissions and for transient resource exhaustion.
+        probe_error = _probe_directory(path.parent)
+        if probe_error is not None and probe_error.errno not in _ACCESS_ERRNOS:
+            cause = f"cannot {action} {path}: {probe_error.strerror}"
+            return _build_error(StorageFailed, cause, _exhaustion_remedy(probe_error, path.parent))
+        if probe_error is not None or primary_code != sqlite3.SQLITE_CANTOPEN or not _is_accessible(path):
+            return _build_error(StorageForbidden, cause, remedy)
+        remedy = "its permissions are correct, so the problem may have been transient: restart the node"
+    return _build_error(StorageFailed, cause, remedy)
 
 
-def unusable(error: OSError, path: Path) -> StorageFailed:
-    """Return the error for a data directory that cannot be used."""
+def translate_os_error(error: OSError, path: Path) -> StorageFailed:
+    """Convert an error from accessing the data directory into `StorageFailed`."""
     cause = f"cannot use the data directory {path}: {error.strerror}"
-    if error.errno in _FORBIDDEN_ERRNO:
-        return _error(StorageForbidden, cause, "let the node's user read and write it, or give --data another one")
-    return _error(StorageFailed, cause, f"{_shortage_remedy(error, path)}, or give --data another one")
+    alternative = "or point --data at another directory"
+    if error.errno in _ACCESS_ERRNOS:
+        return _build_error(StorageForbidden, cause, f"let the node's user read and write it, {alternative}")
+    return _build_error(StorageFailed, cause, f"{_exhaustion_remedy(error, path)}, {alternative}")
 
 
-def _error(kind: type[StorageFailed], cause: str, remedy: str | None) -> StorageFailed:
-    error = kind(f"{cause}; {remedy or 'the node stops, start it again'}")
+def _build_error(error_class: type[StorageFailed], cause: str, remedy: str | None) -> StorageFailed:
+    error = error_class(f"{cause}; {remedy or 'the node is stopping, restart it'}")
     error.cause = cause
     return error
 
 
-def _obstacle_to_creating(directory: Path) -> OSError | None:
-    """Return why no file can be created in a directory, None if one can.
+def _probe_directory(directory: Path) -> OSError | None:
+    """Try to create a file in `directory` and return the resulting error, if any.
 
-    The database itself is not tried: closing a descriptor of it would release the locks of the whole process.
+    The database file itself must not be opened for this: closing any descriptor for it would release all of the
+    process's POSIX locks on it.
     """
     try:
         tempfile.TemporaryFile(dir=directory).close()
@@ -132,20 +138,20 @@ def _obstacle_to_creating(directory: Path) -> OSError | None:
 
 
 def _is_accessible(path: Path) -> bool:
-    """Return whether a database, and the files that SQLite keeps beside it, can be read and written."""
-    beside = [file for part in ("-wal", "-shm") if os.path.lexists(file := Path(f"{path}{part}"))]
-    return all(file.is_file() and os.access(file, os.R_OK | os.W_OK) for file in (path, *beside))
+    """Return whether a database and its SQLite sidecar files are readable and writable."""
+    sidecars = [file for suffix in ("-wal", "-shm") if os.path.lexists(file := Path(f"{path}{suffix}"))]
+    return all(file.is_file() and os.access(file, os.R_OK | os.W_OK) for file in (path, *sidecars))
 
 
-def _shortage_remedy(error: OSError, directory: Path) -> str:
-    if error.errno == errno.ENOSPC and _lacks_inodes(directory):
-        return "the disk is full, it has no inodes left (see `df -i`): delete files, then start the node again"
-    return f"{_SHORTAGES.get(error.errno, 'fix the cause')}, then start the node again"
+def _exhaustion_remedy(error: OSError, directory: Path) -> str:
+    if error.errno == errno.ENOSPC and _is_out_of_inodes(directory):
+        return "the disk is full, with no inodes left (see `df -i`): delete some files, then restart the node"
+    return f"{_EXHAUSTION_REMEDIES.get(error.errno, 'fix the cause')}, then restart the node"
 
 
-def _lacks_inodes(directory: Path) -> bool:
-    for path in (directory, *directory.parents):  # the directory itself may be what could not be created
+def _is_out_of_inodes(directory: Path) -> bool:
+    for path in (directory, *directory.parents):  # creating the directory itself may be what failed
         with suppress(OSError):
-            disk = os.statvfs(path)
-            return disk.f_files > 0 and disk.f_favail == 0
+            stats = os.statvfs(path)
+            return stats.f_files > 0 and stats.f_favail == 0
     return False

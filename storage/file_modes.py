@@ -1,6 +1,6 @@
-"""Keeps the files of a node from other users: they contain the keys of sessions.
+"""Restricts a node's files to their owner, because they contain session keys.
 
-The mode of the directory is not enough. It may have existed before, as a volume or made by a service manager.
+The directory's mode is not enough: the directory may be a mounted volume, or have been created by a service manager.
 """
 
 import logging
@@ -10,28 +10,28 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
+_GROUP_AND_OTHER: Final = stat.S_IRWXG | stat.S_IRWXO
 
 log = logging.getLogger(__name__)
 
 
-def keep_private(database: Path, *, create: bool) -> None:
-    """Let only its owner use an SQLite database, also one that an earlier release made. Call this before opening it.
+def restrict_to_owner(database: Path, *, create: bool) -> None:
+    """Make an SQLite database private before opening it, including one created by an earlier release.
 
-    With `create`, a missing file is made here, so that nobody can open it before its mode is right. SQLite gives its
-    log and index the mode of the database. If the file cannot be used at all, SQLite reports why.
+    With `create`, a missing file is created here so that it never exists with a looser mode. SQLite gives its
+    write-ahead log and index the same mode as the database. If the file is unusable, SQLite reports the reason later.
     """
-    real = os.path.realpath(database)
+    real_path = os.path.realpath(database)
     if create:
         with suppress(OSError):
-            os.close(os.open(real, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
-    for file in (Path(real + suffix) for suffix in ("", "-wal", "-shm", "-journal")):
+            os.close(os.open(real_path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
+    for file in (Path(real_path + suffix) for suffix in ("", "-wal", "-shm", "-journal")):
         try:
             mode = file.stat().st_mode
         except OSError:
             continue
-        if stat.S_ISREG(mode) and mode & OTHERS:
+        if stat.S_ISREG(mode) and mode & _GROUP_AND_OTHER:
             try:
-                file.chmod(stat.S_IMODE(mode) & ~OTHERS)
-            except OSError as error:  # it belongs to another user, or the file system has no modes
+                file.chmod(stat.S_IMODE(mode) & ~_GROUP_AND_OTHER)
+            except OSError as error:  # owned by another user, or the file system does not support modes
                 log.warning("other users may read %s (%s); as its owner, run: chmod 600 %s", file, error.strerror, file)

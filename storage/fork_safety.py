@@ -1,7 +1,7 @@
-"""Connections to SQLite that are not in the middle of a call when the process forks.
+"""SQLite connections that keep the process from forking in the middle of an SQLite call.
 
-SQLite guards its memory with a lock. If a thread of the parent holds it at the moment of a fork, it stays locked in the
-child for ever, and the child hangs as soon as it uses SQLite itself.
+SQLite protects its allocator with a mutex. If another thread holds that mutex during a fork, it stays locked forever in
+the child, which then deadlocks as soon as it uses SQLite.
 """
 
 import os
@@ -13,112 +13,100 @@ from collections.abc import Iterable
 from typing import Any, Final, Self
 
 FORK_WAIT_S: Final = 1.0
-"""How long a fork waits for calls. One that takes longer waits for the disk, and does not hold that lock meanwhile."""
+"""How long a fork waits for calls in progress. A slower call is blocked on disk I/O and does not hold the mutex."""
 
 
-class Connection(sqlite3.Connection):
-    """A connection whose calls a fork waits for."""
+class ForkSafeConnection(sqlite3.Connection):
+    """A connection that holds `call_lock` during every call. Pass it as the `factory` of `sqlite3.connect`."""
 
-    def __init__(self, *arguments: Any, **options: Any) -> None:
-        """Open a database, with the arguments of `sqlite3.connect`."""
-        self.calling = threading.RLock()
-        with _opening:
-            super().__init__(*arguments, **options)
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        self.call_lock = threading.RLock()
+        with _connect_lock:
+            super().__init__(*args, **kwargs)
             _connections.add(self)
 
     def execute(self, statement: str, parameters: Any = (), /) -> sqlite3.Cursor:
-        """Execute a statement."""
-        return Cursor(self).execute(statement, parameters)
+        return ForkSafeCursor(self).execute(statement, parameters)
 
     def executemany(self, statement: str, rows: Iterable[Any], /) -> sqlite3.Cursor:
-        """Execute a statement once for each row of parameters."""
-        return Cursor(self).executemany(statement, rows)
+        return ForkSafeCursor(self).executemany(statement, rows)
 
     def close(self) -> None:
-        """Close the database."""
-        with self.calling:
+        with self.call_lock:
             super().close()
 
 
-class Cursor(sqlite3.Cursor):
-    """The result of a statement."""
+class ForkSafeCursor(sqlite3.Cursor):
+    """A cursor that holds its connection's `call_lock` during every call, using itself as the context manager."""
 
-    connection: Connection
+    connection: ForkSafeConnection
 
     def __enter__(self) -> None:
-        """Begin a call."""
-        self.connection.calling.acquire()
+        self.connection.call_lock.acquire()
 
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        """End a call."""
-        if kind not in (None, StopIteration):
-            super().close()  # the error refers to this cursor, and would keep the file open and locked
-        self.connection.calling.release()
+    def __exit__(self, exc_type: type[BaseException] | None, *_: object) -> None:
+        if exc_type not in (None, StopIteration):
+            super().close()  # the traceback references this cursor, which would keep the file open and locked
+        self.connection.call_lock.release()
 
     def execute(self, statement: str, parameters: Any = (), /) -> Self:
-        """Execute a statement."""
         with self:
             return super().execute(statement, parameters)
 
     def executemany(self, statement: str, rows: Iterable[Any], /) -> Self:
-        """Execute a statement once for each row of parameters."""
         with self:
             return super().executemany(statement, rows)
 
     def fetchone(self) -> Any:
-        """Return the next row, None after the last one."""
         with self:
             return super().fetchone()
 
     def fetchall(self) -> list[Any]:
-        """Return all other rows."""
         with self:
             return super().fetchall()
 
     def __next__(self) -> Any:
-        """Return the next row."""
         with self:
             return super().__next__()
 
     def close(self) -> None:
-        """Forget the other rows."""
         with self:
             super().close()
 
 
-class _Held(threading.local):
-    """The locks that this thread holds while it forks."""
+class _ForkState(threading.local):
+    """The locks that the current thread has acquired in order to fork."""
 
     def __init__(self) -> None:
         self.locks: list[threading.RLock] = []
 
 
-_opening = threading.RLock()
-_connections: "weakref.WeakSet[Connection]" = weakref.WeakSet()
-_held = _Held()
+_connect_lock = threading.RLock()
+_connections: "weakref.WeakSet[ForkSafeConnection]" = weakref.WeakSet()
+_fork_state = _ForkState()
 
 
 def _before_fork() -> None:
-    """Wait for the running calls, and hold off others."""
+    """Wait for calls in progress to finish, and block new ones."""
     deadline = time.monotonic() + FORK_WAIT_S
-    _hold(_opening, deadline)
+    _acquire(_connect_lock, deadline)
     for connection in list(_connections):
-        _hold(connection.calling, deadline)
+        _acquire(connection.call_lock, deadline)
 
 
-def _hold(lock: threading.RLock, deadline: float) -> None:
+def _acquire(lock: threading.RLock, deadline: float) -> None:
     if lock.acquire(timeout=max(0.0, deadline - time.monotonic())):
-        _held.locks.append(lock)
+        _fork_state.locks.append(lock)
 
 
 def _after_fork() -> None:
-    while _held.locks:
-        _held.locks.pop().release()
+    while _fork_state.locks:
+        _fork_state.locks.pop().release()
 
 
 def _after_fork_in_child() -> None:
     _after_fork()
-    _opening._at_fork_reinit()  # type: ignore[attr-defined]  # noqa: SLF001 - a thread of the parent may hold it
+    _connect_lock._at_fork_reinit()  # type: ignore[attr-defined]  # noqa: SLF001 - a parent thread may still hold it
     _connections.clear()
 
 

@@ -1,4 +1,4 @@
-"""Flushes plain files and directories to the disk. SQLite flushes its own files: see the pragmas in `sqlite`."""
+"""Flushes regular files and directories to disk. SQLite syncs its own files; see the pragmas in `sqlite.py`."""
 
 import errno
 import os
@@ -6,40 +6,41 @@ import sys
 from pathlib import Path
 from typing import Final
 
-if sys.platform != "win32":  # `lessor.fencing` loads this module there, too
+if sys.platform != "win32":  # `lessor.fencing` imports this module on Windows too
     import fcntl
 
 _UNSUPPORTED: Final = (errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL)
 
 
-def sync_file(descriptor: int) -> None:
-    """Return once the file survives a power failure.
+def sync_file(fd: int) -> None:
+    """Flush a file so that it survives a power failure.
 
-    On macOS `fsync` only hands the data to the drive, which may cache and reorder it. F_FULLFSYNC empties that cache.
+    On macOS, `fsync` only hands the data to the drive, which may cache and reorder it. F_FULLFSYNC flushes that cache.
 
     Raises:
-        OSError: the data may not be on the disk.
+        OSError: the data may not have reached the disk.
     """
     if hasattr(fcntl, "F_FULLFSYNC"):
         try:
-            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
+            fcntl.fcntl(fd, fcntl.F_FULLFSYNC)
         except OSError as error:
-            # Network file systems lack it. Any other error is final: a second sync could succeed without the data.
+            # Network file systems do not support it. Any other error is fatal, because a second sync could succeed even
+            # though the data was lost.
             if error.errno not in _UNSUPPORTED:
                 raise
         else:
             return
-    os.fsync(descriptor)
+    os.fsync(fd)
 
 
 def sync_directory(path: Path) -> None:
-    """Return once the entries of a directory survive a power failure, such as that of a renamed file.
+    """Flush a directory so that changes to its entries, such as a rename, survive a power failure.
 
     Raises:
-        OSError: they may not be on the disk.
+        OSError: the entries may not have reached the disk.
     """
-    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        sync_file(descriptor)
+        sync_file(fd)
     finally:
-        os.close(descriptor)
+        os.close(fd)

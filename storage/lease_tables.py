@@ -1,9 +1,8 @@
-"""The lease state of a node on disk, in tables that an operator can read with the sqlite3 shell.
+"""A node's lease state on disk, in tables that an operator can inspect with the sqlite3 shell.
 
-They lack the log entries since the last save, which the journal can replay. Each row ends with a checksum. The header
-has the number of rows and the sum of their checksums. So changes by anything but lessor are detected, and also a page
-whose write the disk has lost, which has old rows with correct checksums. The latest events have a table of their own:
-see `event_table`.
+Log entries applied since the last save are not included; the journal replays them. Every row ends with a checksum, and
+the header stores the row count and the sum of all checksums. This detects outside modifications as well as lost page
+writes, which leave stale rows with valid checksums. Recent events have their own table; see `event_table.py`.
 """
 
 import json
@@ -12,13 +11,12 @@ from contextlib import closing
 from dataclasses import asdict, astuple
 from json.encoder import encode_basestring
 from operator import attrgetter
-from types import TracebackType
 from typing import Any, Final, Self
 
 import sqlite_utils
 
 from ..core.ballot import Ballot
-from ..core.errors import Corrupt, InvariantBroken, Malformed
+from ..core.errors import InvariantBroken, Malformed
 from ..core.state.machine import LeaseState
 from ..core.state.records import RECORD_KINDS, StateHeader
 from ..core.wire import versions
@@ -27,23 +25,22 @@ from ..core.wire.commands import NamespaceConfig
 from ..core.wire.entries import NO_CHANGE, Members, Voter
 from ..core.wire.resources import Resource
 from . import event_table
-from .database import PAGE_BYTES, Connection, Owner, Store, checksum, new_schema, put, without_defaults
+from .database import PAGE_BYTES, Owner, Store, StoreConnection, build_upsert, checksum, define_schema, strip_defaults
 from .event_table import EventTable
-from .failures import damaged
 
-SCHEMA: Final = new_schema(
+SCHEMA: Final = define_schema(
     "leases", irreplaceable=False, deferred="m002_state_version_2", deferred_next="m006_byte_quotas"
 )
 
 ROW_BYTES: Final = 256
-"""What a changed row adds to the log besides its blobs, about."""
+"""Approximate write-ahead log growth per changed row, excluding its blobs."""
 
-_HEADER: Final = {
+_HEADER_COLUMNS: Final = {
     "id": int, "applied_upto": int, "clock_ms": int, "base_ms": int, "term_counter": int, "term_node": int,
     "last_token": int, "last_claim": int, "last_session": int, "revision": int, "last_item": int,
     "rows": int, "rows_sum": int, "snapshot_upto": int,
 }  # fmt: skip
-_COLUMNS: Final[dict[str, dict[str, type]]] = {
+_RECORD_COLUMNS: Final[dict[str, dict[str, type]]] = {
     "sessions": {
         "session": int, "key": bytes, "timeout_ms": int, "description": str, "expires_at_ms": int, "acked_below": int,
         "refused_below": int, "replies": bytes, "namespace": str, "attach": int,
@@ -62,9 +59,9 @@ _COLUMNS: Final[dict[str, dict[str, type]]] = {
     "registers": {"number": int, "namespace": str, "path": str, "version": int, "token": int, "data": bytes},
     "namespaces": {"number": int, "name": str, "config": str},
 }  # fmt: skip
-"""The columns of each kind of record, in the order of its fields. The first one is its number."""
+"""The columns of each record type, in field order. The first column is the record ID."""
 
-_ADDED: Final[dict[str, dict[str, int | str]]] = {
+_ADDED_COLUMNS: Final[dict[str, dict[str, int | str]]] = {
     "header": {"version": versions.FIRST, "cluster": 0, "members": ""},
     "lapses": {"cause": "", "owner": ""},
     "sessions": {"owner": ""},
@@ -73,32 +70,33 @@ _ADDED: Final[dict[str, dict[str, int | str]]] = {
     "pins": {"owner": ""},
     "registers": {"owner": ""},
 }
-"""The columns that later versions of the state added, by table, with their defaults.
+"""Columns added by later state versions, with their defaults, by table.
 
-The checksum of a row includes them only up to the last one without its default value. So existing rows need not be
-rewritten when the columns are added."""
+Trailing columns that still hold their default are excluded from a row's checksum, so adding columns does not require
+rewriting existing rows.
+"""
 
 _to_json: Final = json.JSONEncoder(ensure_ascii=False).encode
 
 
-def _resources_to_text(resources: tuple[Resource, ...]) -> str:
-    """Return the same text as `_to_json` would, without creating an encoder. This runs for every renewal."""
-    items = [
-        f"[[{', '.join(map(encode_basestring, one.path))}], {one.mode:d}, {one.count:d}, {one.limit:d}]"
-        for one in resources
+def _encode_resources(resources: tuple[Resource, ...]) -> str:
+    """Produce the same output as `_to_json` without building an encoder, because this runs on every renewal."""
+    encoded = [
+        f"[[{', '.join(map(encode_basestring, item.path))}], {item.mode:d}, {item.count:d}, {item.limit:d}]"
+        for item in resources
     ]
-    return f"[{', '.join(items)}]"
+    return f"[{', '.join(encoded)}]"
 
 
-def _resources_of_text(text: str) -> tuple[Resource, ...]:
+def _decode_resources(text: str) -> tuple[Resource, ...]:
     return tuple(Resource(tuple(path), mode, count, limit) for path, mode, count, limit in json.loads(text))
 
 
-def _members_to_text(members: Members) -> str:
+def _encode_members(members: Members) -> str:
     return _to_json([members.epoch, *map(astuple, members.voters)]) if members != NO_CHANGE else ""
 
 
-def _members_of_text(text: str) -> Members:
+def _decode_members(text: str) -> Members:
     if not text:
         return NO_CHANGE
     epoch, *voters = json.loads(text)
@@ -106,7 +104,7 @@ def _members_of_text(text: str) -> Members:
 
 
 _CONVERTERS: Final[dict[str, tuple[Callable[[Any], Any], Callable[[Any], Any]]]] = {
-    "resources": (_resources_to_text, _resources_of_text),
+    "resources": (_encode_resources, _decode_resources),
     "path": (lambda path: _to_json(list(path)), lambda text: tuple(json.loads(text))),
     "entities": (lambda names: _to_json(list(names)), lambda text: tuple(json.loads(text))),
     "config": (lambda config: _to_json(asdict(config)), lambda text: NamespaceConfig(**json.loads(text))),
@@ -115,24 +113,24 @@ _CONVERTERS: Final[dict[str, tuple[Callable[[Any], Any], Callable[[Any], Any]]]]
         lambda blob: tuple(from_list(reply) for reply in loads(blob)),
     ),
     "detached": (int, bool),
-    "members": (_members_to_text, _members_of_text),
+    "members": (_encode_members, _decode_members),
 }
-"""For fields that SQLite has no column type for: how to write and read them."""
+"""(encode, decode) pairs for fields that have no native SQLite type."""
 
-_AS_IT_IS: Final = (lambda field: field, lambda column: column)
+_IDENTITY: Final = (lambda field: field, lambda column: column)
 
 
 @SCHEMA.migrations()
 def m001_lease_state(db: sqlite_utils.Database) -> None:
-    """Create a table for each kind of record, and the header with its single row."""
-    for name, columns in ({"header": _HEADER} | _COLUMNS).items():
-        key, *others = columns
-        db.table(name).create({**columns, "checksum": int}, pk=key, not_null={*others, "checksum"})
+    """Create one table per record type, and the single-row header table."""
+    for name, columns in ({"header": _HEADER_COLUMNS} | _RECORD_COLUMNS).items():
+        key, *other_columns = columns
+        db.table(name).create({**columns, "checksum": int}, pk=key, not_null={*other_columns, "checksum"})
 
 
 @SCHEMA.migrations()
 def m002_state_version_2(db: sqlite_utils.Database) -> None:
-    """Add the columns that version 2 of the state needs."""
+    """Add the columns required by state version 2."""
     db.table("header").add_column("version", int, not_null_default=versions.FIRST)
     db.table("header").add_column("cluster", int, not_null_default=0)
     db.table("lapses").add_column("cause", str, not_null_default="")
@@ -140,41 +138,40 @@ def m002_state_version_2(db: sqlite_utils.Database) -> None:
 
 @SCHEMA.migrations()
 def m003_events(db: sqlite_utils.Database) -> None:
-    """Add the table of the latest events."""
+    """Add the table of recent events."""
     event_table.create(db)
 
 
 @SCHEMA.migrations()
 def m004_members(db: sqlite_utils.Database) -> None:
-    """Add the members, which the log can change from version 3 of the state on."""
+    """Add the membership, which the log can change as of state version 3."""
     db.table("header").add_column("members", str, not_null_default="")
 
 
 @SCHEMA.migrations()
 def m005_owners(db: sqlite_utils.Database) -> None:
-    """Add in whose quota a session or claim counts, from version 3 of the state on."""
+    """Add the quota owner of sessions and claims, used as of state version 3."""
     for table in ("sessions", "claims"):
         db.table(table).add_column("owner", str, not_null_default="")
 
 
 @SCHEMA.migrations()
 def m006_byte_quotas(db: sqlite_utils.Database) -> None:
-    """Add in whose byte quota the other records count, from version 4 of the state on."""
+    """Add the byte quota owner of the remaining record types, used as of state version 4."""
     for table in ("lapses", "semaphores", "pins", "registers"):
         db.table(table).add_column("owner", str, not_null_default="")
 
 
-class _Header:
-    """The SQL for the header, and its row."""
+class _HeaderCodec:
+    """SQL statements and row encoding for the header table."""
 
     def __init__(self, added: dict[str, int | str]) -> None:
         self._added = tuple(added)
         self.defaults = tuple(added.values())
-        self.columns = (*_HEADER, *added)
-        self.put = put("header", (*self.columns, "checksum"))
+        self.columns = (*_HEADER_COLUMNS, *added)
+        self.upsert_sql = build_upsert("header", (*self.columns, "checksum"))
 
-    def row(self, state: LeaseState, snapshot_upto: int, rows_sum: int) -> tuple[Any, ...]:
-        """Return the header row of a state."""
+    def encode(self, state: LeaseState, snapshot_upto: int, rows_sum: int) -> tuple[Any, ...]:
         header = state.header
         columns = (
             1,
@@ -187,107 +184,105 @@ class _Header:
             header.last_session,
             header.revision,
             header.last_item,
-            sum(len(part) for part in state.tables.values()),
+            sum(len(table) for table in state.tables.values()),
             rows_sum,
             snapshot_upto,
-            *[_CONVERTERS.get(name, _AS_IT_IS)[0](getattr(header, name)) for name in self._added],
+            *[_CONVERTERS.get(name, _IDENTITY)[0](getattr(header, name)) for name in self._added],
         )
-        return _row(columns, self.defaults)
+        return _append_checksum(columns, self.defaults)
 
-    def read_added(self, columns: Sequence[Any]) -> list[Any]:
-        """Return the fields of the columns that were added."""
-        return [_CONVERTERS.get(name, _AS_IT_IS)[1](column) for name, column in zip(self._added, columns, strict=True)]
+    def decode_added(self, columns: Sequence[Any]) -> list[Any]:
+        """Decode the columns added by later state versions."""
+        return [_CONVERTERS.get(name, _IDENTITY)[1](column) for name, column in zip(self._added, columns, strict=True)]
 
 
-class _Table:
-    """The SQL for one kind of record, and its rows."""
+class _TableCodec:
+    """SQL statements and row encoding for one record type."""
 
     def __init__(self, name: str, added: dict[str, int | str]) -> None:
-        columns = (*_COLUMNS[name], *added)
+        columns = (*_RECORD_COLUMNS[name], *added)
         self._defaults = tuple(added.values())
         self.name = name
-        self.put = put(name, (*columns, "checksum"))
-        self.drop = f"DELETE FROM {name} WHERE {columns[0]} = ?"  # noqa: S608
-        self.drop_all = f"DELETE FROM {name}"  # noqa: S608
+        self.upsert_sql = build_upsert(name, (*columns, "checksum"))
+        self.delete_sql = f"DELETE FROM {name} WHERE {columns[0]} = ?"  # noqa: S608
+        self.delete_all_sql = f"DELETE FROM {name}"  # noqa: S608
         names = ", ".join(f'"{column}"' for column in columns)
-        self.all = f"SELECT {names}, checksum FROM {name} ORDER BY {columns[0]}"  # noqa: S608
-        self._cls: type = RECORD_KINDS[name]
-        self._fields = attrgetter(*columns)
+        self.select_all_sql = f"SELECT {names}, checksum FROM {name} ORDER BY {columns[0]}"  # noqa: S608
+        self._record_class: type = RECORD_KINDS[name]
+        self._get_fields = attrgetter(*columns)
         self._converters = [
-            (place, *_CONVERTERS[column]) for place, column in enumerate(columns) if column in _CONVERTERS
+            (index, *_CONVERTERS[column]) for index, column in enumerate(columns) if column in _CONVERTERS
         ]
-        self._blobs = [place for place, kind in enumerate(_COLUMNS[name].values()) if kind is bytes]
+        self._blob_indexes = [index for index, type_ in enumerate(_RECORD_COLUMNS[name].values()) if type_ is bytes]
 
-    def row(self, record: Any) -> tuple[Any, ...]:
-        """Return the row of a record."""
-        columns = [*self._fields(record)]
-        for place, write, _ in self._converters:
-            columns[place] = write(columns[place])
-        return _row(columns, self._defaults)
+    def encode(self, record: Any) -> tuple[Any, ...]:
+        columns = [*self._get_fields(record)]
+        for index, encode, _ in self._converters:
+            columns[index] = encode(columns[index])
+        return _append_checksum(columns, self._defaults)
 
-    def record(self, row: tuple[Any, ...]) -> Any:
-        """Return the record of a row. Raises if anything is wrong with it."""
-        *columns, stored = row
-        if checksum(*without_defaults(columns, self._defaults)) != stored:
-            raise Malformed("its checksum is wrong")
-        for place, _, read in self._converters:
-            columns[place] = read(columns[place])
-        return self._cls(*columns)
+    def decode(self, row: tuple[Any, ...]) -> Any:
+        """Verify and decode a row. Raise `Malformed`, `ValueError` or `TypeError` if it is invalid."""
+        *columns, stored_checksum = row
+        if checksum(*strip_defaults(columns, self._defaults)) != stored_checksum:
+            raise Malformed("checksum mismatch")
+        for index, _, decode in self._converters:
+            columns[index] = decode(columns[index])
+        return self._record_class(*columns)
 
-    def size(self, row: tuple[Any, ...]) -> int:
-        """Return about how many bytes a row adds to the log."""
+    def estimate_size(self, row: tuple[Any, ...]) -> int:
+        """Estimate how many bytes a row adds to the write-ahead log."""
         size = ROW_BYTES
-        for place in self._blobs:
-            size += len(row[place])
+        for index in self._blob_indexes:
+            size += len(row[index])
         return size
 
 
 class _Format:
-    """The tables with the columns that were added up to some state version."""
+    """The codecs for all tables as of a given state version."""
 
     def __init__(self, added: dict[str, dict[str, int | str]]) -> None:
-        self.header = _Header(added.get("header", {}))
-        self.tables = [_Table(name, added.get(name, {})) for name in RECORD_KINDS]
+        self.header = _HeaderCodec(added.get("header", {}))
+        self.tables = [_TableCodec(name, added.get(name, {})) for name in RECORD_KINDS]
 
 
 _FORMATS: Final = {
     SCHEMA.deferred: _Format({}),
     SCHEMA.deferred_next: _Format(
-        {name: _ADDED[name] for name in ("header", "sessions", "claims")} | {"lapses": {"cause": ""}}
+        {name: _ADDED_COLUMNS[name] for name in ("header", "sessions", "claims")} | {"lapses": {"cause": ""}}
     ),
-    None: _Format(_ADDED),
+    None: _Format(_ADDED_COLUMNS),
 }
-"""By the first migration that the file still lacks."""
+"""The format to use, keyed by the database's pending migration."""
 
-_NEEDED_FROM: Final = {SCHEMA.deferred: versions.CODES, SCHEMA.deferred_next: versions.BYTE_QUOTAS}
-"""The state version that needs each deferred migration. Until then a node can go back to an older release."""
+_REQUIRED_BY_VERSION: Final = {SCHEMA.deferred: versions.CODES, SCHEMA.deferred_next: versions.BYTE_QUOTAS}
+"""The state version that requires each deferred migration. Below that version, a node can still be downgraded."""
 
 
 class LeaseTables:
-    """The open lease tables. Other processes may read them in the meantime.
+    """The open lease tables. Other processes may read them concurrently.
 
-    New records reuse the space of deleted ones. So the file grows only to what the cluster once held at the same time,
-    which is limited.
+    New records reuse the space of deleted ones, so the file only grows to the peak size of the state, which is bounded.
     """
 
     def __init__(self, store: Store, owner: Owner) -> None:
-        """Open the lease tables of `owner`.
+        """Open the lease tables that belong to `owner`.
 
         Raises:
-            ForeignDatabase: they have another owner, or were written by a newer version of lessor.
+            ForeignDatabase: they have another owner, or were written by a newer release.
             Corrupt: they are damaged.
             StorageFailed: they cannot be opened, read or written.
         """
         self.snapshot_upto = 0
-        """The slot of the snapshot that these tables last started from, 0 if they started empty."""
-        self._state: LeaseState | None = None  # the state that the rows belong to, so that a save writes only changes
-        self._sums: dict[str, dict[int, int]] = {}  # by table and number: the checksum of each row
+        """The slot of the last installed snapshot, or 0 if none was ever installed."""
+        self._state: LeaseState | None = None  # the state that these rows mirror; saves write only its changes
+        self._checksums: dict[str, dict[int, int]] = {}  # row checksums, by table and record ID
         self._rows_sum = 0
-        self._uncommitted: list[dict[str, list[int]]] = []  # by table: records written but not committed
+        self._uncommitted: list[dict[str, list[int]]] = []  # IDs written by each partial save, by table
         self._uncommitted_bytes = 0
         self._events = EventTable()
         self._database = store.open(SCHEMA, owner)
-        self._format = _FORMATS[self._database.waiting]
+        self._format = _FORMATS[self._database.pending_migration]
         try:
             self._read_header()
         except BaseException:
@@ -296,223 +291,210 @@ class LeaseTables:
 
     @classmethod
     def create(cls, store: Store, owner: Owner) -> None:
-        """Create the lease tables of an empty state for `owner`, durably.
+        """Durably create empty lease tables for `owner`.
 
         Raises:
             StorageFailed: they cannot be written.
         """
-        database = store.create(SCHEMA, owner)
-        try:
+        with closing(store.create(SCHEMA, owner)) as database:
             with database.transaction as connection:
                 database.write_owner(owner)
-                header = _FORMATS[database.waiting].header
-                connection.execute(header.put, header.row(LeaseState(), 0, 0))
-            database.tidy_up()
-        finally:
-            database.close()
+                header = _FORMATS[database.pending_migration].header
+                connection.execute(header.upsert_sql, header.encode(LeaseState(), 0, 0))
+            database.checkpoint()
 
     def load(self) -> LeaseState:
-        """Check the file and return its state.
+        """Verify the tables and return the state they hold.
 
         Raises:
-            Corrupt: the file is damaged, or its state is inconsistent.
-            StorageFailed: it cannot be read, or it has failed before.
+            Corrupt: the tables are damaged, or the state is inconsistent.
+            StorageFailed: they cannot be read, or had already failed.
         """
         database = self._database
-        self._roll_back_uncommitted()
-        database.check()
-        header, expected, sum_expected = self._read_header()
-        self._clear_sums()
-        kinds: list[list[Any]] = []
+        self._rollback_uncommitted()
+        database.check_integrity()
+        header, expected_count, expected_sum = self._read_header()
+        self._reset_checksums()
+        records_by_kind: list[list[Any]] = []
         for table in self._format.tables:
-            with database.reading(), closing(database.connection.execute(table.all)) as rows:
-                kinds.append([self._record(table, row) for row in rows])
-        found = sum(map(len, kinds))
-        if found != expected:
-            raise self._damaged(f"it has {found} records, its header says {expected}")
-        if self._rows_sum != sum_expected:
-            raise self._damaged("its records are not the last ones written")
+            with database.reading(), closing(database.connection.execute(table.select_all_sql)) as rows:
+                records_by_kind.append([self._decode_record(table, row) for row in rows])
+        actual_count = sum(map(len, records_by_kind))
+        if actual_count != expected_count:
+            raise database.corruption_error(f"it has {actual_count} records, but its header says {expected_count}")
+        if self._rows_sum != expected_sum:
+            raise database.corruption_error("its records do not match the last write")
         try:
-            self._state = LeaseState.from_records(header, *kinds)
+            self._state = LeaseState.from_records(header, *records_by_kind)
         except Malformed as error:
-            raise self._damaged(str(error)) from error
+            raise database.corruption_error(str(error)) from error
         if database.upgraded:
             with database.reading():
                 self._events.load(database.connection, self._state.history, header.revision)
         return self._state
 
     def save(self, state: LeaseState) -> None:
-        """Write durably what has changed in `state` since the last save.
+        """Durably write the changes made to `state` since the last save.
 
         Raises:
-            InvariantBroken: `state` is not the one that was loaded from these tables or last replaced their contents,
-        so its
-                changes do not fit them; nothing is written.
-            StorageFailed: it may or may not have been written; the node must stop.
-            Corrupt: the file was found to be damaged; the node must stop.
+            InvariantBroken: `state` did not come from the last `load` or `replace`, so its changes do not apply to
+                these tables. Nothing is written.
+            StorageFailed: the outcome is unknown; the node must stop.
+            Corrupt: the tables turned out to be damaged; the node must stop.
         """
         self._require_loaded(state)
-        self._upgrade_for(state)
+        self._upgrade_if_needed(state)
         with self._database.transaction as connection:
             self._write_changes(connection, state, state.count_changes())
             if self._database.upgraded:
                 self._uncommitted_bytes += self._events.write(connection, state.history)
             header = self._format.header
-            connection.execute(header.put, header.row(state, self.snapshot_upto, self._rows_sum))
-        written = self._uncommitted_bytes + 4 * PAGE_BYTES
-        self._events.committed()
-        self._forget_uncommitted()
-        self._database.note_written(written)
+            connection.execute(header.upsert_sql, header.encode(state, self.snapshot_upto, self._rows_sum))
+        bytes_committed = self._uncommitted_bytes + 4 * PAGE_BYTES
+        self._events.on_commit()
+        self._clear_uncommitted()
+        self._database.maybe_checkpoint(bytes_committed)
 
     def save_some(self, state: LeaseState, count: int) -> None:
-        """Write up to `count` changed records of `state`, and as many events, so that the next `save` has less to do.
+        """Write up to `count` changed records and `count` events without committing, to shorten the next `save`.
 
-        Until that save the file has the state of the last one, also after a crash. Records that change again are
-        written again, so that in the end all are from the same slot.
-
-        Raises:
-            InvariantBroken, StorageFailed, Corrupt: as `save` does.
+        Until then the database keeps the previously saved state, even across a crash. Records that change again are
+        rewritten, so the eventual commit reflects a single slot. Raises the same errors as `save`.
         """
         self._require_loaded(state)
-        self._upgrade_for(state)
+        self._upgrade_if_needed(state)
         with self._database.uncommitted as connection:
             self._uncommitted.append(self._write_changes(connection, state, count))
             if self._database.upgraded:
                 self._uncommitted_bytes += self._events.write(connection, state.history, count)
 
     def replace(self, state: LeaseState) -> None:
-        """Replace the contents with `state`, which was just restored from a snapshot.
+        """Replace the contents with `state`, which has just been restored from a snapshot.
 
         Raises:
-            StorageFailed: it may or may not have been written; the node must stop.
-            Corrupt: the file was found to be damaged; the node must stop.
+            StorageFailed: the outcome is unknown; the node must stop.
+            Corrupt: the tables turned out to be damaged; the node must stop.
         """
-        self._roll_back_uncommitted()
-        self._upgrade_for(state)
-        self._clear_sums()
-        parts = state.tables
+        self._rollback_uncommitted()
+        self._upgrade_if_needed(state)
+        self._reset_checksums()
+        state_tables = state.tables
         with self._database.transaction as connection:
             for table in self._format.tables:
-                connection.execute(table.drop_all)
-                connection.executemany(table.put, self._all_rows(table, parts[table.name].records()))
+                connection.execute(table.delete_all_sql)
+                connection.executemany(table.upsert_sql, self._encode_rows(table, state_tables[table.name].records()))
             if self._database.upgraded:
                 self._events.replace(connection, state.history)
             header = self._format.header
-            connection.execute(header.put, header.row(state, state.applied_upto, self._rows_sum))
-        self._events.committed()
+            connection.execute(header.upsert_sql, header.encode(state, state.applied_upto, self._rows_sum))
+        self._events.on_commit()
         self.snapshot_upto = state.applied_upto
         self._state = state
         state.forget_changes()
-        self._database.tidy_up()
+        self._database.checkpoint()
 
     def probe(self) -> None:
         """See `Database.probe`."""
         self._database.probe()
 
     def close(self) -> None:
-        """Close the database; may be called twice."""
+        """Close the database. Idempotent."""
         self._database.close()
 
     def __enter__(self) -> Self:
-        """Return the tables, to be closed after the block."""
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
-        """Close the tables."""
+    def __exit__(self, *exc_info: object) -> None:
         self.close()
 
-    def _write_changes(self, connection: Connection, state: LeaseState, count: int) -> dict[str, list[int]]:
-        """Write up to `count` changed records as they are now. Return their numbers by table."""
-        taken = state.take_changes(count)
-        parts = state.tables
+    def _write_changes(self, connection: StoreConnection, state: LeaseState, count: int) -> dict[str, list[int]]:
+        """Write the current values of up to `count` changed records, and return their IDs by table."""
+        changes = state.take_changes(count)
+        state_tables = state.tables
         for table in self._format.tables:
-            put, drop = [], []
-            record_of, stored = parts[table.name].record, self._sums[table.name]
-            for number in taken[table.name]:
-                record = record_of(number)
+            upserts, deletes = [], []
+            get_record, checksums = state_tables[table.name].record, self._checksums[table.name]
+            for record_id in changes[table.name]:
+                record = get_record(record_id)
                 if record is not None:
-                    put.append(row := table.row(record))
-                    self._count_sum(table, number, row[-1])
-                    self._uncommitted_bytes += table.size(row)
-                elif number in stored:  # most claims end before the next save
-                    drop.append((number,))
-                    self._count_sum(table, number, None)
+                    upserts.append(row := table.encode(record))
+                    self._update_checksum(table, record_id, row[-1])
+                    self._uncommitted_bytes += table.estimate_size(row)
+                elif record_id in checksums:  # most claims end before the next save
+                    deletes.append((record_id,))
+                    self._update_checksum(table, record_id, None)
                     self._uncommitted_bytes += ROW_BYTES
-            if drop:
-                connection.executemany(table.drop, drop)
-            if put:
-                connection.executemany(table.put, put)
-        return taken
+            if deletes:
+                connection.executemany(table.delete_sql, deletes)
+            if upserts:
+                connection.executemany(table.upsert_sql, upserts)
+        return changes
 
-    def _all_rows(self, table: _Table, records: Iterable[Any]) -> Iterator[tuple[Any, ...]]:
+    def _encode_rows(self, table: _TableCodec, records: Iterable[Any]) -> Iterator[tuple[Any, ...]]:
         for record in records:
-            row = table.row(record)
-            self._count_sum(table, row[0], row[-1])
+            row = table.encode(record)
+            self._update_checksum(table, row[0], row[-1])
             yield row
 
-    def _roll_back_uncommitted(self) -> None:
-        """Roll back what `save_some` has written, and count it as changed again."""
-        self._database.roll_back()
-        for taken in self._uncommitted:
-            for name, numbers in taken.items():
+    def _rollback_uncommitted(self) -> None:
+        """Roll back the writes of `save_partial`, and mark those records as changed again."""
+        self._database.rollback()
+        for changes in self._uncommitted:
+            for name, record_ids in changes.items():
                 assert self._state is not None
-                self._state.tables[name].changed.update(dict.fromkeys(numbers))
-                for number in numbers:
-                    self._sums[name].setdefault(number, 0)  # a row that was deleted is back
-        self._events.rolled_back()
-        self._forget_uncommitted()
+                self._state.tables[name].changed.update(dict.fromkeys(record_ids))
+                for record_id in record_ids:
+                    self._checksums[name].setdefault(record_id, 0)  # the rollback restores deleted rows
+        self._events.on_rollback()
+        self._clear_uncommitted()
 
-    def _forget_uncommitted(self) -> None:
+    def _clear_uncommitted(self) -> None:
         self._uncommitted, self._uncommitted_bytes = [], 0
 
     def _require_loaded(self, state: LeaseState) -> None:
         if state is not self._state:
-            raise InvariantBroken(f"a state that is not the one in {self._database.name} cannot be saved there")
+            raise InvariantBroken(f"cannot save a state that was not loaded from {self._database.name}")
 
-    def _upgrade_for(self, state: LeaseState) -> None:
-        while self._database.waiting and state.header.version >= _NEEDED_FROM[self._database.waiting]:
-            self._roll_back_uncommitted()  # tables cannot be altered within this transaction
+    def _upgrade_if_needed(self, state: LeaseState) -> None:
+        while (pending := self._database.pending_migration) and state.header.version >= _REQUIRED_BY_VERSION[pending]:
+            self._rollback_uncommitted()  # the schema cannot be altered inside the open transaction
             self._database.upgrade()
-            self._format = _FORMATS[self._database.waiting]
+            self._format = _FORMATS[self._database.pending_migration]
 
-    def _clear_sums(self) -> None:
-        self._sums = {name: {} for name in RECORD_KINDS}
+    def _reset_checksums(self) -> None:
+        self._checksums = {name: {} for name in RECORD_KINDS}
         self._rows_sum = 0
 
-    def _count_sum(self, table: _Table, number: int, row_sum: int | None) -> None:
-        """Replace the checksum of a row in the total; None if the row was deleted."""
-        sums = self._sums[table.name]
-        self._rows_sum -= sums.pop(number, 0)
-        if row_sum is not None:
-            self._rows_sum += row_sum
-            sums[number] = row_sum
+    def _update_checksum(self, table: _TableCodec, record_id: int, row_checksum: int | None) -> None:
+        """Update a row's contribution to the checksum total. Pass None for a deleted row."""
+        checksums = self._checksums[table.name]
+        self._rows_sum -= checksums.pop(record_id, 0)
+        if row_checksum is not None:
+            self._rows_sum += row_checksum
+            checksums[record_id] = row_checksum
 
     def _read_header(self) -> tuple[StateHeader, int, int]:
-        form = self._format.header
-        row = self._database.read_row("header", form.columns, form.defaults)
+        """Return the header, the row count and the checksum total. Also sets `snapshot_upto`."""
+        codec = self._format.header
+        row = self._database.read_single_row("header", codec.columns, codec.defaults)
         if row is None:
-            raise self._damaged("it has no header")
-        known, added = row[: len(_HEADER)], row[len(_HEADER) :]
-        _, applied_upto, clock_ms, base_ms, term_counter, term_node, *last, rows, rows_sum, snapshot_upto = known
+            raise self._database.corruption_error("it has no header")
+        base, added = row[: len(_HEADER_COLUMNS)], row[len(_HEADER_COLUMNS) :]
+        _, applied_upto, clock_ms, base_ms, term_counter, term_node, *counters, rows, rows_sum, snapshot_upto = base
         self.snapshot_upto = snapshot_upto
         header = StateHeader(
-            applied_upto, clock_ms, base_ms, Ballot(term_counter, term_node), *last, *form.read_added(added)
+            applied_upto, clock_ms, base_ms, Ballot(term_counter, term_node), *counters, *codec.decode_added(added)
         )
         return header, rows, rows_sum
 
-    def _record(self, table: _Table, row: tuple[Any, ...]) -> Any:
+    def _decode_record(self, table: _TableCodec, row: tuple[Any, ...]) -> Any:
         try:
-            record = table.record(row)
+            record = table.decode(row)
         except (Malformed, ValueError, TypeError) as error:
-            raise self._damaged(f"row {row[0]} of {table.name} is wrong: {error}") from error
-        self._count_sum(table, row[0], row[-1])
+            raise self._database.corruption_error(f"row {row[0]} of {table.name} is invalid: {error}") from error
+        self._update_checksum(table, row[0], row[-1])
         return record
 
-    def _damaged(self, what: str) -> Corrupt:
-        return damaged(self._database.name, self._database.node, what)
 
-
-def _row(columns: Sequence[Any], defaults: Sequence[Any]) -> tuple[Any, ...]:
-    return (*columns, checksum(*without_defaults(columns, defaults)))
+def _append_checksum(columns: Sequence[Any], defaults: Sequence[Any]) -> tuple[Any, ...]:
+    return (*columns, checksum(*strip_defaults(columns, defaults)))

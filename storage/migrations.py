@@ -1,50 +1,49 @@
-"""What the migrations of a schema lead to, for every store. They are written for sqlite-utils, and run in memory."""
+"""Derives a schema's expected table layout, for any backend, by running its sqlite-utils migrations in memory."""
 
 import sqlite3
 from collections.abc import Set as AbstractSet
+from contextlib import closing
 from functools import cache
 
 import sqlite_utils
 
 from ..core.errors import ForeignDatabase
 from .database import Schema
-from .failures import damaged
+from .failures import corruption_error
 
-Shape = dict[str, tuple[tuple[str, str, int, int], ...]]
+Layout = dict[str, tuple[tuple[str, str, int, int], ...]]
+"""Maps "<type> <name>" of each database object to its columns, as (name, type, not null, primary key)."""
 
 
-def has_upgraded(schema: Schema, applied: AbstractSet[str], name: str, node: int) -> bool:
-    """Return whether the deferred migrations are among those that were applied to a database.
+def is_upgraded(schema: Schema, applied: AbstractSet[str], name: str, node: int) -> bool:
+    """Validate a database's applied migrations, and return whether they include the first deferred one.
 
     Raises:
-        ForeignDatabase: a newer version of lessor has written the database.
-        Corrupt: there are migrations that no version of lessor has.
+        ForeignDatabase: the database was written by a newer release.
+        Corrupt: the applied migrations match no release.
     """
-    known, _ = expected_shape(schema)
-    if known < applied:  # a newer version has applied all migrations of this one, and more
+    known, _ = expected_layout(schema)
+    if known < applied:  # a newer release applies all of our migrations, plus its own
         raise ForeignDatabase(
-            f"{name} has schema version {len(applied)}, this version of lessor knows {len(known)}: "
-            "it was written by a newer one; run that, since there is no way back"
+            f"{name} has schema version {len(applied)}, but this release of lessor supports only {len(known)}: "
+            "it was written by a newer one; run that release, since the schema cannot be downgraded"
         )
     if applied - known:
-        raise damaged(name, node, "its list of migrations is wrong")
+        raise corruption_error(name, node, "its list of migrations is invalid")
     return not schema.deferred or schema.deferred in applied
 
 
 @cache
-def expected_shape(schema: Schema, stop_before: str | None = None) -> tuple[frozenset[str], Shape]:
-    """Return the names of a schema's migrations, all or those before one, and the shape of their tables."""
-    db = sqlite_utils.Database(memory=True, execute_plugins=False)
-    try:
+def expected_layout(schema: Schema, stop_before: str | None = None) -> tuple[frozenset[str], Layout]:
+    """Return the names of the migrations before `stop_before` (by default, all), and the layout they produce."""
+    with closing(sqlite_utils.Database(memory=True, execute_plugins=False)) as db:
         schema.migrations.apply(db, stop_before=stop_before)
-        return frozenset(migration.name for migration in schema.migrations.applied(db)), shape_of(db.conn)
-    finally:
-        db.close()
+        return frozenset(migration.name for migration in schema.migrations.applied(db)), read_layout(db.conn)
 
 
-def shape_of(connection: sqlite3.Connection) -> Shape:
-    """Return tables, views, indexes and triggers with their columns, without those of SQLite and sqlite-utils."""
-    names = connection.execute(
+def read_layout(connection: sqlite3.Connection) -> Layout:
+    """Return a database's tables, views, indexes and triggers, excluding those internal to SQLite and sqlite-utils."""
+    objects = connection.execute(
         "SELECT type, name FROM sqlite_master"
         " WHERE substr(name, 1, 7) <> 'sqlite_' AND tbl_name <> '_sqlite_migrations'"
     ).fetchall()
@@ -52,14 +51,13 @@ def shape_of(connection: sqlite3.Connection) -> Shape:
         f"{kind} {name}": tuple(
             connection.execute('SELECT name, type, "notnull", pk FROM pragma_table_info(?)', (name,)).fetchall()
         )
-        for kind, name in names
+        for kind, name in objects
     }
 
 
-def defaults_of(schema: Schema) -> dict[tuple[str, str], str]:
-    """Return the default values, as SQL, of the columns that have one, by table and column."""
-    db = sqlite_utils.Database(memory=True, execute_plugins=False)
-    try:
+def column_defaults(schema: Schema) -> dict[tuple[str, str], str]:
+    """Return the default value of each column that has one, as an SQL literal keyed by (table, column)."""
+    with closing(sqlite_utils.Database(memory=True, execute_plugins=False)) as db:
         schema.migrations.apply(db)
         return {
             (table, column): default
@@ -67,5 +65,3 @@ def defaults_of(schema: Schema) -> dict[tuple[str, str], str]:
             for column, default in db.execute("SELECT name, dflt_value FROM pragma_table_info(?)", (table,)).fetchall()
             if default is not None
         }
-    finally:
-        db.close()

@@ -1,4 +1,4 @@
-"""Makes the data directories of a new cluster whose nodes all start from the same state."""
+"""Creates the data directories for a new cluster whose nodes all start from the same state."""
 
 import shutil
 from collections.abc import Mapping
@@ -13,31 +13,30 @@ from .directory import DataDirectory, Identity
 
 
 def make_directories(
-    into: Path, unfinished: Path, cluster: str, members: Mapping[int, str], state: LeaseState
+    target: Path, staging: Path, cluster: str, members: Mapping[int, str], state: LeaseState
 ) -> dict[int, Path]:
-    """Make a directory for each node inside `into`, and return them.
+    """Create a data directory under `target` for each member, and return the paths by node ID.
 
-    `members` are their endpoints. The state gets them, with the incarnations of the new directories: a node that was
-    started on an empty one by mistake is then a stranger to the others. They are made inside `unfinished`, and move
-    when all are complete.
+    `members` maps node IDs to endpoints. They are recorded in `state` together with the new directories' incarnations,
+    so that peers reject a node that is accidentally started on an empty directory. The directories are built in
+    `staging` and moved into place once all of them are complete.
 
     Raises:
-        BadRequest: one of them exists.
-        StorageFailed, OSError: they cannot be written; none is left in `into`.
+        BadRequest: one of the directories already exists.
+        StorageFailed, OSError: writing failed; nothing is left in `target`.
     """
-    numbers = tuple(sorted(members))
-    paths = {node: into / f"node{node}" for node in numbers}
+    node_ids = tuple(sorted(members))
+    paths = {node: target / f"node{node}" for node in node_ids}
     for path in paths.values():
         if path.exists() or path.is_symlink():
             raise BadRequest(f"{path} exists; remove it, or choose another directory with --into")
     with ExitStack() as stack:
         directories = {
-            node: stack.enter_context(
-                DataDirectory(unfinished / path.name, Identity(cluster, node, numbers), joins=True)
-            )
+            node: stack.enter_context(DataDirectory(staging / path.name, Identity(cluster, node, node_ids), joins=True))
             for node, path in paths.items()
         }
-        state.header.members = founders(members, {node: each.incarnation for node, each in directories.items()})
+        incarnations = {node: directory.incarnation for node, directory in directories.items()}
+        state.header.members = founders(members, incarnations)
         for directory in directories.values():
             with directory.open_lease_tables() as tables:
                 tables.replace(state)
@@ -45,10 +44,10 @@ def make_directories(
                 journal.commit([Truncate(state.applied_upto)])
     try:
         for path in paths.values():
-            (unfinished / path.name).rename(path)
-    except BaseException:  # some of them must not start without the others
+            (staging / path.name).rename(path)
+    except BaseException:  # all or nothing: a partial cluster must not be able to start
         for path in paths.values():
-            if not (unfinished / path.name).exists():
+            if not (staging / path.name).exists():
                 shutil.rmtree(path, ignore_errors=True)
         raise
     return paths

@@ -1,7 +1,7 @@
-"""How values travel to PostgreSQL and back: whole numbers as BIGINT, and text that may have NUL characters.
+"""psycopg type adapters that send integers as BIGINT and allow NUL characters in text.
 
-A column of type TEXT cannot have these, and an operator can read it. So they are escaped by a character that no name
-and hardly any description has.
+TEXT columns cannot store NUL, but unlike BYTEA they are readable for operators. NUL is therefore escaped with a control
+character that never appears in names and rarely in descriptions.
 """
 
 import re
@@ -13,25 +13,25 @@ from psycopg.pq import Format
 from psycopg.types.numeric import Int8BinaryDumper
 
 _ESCAPE: Final = "\x01"
-_ESCAPED: Final = re.compile("\x01([01])")
+_ESCAPE_SEQUENCE: Final = re.compile("\x01([01])")
 
 
-def escaped(text: str) -> str:
-    r"""Return the text without NUL characters.
+def escape_nul(text: str) -> str:
+    r"""Escape NUL characters and the escape character itself.
 
-    >>> escaped("a\x00b\x01"), escaped("plain")
+    >>> escape_nul("a\x00b\x01"), escape_nul("plain")
     ('a\x010b\x011', 'plain')
     """
     return text.replace(_ESCAPE, f"{_ESCAPE}1").replace("\x00", f"{_ESCAPE}0")
 
 
-def unescaped(text: str) -> str:
-    r"""Return the text before it was escaped.
+def unescape_nul(text: str) -> str:
+    r"""Reverse `escape_nul`.
 
-    >>> unescaped(escaped("a\x00b\x010"))
+    >>> unescape_nul(escape_nul("a\x00b\x010"))
     'a\x00b\x010'
     """
-    return _ESCAPED.sub(lambda found: "\x00" if found[1] == "0" else _ESCAPE, text) if _ESCAPE in text else text
+    return _ESCAPE_SEQUENCE.sub(lambda match: "\x00" if match[1] == "0" else _ESCAPE, text) if _ESCAPE in text else text
 
 
 class _TextDumper(Dumper):
@@ -39,18 +39,18 @@ class _TextDumper(Dumper):
     oid = psycopg.postgres.types["text"].oid
 
     def dump(self, obj: str) -> Buffer:
-        return escaped(obj).encode()
+        return escape_nul(obj).encode()
 
 
 class _TextLoader(Loader):
     format = Format.BINARY
 
     def load(self, data: Buffer) -> str:
-        return unescaped(bytes(data).decode())
+        return unescape_nul(bytes(data).decode())
 
 
 def register_types(session: "psycopg.Connection[Any]") -> None:
-    """Register the types for a connection."""
+    """Register these adapters on a connection."""
     session.adapters.register_dumper(int, Int8BinaryDumper)
     session.adapters.register_dumper(str, _TextDumper)
     session.adapters.register_loader("text", _TextLoader)

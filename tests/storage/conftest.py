@@ -19,7 +19,7 @@ def identity() -> Identity:
 
 @pytest.fixture
 def server(postgres_host: str) -> str:
-    """The socket directory of a PostgreSQL server on which no node has stored anything."""
+    """The socket directory of a PostgreSQL server that holds no node data."""
     psycopg = pytest.importorskip("psycopg")
     with psycopg.connect(host=postgres_host, user=postgres.USER, dbname=postgres.DATABASE) as connection:
         connection.execute("DROP SCHEMA IF EXISTS lessor_journal, lessor_leases CASCADE")
@@ -28,7 +28,7 @@ def server(postgres_host: str) -> str:
 
 @pytest.fixture
 def directory(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[DataDirectory]:
-    """An open data directory of node 1. With `on_each_store` its journal can be on a PostgreSQL server."""
+    """An open data directory of node 1. `on_each_store` also runs the test against PostgreSQL."""
     store = None
     if getattr(request, "param", "sqlite") == "postgresql":
         store = url_of(request.getfixturevalue("server"))

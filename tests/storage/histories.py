@@ -33,13 +33,13 @@ ALICE = Identity("lessor", 1, (1, 2, 3))
 
 @dataclass
 class ModelJournal:
-    """A reference model of the journal, as simple as possible: it applies each write in order."""
+    """A minimal reference model of the journal that applies each write in order."""
 
     promised: Ballot = NO_BALLOT
     votes: dict[int, Vote] = field(default_factory=dict)
     truncated_upto: int = 0
     watermark: tuple[Ballot, int] = (NO_BALLOT, 0)
-    heard: tuple[tuple[tuple[int, int], JournalMark], ...] = ()
+    peer_positions: tuple[tuple[tuple[int, int], JournalMark], ...] = ()
 
     def commit(self, writes: Sequence[JournalWrite]) -> None:
         for write in writes:
@@ -53,40 +53,39 @@ class ModelJournal:
                 case Truncate(upto):
                     self.truncated_upto = max(self.truncated_upto, upto)
                     self.votes = {slot: vote for slot, vote in self.votes.items() if slot > upto}
-                case WriteHeard(heard):
-                    self.heard = heard
+                case WriteHeard(positions):
+                    self.peer_positions = positions
 
     def load(self) -> JournalContents:
         votes = [self.votes[slot] for slot in sorted(self.votes)]
-        return JournalContents(self.promised, votes, self.truncated_upto, self.watermark, heard=self.heard)
+        return JournalContents(self.promised, votes, self.truncated_upto, self.watermark, heard=self.peer_positions)
 
 
-def journal_writes(chance: random.Random) -> Iterator[list[JournalWrite]]:
-    """Endless batches of writes, like those of an acceptor: votes are added, overwritten and truncated."""
+def journal_writes(rng: random.Random) -> Iterator[list[JournalWrite]]:
+    """Yield an endless stream of acceptor-like write batches that add, overwrite and truncate votes."""
     ballot, slot, truncated = Ballot(1, 1), 0, 0
     while True:
         writes: list[JournalWrite] = []
-        for _ in range(chance.choice((0, 1, 1, 1, 2, 5, 20))):
-            what = chance.random()
-            if what < 0.08:
-                ballot = Ballot(ballot.counter + chance.randint(1, 3), chance.randint(1, 3))
+        for _ in range(rng.choice((0, 1, 1, 1, 2, 5, 20))):
+            roll = rng.random()
+            if roll < 0.08:
+                ballot = Ballot(ballot.counter + rng.randint(1, 3), rng.randint(1, 3))
                 writes.append(WritePromise(ballot))
-            elif what < 0.2:
-                writes.append(WriteWatermark(ballot, chance.randint(0, slot)))
-            elif what < 0.25 and slot > truncated:
-                truncated = chance.randint(truncated, slot)
+            elif roll < 0.2:
+                writes.append(WriteWatermark(ballot, rng.randint(0, slot)))
+            elif roll < 0.25 and slot > truncated:
+                truncated = rng.randint(truncated, slot)
                 writes.append(Truncate(truncated))
-            elif what < 0.27:
-                marks = [
-                    ((node, 11 * (node - 2)), JournalMark(chance.randint(1, 9), chance.getrandbits(40)))
-                    for node in (2, 3)
+            elif roll < 0.27:
+                positions = [
+                    ((node, 11 * (node - 2)), JournalMark(rng.randint(1, 9), rng.getrandbits(40))) for node in (2, 3)
                 ]
-                writes.append(WriteHeard(tuple(marks)))
-            elif what < 0.35 and slot > truncated:
-                writes.append(vote(chance.randint(truncated + 1, slot), ballot, some_bytes(chance)))
+                writes.append(WriteHeard(tuple(positions)))
+            elif roll < 0.35 and slot > truncated:
+                writes.append(vote(rng.randint(truncated + 1, slot), ballot, random_bytes(rng)))
             else:
-                slot += chance.choice((1, 1, 1, 1, 2))
-                writes.append(vote(slot, ballot, some_bytes(chance)))
+                slot += rng.choice((1, 1, 1, 1, 2))
+                writes.append(vote(slot, ballot, random_bytes(rng)))
         yield writes
 
 
@@ -97,15 +96,15 @@ def vote(slot: int, ballot: Ballot = FIRST, entry: bytes = b"entry") -> WriteVot
     return WriteVote(Vote(slot, ballot, entry))
 
 
-def some_bytes(chance: random.Random) -> bytes:
-    return chance.randbytes(chance.choice((0, 1, 50, 200, 200, 200, 3_000)))
+def random_bytes(rng: random.Random) -> bytes:
+    return rng.randbytes(rng.choice((0, 1, 50, 200, 200, 200, 3_000)))
 
 
 @dataclass
 class LeaseHistory:
     """A growing log of random but realistic commands, applied to `state`."""
 
-    chance: random.Random
+    rng: random.Random
     state: LeaseState = field(default_factory=LeaseState)
     term: Ballot = NO_BALLOT
     elapsed_ms: int = 0
@@ -141,58 +140,58 @@ class LeaseHistory:
         return entry
 
     def next_entry(self) -> Entry:
-        what = self.chance.random()
-        if self.term == NO_BALLOT or what < 0.02:
-            self.term = Ballot(self.term.counter + 1, self.chance.randint(1, 3))
+        roll = self.rng.random()
+        if self.term == NO_BALLOT or roll < 0.02:
+            self.term = Ballot(self.term.counter + 1, self.rng.randint(1, 3))
             self.elapsed_ms = 0
             return Lead(self.term)
-        if what < 0.04:
+        if roll < 0.04:
             return NoOp()
-        self.elapsed_ms += self.chance.choice((0, 1, 5, 50, 400))
+        self.elapsed_ms += self.rng.choice((0, 1, 5, 50, 400))
         term = self.term
-        if what < 0.06:  # a batch of an old term, without effect
+        if roll < 0.06:  # a batch from an old term, which has no effect
             term = Ballot(term.counter - 1, 1)
-        commands = [self.next_command() for _ in range(self.chance.choice((0, 1, 2, 6)))]
+        commands = [self.next_command() for _ in range(self.rng.choice((0, 1, 2, 6)))]
         return Batch(term, self.elapsed_ms, tuple(map(encode, commands)))
 
     def next_command(self) -> Command:
-        chance = self.chance
-        what = chance.random()
-        if not self.sessions or what < 0.06:
-            key, text = chance.randbytes(16), chance.choice(("", "worker", "naïve\x00\n'\"", "日本"))
-            return Command(0, 0, 0, 0, OpenSession(key, chance.choice((500, 2_000, 60_000)), text))
-        session = chance.choice(self.sessions[-8:])
+        rng = self.rng
+        roll = rng.random()
+        if not self.sessions or roll < 0.06:
+            key, text = rng.randbytes(16), rng.choice(("", "worker", "naïve\x00\n'\"", "日本"))
+            return Command(0, 0, 0, 0, OpenSession(key, rng.choice((500, 2_000, 60_000)), text))
+        session = rng.choice(self.sessions[-8:])
         operation: Operation
-        if what < 0.45 or not self.claims:
+        if roll < 0.45 or not self.claims:
             operation = self.next_claim()
-        elif what < 0.55:
-            session, claim = chance.choice(self.claims[-20:])
+        elif roll < 0.55:
+            session, claim = rng.choice(self.claims[-20:])
             operation = Cancel(claim)
-        elif what < 0.7 and self.tokens:
-            session, token = chance.choice(self.tokens[-20:])
-            operation = Renew(token, chance.choice((0, 100, 9_000)))
-        elif what < 0.85 and self.tokens:
-            session, token = chance.choice(self.tokens[-20:])
+        elif roll < 0.7 and self.tokens:
+            session, token = rng.choice(self.tokens[-20:])
+            operation = Renew(token, rng.choice((0, 100, 9_000)))
+        elif roll < 0.85 and self.tokens:
+            session, token = rng.choice(self.tokens[-20:])
             operation = Release(token)
-        elif what < 0.88:
+        elif roll < 0.88:
             operation = CloseSession()
         else:
             operation = Ping(tuple(claim for owner, claim in self.claims[-5:] if owner == session))
         self.number += 1
-        acked_below = max(0, self.number - chance.choice((0, 3, 40)))
-        found = self.state.sessions_open.get(session)
-        proof = proof_of(found.record.key) if found is not None else 0
+        acked_below = max(0, self.number - rng.choice((0, 3, 40)))
+        open_session = self.state.sessions_open.get(session)
+        proof = proof_of(open_session.record.key) if open_session is not None else 0
         return Command(session, session, self.number, acked_below, operation, proof=proof)
 
     def next_claim(self) -> Claim:
-        chance = self.chance
-        ttl_ms = chance.choice((0, 100, 1_000, 30_000))
+        rng = self.rng
+        ttl_ms = rng.choice((0, 100, 1_000, 30_000))
         return Claim(
-            namespace=chance.choice(("default", "ümlaut")),
-            resources=(Resource((chance.choice(('a"b\\c', "nightly-report", "x", "日本", "🔒")),)),),
-            holder=chance.choice(("alice", "bob:1")),
-            data=chance.randbytes(chance.choice((0, 10, 3_000))),
+            namespace=rng.choice(("default", "ümlaut")),
+            resources=(Resource((rng.choice(('a"b\\c', "nightly-report", "x", "日本", "🔒")),)),),
+            holder=rng.choice(("alice", "bob:1")),
+            data=rng.randbytes(rng.choice((0, 10, 3_000))),
             ttl_ms=ttl_ms,
-            wait_ms=chance.choice((0, 500, FOREVER)),
-            detached=bool(ttl_ms) and chance.random() < 0.3,
+            wait_ms=rng.choice((0, 500, FOREVER)),
+            detached=bool(ttl_ms) and rng.random() < 0.3,
         )

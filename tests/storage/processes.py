@@ -1,4 +1,4 @@
-"""Programs that the storage tests run in separate processes, to kill them or to let them reach limits."""
+"""Programs that the storage tests run in separate processes, so that they can be killed or hit resource limits."""
 
 import os
 import subprocess
@@ -13,7 +13,7 @@ from lessor.core.wire.messages import *
 from lessor.storage.directory import DataDirectory, Identity
 from lessor.storage.failures import StorageFailed
 ALICE = Identity("lessor", 1, (1, 2, 3))
-def say(*words):
+def report(*words):
     os.write(1, (" ".join(map(str, words)) + "\\n").encode())
 def vote(slot, entry):
     return WriteVote(Vote(slot, Ballot(1, 1), entry))
@@ -21,12 +21,12 @@ def vote(slot, entry):
 
 HOLD = """
 with DataDirectory(sys.argv[1], ALICE):
-    say("open")
+    report("open")
     sys.stdin.read()
 """
 
 # Exit while creating a directory. Each child runs one more line of our code than the one before.
-DIE_WHILE_MAKING = """
+DIE_DURING_INIT = """
 def die_after(lines):
     def trace(frame, event, argument):
         nonlocal lines
@@ -48,29 +48,29 @@ while code == 9:
         DataDirectory(Path(sys.argv[1], str(lines)), ALICE)
         os._exit(0)
     code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
-    say(lines, code)
+    report(lines, code)
     lines += step
 """
 
-# Commit for ever, and print each slot once it is durable.
+# Commit forever, and print each slot once it is durable.
 COMMIT = """
-chance = random.Random(int(sys.argv[2]))
+rng = random.Random(int(sys.argv[2]))
 with DataDirectory(sys.argv[1], ALICE) as directory, directory.open_journal() as journal:
     contents = journal.load()
     slot = contents.votes[-1].slot if contents.votes else contents.truncated_upto
     while True:
         writes = []
-        for _ in range(chance.choice((1, 1, 3, 9))):
+        for _ in range(rng.choice((1, 1, 3, 9))):
             slot += 1
-            writes.append(vote(slot, b"%d" % slot * chance.randint(1, 2_000)))
-        if chance.random() < 0.1:
+            writes.append(vote(slot, b"%d" % slot * rng.randint(1, 2_000)))
+        if rng.random() < 0.1:
             writes.append(Truncate(max(0, slot - 200)))
         writes.append(WriteWatermark(Ballot(1, 1), slot))
         journal.commit(writes)
-        say(slot)
+        report(slot)
 """
 
-# Save a changing lease state in slices, for ever. Print each state before and after it is saved.
+# Save a changing lease state in slices, forever. Print each state before and after it is saved.
 SAVE = """
 import hashlib
 from lessor.core.wire.commands import Command, OpenSession
@@ -84,37 +84,37 @@ with DataDirectory(sys.argv[1], ALICE) as directory, directory.open_lease_tables
         for _ in range(8):
             elapsed_ms += 100  # each session lasts for some slices
             slot = state.applied_upto + 1
-            keys = [(slot * 100 + one).to_bytes(16, "big") for one in range(50)]
+            keys = [(slot * 100 + index).to_bytes(16, "big") for index in range(50)]
             commands = [encode(Command(1, 0, 0, 0, OpenSession(key, 500, "x" * 200))) for key in keys]
             state.apply(slot, Batch(term, elapsed_ms, tuple(commands)))
             tables.save_some(state, 40)
-            say("slice")
+            report("slice")
         digest = hashlib.sha256(state.snapshot()).hexdigest()
-        say("saving", digest)
+        report("saving", digest)
         tables.save(state)
-        say("saved", digest)
+        report("saved", digest)
 """
 
 # Commit until the file size limit is reached, try again, and print the errors.
 FILL = """
 with DataDirectory(sys.argv[1], ALICE) as directory, directory.open_journal() as journal:
-    largest = int(sys.argv[2])
-    resource.setrlimit(resource.RLIMIT_FSIZE, (largest, largest))
+    size_limit = int(sys.argv[2])
+    resource.setrlimit(resource.RLIMIT_FSIZE, (size_limit, size_limit))
     slot = 0
     while True:
         try:
             journal.commit([vote(slot + 1, b"%d" % (slot + 1) * 500)])
         except StorageFailed as error:
-            say("failed:", error)
+            report("failed:", error)
             break
         slot += 1
-        say(slot)
+        report(slot)
     for attempt in ([vote(slot + 1, b"")], [Truncate(slot)], []):
         try:
             journal.commit(attempt) if attempt else journal.load()
-            say("succeeded")
+            report("succeeded")
         except StorageFailed as error:
-            say("again:", error)
+            report("again:", error)
     os._exit(0)
 """
 
@@ -141,10 +141,10 @@ def finish(process: "subprocess.Popen[str]") -> tuple[str, str]:
         return process.stdout.read(), process.stderr.read()
 
 
-def copy_of(directory: Path, to: Path) -> Path:
+def crash_copy(directory: Path, target: Path) -> Path:
     """Copy a data directory as a crash at this moment would leave it."""
-    to.mkdir()
+    target.mkdir()
     for path in directory.iterdir():
-        if not path.name.endswith("-shm"):  # rebuilt from the log at the first opening after a crash
-            (to / path.name).write_bytes(path.read_bytes())
-    return to
+        if not path.name.endswith("-shm"):  # rebuilt from the log on the first open after a crash
+            (target / path.name).write_bytes(path.read_bytes())
+    return target

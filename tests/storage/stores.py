@@ -1,4 +1,4 @@
-"""The stores on which the tests of the journal and the lease tables run."""
+"""The storage backends that the journal and lease table tests run against."""
 
 from typing import Final
 
@@ -11,12 +11,12 @@ from ..support import postgres
 on_each_store: Final = pytest.mark.parametrize(
     "directory", ["sqlite", pytest.param("postgresql", marks=pytest.mark.deep)], indirect=True
 )
-"""For tests of what every store does. The others look into the files of SQLite."""
+"""Marks tests of behavior common to all backends. Unmarked tests inspect the SQLite files."""
 
 
-def url_of(host: str, database: str = postgres.DATABASE, **more: str) -> PostgresqlUrl:
-    """Return the URL of a database on the server of the tests."""
-    pairs = {"host": host, **more}
+def url_of(host: str, database: str = postgres.DATABASE, **params: str) -> PostgresqlUrl:
+    """Return the URL of a database on the test server."""
+    pairs = {"host": host, **params}
     return PostgresqlUrl.read(
         f"postgresql://{postgres.USER}:unused@/{database}?"
         + "&".join(f"{name}={value}" for name, value in pairs.items())

@@ -18,7 +18,7 @@ def test_acknowledged_writes_survive_a_kill_at_any_moment(tmp_path: Path, chance
     """P2, over several runs of one node: no acknowledged write is missing, and at most one more commit is found."""
     path = tmp_path / "data"
     acknowledged = 0
-    for life in range(5):
+    for boot in range(5):
         process = run(COMMIT, path, chance.randrange(1_000_000))
         assert process.stdout is not None
         lines = [process.stdout.readline() for _ in range(chance.choice((0, 1, 30, 300, 600)))]
@@ -31,7 +31,7 @@ def test_acknowledged_writes_survive_a_kill_at_any_moment(tmp_path: Path, chance
         slots = [vote.slot for vote in contents.votes]
         assert slots == list(range(contents.truncated_upto + 1, contents.truncated_upto + 1 + len(slots)))
         last = slots[-1] if slots else contents.truncated_upto
-        assert acknowledged <= last <= acknowledged + 9, f"life {life}"
+        assert acknowledged <= last <= acknowledged + 9, f"boot {boot}"
         assert contents.watermark[1] == last  # written in the same transaction as its votes
         assert all(set(vote.entry) <= set(b"%d" % vote.slot) for vote in contents.votes)
         acknowledged = last
@@ -41,8 +41,8 @@ def test_a_kill_between_two_slices_of_a_save_leaves_the_last_saved_state(tmp_pat
     """P1: the lease tables always hold the state of one slot, at least as new as the last acknowledged one."""
     path = tmp_path / "data"
     saved, killed_between = "", 0
-    for life in range(1, 13):
-        process = run(SAVE, path, life)
+    for boot in range(1, 13):
+        process = run(SAVE, path, boot)
         assert process.stdout is not None
         lines = [process.stdout.readline() for _ in range(chance.randint(1, 60))]
         process.kill()
@@ -53,7 +53,7 @@ def test_a_kill_between_two_slices_of_a_save_leaves_the_last_saved_state(tmp_pat
         saved = next((line.split()[1] for line in reversed(lines) if line.startswith("saved")), saved)
         last = next((line.split()[1] for line in reversed(lines) if line.startswith("saving")), saved)
         with DataDirectory(path, ALICE) as directory, directory.open_lease_tables() as tables:
-            found = hashlib.sha256(tables.load().snapshot()).hexdigest()
-        assert not saved or found in (saved, last), f"life {life}"
-        saved = found
+            digest = hashlib.sha256(tables.load().snapshot()).hexdigest()
+        assert not saved or digest in (saved, last), f"boot {boot}"
+        saved = digest
     assert killed_between

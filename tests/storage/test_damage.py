@@ -22,42 +22,42 @@ from lessor.storage.lease_tables import LeaseTables
 from lessor.storage.sqlite import SqliteStore
 
 from .histories import ALICE, LeaseHistory, ModelJournal, journal_writes, vote
-from .processes import copy_of
+from .processes import crash_copy
 
 pytestmark = pytest.mark.deep
 
 Damage = Callable[[random.Random, bytearray], str]
-DAMAGES_OF_A_FILE = int(os.environ.get("LESSOR_DAMAGES", "15"))
+TRIALS_PER_FILE = int(os.environ.get("LESSOR_DAMAGES", "15"))
 
 
-def flip_byte(chance: random.Random, data: bytearray) -> str:
-    place, change = chance.randrange(len(data)), chance.randint(1, 255)
-    while data[place] == 0 and chance.random() < 0.9:  # try to avoid empty space, where damage has no effect
-        place = chance.randrange(len(data))
-    data[place] ^= change
-    return f"byte {place} ^= {change}"
+def flip_byte(rng: random.Random, data: bytearray) -> str:
+    offset, mask = rng.randrange(len(data)), rng.randint(1, 255)
+    while data[offset] == 0 and rng.random() < 0.9:  # try to avoid empty space, where damage has no effect
+        offset = rng.randrange(len(data))
+    data[offset] ^= mask
+    return f"byte {offset} ^= {mask}"
 
 
-def flip_bit_in_first_page(chance: random.Random, data: bytearray) -> str:
-    place, change = chance.randrange(min(4096, len(data))), 1 << chance.randrange(8)
-    data[place] ^= change
-    return f"byte {place} ^= {change}"
+def flip_bit_in_first_page(rng: random.Random, data: bytearray) -> str:
+    offset, mask = rng.randrange(min(4096, len(data))), 1 << rng.randrange(8)
+    data[offset] ^= mask
+    return f"byte {offset} ^= {mask}"
 
 
-def zero_sector(chance: random.Random, data: bytearray) -> str:
-    place = chance.randrange(len(data) // 512) * 512
-    data[place : place + 512] = bytes(512)
-    return f"sector at {place} zeroed"
+def zero_sector(rng: random.Random, data: bytearray) -> str:
+    offset = rng.randrange(len(data) // 512) * 512
+    data[offset : offset + 512] = bytes(512)
+    return f"sector at {offset} zeroed"
 
 
-def swap_two_pages(chance: random.Random, data: bytearray) -> str:
-    one, other = (chance.randrange(len(data) // 4096) * 4096 for _ in range(2))
-    data[one : one + 4096], data[other : other + 4096] = data[other : other + 4096], data[one : one + 4096]
-    return f"pages at {one} and {other} swapped"
+def swap_two_pages(rng: random.Random, data: bytearray) -> str:
+    first, second = (rng.randrange(len(data) // 4096) * 4096 for _ in range(2))
+    data[first : first + 4096], data[second : second + 4096] = data[second : second + 4096], data[first : first + 4096]
+    return f"pages at {first} and {second} swapped"
 
 
-def truncate_file(chance: random.Random, data: bytearray) -> str:
-    length = chance.randrange(len(data))
+def truncate_file(rng: random.Random, data: bytearray) -> str:
+    length = rng.randrange(len(data))
     del data[length:]
     return f"cut to {length} bytes"
 
@@ -66,23 +66,23 @@ DAMAGES = [flip_byte, flip_bit_in_first_page, zero_sector, swap_two_pages, trunc
 
 
 def damaged_copies(
-    original: Path, place: Path, name: str, chance: random.Random, damage: Damage, noticed: list[str]
+    original: Path, target: Path, name: str, rng: random.Random, damage: Damage, detected: list[str]
 ) -> Iterator[tuple[Path, str]]:
     """Yield copies of a data directory in which one file is damaged, each with a description of the damage.
 
-    Damage to empty or free space has no effect, so copies continue until the caller has `noticed` some damage.
+    Damage to empty or free space has no effect, so copies continue until the caller has `detected` some damage.
     """
-    sound = (original / name).read_bytes()
-    for number in range(DAMAGES_OF_A_FILE + 1_000):
-        if number >= DAMAGES_OF_A_FILE and noticed:
+    intact = (original / name).read_bytes()
+    for number in range(TRIALS_PER_FILE + 1_000):
+        if number >= TRIALS_PER_FILE and detected:
             return
-        shutil.rmtree(place, ignore_errors=True)
-        shutil.copytree(original, place)
-        data = bytearray(sound)
-        what = damage(chance, data)
-        if data != sound:
-            (place / name).write_bytes(data)
-            yield place, f"{name}: {what}"
+        shutil.rmtree(target, ignore_errors=True)
+        shutil.copytree(original, target)
+        data = bytearray(intact)
+        description = damage(rng, data)
+        if data != intact:
+            (target / name).write_bytes(data)
+            yield target, f"{name}: {description}"
     pytest.fail("the damage never mattered")
 
 
@@ -117,20 +117,22 @@ def test_a_damaged_journal_is_detected(tmp_path: Path, chance: random.Random, da
                 journal.commit(writes)
                 model.commit(writes)
             if crashed:  # part of the journal is in the database, and all of it in the log
-                journal._database.checkpoint("PASSIVE")
-                copy_of(directory.path, tmp_path / "original")
+                journal._database.checkpoint()
+                crash_copy(directory.path, tmp_path / "original")
     if not crashed:
-        copy_of(tmp_path / "data", tmp_path / "original")
+        crash_copy(tmp_path / "data", tmp_path / "original")
     # a complete write-ahead log repairs any damage to the database
-    noticed = ["by the log"] if crashed else []
-    for path, what in damaged_copies(tmp_path / "original", tmp_path / "copy", "journal.db", chance, damage, noticed):
-        found = read_journal(path, owner)
-        if isinstance(found, Corrupt):
-            noticed.append(what)
-            assert has_remedy(found, path / "journal.db")
-            assert isinstance(read_journal(path, owner), Corrupt), f"{what}: forgotten at the second attempt"
+    detected = ["by the log"] if crashed else []
+    for path, description in damaged_copies(
+        tmp_path / "original", tmp_path / "copy", "journal.db", chance, damage, detected
+    ):
+        result = read_journal(path, owner)
+        if isinstance(result, Corrupt):
+            detected.append(description)
+            assert has_remedy(result, path / "journal.db")
+            assert isinstance(read_journal(path, owner), Corrupt), f"{description}: not detected on the second attempt"
         else:
-            assert found == model.load(), what
+            assert result == model.load(), description
 
 
 @pytest.mark.parametrize("damage", DAMAGES)
@@ -143,14 +145,16 @@ def test_damaged_lease_tables_are_detected(tmp_path: Path, chance: random.Random
                 history.apply_some(60)
                 tables.save(history.state)
     snapshot = history.state.snapshot()
-    noticed: list[str] = []
-    for path, what in damaged_copies(tmp_path / "data", tmp_path / "copy", "leases.db", chance, damage, noticed):
-        found = read_leases(path, owner)
-        if isinstance(found, Corrupt):
-            noticed.append(what)
-            assert has_remedy(found, path / "leases.db")
+    detected: list[str] = []
+    for path, description in damaged_copies(
+        tmp_path / "data", tmp_path / "copy", "leases.db", chance, damage, detected
+    ):
+        result = read_leases(path, owner)
+        if isinstance(result, Corrupt):
+            detected.append(description)
+            assert has_remedy(result, path / "leases.db")
         else:
-            assert found == snapshot, what
+            assert result == snapshot, description
 
 
 @pytest.mark.parametrize("damage", DAMAGES)
@@ -158,25 +162,25 @@ def test_a_damaged_roster_is_detected(tmp_path: Path, chance: random.Random, dam
     with DataDirectory(tmp_path / "data", ALICE) as directory:
         incarnation = directory.incarnation
         directory.record(2, 5)
-    noticed: list[str] = []
-    for path, what in damaged_copies(tmp_path / "data", tmp_path / "copy", "node.db", chance, damage, noticed):
+    detected: list[str] = []
+    for path, description in damaged_copies(tmp_path / "data", tmp_path / "copy", "node.db", chance, damage, detected):
         try:
             with DataDirectory(path, ALICE) as directory:
-                assert (directory.incarnation, directory.roster.get(2)) == (incarnation, 5), what
+                assert (directory.incarnation, directory.roster.get(2)) == (incarnation, 5), description
         except Corrupt:
-            noticed.append(what)
+            detected.append(description)
 
 
 # Damage to the last transaction looks like a torn write. The same can be true if the commit frame before it is lost, or
 # if a byte in that frame is wrong and its header lies in two sectors. After a truncation, nothing shows what was there.
-ALLOWED_TO_BE_LOST: dict[Damage, int] = {flip_byte: 2, zero_sector: 2, swap_two_pages: 2, truncate_file: 10_000}
+MAX_LOST_COMMITS: dict[Damage, int] = {flip_byte: 2, zero_sector: 2, swap_two_pages: 2, truncate_file: 10_000}
 
 
-@pytest.mark.parametrize("damage", ALLOWED_TO_BE_LOST)
+@pytest.mark.parametrize("damage", MAX_LOST_COMMITS)
 def test_a_write_ahead_log_that_lost_acknowledged_commits_is_detected(
     tmp_path: Path, chance: random.Random, damage: Damage
 ) -> None:
-    """P2: SQLite silently drops all frames behind the damage."""
+    """P2: SQLite silently drops all frames after the damage."""
     states = [ModelJournal().load()]
     model = ModelJournal()
     with DataDirectory(tmp_path / "data", ALICE) as directory:
@@ -187,22 +191,22 @@ def test_a_write_ahead_log_that_lost_acknowledged_commits_is_detected(
                 model.commit(writes)
                 if writes:
                     states.append(model.load())
-            copy_of(directory.path, tmp_path / "original")
-    noticed = ["not wanted"] if damage is truncate_file else []
+            crash_copy(directory.path, tmp_path / "original")
+    detected = ["not wanted"] if damage is truncate_file else []
     name = "journal.db-wal"
-    for path, what in damaged_copies(tmp_path / "original", tmp_path / "copy", name, chance, damage, noticed):
-        found = read_journal(path, owner)
-        if isinstance(found, Corrupt):
-            noticed.append(what)
-            assert has_remedy(found, path / "journal.db")
-            assert isinstance(read_journal(path, owner), Corrupt), f"{what}: forgotten at the second attempt"
+    for path, description in damaged_copies(tmp_path / "original", tmp_path / "copy", name, chance, damage, detected):
+        result = read_journal(path, owner)
+        if isinstance(result, Corrupt):
+            detected.append(description)
+            assert has_remedy(result, path / "journal.db")
+            assert isinstance(read_journal(path, owner), Corrupt), f"{description}: not detected on the second attempt"
         else:
-            lost = min(number for number, state in enumerate(reversed(states)) if state == found)
-            assert lost <= ALLOWED_TO_BE_LOST[damage], f"{what}: {lost} commits are gone"
+            lost = min(number for number, state in enumerate(reversed(states)) if state == result)
+            assert lost <= MAX_LOST_COMMITS[damage], f"{description}: {lost} commits are gone"
 
 
 def test_a_write_ahead_log_with_old_frames_at_its_end_is_valid(tmp_path: Path, chance: random.Random) -> None:
-    """SQLite overwrites the log from its start, so older frames can remain at the end. That is no damage."""
+    """SQLite overwrites the log from its start, so older frames can remain at the end. That is not corruption."""
     history = journal_writes(chance)
     model = ModelJournal()
     with DataDirectory(tmp_path / "data", ALICE) as directory, directory.open_journal() as journal:
@@ -211,27 +215,27 @@ def test_a_write_ahead_log_with_old_frames_at_its_end_is_valid(tmp_path: Path, c
             journal.commit(writes)
             model.commit(writes)
             if number % 50 == 0:
-                journal._database.checkpoint("PASSIVE")
+                journal._database.checkpoint()
             if number % 10 == 0:
-                copy_of(directory.path, tmp_path / f"copy{number}")
+                crash_copy(directory.path, tmp_path / f"copy{number}")
                 assert read_journal(tmp_path / f"copy{number}", directory._owner) == model.load()
 
 
-def test_a_commit_interrupted_by_a_power_failure_is_no_damage(tmp_path: Path, chance: random.Random) -> None:
+def test_a_commit_torn_by_a_power_failure_is_not_corruption(tmp_path: Path, chance: random.Random) -> None:
     """Any sectors of an unacknowledged commit can have reached the disk. The node starts as if none had."""
     history = (writes for writes in journal_writes(chance) if writes)
     log = "journal.db-wal"
     model = ModelJournal()
-    forgotten = 0
+    discarded = 0
     with DataDirectory(tmp_path / "data", ALICE) as directory, directory.open_journal() as journal:
         journal.commit([WriteHeard(())])  # its migration runs in separate transactions, which are synced before
-        for number in range(4 * DAMAGES_OF_A_FILE):
+        for number in range(4 * TRIALS_PER_FILE):
             if chance.random() < 0.1:
-                journal._database.checkpoint("PASSIVE")  # the next commit writes from the start of the log
-            before, state_before = copy_of(directory.path, tmp_path / f"before{number}"), model.load()
+                journal._database.checkpoint()  # the next commit writes from the start of the log
+            before, state_before = crash_copy(directory.path, tmp_path / f"before{number}"), model.load()
             writes = [write for _ in range(chance.choice((1, 1, 8))) for write in next(history)]
             if number % 60 >= 58:  # more than SQLite's page cache can hold until the commit
-                writes += [vote(1_000_000 + more, entry=chance.randbytes(300_000)) for more in range(12)]
+                writes += [vote(1_000_000 + index, entry=chance.randbytes(300_000)) for index in range(12)]
             journal.commit(writes)
             model.commit(writes)
             old, new = (before / log).read_bytes(), (directory.path / log).read_bytes()
@@ -240,8 +244,8 @@ def test_a_commit_interrupted_by_a_power_failure_is_no_damage(tmp_path: Path, ch
                 if chance.random() < 0.3:
                     torn[sector : sector + 512] = old[sector : sector + 512].ljust(512, b"\0")
             (before / log).write_bytes(torn[: len(new)])
-            found = read_journal(before, directory._owner)
-            assert found in (state_before, model.load()), f"commit {number}"
-            forgotten += found == state_before
+            result = read_journal(before, directory._owner)
+            assert result in (state_before, model.load()), f"commit {number}"
+            discarded += result == state_before
             shutil.rmtree(before)
-    assert forgotten, "no commit was ever cut short"
+    assert discarded, "no commit was ever cut short"

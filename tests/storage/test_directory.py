@@ -19,39 +19,39 @@ from lessor.core.wire.codec import INT_MAX
 from lessor.storage.database import Schema
 from lessor.storage.directory import SCHEMA as NODE
 from lessor.storage.directory import DataDirectory, Identity
-from lessor.storage.failures import StorageFailed, StorageForbidden, unusable
+from lessor.storage.failures import StorageFailed, StorageForbidden, translate_os_error
 from lessor.storage.journal import SCHEMA as JOURNAL
 from lessor.storage.journal import Journal
 from lessor.storage.lease_tables import SCHEMA as LEASES
-from lessor.storage.migrations import expected_shape
+from lessor.storage.migrations import expected_layout
 
 from .histories import ALICE, LeaseHistory, vote
-from .processes import DIE_WHILE_MAKING, HOLD, finish, run
+from .processes import DIE_DURING_INIT, HOLD, finish, run
 
 SCHEMAS = {schema.kind: schema for schema in (NODE, JOURNAL, LEASES)}
 DATABASES = tuple(f"{kind}.db" for kind in SCHEMAS)
 
 
 def remove(path: Path) -> None:
-    for part in ("", "-wal", "-shm"):
-        path.with_name(path.name + part).unlink(missing_ok=True)
+    for suffix in ("", "-wal", "-shm"):
+        path.with_name(path.name + suffix).unlink(missing_ok=True)
 
 
-def change(path: Path, statement: str) -> list[tuple[object, ...]]:
-    """Run a statement, and return the rows that it finds."""
+def execute_sql(path: Path, statement: str) -> list[tuple[object, ...]]:
+    """Run a statement, and return its rows."""
     shell = sqlite3.connect(path)
     with shell:
-        found = shell.execute(statement).fetchall()
+        rows = shell.execute(statement).fetchall()
     shell.close()
-    return found
+    return rows
 
 
-def made(path: Path, identity: Identity = ALICE) -> Path:
+def create_directory(path: Path, identity: Identity = ALICE) -> Path:
     DataDirectory(path, identity).close()
     return path
 
 
-# --- the first opening -----------------------------------------------------------------------------------------------
+# --- initialization --------------------------------------------------------------------------------------------------
 
 
 def test_a_directory_is_created_once_and_keeps_its_incarnation(tmp_path: Path) -> None:
@@ -71,24 +71,24 @@ def test_only_its_user_can_read_the_directory_of_a_node(directory: DataDirectory
 
 
 def test_a_first_opening_killed_at_any_line_can_be_repeated(tmp_path: Path, seed: int) -> None:
-    """The node has promised nothing before an opening succeeds, so it does not have to be replaced."""
-    process = run(DIE_WHILE_MAKING, tmp_path, 37, seed)
+    """The node has promised nothing before initialization completes, so it does not have to be replaced."""
+    process = run(DIE_DURING_INIT, tmp_path, 37, seed)
     out, err = finish(process)
     outcomes = [line.split() for line in out.splitlines()]
     assert len(outcomes) > 10, err
     assert outcomes[-1][1] == "0", err
-    taken_up = 0
+    reinitialized = 0
     for lines, _ in outcomes:
         with (
             mock.patch.object(Journal, "create", wraps=Journal.create) as create,
             DataDirectory(tmp_path / lines, ALICE) as directory,
         ):
-            taken_up += create.called
+            reinitialized += create.called
             with directory.open_journal() as journal, directory.open_lease_tables() as tables:
                 journal.commit([vote(1)])
                 assert len(journal.load().votes) == 1
                 assert tables.load().applied_upto == 0
-    assert 10 < taken_up < len(outcomes)
+    assert 10 < reinitialized < len(outcomes)
 
 
 def test_the_error_for_a_directory_that_cannot_be_created_has_a_remedy(tmp_path: Path) -> None:
@@ -99,12 +99,12 @@ def test_the_error_for_a_directory_that_cannot_be_created_has_a_remedy(tmp_path:
         DataDirectory(tmp_path / "file", ALICE)
 
 
-def test_missing_rights_need_an_operator_and_a_full_disk_does_not(tmp_path: Path) -> None:
+def test_missing_permissions_need_an_operator_but_a_full_disk_does_not(tmp_path: Path) -> None:
     """The exit code tells a supervisor whether to restart the node."""
     for number in (errno.EACCES, errno.EPERM, errno.EROFS):
-        assert isinstance(unusable(OSError(number, os.strerror(number)), tmp_path), StorageForbidden)
+        assert isinstance(translate_os_error(OSError(number, os.strerror(number)), tmp_path), StorageForbidden)
     for number in (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EMFILE):
-        assert type(unusable(OSError(number, os.strerror(number)), tmp_path)) is StorageFailed
+        assert type(translate_os_error(OSError(number, os.strerror(number)), tmp_path)) is StorageFailed
 
 
 # --- one process -----------------------------------------------------------------------------------------------------
@@ -114,14 +114,14 @@ def test_the_error_for_a_second_process_names_the_one_that_uses_the_directory(tm
     process = run(HOLD, tmp_path / "data")
     assert process.stdout is not None
     assert process.stdout.readline() == "open\n"
-    with pytest.raises(ForeignDatabase, match=f"data is in use by process {process.pid}: end that process"):
+    with pytest.raises(ForeignDatabase, match=f"data is in use by process {process.pid}: stop that process"):
         DataDirectory(tmp_path / "data", ALICE)
     finish(process)
     DataDirectory(tmp_path / "data", ALICE).close()
 
 
-def test_a_second_opening_in_the_same_process_is_refused(directory: DataDirectory) -> None:
-    for _ in range(2):  # a refused opening must not release the lock
+def test_a_second_open_in_the_same_process_is_refused(directory: DataDirectory) -> None:
+    for _ in range(2):  # a refused open must not release the lock
         with pytest.raises(ForeignDatabase, match="in use by process"):
             DataDirectory(directory.path, ALICE)
 
@@ -135,7 +135,7 @@ def test_a_killed_process_leaves_no_lock_behind(tmp_path: Path) -> None:
     DataDirectory(tmp_path / "data", ALICE).close()
 
 
-def test_closing_twice_is_the_same_as_closing_once(tmp_path: Path) -> None:
+def test_close_is_idempotent(tmp_path: Path) -> None:
     directory = DataDirectory(tmp_path / "data", ALICE)
     directory.close()
     with DataDirectory(tmp_path / "data", ALICE):
@@ -148,32 +148,41 @@ def test_closing_twice_is_the_same_as_closing_once(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("identity", "said"),
+    ("identity", "message"),
     [
-        (Identity("lessor", 2, (1, 2, 3)), "belongs to node 1 of cluster 'lessor', this is node 2 of cluster 'lessor'"),
-        (Identity("other", 1, (1, 2, 3)), "belongs to node 1 of cluster 'lessor', this is node 1 of cluster 'other'"),
-        (Identity("lessor", 1, (1, 2)), "belongs to a cluster of nodes 1, 2, 3, this is one of 1, 2"),
-        (Identity("lessor", 1, (1, 2, 3, 4)), "belongs to a cluster of nodes 1, 2, 3, this is one of 1, 2, 3, 4"),
+        (
+            Identity("lessor", 2, (1, 2, 3)),
+            "belongs to node 1 of cluster 'lessor', but this is node 2 of cluster 'lessor'",
+        ),
+        (
+            Identity("other", 1, (1, 2, 3)),
+            "belongs to node 1 of cluster 'lessor', but this is node 1 of cluster 'other'",
+        ),
+        (Identity("lessor", 1, (1, 2)), "belongs to a cluster of nodes 1, 2, 3, but the configured nodes are 1, 2"),
+        (
+            Identity("lessor", 1, (1, 2, 3, 4)),
+            "belongs to a cluster of nodes 1, 2, 3, but the configured nodes are 1, 2, 3, 4",
+        ),
     ],
 )
-def test_a_directory_with_another_identity_is_refused(tmp_path: Path, identity: Identity, said: str) -> None:
-    path = made(tmp_path / "data")
-    with pytest.raises(ForeignDatabase, match=rf"node\.db {said}:.* give --data another directory"):
+def test_a_directory_with_another_identity_is_refused(tmp_path: Path, identity: Identity, message: str) -> None:
+    path = create_directory(tmp_path / "data")
+    with pytest.raises(ForeignDatabase, match=rf"node\.db {message}:.* point --data at another directory"):
         DataDirectory(path, identity)
     with DataDirectory(path, ALICE) as directory:  # the refusal changed nothing
         assert directory.identity == ALICE
 
 
 def test_the_order_of_the_members_does_not_matter(tmp_path: Path) -> None:
-    path = made(tmp_path / "data")
-    made(path, Identity("lessor", 1, (3, 1, 2)))
+    path = create_directory(tmp_path / "data")
+    create_directory(path, Identity("lessor", 1, (3, 1, 2)))
 
 
 @pytest.mark.parametrize("name", DATABASES)
 def test_a_file_of_another_node_in_this_directory_is_refused(tmp_path: Path, name: str) -> None:
-    mine, other = made(tmp_path / "1"), made(tmp_path / "2", Identity("lessor", 2, (1, 2, 3)))
+    mine, other = create_directory(tmp_path / "1"), create_directory(tmp_path / "2", Identity("lessor", 2, (1, 2, 3)))
     shutil.copy(other / name, mine / name)
-    with pytest.raises(ForeignDatabase, match=rf"{name} belongs to node 2 of cluster 'lessor', this is node 1"):
+    with pytest.raises(ForeignDatabase, match=rf"{name} belongs to node 2 of cluster 'lessor', but this is node 1"):
         DataDirectory(mine, ALICE)
 
 
@@ -183,30 +192,30 @@ def test_a_file_of_another_node_in_this_directory_is_refused(tmp_path: Path, nam
 @pytest.mark.parametrize("name", DATABASES)
 def test_a_node_that_lost_a_file_does_not_start(tmp_path: Path, name: str) -> None:
     """It could break its promises (docs/protocol.md, "Identity"). A second attempt must fail, too."""
-    path = made(tmp_path / "data")
+    path = create_directory(tmp_path / "data")
     remove(path / name)
     for _ in range(2):
         with pytest.raises(
             ForeignDatabase,
-            match=rf"{name} is missing: .*must not come back as node 1: replace node 1",
+            match=rf"{name} is missing: .*must not rejoin as node 1: replace node 1",
         ):
             DataDirectory(path, ALICE)
 
 
 def test_a_node_that_lost_all_but_one_file_does_not_start(tmp_path: Path) -> None:
-    for kept in DATABASES:
-        path = made(tmp_path / kept)
+    for survivor in DATABASES:
+        path = create_directory(tmp_path / survivor)
         for name in DATABASES:
-            if name != kept:
+            if name != survivor:
                 remove(path / name)
-        with pytest.raises(ForeignDatabase, match="must not come back as node 1"):
+        with pytest.raises(ForeignDatabase, match="must not rejoin as node 1"):
             DataDirectory(path, ALICE)
 
 
 @pytest.mark.parametrize("name", DATABASES)
 def test_a_file_from_another_directory_of_the_same_node_is_refused(tmp_path: Path, name: str) -> None:
     """This happens when a journal was recreated, or restored from an older copy of the directory."""
-    path, former = made(tmp_path / "data"), made(tmp_path / "former")
+    path, former = create_directory(tmp_path / "data"), create_directory(tmp_path / "former")
     shutil.copy(former / name, path / name)
     with pytest.raises(ForeignDatabase, match=r"\.db belongs to another data directory.*replace node 1"):
         DataDirectory(path, ALICE)
@@ -214,7 +223,7 @@ def test_a_file_from_another_directory_of_the_same_node_is_refused(tmp_path: Pat
 
 @pytest.mark.parametrize("name", DATABASES)
 def test_an_emptied_file_stops_the_node(tmp_path: Path, name: str) -> None:
-    path = made(tmp_path / "data")
+    path = create_directory(tmp_path / "data")
     (path / name).write_bytes(b"")
     with pytest.raises((Corrupt, ForeignDatabase), match=rf"{name} is .*replace node 1"):
         DataDirectory(path, ALICE)
@@ -223,14 +232,14 @@ def test_an_emptied_file_stops_the_node(tmp_path: Path, name: str) -> None:
 @pytest.mark.parametrize("name", DATABASES)
 def test_files_that_are_not_lessor_databases_stop_the_node(tmp_path: Path, name: str) -> None:
     for number, content in enumerate((b"hello", b"hello" * 1_000, bytes(8_192))):
-        path = made(tmp_path / str(number))
+        path = create_directory(tmp_path / str(number))
         (path / name).write_bytes(content)
         with pytest.raises(Corrupt, match=rf"{name} is damaged: .*replace node 1"):
             DataDirectory(path, ALICE)
 
 
-def test_a_database_in_the_place_of_another_one_stops_the_node(tmp_path: Path) -> None:
-    path = made(tmp_path / "data")
+def test_a_database_of_the_wrong_kind_stops_the_node(tmp_path: Path) -> None:
+    path = create_directory(tmp_path / "data")
     shutil.copy(path / "leases.db", path / "journal.db")
     with pytest.raises(Corrupt, match=r"journal\.db is damaged"):
         DataDirectory(path, ALICE)
@@ -246,40 +255,42 @@ ADD_MIGRATION = (
 
 @pytest.mark.parametrize("schema", SCHEMAS.values(), ids=SCHEMAS)
 def test_a_file_of_a_newer_version_is_refused_and_stays_unchanged(tmp_path: Path, schema: Schema) -> None:
-    path = made(tmp_path / "data")
+    path = create_directory(tmp_path / "data")
     file = path / f"{schema.kind}.db"
-    known, _ = expected_shape(schema)
-    applied = {name for (name,) in change(file, "SELECT name FROM _sqlite_migrations")}
+    known, _ = expected_layout(schema)
+    applied = {name for (name,) in execute_sql(file, "SELECT name FROM _sqlite_migrations")}
     for name in (*(known - applied), "m009_more"):
-        change(file, ADD_MIGRATION.format(schema.kind, name))
-    versions = f"has schema version {len(known) + 1}, this version of lessor knows {len(known)}"
+        execute_sql(file, ADD_MIGRATION.format(schema.kind, name))
+    versions = f"has schema version {len(known) + 1}, but this release of lessor supports only {len(known)}"
     with pytest.raises(ForeignDatabase, match=rf"{file.name} {versions}: it was written by a newer one"):
         DataDirectory(path, ALICE)
-    change(file, "DELETE FROM _sqlite_migrations WHERE applied_at = 'by a test'")
-    made(path)
+    execute_sql(file, "DELETE FROM _sqlite_migrations WHERE applied_at = 'by a test'")
+    create_directory(path)
 
 
 @pytest.mark.parametrize("schema", SCHEMAS.values(), ids=SCHEMAS)
 @pytest.mark.parametrize("name", ["'m000_mett'", "'m900_meta'", "'m00:_meta'", "'z'", "x'6d'", "7"])
-def test_a_damaged_name_of_a_migration_is_no_newer_version(tmp_path: Path, schema: Schema, name: str) -> None:
-    path = made(tmp_path / "data")
-    change(path / f"{schema.kind}.db", f"UPDATE _sqlite_migrations SET name = {name} WHERE name = 'm000_meta'")
-    with pytest.raises(Corrupt, match=rf"{schema.kind}\.db is damaged: its list of migrations is wrong"):
+def test_a_damaged_migration_name_is_not_mistaken_for_a_newer_version(
+    tmp_path: Path, schema: Schema, name: str
+) -> None:
+    path = create_directory(tmp_path / "data")
+    execute_sql(path / f"{schema.kind}.db", f"UPDATE _sqlite_migrations SET name = {name} WHERE name = 'm000_meta'")
+    with pytest.raises(Corrupt, match=rf"{schema.kind}\.db is damaged: its list of migrations is invalid"):
         DataDirectory(path, ALICE)
 
 
 @pytest.mark.parametrize("name", DATABASES)
 def test_unknown_tables_are_refused(tmp_path: Path, name: str) -> None:
     """A trigger could change data without the node's knowledge."""
-    path = made(tmp_path / "data")
-    change(path / name, "CREATE TRIGGER helpful AFTER INSERT ON meta BEGIN DELETE FROM meta; END")
+    path = create_directory(tmp_path / "data")
+    execute_sql(path / name, "CREATE TRIGGER helpful AFTER INSERT ON meta BEGIN DELETE FROM meta; END")
     with pytest.raises(
         Corrupt, match=rf"{name} has tables that lessor did not create: trigger helpful.* by hand, drop them"
     ):
         DataDirectory(path, ALICE)
-    change(path / name, "DROP TRIGGER helpful")
-    change(path / name, "ALTER TABLE meta RENAME COLUMN cluster TO claster")
-    with pytest.raises(Corrupt, match=rf"{name} is damaged: its tables are wrong"):
+    execute_sql(path / name, "DROP TRIGGER helpful")
+    execute_sql(path / name, "ALTER TABLE meta RENAME COLUMN cluster TO claster")
+    with pytest.raises(Corrupt, match=rf"{name} is damaged: its tables do not match the schema"):
         DataDirectory(path, ALICE)
 
 
@@ -303,8 +314,8 @@ def test_the_incarnation_of_a_new_peer_is_durable_before_it_is_accepted(director
     statements: list[str] = []
     directory._database.connection.set_trace_callback(statements.append)
     directory.record(2, 5)
-    words = [re.split(r"\W", statement)[0] for statement in statements]
-    assert words == ["BEGIN", "INSERT", "SELECT", "INSERT", "COMMIT"]
+    keywords = [re.split(r"\W", statement)[0] for statement in statements]
+    assert keywords == ["BEGIN", "INSERT", "SELECT", "INSERT", "COMMIT"]
     assert directory._database.connection.execute("PRAGMA synchronous").fetchone() == (2,)
     statements.clear()
     directory.record(2, 5)
@@ -316,45 +327,43 @@ def test_threads_that_check_a_new_peer_at_the_same_time_agree_on_its_incarnation
 ) -> None:
     incarnations = chance.sample(range(1, INT_MAX), 16)
     barrier = threading.Barrier(len(incarnations))
-    believed: list[int] = []
+    winners: list[int] = []
 
-    def meet(incarnation: int) -> None:
+    def record_peer(incarnation: int) -> None:
         barrier.wait()
         directory.record(2, incarnation)
         if directory.roster[2] == incarnation:
-            believed.append(incarnation)
+            winners.append(incarnation)
 
-    threads = [threading.Thread(target=meet, args=(incarnation,)) for incarnation in incarnations]
+    threads = [threading.Thread(target=record_peer, args=(incarnation,)) for incarnation in incarnations]
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join()
-    assert believed == [directory.roster[2]]
+    assert winners == [directory.roster[2]]
 
 
-def test_databases_can_be_used_by_other_threads_than_the_directory(
-    directory: DataDirectory, chance: random.Random
-) -> None:
+def test_databases_can_be_opened_from_other_threads(directory: DataDirectory, chance: random.Random) -> None:
     """The acceptor and the learner open their own databases. The lock of the directory belongs to the process."""
-    seen: list[int] = []
+    results: list[int] = []
 
     def acceptor() -> None:
         with directory.open_journal() as journal:
             journal.commit([vote(1)])
-            seen.append(len(journal.load().votes))
+            results.append(len(journal.load().votes))
 
     def learner() -> None:
         with directory.open_lease_tables() as tables:
             history = LeaseHistory(chance, tables.load())
             history.apply_some(50)
             tables.save(history.state)
-            seen.append(tables.load().applied_upto)
+            results.append(tables.load().applied_upto)
 
     for work in (acceptor, learner):
         thread = threading.Thread(target=work)
         thread.start()
         thread.join()
-    assert seen == [1, 50]
+    assert results == [1, 50]
 
 
 def test_p2_a_directory_removed_while_its_node_runs_is_detected(tmp_path: Path) -> None:
@@ -371,7 +380,7 @@ def test_p2_a_directory_removed_while_its_node_runs_is_detected(tmp_path: Path) 
 
 def test_after_a_change_the_command_line_may_name_other_members(tmp_path: Path) -> None:
     fewer = replace(ALICE, members=ALICE.members[:2])
-    made(tmp_path)
+    create_directory(tmp_path)
     with pytest.raises(ForeignDatabase, match="start the node with its original members"):
         DataDirectory(tmp_path, fewer)
     with DataDirectory(tmp_path, ALICE) as directory:
@@ -385,16 +394,20 @@ def test_a_directory_that_joined_a_cluster_remembers_it(tmp_path: Path) -> None:
         directory.release_members()
     with DataDirectory(tmp_path, replace(ALICE, members=(ALICE.node,))) as directory:
         assert directory.joined
-    with DataDirectory(made(tmp_path / "founder"), ALICE, joins=True) as directory:
+    with DataDirectory(create_directory(tmp_path / "founder"), ALICE, joins=True) as directory:
         assert not directory.joined, "--join counts only for an empty directory"
 
 
 @pytest.mark.parametrize("joins", [False, True])
-@pytest.mark.parametrize("below", ["node1", "new/node1"])
-def test_no_new_directory_is_made_above_the_files_of_a_node(tmp_path: Path, below: str, *, joins: bool) -> None:
+@pytest.mark.parametrize("subdirectory", ["node1", "new/node1"])
+def test_a_directory_with_node_files_in_a_subdirectory_is_refused(
+    tmp_path: Path, subdirectory: str, *, joins: bool
+) -> None:
     """As after `cp -r new/node1 DATA`. The node would grant tokens from 1 beside the restored state (P5)."""
-    made(tmp_path / below)
+    create_directory(tmp_path / subdirectory)
     before = sorted(tmp_path.iterdir())
-    with pytest.raises(ForeignDatabase, match=f"{below} has the files of a node: give --data that directory"):
+    with pytest.raises(
+        ForeignDatabase, match=f"{subdirectory} has the files of a node: point --data at that directory"
+    ):
         DataDirectory(tmp_path, ALICE, joins=joins)
     assert sorted(tmp_path.iterdir()) == before

@@ -20,22 +20,22 @@ from lessor.storage.directory import DataDirectory
 
 from ..support.lease_tales import Tale
 from .histories import ALICE
-from .processes import copy_of
+from .processes import crash_copy
 from .stores import on_each_store
 from .test_lease_tables import load, migrations, replay
 
 LATEST = versions.LATEST
 
 
-def events_of(state: LeaseState) -> list[Event]:
+def all_events(state: LeaseState) -> list[Event]:
     return state.history.after(0)
 
 
-def read(state: LeaseState, after: int) -> EventPage:
+def read_events(state: LeaseState, after: int) -> EventPage:
     return state.history.page(ReadEvents("", (), below=True, after=after, limit=9_999), state.revision)
 
 
-def change(directory: DataDirectory, statement: str) -> int:
+def execute_sql(directory: DataDirectory, statement: str) -> int:
     with closing(sqlite3.connect(directory.path / "leases.db")) as shell, shell:
         return shell.execute(statement).rowcount
 
@@ -51,22 +51,22 @@ def test_events_are_the_same_after_a_restart_at_any_time(
             if not state.applied_upto:
                 replay(state, log[:3])  # up to the upgrade: before it, no events are saved
             for _ in range(12):
-                saved = events_of(state)
+                saved = all_events(state)
                 for _ in range(chance.randint(0, 2)):
                     replay(state, log[state.applied_upto :][: chance.randint(0, 6)])
                     tables.save_some(state, chance.choice((1, 3, 30)))
                 tables.save(state)
-                assert events_of(load(directory)) == events_of(state)
-                assert events_of(state)[: len(saved)] == saved
+                assert all_events(load(directory)) == all_events(state)
+                assert all_events(state)[: len(saved)] == saved
             replay(state, log[state.applied_upto :][:3])
             tables.save_some(state, 30)
-            crashed = copy_of(directory.path, tmp_path / f"crash {round_}")
+            crashed = crash_copy(directory.path, tmp_path / f"crash {round_}")
         with DataDirectory(crashed, ALICE) as copy:
             restarted = load(copy)
             replay(restarted, log[restarted.applied_upto : state.applied_upto])
-        assert events_of(restarted) == events_of(state)
-    assert len(events_of(state)) == state.revision > 50
-    assert {event.wall_ms > 0 for event in events_of(state)[5:]} == {True}
+        assert all_events(restarted) == all_events(state)
+    assert len(all_events(state)) == state.revision > 50
+    assert {event.wall_ms > 0 for event in all_events(state)[5:]} == {True}
 
 
 @on_each_store
@@ -75,10 +75,10 @@ def test_events_from_before_an_upgrade_are_saved_with_it(directory: DataDirector
         state = tables.load()
         replay(state, Tale(3).whole(40))
         tables.save(state)
-        assert events_of(load(directory)) == [], "the first release knows no such table"
+        assert all_events(load(directory)) == [], "the first release has no such table"
         state.header.version, state.header.cluster = LATEST, 2**60
         tables.save(state)
-    assert events_of(load(directory)) == events_of(state) != []
+    assert all_events(load(directory)) == all_events(state) != []
 
 
 def test_tables_without_events_can_be_opened_and_missing_events_are_reported(directory: DataDirectory) -> None:
@@ -88,18 +88,18 @@ def test_tables_without_events_can_be_opened_and_missing_events_are_reported(dir
         state = tables.load()
         replay(state, log[:60])
         tables.save(state)
-    change(directory, "DROP TABLE events")
-    assert change(directory, "DELETE FROM _sqlite_migrations WHERE name = 'm003_events'") == 1
+    execute_sql(directory, "DROP TABLE events")
+    assert execute_sql(directory, "DELETE FROM _sqlite_migrations WHERE name = 'm003_events'") == 1
     with directory.open_lease_tables() as tables:
         loaded = tables.load()
         assert loaded.snapshot() == state.snapshot()
-        assert read(loaded, 2) == EventPage((), state.revision, missed_upto=state.revision)
+        assert read_events(loaded, 2) == EventPage((), state.revision, missed_upto=state.revision)
         replay(loaded, log[60:])
         tables.save(loaded)
     assert migrations(directory)[-1] == "m003_events"
     again = load(directory)
-    assert read(again, 2).missed_upto == state.revision
-    assert [event.revision for event in events_of(again)] == list(range(state.revision + 1, again.revision + 1))
+    assert read_events(again, 2).missed_upto == state.revision
+    assert [event.revision for event in all_events(again)] == list(range(state.revision + 1, again.revision + 1))
 
 
 @on_each_store
@@ -108,11 +108,11 @@ def test_a_snapshot_replaces_all_earlier_events(directory: DataDirectory) -> Non
         replay(tables.load(), Tale(3, LATEST).whole(80))
         other = LeaseState()
         replay(other, Tale(4, LATEST).whole(90))
-        for known in (events_of(other), events_of(other)[-5:], []):
+        for known in (all_events(other), all_events(other)[-5:], []):
             other.history.restore(known, other.revision)
             tables.replace(other)
-            assert events_of(load(directory)) == known
-            assert read(load(directory), 0).missed_upto == other.revision - len(known)
+            assert all_events(load(directory)) == known
+            assert read_events(load(directory), 0).missed_upto == other.revision - len(known)
 
 
 @pytest.mark.parametrize(
@@ -138,20 +138,20 @@ def test_damaged_events_are_reported_as_missing_and_the_state_is_unaffected(
             if state.revision > before:
                 rows.append(state.revision)
     for row in (rows[len(rows) // 2], rows[-1]):
-        assert change(directory, damage.format(row=row)) == 1
+        assert execute_sql(directory, damage.format(row=row)) == 1
         loaded = load(directory)
         assert loaded.snapshot() == state.snapshot()
-        assert events_of(loaded) == events_of(state)[row:]
-        assert read(loaded, 0).missed_upto == row
+        assert all_events(loaded) == all_events(state)[row:]
+        assert read_events(loaded, 0).missed_upto == row
 
 
 @on_each_store
-def test_the_event_table_is_limited_to_the_kept_events(
+def test_the_event_table_is_limited_to_the_retained_events(
     directory: DataDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P10."""
     monkeypatch.setattr(limits, "EVENTS_KEPT", 30)
-    monkeypatch.setattr(event_table, "EVENTS_IN_ROW", 7)
+    monkeypatch.setattr(event_table, "EVENTS_PER_ROW", 7)
     with directory.open_lease_tables() as tables:
         state = tables.load()
         for entry in Tale(3, LATEST).whole(300):
@@ -159,19 +159,19 @@ def test_the_event_table_is_limited_to_the_kept_events(
             if state.applied_upto % 4 == 0:
                 tables.save(state)
         tables.save(state)
-        ((kept,),) = tables._database.connection.execute("SELECT sum(count) FROM events").fetchall()
+        ((retained,),) = tables._database.connection.execute("SELECT sum(count) FROM events").fetchall()
     assert state.revision > 100
-    assert 30 <= kept < 30 + 7
-    assert events_of(load(directory)) == events_of(state)
-    assert len(events_of(state)) == 30
+    assert 30 <= retained < 30 + 7
+    assert all_events(load(directory)) == all_events(state)
+    assert len(all_events(state)) == 30
 
 
-def test_the_newest_events_are_loaded_if_the_table_has_more_than_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_the_newest_events_are_loaded_from_an_oversized_table(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "EVENTS_KEPT", 5)
     state = LeaseState()
     replay(state, Tale(3, LATEST).whole(60))
-    kept = events_of(state)
-    older = [replace(kept[0], revision=kept[0].revision - 1), *kept]
+    retained = all_events(state)
+    older = [replace(retained[0], revision=retained[0].revision - 1), *retained]
     history = History()
     history.restore(older, state.revision)
-    assert history.after(0) == kept
+    assert history.after(0) == retained

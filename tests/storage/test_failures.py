@@ -1,4 +1,4 @@
-"""SQLite's "unable to open database file" has causes that pass, and causes that need an operator."""
+"""SQLite's "unable to open database file" can be transient, or can need operator intervention."""
 
 import errno
 import os
@@ -8,17 +8,17 @@ from pathlib import Path
 import pytest
 
 from lessor.storage import failures
-from lessor.storage.failures import StorageFailed, StorageForbidden, failed
+from lessor.storage.failures import StorageFailed, StorageForbidden, translate_sqlite_error
 
 
-def cannot_open(path: Path) -> Exception:
+def cantopen_error(path: Path) -> Exception:
     error = sqlite3.OperationalError("unable to open database file")
     error.sqlite_errorcode = sqlite3.SQLITE_CANTOPEN
-    return failed(error, path, 1, "open", reading=True)
+    return translate_sqlite_error(error, path, 1, "open", reading=True)
 
 
 @pytest.mark.parametrize(
-    ("number", "kind", "words"),
+    ("code", "error_class", "fragment"),
     [
         (errno.ENOSPC, StorageFailed, "the disk is full"),
         (errno.EDQUOT, StorageFailed, "quota"),
@@ -27,17 +27,17 @@ def cannot_open(path: Path) -> Exception:
     ],
 )
 def test_the_real_cause_is_named(
-    number: int, kind: type, words: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    code: int, error_class: type, fragment: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(failures, "_obstacle_to_creating", lambda _: OSError(number, os.strerror(number)))
-    error = cannot_open(tmp_path / "node.db")
-    assert type(error) is kind
-    assert words in str(error)
+    monkeypatch.setattr(failures, "_probe_directory", lambda _: OSError(code, os.strerror(code)))
+    error = cantopen_error(tmp_path / "node.db")
+    assert type(error) is error_class
+    assert fragment in str(error)
 
 
-def test_a_cause_that_has_passed_allows_a_restart_and_a_directory_in_the_way_does_not(tmp_path: Path) -> None:
+def test_a_transient_cause_allows_a_restart_but_an_obstructing_directory_does_not(tmp_path: Path) -> None:
     (tmp_path / "node.db").touch()
-    assert type(cannot_open(tmp_path / "node.db")) is StorageFailed
+    assert type(cantopen_error(tmp_path / "node.db")) is StorageFailed
     assert [path.name for path in tmp_path.iterdir()] == ["node.db"]
     (tmp_path / "node.db-wal").mkdir()
-    assert type(cannot_open(tmp_path / "node.db")) is StorageForbidden
+    assert type(cantopen_error(tmp_path / "node.db")) is StorageForbidden

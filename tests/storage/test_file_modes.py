@@ -1,4 +1,4 @@
-"""Only their owner can read the files of a node."""
+"""A node's files are readable only by their owner."""
 
 import errno
 import os
@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from lessor.storage.directory import DataDirectory, Identity
-from lessor.storage.file_modes import keep_private
+from lessor.storage.file_modes import restrict_to_owner
 
 
 @pytest.fixture(autouse=True)
@@ -26,16 +26,16 @@ def modes(directory: Path) -> dict[str, int]:
 
 @pytest.mark.parametrize("when", ["before", "after"])
 def test_a_database_and_its_log_are_private(when: str, tmp_path: Path) -> None:
-    keep_private(tmp_path / "a.db", create=when == "before")
+    restrict_to_owner(tmp_path / "a.db", create=when == "before")
     assert (tmp_path / "a.db").exists() == (when == "before")
     with closing(sqlite3.connect(tmp_path / "a.db")) as database:
         database.executescript("PRAGMA journal_mode = WAL; CREATE TABLE t (x)")
         if when == "after":
-            keep_private(tmp_path / "a.db", create=True)
+            restrict_to_owner(tmp_path / "a.db", create=True)
         assert modes(tmp_path) == dict.fromkeys(("a.db", "a.db-wal", "a.db-shm"), 0o600)
 
 
-def test_the_files_of_a_node_are_private_in_a_directory_that_existed(tmp_path: Path) -> None:
+def test_files_are_private_in_a_preexisting_directory(tmp_path: Path) -> None:
     tmp_path.chmod(0o755)
     for _ in ("new", "as an earlier release left them"):
         with DataDirectory(tmp_path, Identity("c", 1, (1,))) as data, data.open_journal(), data.open_lease_tables():
@@ -52,5 +52,5 @@ def test_a_mode_that_cannot_be_changed_is_logged(
 
     (tmp_path / "a.db").touch()
     monkeypatch.setattr(Path, "chmod", refuse)
-    keep_private(tmp_path / "a.db", create=False)
+    restrict_to_owner(tmp_path / "a.db", create=False)
     assert f"as its owner, run: chmod 600 {tmp_path / 'a.db'}" in caplog.text

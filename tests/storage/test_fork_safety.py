@@ -10,8 +10,8 @@ def test_a_fork_waits_for_a_running_call_and_then_both_processes_use_sqlite() ->
         import os, sqlite3, threading
 
         running, forking = threading.Event(), threading.Event()
-        seen = []
-        os.register_at_fork(before=lambda: seen.append(running.is_set()))  # runs last
+        observed = []
+        os.register_at_fork(before=lambda: observed.append(running.is_set()))  # runs last
 
         from lessor.storage import fork_safety
         fork_safety.FORK_WAIT_S = 60
@@ -23,22 +23,22 @@ def test_a_fork_waits_for_a_running_call_and_then_both_processes_use_sqlite() ->
             [None for _ in range(1_000_000)]  # the fork would come now if it did not wait
             running.clear()
 
-        connection = sqlite3.connect(":memory:", factory=fork_safety.Connection, check_same_thread=False)
+        connection = sqlite3.connect(":memory:", factory=fork_safety.ForkSafeConnection, check_same_thread=False)
         connection.create_function("call", 0, call)
         thread = threading.Thread(target=connection.execute, args=("SELECT call()",))
         thread.start()
         running.wait()
         child = os.fork()
-        with sqlite3.connect(":memory:", factory=fork_safety.Connection) as own:
+        with sqlite3.connect(":memory:", factory=fork_safety.ForkSafeConnection) as own:
             assert own.execute("SELECT 1").fetchall() == [(1,)]
         if child:
             assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
             thread.join()
             assert connection.execute("SELECT 2").fetchone() == (2,)
-            print(seen)
+            print(observed)
         """
-    ended = run(program)
-    assert (ended.returncode, ended.stdout, ended.stderr) == (0, "[False]\n", "")
+    result = run(program)
+    assert (result.returncode, result.stdout, result.stderr) == (0, "[False]\n", "")
 
 
 def test_a_fork_does_not_wait_for_a_call_that_hangs() -> None:
@@ -54,10 +54,10 @@ def test_a_fork_does_not_wait_for_a_call_that_hangs() -> None:
             end.wait()
 
         def use():
-            connection = sqlite3.connect(":memory:", factory=fork_safety.Connection)
+            connection = sqlite3.connect(":memory:", factory=fork_safety.ForkSafeConnection)
             connection.create_function("call", 0, call)
             connection.execute("SELECT call()")
-            print("the parent went on")
+            print("the parent continued")
 
         thread = threading.Thread(target=use)
         thread.start()
@@ -68,11 +68,12 @@ def test_a_fork_does_not_wait_for_a_call_that_hangs() -> None:
             end.set()
             thread.join()
         else:
-            assert sqlite3.connect(":memory:", factory=fork_safety.Connection).execute("SELECT 1").fetchone() == (1,)
+            connection = sqlite3.connect(":memory:", factory=fork_safety.ForkSafeConnection)
+            assert connection.execute("SELECT 1").fetchone() == (1,)
             os._exit(0)
         """
-    ended = run(program)
-    assert (ended.returncode, ended.stdout, ended.stderr) == (0, "the parent went on\n", "")
+    result = run(program)
+    assert (result.returncode, result.stdout, result.stderr) == (0, "the parent continued\n", "")
 
 
 def test_two_threads_may_fork_at_the_same_time() -> None:
@@ -83,7 +84,7 @@ def test_two_threads_may_fork_at_the_same_time() -> None:
 
         from lessor.storage import fork_safety
         fork_safety.FORK_WAIT_S = 0  # one finds the locks taken by the other
-        connection = sqlite3.connect(":memory:", factory=fork_safety.Connection)
+        connection = sqlite3.connect(":memory:", factory=fork_safety.ForkSafeConnection)
 
         def fork():
             for _ in range(20):
@@ -98,8 +99,8 @@ def test_two_threads_may_fork_at_the_same_time() -> None:
         other.join()
         print(connection.execute("SELECT 1").fetchall())
         """
-    ended = run(program)
-    assert (ended.returncode, ended.stdout, ended.stderr) == (0, "[(1,)]\n", "")
+    result = run(program)
+    assert (result.returncode, result.stdout, result.stderr) == (0, "[(1,)]\n", "")
 
 
 def run(program: str) -> subprocess.CompletedProcess[str]:

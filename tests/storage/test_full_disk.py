@@ -10,14 +10,16 @@ import pytest
 from lessor.core.errors import Corrupt
 from lessor.core.wire.messages import Truncate
 from lessor.storage.directory import DataDirectory
-from lessor.storage.failures import StorageFailed, failed
+from lessor.storage.failures import StorageFailed, translate_sqlite_error
 from lessor.storage.journal import Journal
 from lessor.storage.lease_tables import LeaseTables
 
 from .histories import ALICE, LeaseHistory, vote
 from .processes import FILL, finish, run
 
-FULL = r"cannot write to .*{}: database or disk is full \(SQLITE_FULL\); the disk is full: make room, then start"
+DISK_FULL = (
+    r"cannot write to .*{}: database or disk is full \(SQLITE_FULL\); the disk is full: free some space, then restart"
+)
 
 
 def forbid_growth(connection: sqlite3.Connection) -> None:
@@ -29,14 +31,14 @@ def test_a_journal_on_a_full_disk_fails_with_the_cause_and_refuses_later_writes(
         journal.commit([vote(1)])
         before = journal.load()
         forbid_growth(journal._database.connection)
-        with pytest.raises(StorageFailed, match=FULL.format(r"journal\.db")) as raised:
+        with pytest.raises(StorageFailed, match=DISK_FULL.format(r"journal\.db")) as raised:
             journal.commit([vote(2, entry=bytes(100_000))])
         assert raised.value.indefinite
         journal._database.connection.execute("PRAGMA max_page_count = 1000000").fetchone()  # too late
         for attempt in (
             lambda: journal.commit([vote(2)]),
             lambda: journal.commit([Truncate(1)]),
-            lambda: journal._database.checkpoint("PASSIVE"),
+            journal._database.checkpoint,
             journal.load,
         ):
             with pytest.raises(StorageFailed, match="the disk is full"):
@@ -53,7 +55,7 @@ def test_lease_tables_on_a_full_disk_keep_the_last_save(directory: DataDirectory
         tables.save(history.state)
         saved = [history.state.snapshot()]
         forbid_growth(tables._database.connection)
-        with pytest.raises(StorageFailed, match=FULL.format(r"leases\.db")):
+        with pytest.raises(StorageFailed, match=DISK_FULL.format(r"leases\.db")):
             save_each(tables, history, saved)
         with pytest.raises(StorageFailed, match="the disk is full"):
             tables.replace(history.state)
@@ -82,7 +84,7 @@ def test_a_journal_that_cannot_grow_keeps_its_acknowledged_writes(tmp_path: Path
         *acknowledged, failure, again, load, truncate = out.splitlines()
         assert len(acknowledged) > 10
         assert failure.startswith(f"failed: cannot write to {path}/journal.db: disk I/O error (SQLITE_IOERR_WRITE); ")
-        assert "a quota or a limit on the size of files is reached" in failure
+        assert "a quota or file size limit was reached" in failure
         for line in (again, load, truncate):
             assert line == failure.replace("failed:", "again:")
         with DataDirectory(path, ALICE) as directory, directory.open_journal() as journal:
@@ -104,7 +106,7 @@ def test_every_commit_after_a_failed_checkpoint_fails(
         monkeypatch.setattr(journal._database, "connection", FailingCheckpoint(journal._database.connection, error))
         slots = range(2, 50)
         with pytest.raises(
-            StorageFailed, match=r"journal\.db: disk I/O error \(SQLITE_IOERR_FSYNC\); the disk reports"
+            StorageFailed, match=r"journal\.db: disk I/O error \(SQLITE_IOERR_FSYNC\); the disk reported"
         ):
             commit_each(journal, slots)
         monkeypatch.undo()
@@ -144,26 +146,26 @@ def test_the_error_for_a_read_only_file_says_so(tmp_path: Path) -> None:
     error = sqlite3.OperationalError("unable to open database file")
     error.sqlite_errorcode = sqlite3.SQLITE_CANTOPEN
     error.sqlite_errorname = "SQLITE_CANTOPEN"
-    said = failed(error, tmp_path / "journal.db", owner.node, "open", reading=True)
-    assert isinstance(said, StorageFailed)
-    assert "let the node's user read and write this file and its directory" in str(said)
+    translated = translate_sqlite_error(error, tmp_path / "journal.db", owner.node, "open", reading=True)
+    assert isinstance(translated, StorageFailed)
+    assert "let the node's user read and write this file and its directory" in str(translated)
 
 
-def test_the_error_for_a_disk_full_at_the_start_says_so() -> None:
+def test_a_full_disk_at_startup_is_reported_as_such() -> None:
     """SQLite reports an I/O error in this case, because its index of the log does not fit on the disk."""
     error = sqlite3.OperationalError("disk I/O error")
     error.sqlite_errorcode = sqlite3.SQLITE_IOERR_SHMSIZE
     error.sqlite_errorname = "SQLITE_IOERR_SHMSIZE"
-    said = failed(error, Path("node.db"), 1, "open", reading=True)
-    assert isinstance(said, StorageFailed)
-    assert "the disk is full: make room" in str(said)
+    translated = translate_sqlite_error(error, Path("node.db"), 1, "open", reading=True)
+    assert isinstance(translated, StorageFailed)
+    assert "the disk is full: free some space" in str(translated)
 
 
 def test_an_unknown_sqlite_error_means_damage_when_reading_and_failure_when_writing() -> None:
     """The statements are constant, so a statement that does not fit the tables means that the tables have changed."""
     error = sqlite3.OperationalError("no such column: slot")
     path = Path("journal.db")
-    assert isinstance(failed(error, path, 1, "read", reading=True), Corrupt)
-    assert isinstance(failed(error, path, 1, "write to", reading=False), StorageFailed)
+    assert isinstance(translate_sqlite_error(error, path, 1, "read", reading=True), Corrupt)
+    assert isinstance(translate_sqlite_error(error, path, 1, "write to", reading=False), StorageFailed)
     error.sqlite_errorcode = sqlite3.SQLITE_CORRUPT
-    assert isinstance(failed(error, path, 1, "write to", reading=False), Corrupt)
+    assert isinstance(translate_sqlite_error(error, path, 1, "write to", reading=False), Corrupt)

@@ -37,7 +37,7 @@ def commit(directory: DataDirectory, *batches: list[JournalWrite]) -> None:
 
 
 @on_each_store
-def test_a_journal_counts_its_commits_after_its_first_life_is_recorded(directory: DataDirectory) -> None:
+def test_a_journal_counts_commits_once_its_first_boot_is_recorded(directory: DataDirectory) -> None:
     """Until then an older release can open it: the columns are not there yet."""
     commit(directory, [vote(1, Ballot(1, 1))])
     with directory.open_journal() as journal:
@@ -49,14 +49,14 @@ def test_a_journal_counts_its_commits_after_its_first_life_is_recorded(directory
         assert journal._database.upgraded
         assert journal.mark == JournalMark(7, 1)
         journal.commit([vote(3, Ballot(1, 1))])
-        heard = (((2, 0), JournalMark(5, 6)), ((3, LARGEST), JournalMark(LARGEST, LARGEST)))
-        journal.commit([WriteHeard(heard)])
+        peer_positions = (((2, 0), JournalMark(5, 6)), ((3, LARGEST), JournalMark(LARGEST, LARGEST)))
+        journal.commit([WriteHeard(peer_positions)])
         assert journal.mark == JournalMark(7, 3)
     with directory.open_journal() as journal:
-        found = journal.load()
-        assert (found.position, found.lives, found.heard) == (3, (first,), heard)
+        contents = journal.load()
+        assert (contents.position, contents.lives, contents.heard) == (3, (first,), peer_positions)
         journal.commit([vote(4, Ballot(1, 1))])
-        assert journal.load().position == 3, "nobody can have heard of what comes before a new life"
+        assert journal.load().position == 3, "peers cannot know of commits made before the new boot is recorded"
         journal.commit([WriteLives((first, JournalMark(8, 3)))])
         assert journal.mark == JournalMark(8, 4)
 
@@ -67,7 +67,7 @@ def test_a_new_journal_has_promised_nothing(directory: DataDirectory) -> None:
 
 
 @on_each_store
-def test_committed_writes_are_there_after_reopening(directory: DataDirectory, chance: random.Random) -> None:
+def test_committed_writes_survive_reopening(directory: DataDirectory, chance: random.Random) -> None:
     """P2: compared with a simple model, with reopenings in between."""
     model = ModelJournal()
     history = journal_writes(chance)
@@ -119,10 +119,10 @@ def test_the_largest_and_the_smallest_values_are_stored(directory: DataDirectory
 def test_each_commit_is_synced_before_it_returns(directory: DataDirectory) -> None:
     """P2 depends on these settings. That they work is up to SQLite."""
     with directory.open_journal() as journal:
-        ask = journal._database.connection.execute
-        assert ask("PRAGMA journal_mode").fetchone() == ("wal",)
-        assert ask("PRAGMA synchronous").fetchone() == (2,)  # FULL: the log is synced at every commit
-        assert ask("PRAGMA wal_autocheckpoint").fetchone() == (0,)  # SQLite would ignore a failed sync there
+        execute = journal._database.connection.execute
+        assert execute("PRAGMA journal_mode").fetchone() == ("wal",)
+        assert execute("PRAGMA synchronous").fetchone() == (2,)  # FULL: the log is synced at every commit
+        assert execute("PRAGMA wal_autocheckpoint").fetchone() == (0,)  # SQLite would ignore a failed sync there
 
 
 def test_a_commit_is_one_transaction_and_writes_the_state_once(directory: DataDirectory) -> None:
@@ -130,8 +130,8 @@ def test_a_commit_is_one_transaction_and_writes_the_state_once(directory: DataDi
         statements: list[str] = []
         journal._database.connection.set_trace_callback(statements.append)
         journal.commit([WritePromise(Ballot(1, 1)), vote(1), vote(2), WriteWatermark(Ballot(1, 1), 1), Truncate(1)])
-        words = [statement.split()[0] for statement in statements]
-        assert words == ["BEGIN", "SELECT", "DELETE", "INSERT", "INSERT", "COMMIT"]
+        keywords = [statement.split()[0] for statement in statements]
+        assert keywords == ["BEGIN", "SELECT", "DELETE", "INSERT", "INSERT", "COMMIT"]
         statements.clear()
         journal.commit([vote(3), vote(4), WriteWatermark(Ballot(1, 1), 4)])
         assert [statement.split()[0] for statement in statements] == ["BEGIN", "INSERT", "INSERT", "INSERT", "COMMIT"]
@@ -173,7 +173,7 @@ def test_the_journal_does_not_grow_with_the_number_of_slots(
         journal._database.connection.execute("PRAGMA synchronous = OFF")  # only to make this test faster
         slot = 0
         for _ in range(rounds):
-            writes: list[JournalWrite] = [vote(slot + more, entry=bytes(entry_bytes)) for more in range(1, votes + 1)]
+            writes: list[JournalWrite] = [vote(slot + index, entry=bytes(entry_bytes)) for index in range(1, votes + 1)]
             slot += votes
             if slot > retained:
                 writes.append(Truncate(slot - retained))
@@ -191,10 +191,10 @@ def test_the_journal_does_not_grow_with_the_number_of_slots(
 def test_no_other_connection_can_use_the_journal_while_it_is_open(
     directory: DataDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(sqlite, "BUSY_SECONDS", 0)
+    monkeypatch.setattr(sqlite, "BUSY_TIMEOUT_S", 0)
     path = directory.path / "journal.db"
     with directory.open_journal():
-        with pytest.raises(StorageFailed, match="another program works on this file"):
+        with pytest.raises(StorageFailed, match="another program is using this file"):
             directory.open_journal()
         other = sqlite3.connect(path, timeout=0)
         with pytest.raises(sqlite3.OperationalError, match="locked"):
@@ -206,7 +206,7 @@ def test_no_other_connection_can_use_the_journal_while_it_is_open(
 # --- together with the lease tables ----------------------------------------------------------------------------------
 
 
-def contents_of(journal: Journal, slots: range, truncated_upto: int = 0) -> JournalContents:
+def fill_and_load(journal: Journal, slots: range, truncated_upto: int = 0) -> JournalContents:
     journal.commit([*map(vote, slots), Truncate(truncated_upto)])
     return journal.load()
 
@@ -214,7 +214,7 @@ def contents_of(journal: Journal, slots: range, truncated_upto: int = 0) -> Jour
 @on_each_store
 def test_a_journal_without_a_gap_to_the_lease_tables_is_used_unchanged(directory: DataDirectory) -> None:
     with directory.open_journal() as journal:
-        contents = contents_of(journal, range(1, 11), truncated_upto=4)
+        contents = fill_and_load(journal, range(1, 11), truncated_upto=4)
         for applied_upto in range(4, 11):
             assert journal.reconcile(contents, applied_upto, snapshot_upto=0) == contents
             assert journal.reconcile(contents, applied_upto, snapshot_upto=4) == contents
@@ -224,7 +224,7 @@ def test_a_journal_without_a_gap_to_the_lease_tables_is_used_unchanged(directory
 def test_votes_below_a_snapshot_are_deleted_so_they_are_not_served_as_chosen(directory: DataDirectory) -> None:
     """P1: a node crashed after it installed a snapshot, and before it truncated the votes below it."""
     with directory.open_journal() as journal:
-        contents = journal.reconcile(contents_of(journal, range(3, 12, 4)), applied_upto=8, snapshot_upto=8)
+        contents = journal.reconcile(fill_and_load(journal, range(3, 12, 4)), applied_upto=8, snapshot_upto=8)
         assert [vote.slot for vote in contents.votes] == [11]
         assert contents.truncated_upto == 8
         assert journal.load() == contents
@@ -234,9 +234,9 @@ def test_votes_below_a_snapshot_are_deleted_so_they_are_not_served_as_chosen(dir
 def test_a_journal_that_lost_applied_votes_stops_the_node(directory: DataDirectory) -> None:
     """A journal that was restored from an old copy, or whose log was deleted, has lost later promises."""
     with directory.open_journal() as journal:
-        contents = contents_of(journal, range(1, 11))
-        with pytest.raises(Corrupt, match=r"journal.* that it does not know.* replace node 1"):
+        contents = fill_and_load(journal, range(1, 11))
+        with pytest.raises(Corrupt, match=r"journal.* is missing votes for slots up to 11.* replace node 1"):
             journal.reconcile(contents, applied_upto=11, snapshot_upto=0)
         journal.commit([Truncate(7)])
-        with pytest.raises(Corrupt, match="begins after slot 7, but the lease tables end with slot 6"):
+        with pytest.raises(Corrupt, match="begins after slot 7, but the lease tables end at slot 6"):
             journal.reconcile(journal.load(), applied_upto=6, snapshot_upto=0)

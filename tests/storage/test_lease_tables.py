@@ -24,7 +24,7 @@ from lessor.storage.directory import DataDirectory
 
 from ..support.lease_tales import Tale
 from .histories import ALICE, LeaseHistory
-from .processes import copy_of
+from .processes import crash_copy
 from .stores import on_each_store
 
 
@@ -74,7 +74,7 @@ def test_a_snapshot_of_a_newer_state_version_upgrades_the_tables(directory: Data
 
 
 @on_each_store
-def test_tables_of_version_3_stay_as_they_are_until_byte_quotas_are_in_force(directory: DataDirectory) -> None:
+def test_version_3_tables_are_not_migrated_until_byte_quotas_are_enabled(directory: DataDirectory) -> None:
     with directory.open_lease_tables() as tables:
         state = tables.load()
         replay(state, Tale(3).whole(40))
@@ -82,10 +82,10 @@ def test_tables_of_version_3_stay_as_they_are_until_byte_quotas_are_in_force(dir
         tables.save(state)
     with directory.open_lease_tables() as tables:
         state = tables.load()
-        assert tables._database.waiting == "m006_byte_quotas"
+        assert tables._database.pending_migration == "m006_byte_quotas"
         state.header.version = 4
         tables.save(state)
-        assert tables._database.waiting is None
+        assert tables._database.pending_migration is None
     assert load(directory).snapshot() == state.snapshot()
 
 
@@ -99,7 +99,7 @@ def test_new_lease_tables_hold_the_empty_state(directory: DataDirectory) -> None
 
 @on_each_store
 def test_a_state_saved_at_any_moment_is_loaded_byte_for_byte(directory: DataDirectory, chance: random.Random) -> None:
-    """P1, P5: including the clock, the last token, and the answers kept for retries."""
+    """P1, P5: including the clock, the last token, and the responses cached for retries."""
     history = LeaseHistory(chance)
     for _ in range(8):
         with directory.open_lease_tables() as tables:
@@ -142,10 +142,10 @@ def test_every_kind_of_record_is_saved_and_loaded_byte_for_byte(directory: DataD
                 if state.applied_upto % 5 == 0:
                     tables.save(state)
             tables.save(state)
-            kinds.update(name for name, part in state.tables.items() if len(part))
+            kinds.update(name for name, table in state.tables.items() if len(table))
             loaded = tables.load()
             assert loaded.snapshot() == state.snapshot(), f"seed {seed}"
-    assert set(kinds) == set(RECORD_KINDS), "each kind of record was there"
+    assert set(kinds) == set(RECORD_KINDS), "every record type was covered"
 
 
 def test_a_state_saved_in_slices_is_consistent(directory: DataDirectory, chance: random.Random, tmp_path: Path) -> None:
@@ -160,12 +160,16 @@ def test_a_state_saved_in_slices_is_consistent(directory: DataDirectory, chance:
                 written: set[tuple[str, int]] = set()
                 for _ in range(chance.randint(0, 8)):
                     history.apply_some(chance.randint(0, 30))
-                    changed = {(name, one) for name, part in history.state.tables.items() for one in part.changed}
+                    changed = {
+                        (name, record_id) for name, table in history.state.tables.items() for record_id in table.changed
+                    }
                     tables.save_some(history.state, chance.choice((1, 3, 30)))
-                    left = {(name, one) for name, part in history.state.tables.items() for one in part.changed}
+                    remaining = {
+                        (name, record_id) for name, table in history.state.tables.items() for record_id in table.changed
+                    }
                     changed_again += len(written & changed)
-                    written |= changed - left
-                crashed = copy_of(directory.path, tmp_path / f"crash {round_} {save}")
+                    written |= changed - remaining
+                crashed = crash_copy(directory.path, tmp_path / f"crash {round_} {save}")
                 with DataDirectory(crashed, ALICE) as copy:
                     assert load(copy).snapshot() == saved
                 if chance.random() < 0.8:
@@ -180,11 +184,11 @@ def test_a_state_saved_in_slices_is_consistent(directory: DataDirectory, chance:
 @on_each_store
 def test_a_row_whose_deletion_was_rolled_back_is_deleted_again(directory: DataDirectory) -> None:
     claim = Claim("default", (Resource(("job",)),), "alice", b"", 9_000, 0, detached=False)
-    opening = Command(1, 0, 0, 0, OpenSession(bytes(16), 60_000, ""))
+    open_session = Command(1, 0, 0, 0, OpenSession(bytes(16), 60_000, ""))
     term = Ballot(1, 2)
     with directory.open_lease_tables() as tables:
         state = tables.load()
-        replay(state, [Lead(term), Batch(term, 0, (encode(opening), encode(Command(2, 1, 1, 0, claim))))])
+        replay(state, [Lead(term), Batch(term, 0, (encode(open_session), encode(Command(2, 1, 1, 0, claim))))])
         tables.save(state)
         replay(state, [Batch(term, 0, (encode(Command(3, 1, 2, 0, Release(1))),))])
         tables.save_some(state, 10)
@@ -193,21 +197,21 @@ def test_a_row_whose_deletion_was_rolled_back_is_deleted_again(directory: DataDi
         assert (state.held, load(directory).snapshot()) == (0, state.snapshot())
 
 
-@pytest.mark.parametrize("then", ["save", "replace", "load"])
+@pytest.mark.parametrize("operation", ["save", "replace", "load"])
 @on_each_store
 def test_uncommitted_slices_are_rolled_back_when_the_tables_are_upgraded_replaced_or_loaded(
-    directory: DataDirectory, then: str
+    directory: DataDirectory, operation: str
 ) -> None:
     with directory.open_lease_tables() as tables:
         state = tables.load()
         before = state.snapshot()
         replay(state, Tale(3).whole(40))
         tables.save_some(state, 5)
-        if then == "save":
+        if operation == "save":
             state.header.version, state.header.cluster = 2, 2**60  # adds columns, outside the transaction
             tables.save_some(state, 3)
             tables.save(state)
-        elif then == "replace":
+        elif operation == "replace":
             state = LeaseState.restore(state.snapshot())
             tables.replace(state)
         else:
@@ -280,8 +284,11 @@ def test_a_save_writes_only_what_changed(directory: DataDirectory, chance: rando
 @pytest.mark.parametrize(
     ("record", "columns"),
     [
-        (StateHeader, lease_tables._HEADER | lease_tables._ADDED["header"]),
-        *((kind, lease_tables._COLUMNS[n] | lease_tables._ADDED.get(n, {})) for n, kind in RECORD_KINDS.items()),
+        (StateHeader, lease_tables._HEADER_COLUMNS | lease_tables._ADDED_COLUMNS["header"]),
+        *(
+            (kind, lease_tables._RECORD_COLUMNS[n] | lease_tables._ADDED_COLUMNS.get(n, {}))
+            for n, kind in RECORD_KINDS.items()
+        ),
     ],
 )
 def test_every_field_of_a_record_has_its_column(record: type, columns: dict[str, type]) -> None:
@@ -302,7 +309,7 @@ def test_only_the_state_of_these_tables_can_be_saved_into_them(directory: DataDi
         tables.save(history.state)
         other = LeaseHistory(chance)
         other.apply_some(90)
-        with pytest.raises(InvariantBroken, match=r"a state that is not the one in .*lease"):
+        with pytest.raises(InvariantBroken, match=r"a state that was not loaded from .*lease"):
             tables.save(LeaseState.restore(other.state.snapshot()))
         history.apply_some(1)
         tables.save(history.state)
@@ -316,21 +323,21 @@ def test_only_the_state_of_these_tables_can_be_saved_into_them(directory: DataDi
 def test_resources_are_stored_as_json(path: tuple[str, ...]) -> None:
     resources = (Resource(path, Mode.COUNT, 2, 5), Resource(("other",)))
     expected = [[list(path), int(Mode.COUNT), 2, 5], [["other"], int(Mode.WRITE), 0, 0]]
-    assert lease_tables._resources_to_text(resources) == json.dumps(expected, ensure_ascii=False)
+    assert lease_tables._encode_resources(resources) == json.dumps(expected, ensure_ascii=False)
 
 
 def test_an_operator_can_read_who_holds_what_while_the_node_runs(directory: DataDirectory) -> None:
     claim = Claim("default", (Resource(("nightly-report",)),), "alice", b"\x01", 9_000, 0, detached=False)
-    opening = Command(1, 0, 0, 0, OpenSession(bytes(16), 60_000, "cron"))
+    open_session = Command(1, 0, 0, 0, OpenSession(bytes(16), 60_000, "cron"))
     with directory.open_lease_tables() as tables:
         state = tables.load()
         state.apply(1, Lead(Ballot(1, 2)))
-        state.apply(2, Batch(Ballot(1, 2), 500, (encode(opening), encode(Command(2, 1, 1, 0, claim)))))
+        state.apply(2, Batch(Ballot(1, 2), 500, (encode(open_session), encode(Command(2, 1, 1, 0, claim)))))
         tables.save(state)
         shell = sqlite3.connect(f"file:{directory.path / 'leases.db'}?mode=ro", uri=True)
         name = "json_extract(resources, '$[0][0][0]')"
-        asked = f"SELECT namespace, {name}, holder, token, ttl_ms, ends_at_ms, data FROM claims"
-        assert shell.execute(asked).fetchall() == [("default", "nightly-report", "alice", 1, 9_000, 9_500, b"\x01")]
+        query = f"SELECT namespace, {name}, holder, token, ttl_ms, ends_at_ms, data FROM claims"
+        assert shell.execute(query).fetchall() == [("default", "nightly-report", "alice", 1, 9_000, 9_500, b"\x01")]
         assert shell.execute("SELECT session, description FROM sessions").fetchall() == [(1, "cron")]
         assert shell.execute("SELECT applied_upto, clock_ms, last_token FROM header").fetchall() == [(2, 500, 1)]
         shell.close()
@@ -342,8 +349,8 @@ def test_names_in_any_script_are_stored_unchanged(directory: DataDirectory, chan
     resources = [(Resource((name,)),) for name in names]
     commands = [Command(0, 0, 0, 0, OpenSession(bytes(16), 60_000, "".join(names)))]
     commands += [
-        Command(0, 1, number, 0, Claim(name, wanted, name, b"", 0, 0, detached=False))
-        for number, (name, wanted) in enumerate(zip(names, resources, strict=True), start=1)
+        Command(0, 1, number, 0, Claim(name, requested, name, b"", 0, 0, detached=False))
+        for number, (name, requested) in enumerate(zip(names, resources, strict=True), start=1)
     ]
     with directory.open_lease_tables() as tables:
         state = tables.load()
@@ -395,12 +402,12 @@ def test_churn_leaves_nothing_behind(directory: DataDirectory) -> None:
         state.apply(1, Lead(Ballot(1, 1)))
         state.apply(2, batch(Command(0, 0, 0, 0, OpenSession(bytes(16), 60_000, ""))))
         for start in range(1, 40_001, 400):
-            claims = [Command(0, 1, start + more, start, claim_of(f"name-{start + more}")) for more in range(200)]
+            claims = [Command(0, 1, start + index, start, make_claim(f"name-{start + index}")) for index in range(200)]
             acquired = state.apply(state.applied_upto + 1, batch(*claims))
             tokens = [result.token for _, result in acquired.answers if isinstance(result, ClaimStatus)]
             tables.save(state)
             assert tables._database.connection.execute("SELECT count(*) FROM claims").fetchone() == (200,)
-            releases = [Command(0, 1, start + 200 + more, start, Release(token)) for more, token in enumerate(tokens)]
+            releases = [Command(0, 1, start + 200 + index, start, Release(token)) for index, token in enumerate(tokens)]
             state.apply(state.applied_upto + 1, batch(*releases))
             tables.save(state)
             sizes.append((directory.path / "leases.db").stat().st_size)
@@ -418,5 +425,5 @@ def batch(*commands: Command) -> Batch:
     return Batch(Ballot(1, 1), 0, tuple(map(encode, commands)))
 
 
-def claim_of(name: str) -> Claim:
+def make_claim(name: str) -> Claim:
     return Claim("default", (Resource((name,)),), "alice", b"", 30_000, 0, detached=False)

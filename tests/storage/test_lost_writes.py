@@ -41,7 +41,7 @@ LAST_COMMITS: dict[str, list[JournalWrite]] = {
 }
 
 
-def with_each_page_of(before: bytes, path: Path) -> Iterator[int]:
+def revert_each_page(before: bytes, path: Path) -> Iterator[int]:
     """Restore each changed page of a file to its content `before`, one at a time. At the end the file is as it was."""
     after = path.read_bytes()
     for start in range(0, min(len(before), len(after)), PAGE_BYTES):
@@ -72,15 +72,15 @@ def test_p2_a_lost_page_write_in_the_journal_stops_the_node(tmp_path: Path, writ
         owner = directory._owner
         journal.commit(writes)
         expected = journal.load()
-    noticed = 0
-    for page in with_each_page_of(before, file):
-        found = read_journal(path, owner)
-        if isinstance(found, Corrupt):
-            noticed += 1
-            assert "replace node 1" in str(found)
+    detected = 0
+    for page in revert_each_page(before, file):
+        result = read_journal(path, owner)
+        if isinstance(result, Corrupt):
+            detected += 1
+            assert "replace node 1" in str(result)
         else:  # a lost write that only affects the list of free pages
-            assert found == expected, f"page {page}"
-    assert noticed >= 2
+            assert result == expected, f"page {page}"
+    assert detected >= 2
     assert read_journal(path, owner) == expected
 
 
@@ -93,18 +93,18 @@ def test_p2_an_old_version_of_another_page_in_the_journal_stops_the_node(tmp_pat
         for slot in range(1, 61):
             journal.commit([vote(slot, entry=bytes(300)), WriteWatermark(FIRST, slot), Truncate(slot - 24)])
         expected = journal.load()
-    sound = file.read_bytes()
-    starts = range(0, len(sound), PAGE_BYTES)
-    noticed = 0
+    intact = file.read_bytes()
+    starts = range(0, len(intact), PAGE_BYTES)
+    detected = 0
     for start in starts:
         for other in starts:
-            data = bytearray(sound)
-            data[start : start + PAGE_BYTES] = sound[other : other + PAGE_BYTES]
+            data = bytearray(intact)
+            data[start : start + PAGE_BYTES] = intact[other : other + PAGE_BYTES]
             file.write_bytes(data)
-            found = read_journal(path, owner)
-            noticed += isinstance(found, Corrupt)
-            assert isinstance(found, Corrupt) or found == expected, f"page at {other} in the place of that at {start}"
-    assert noticed > len(starts)
+            result = read_journal(path, owner)
+            detected += isinstance(result, Corrupt)
+            assert isinstance(result, Corrupt) or result == expected, f"page at {other} in place of the one at {start}"
+    assert detected > len(starts)
 
 
 def many_changes(history: LeaseHistory, tables: LeaseTables) -> None:
@@ -143,14 +143,14 @@ def test_p1_a_lost_page_write_in_the_lease_tables_stops_the_node(
         history.state = tables.load()
         change(history, tables)
         expected = tables.load().snapshot()
-    noticed = 0
-    for page in with_each_page_of(before, file):
+    detected = 0
+    for page in revert_each_page(before, file):
         try:
             with DataDirectory(path, ALICE) as directory, directory.open_lease_tables() as tables:
                 assert tables.load().snapshot() == expected, f"page {page}"
         except Corrupt:
-            noticed += 1
-    assert noticed >= 2
+            detected += 1
+    assert detected >= 2
 
 
 def test_p2_a_lost_page_write_in_the_roster_stops_the_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -160,17 +160,17 @@ def test_p2_a_lost_page_write_in_the_roster_stops_the_node(tmp_path: Path, monke
     with monkeypatch.context() as dying:
         dying.setattr(DataDirectory, "_write_roster", lambda *_: None)
         DataDirectory(path, ALICE).close()
-    former = [file.read_bytes()]
+    versions = [file.read_bytes()]
     for node in (1, 2, 3):
         with DataDirectory(path, ALICE) as directory:
             directory.record(node, directory.incarnation)
-        former.append(file.read_bytes())
+        versions.append(file.read_bytes())
     shutil.copytree(path, tmp_path / "original")
-    for before in former[:-1]:
-        noticed = 0
-        for _ in with_each_page_of(before, file):
+    for before in versions[:-1]:
+        detected = 0
+        for _ in revert_each_page(before, file):
             with pytest.raises((Corrupt, ForeignDatabase), match="replace node 1"):
                 DataDirectory(path, ALICE)
-            noticed += 1
-        assert noticed == 2
+            detected += 1
+        assert detected == 2
     DataDirectory(path, ALICE).close()

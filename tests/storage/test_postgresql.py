@@ -1,6 +1,6 @@
-"""PostgreSQL as the store of a node: what is refused, and that a lost connection or commit stops the node (P2).
+"""The PostgreSQL backend refuses unsafe servers, and stops the node after a lost connection or commit (P2).
 
-What it has in common with SQLite is tested by the tests `on_each_store`. Skipped without a server or without psycopg.
+Tests marked `on_each_store` cover the behavior shared with SQLite. Skipped without a server or without psycopg.
 """
 
 import signal
@@ -54,26 +54,26 @@ def path(tmp_path: Path) -> Path:
     return tmp_path / "data"
 
 
-def opened(path: Path, url: PostgresqlUrl | None, identity: Identity = ALICE) -> DataDirectory:
+def open_directory(path: Path, url: PostgresqlUrl | None, identity: Identity = ALICE) -> DataDirectory:
     return DataDirectory(path, identity, store=url)
 
 
 def slots(path: Path, url: PostgresqlUrl) -> list[int]:
-    with opened(path, url) as directory, directory.open_journal() as journal:
+    with open_directory(path, url) as directory, directory.open_journal() as journal:
         return [vote.slot for vote in journal.load().votes]
 
 
 def fill(path: Path, url: PostgresqlUrl, *numbers: int) -> None:
-    with opened(path, url) as directory, directory.open_journal() as journal:
+    with open_directory(path, url) as directory, directory.open_journal() as journal:
         for number in numbers:
             journal.commit([vote(number)])
 
 
-def end_sessions(execute: Execute) -> None:
+def terminate_sessions(execute: Execute) -> None:
     """End all sessions of nodes, as a restart of the server does."""
-    mine = "FROM pg_stat_activity WHERE application_name LIKE 'lessor node%'"
-    execute(f"SELECT pg_terminate_backend(pid) {mine}")
-    until(lambda: execute(f"SELECT count(*) {mine}") == [(0,)], "the sessions have ended")
+    node_sessions = "FROM pg_stat_activity WHERE application_name LIKE 'lessor node%'"
+    execute(f"SELECT pg_terminate_backend(pid) {node_sessions}")
+    until(lambda: execute(f"SELECT count(*) {node_sessions}") == [(0,)], "the sessions have ended")
 
 
 # --- what the server must promise ------------------------------------------------------------------------------------
@@ -83,18 +83,18 @@ def end_sessions(execute: Execute) -> None:
 def setting(execute: Execute, name: str, value: str) -> Iterator[None]:
     """Change a setting of the whole server during the block."""
 
-    def is_now(wanted: str) -> bool:
-        return execute(f"SHOW {name}") == [(wanted,)]
+    def has_value(expected: str) -> bool:
+        return execute(f"SHOW {name}") == [(expected,)]
 
     execute(f"ALTER SYSTEM SET {name} = {value}")
     try:
         execute("SELECT pg_reload_conf()")
-        until(lambda: is_now(value), f"{name} is {value}")
+        until(lambda: has_value(value), f"{name} is {value}")
         yield
     finally:
         execute(f"ALTER SYSTEM RESET {name}")
         execute("SELECT pg_reload_conf()")
-        until(lambda: is_now("on"), f"{name} is on again")
+        until(lambda: has_value("on"), f"{name} is on again")
 
 
 @pytest.mark.parametrize("name", ["fsync", "full_page_writes", "synchronous_commit"])
@@ -103,12 +103,12 @@ def test_a_server_that_may_lose_commits_is_refused(execute: Execute, path: Path,
         setting(execute, name, "off"),
         pytest.raises(StorageForbidden, match=rf"the server has {name} = off, .* set {name} = on"),
     ):
-        opened(path, url)
-    opened(path, url).close()
+        open_directory(path, url)
+    open_directory(path, url).close()
 
 
 def test_commits_stay_synchronous_when_the_setting_changes(execute: Execute, path: Path, url: PostgresqlUrl) -> None:
-    with opened(path, url) as directory, directory.open_journal() as journal:
+    with open_directory(path, url) as directory, directory.open_journal() as journal:
         database: Any = journal._database
         with setting(execute, "synchronous_commit", "off"):
             assert database._session.execute("SHOW synchronous_commit").fetchone() == ("on",)
@@ -118,11 +118,11 @@ def test_a_database_that_cannot_hold_every_character_is_refused(execute: Execute
     execute("DROP DATABASE IF EXISTS latin")
     execute("CREATE DATABASE latin ENCODING 'LATIN1' TEMPLATE template0")
     with pytest.raises(StorageForbidden, match=r"has the encoding LATIN1; .*ENCODING 'UTF8'"):
-        opened(path, url_of(server, "latin"))
+        open_directory(path, url_of(server, "latin"))
 
 
 @pytest.mark.parametrize(
-    ("database", "more", "said"),
+    ("database", "params", "message"),
     [
         ("nowhere", {}, 'database "nowhere" does not exist'),
         ("postgres", {"port": "1"}, "start the server or correct --store"),
@@ -130,10 +130,10 @@ def test_a_database_that_cannot_hold_every_character_is_refused(execute: Execute
     ],
 )
 def test_the_error_for_a_database_that_cannot_be_used_has_a_remedy_and_no_password(
-    path: Path, server: str, database: str, more: dict[str, str], said: str
+    path: Path, server: str, database: str, params: dict[str, str], message: str
 ) -> None:
-    with pytest.raises(StorageFailed, match=said) as error:
-        opened(path, url_of(server, database, **more))
+    with pytest.raises(StorageFailed, match=message) as error:
+        open_directory(path, url_of(server, database, **params))
     assert "--store" in str(error.value)
     assert "unused" not in str(error.value), "this is the password"
 
@@ -147,19 +147,17 @@ def test_a_second_process_waits_for_the_lock_and_is_refused(
     """A copy of the data directory has a lock file of its own. Only the server knows that both use one database."""
     from lessor.storage import postgresql
 
-    with opened(path, url) as directory, directory.open_journal() as journal:
-        monkeypatch.setitem(postgresql._SESSION, "lock_timeout", "50ms")
+    with open_directory(path, url) as directory, directory.open_journal() as journal:
+        monkeypatch.setitem(postgresql._SESSION_SETTINGS, "lock_timeout", "50ms")
         for _ in range(2):
-            with pytest.raises(
-                StorageFailed, match=r"in use by process \d+ of the server, for 'lessor node 1' from a l"
-            ):
+            with pytest.raises(StorageFailed, match=r"in use by server process \d+ \('lessor node 1' from a l"):
                 directory.open_journal()
         journal.commit([vote(1)])
     assert slots(path, url) == [1]
 
 
 def test_a_killed_process_leaves_no_lock_behind(path: Path, url: PostgresqlUrl) -> None:
-    """P2: what it had committed is there."""
+    """P2: its commits survive."""
     program = """
 import sys
 from lessor.storage.directory import DataDirectory
@@ -177,10 +175,10 @@ with DataDirectory(sys.argv[1], ALICE, store=PostgresqlUrl.read(sys.argv[2])) as
         while process.stdout.readline() != "20\n":
             assert process.poll() is None
         process.send_signal(signal.SIGKILL)
-        seen = max([20, *map(int, process.stdout.read().split())])
-    found = slots(path, url)
-    assert found == list(range(1, len(found) + 1))
-    assert len(found) - seen in (0, 1)
+        acknowledged = max([20, *map(int, process.stdout.read().split())])
+    stored = slots(path, url)
+    assert stored == list(range(1, len(stored) + 1))
+    assert len(stored) - acknowledged in (0, 1)
 
 
 @pytest.mark.parametrize("identity", [replace(ALICE, node=2), replace(ALICE, cluster="other"), ALICE])
@@ -189,8 +187,8 @@ def test_a_database_serves_one_data_directory(
 ) -> None:
     """Nothing is deleted for a new directory: the database may have the promises of a running node."""
     fill(path, url, 1, 2)
-    with pytest.raises(ForeignDatabase, match=r"belongs to another node or data directory: give --store an empty"):
-        opened(tmp_path / "other", url, identity)
+    with pytest.raises(ForeignDatabase, match=r"belongs to another node or data directory: point --store at an empty"):
+        open_directory(tmp_path / "other", url, identity)
     assert slots(path, url) == [1, 2]
 
 
@@ -200,37 +198,41 @@ def test_the_databases_of_two_nodes_cannot_be_swapped(execute: Execute, tmp_path
     first, second = url_of(server), url_of(server, "second")
     fill(tmp_path / "1", first, 1, 2)
     other = replace(ALICE, node=2)
-    opened(tmp_path / "2", second, other).close()
-    with pytest.raises(ForeignDatabase, match=r"belongs to node 2 of .*, this is node 1 .*: give --store another"):
-        opened(tmp_path / "1", second)
-    with pytest.raises(ForeignDatabase, match=r"belongs to node 1 of .*, this is node 2 .*: give --store another"):
-        opened(tmp_path / "2", first, other)
+    open_directory(tmp_path / "2", second, other).close()
+    with pytest.raises(
+        ForeignDatabase, match=r"belongs to node 2 of .*, but this is node 1 .*: point --store at another"
+    ):
+        open_directory(tmp_path / "1", second)
+    with pytest.raises(
+        ForeignDatabase, match=r"belongs to node 1 of .*, but this is node 2 .*: point --store at another"
+    ):
+        open_directory(tmp_path / "2", first, other)
 
 
 def test_a_directory_keeps_its_kind_of_store(tmp_path: Path, path: Path, url: PostgresqlUrl) -> None:
-    opened(path, url).close()
-    with pytest.raises(ForeignDatabase, match=r"in a PostgreSQL database: name it in --store"):
-        opened(path, None)
-    opened(tmp_path / "files", None).close()
-    with pytest.raises(ForeignDatabase, match=r"has the journal of its node, which cannot move to --store"):
-        opened(tmp_path / "files", url)
+    open_directory(path, url).close()
+    with pytest.raises(ForeignDatabase, match=r"in a PostgreSQL database: pass its URL in --store"):
+        open_directory(path, None)
+    open_directory(tmp_path / "files", None).close()
+    with pytest.raises(ForeignDatabase, match=r"already contains a journal, which cannot be moved to --store"):
+        open_directory(tmp_path / "files", url)
 
 
-@pytest.mark.parametrize("cut_off", ["create", "load"])
-def test_an_interrupted_first_opening_can_be_repeated(
-    path: Path, url: PostgresqlUrl, monkeypatch: pytest.MonkeyPatch, cut_off: str
+@pytest.mark.parametrize("interrupted_step", ["create", "load"])
+def test_an_interrupted_initialization_can_be_retried(
+    path: Path, url: PostgresqlUrl, monkeypatch: pytest.MonkeyPatch, interrupted_step: str
 ) -> None:
     def fail(*_: object) -> None:
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patch:
-        if cut_off == "create":
+        if interrupted_step == "create":
             patch.setattr(lease_tables.LeaseTables, "create", fail)
         else:
             patch.setattr(DataDirectory, "_write_roster", fail)
         with pytest.raises(KeyboardInterrupt):
-            opened(path, url)
-    with opened(path, url) as directory:
+            open_directory(path, url)
+    with open_directory(path, url) as directory:
         assert directory.roster == {directory.identity.node: directory.incarnation}
     assert slots(path, url) == []
 
@@ -242,31 +244,33 @@ def test_an_interrupted_first_opening_can_be_repeated(
 def test_p2_a_lost_connection_stops_the_journal(
     execute: Execute, path: Path, url: PostgresqlUrl, monkeypatch: pytest.MonkeyPatch, moment: str
 ) -> None:
-    """The lock may be lost, too, and so the node must not go on with another connection."""
-    with opened(path, url) as directory, directory.open_journal() as journal:
+    """The lock may be lost, too, and so the node must not continue on another connection."""
+    with open_directory(path, url) as directory, directory.open_journal() as journal:
         journal.commit([vote(1)])
         if moment == "between commits":
-            end_sessions(execute)
+            terminate_sessions(execute)
         else:
             begin = journal._database.begin
 
             def begin_and_lose() -> None:
                 begin()
-                end_sessions(execute)
+                terminate_sessions(execute)
 
             monkeypatch.setattr(journal._database, "begin", begin_and_lose)
         for _ in range(2):
-            with pytest.raises(StorageFailed, match=r"connection is lost, and the last commit may be there or not"):
+            with pytest.raises(
+                StorageFailed, match=r"connection was lost, and the outcome of the last commit is unknown"
+            ):
                 journal.commit([vote(2)])
     assert slots(path, url) == [1]
 
 
 def test_a_lost_connection_stops_the_lease_tables(execute: Execute, path: Path, url: PostgresqlUrl) -> None:
-    with opened(path, url) as directory, directory.open_lease_tables() as tables:
+    with open_directory(path, url) as directory, directory.open_lease_tables() as tables:
         state = tables.load()
         tables.save_some(state, 5)
-        end_sessions(execute)
-        with pytest.raises(StorageFailed, match=r"the lease state in .* connection is lost"):
+        terminate_sessions(execute)
+        with pytest.raises(StorageFailed, match=r"the lease state in .* connection was lost"):
             tables.save(state)
 
 
@@ -290,70 +294,70 @@ def test_p2_a_standby_that_takes_over_must_have_every_commit(
     fill(path, url, 1, 2)
     with psycopg.connect(host=standby, user=postgres.USER, dbname=postgres.DATABASE, autocommit=True) as other:
 
-        def ask(question: str) -> Any:
-            (answer,) = other.execute(question.encode()).fetchone() or (None,)
-            return answer
+        def query(statement: str) -> Any:
+            (value,) = other.execute(statement.encode()).fetchone() or (None,)
+            return value
 
         ((position,),) = execute("SELECT pg_current_wal_insert_lsn()")
-        until(lambda: ask(f"SELECT pg_last_wal_replay_lsn() >= '{position}'"), "the standby has the commits")
+        until(lambda: query(f"SELECT pg_last_wal_replay_lsn() >= '{position}'"), "the standby has the commits")
         if behind:
             other.execute("ALTER SYSTEM SET primary_conninfo = ''")
             other.execute("SELECT pg_reload_conf()")
-            until(lambda: ask("SELECT count(*) FROM pg_stat_wal_receiver") == 0, "the standby hears nothing")
+            until(lambda: query("SELECT count(*) FROM pg_stat_wal_receiver") == 0, "the standby is disconnected")
             fill(path, url, 3, 4)
-        assert ask("SELECT pg_promote()")
+        assert query("SELECT pg_promote()")
     if behind:
         for _ in range(2):
             with pytest.raises(
                 ForeignDatabase, match=r"has only 4 of the 6 commits of node 1: .*; if not, replace node 1 "
             ):
-                opened(path, url_of(standby))
+                open_directory(path, url_of(standby))
         assert slots(path, url_of(server)) == [1, 2, 3, 4], "the former primary can still be used"
     else:
         fill(path, url_of(standby), 3)
         with pytest.raises(ForeignDatabase, match=r"has only 4 of the 5 commits"):
-            opened(path, url_of(server))
+            open_directory(path, url_of(server))
 
 
 def test_an_emptied_database_stops_the_node(execute: Execute, path: Path, url: PostgresqlUrl) -> None:
-    opened(path, url).close()
+    open_directory(path, url).close()
     execute("DROP SCHEMA lessor_leases CASCADE")
     with pytest.raises(ForeignDatabase, match=r"the lease state in .* is missing: .* replace node 1"):
-        opened(path, url)
+        open_directory(path, url)
 
 
-def test_a_damaged_or_lost_count_of_commits_stops_the_node(path: Path, url: PostgresqlUrl) -> None:
+def test_a_damaged_or_missing_commit_count_stops_the_node(path: Path, url: PostgresqlUrl) -> None:
     fill(path, url, 1)
     marks = path / "commits"
-    sound = marks.read_bytes()
-    marks.write_bytes(sound[:7] + b"\x00" + sound[8:])
+    intact = marks.read_bytes()
+    marks.write_bytes(intact[:7] + b"\x00" + intact[8:])
     with pytest.raises(Corrupt, match=r"commits is damaged: .* replace node 1"):
-        opened(path, url)
+        open_directory(path, url)
     marks.unlink()
     with pytest.raises(ForeignDatabase, match=r"commits is missing"):
-        opened(path, url)
-    marks.write_bytes(sound)
+        open_directory(path, url)
+    marks.write_bytes(intact)
     assert slots(path, url) == [1]
 
 
-def test_a_count_of_commits_that_cannot_be_written_stops_the_node(path: Path, url: PostgresqlUrl) -> None:
-    with opened(path, url) as directory, directory.open_journal() as journal:
+def test_an_unwritable_commit_count_stops_the_node(path: Path, url: PostgresqlUrl) -> None:
+    with open_directory(path, url) as directory, directory.open_journal() as journal:
         (path / "commits").rename(path / "away")
         for _ in range(2):
             with pytest.raises(StorageFailed, match=r"cannot use the data directory .*commits: No such file"):
                 journal.commit([vote(1)])
         (path / "away").rename(path / "commits")
-    assert slots(path, url) == [1], "the database had it"
+    assert slots(path, url) == [1], "the commit reached the database"
 
 
 # --- formats ---------------------------------------------------------------------------------------------------------
 
 
 def test_a_database_of_a_newer_version_is_refused(execute: Execute, path: Path, url: PostgresqlUrl) -> None:
-    opened(path, url).close()
+    open_directory(path, url).close()
     execute("INSERT INTO lessor_journal.migrations VALUES ('m002_lives'), ('m003_future')")
     with pytest.raises(ForeignDatabase, match=r"has schema version 4, .* was written by a newer one"):
-        opened(path, url)
+        open_directory(path, url)
 
 
 def test_an_operator_can_read_the_tables(execute: Execute, path: Path, url: PostgresqlUrl) -> None:
@@ -364,5 +368,5 @@ def test_an_operator_can_read_the_tables(execute: Execute, path: Path, url: Post
 def test_a_changed_row_stops_the_node(execute: Execute, path: Path, url: PostgresqlUrl) -> None:
     fill(path, url, 7)
     execute("UPDATE lessor_journal.votes SET entry = 'other'")
-    with pytest.raises(Corrupt, match=r"the journal in .* is damaged: the vote in slot 7 is wrong"):
+    with pytest.raises(Corrupt, match=r"the journal in .* is damaged: the vote in slot 7 is invalid"):
         slots(path, url)
