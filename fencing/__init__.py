@@ -1,4 +1,4 @@
-"""Guards for databases, files and HTTP services: they refuse late writes of an old holder, by its fencing token.
+"""Guards that use fencing tokens to protect databases, files and HTTP services from a former holder's late writes.
 
 >>> gate = TokenGate()
 >>> gate.admit("nightly-report", 7)

@@ -1,4 +1,4 @@
-"""A guard for files: it stores the newest token next to the file, and lets no older token replace the content."""
+"""Fencing for files: the newest token is stored next to the file, and older tokens cannot replace its content."""
 
 import hashlib
 import os
@@ -13,43 +13,43 @@ from typing import BinaryIO, Final
 from ..core import limits
 from ..core.errors import BadRequest, Corrupt, LessorError
 from ..storage.fsync import sync_directory, sync_file
-from .gate import GuardBusy, check, is_newer
+from .gate import GuardBusy, reject_if_stale, validate
 
 if sys.platform != "win32":
     import fcntl
 
-_POLL_S: Final = 0.005  # much longer than checking a token takes, much shorter than a person notices
-_LINE_BYTES_MAX: Final = 20  # 19 digits and a newline
+_POLL_INTERVAL_S: Final = 0.005  # much longer than a token check, yet too short for a user to notice
+_TOKEN_FILE_BYTES_MAX: Final = 20  # 19 digits and a newline
 
 
-_open: set[int] = set()
-"""Descriptors of files that are locked now. A forked child would inherit them, and keep the locks."""
+_locked_fds: set[int] = set()
+"""Descriptors of currently locked files. A forked child would inherit them and keep the locks alive."""
 
 
-def _after_fork() -> None:
-    """Release the locks of the parent in the child.
+def _after_fork_in_child() -> None:
+    """Drop the locks inherited from the parent.
 
-    The descriptors are replaced by /dev/null and not closed, because code of the child may still close them.
+    The descriptors are redirected to /dev/null rather than closed, because code in the child may still close them.
     """
-    null = os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC)
-    for descriptor in _open:
-        os.dup2(null, descriptor, inheritable=False)
-    os.close(null)
-    _open.clear()
+    devnull = os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC)
+    for fd in _locked_fds:
+        os.dup2(devnull, fd, inheritable=False)
+    os.close(devnull)
+    _locked_fds.clear()
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork)
+    os.register_at_fork(after_in_child=_after_fork_in_child)
 
 
 class FileGate:
-    """Stores the newest tokens in a directory, for the processes of one machine. Thread-safe."""
+    """A thread-safe gate that stores tokens in a directory, shared by the processes on one machine."""
 
     def __init__(self, directory: str | Path, *, timeout: float = limits.FENCE_WAIT_MS / 1000) -> None:
-        """Use `directory`, which is created when needed; wait for other processes at most `timeout` seconds.
+        """Store tokens in `directory`, creating it on demand. Wait at most `timeout` seconds for other processes.
 
         Raises:
-            LessorError: this is Windows, which has no `flock`.
+            LessorError: the platform is Windows, which has no `flock`.
         """
         if sys.platform == "win32":
             raise LessorError("the file guard needs POSIX file locks; on Windows, use SqlGuard with SQLite")
@@ -57,90 +57,92 @@ class FileGate:
         self._timeout = timeout
 
     def admit(self, name: str, token: int) -> None:
-        """Accept the token, and store it on disk before returning.
+        """Check the token and record it durably.
 
         Raises:
-            StaleToken: a newer token is stored.
-            GuardBusy: another process held the lock during the whole timeout. It is probably stopped.
-            Corrupt: the file with the token is damaged.
+            StaleToken: a newer token has been seen.
+            GuardBusy: another process held the lock for the whole timeout, probably because it is suspended.
+            Corrupt: the token file is damaged.
             BadRequest: the name or the token is invalid.
         """
-        check(name, token)
+        validate(name, token)
         with self.locked():
             self.admit_locked(name, token)
 
     def newest(self, name: str) -> int:
-        """Return the newest token of a name, 0 if there is none."""
+        """Return the newest token seen for `name`, or 0 if there is none."""
         path = self._path(name)
         try:
             with path.open("rb") as file:
-                line = file.read(_LINE_BYTES_MAX + 1)
+                line = file.read(_TOKEN_FILE_BYTES_MAX + 1)
         except FileNotFoundError:
             return 0
         digits = line.removesuffix(b"\n")
-        if digits == line or not digits.isdigit() or len(line) > _LINE_BYTES_MAX:
-            raise Corrupt(f"{path} does not contain a token; write the newest token that may have been used into it")
+        if digits == line or not digits.isdigit() or len(line) > _TOKEN_FILE_BYTES_MAX:
+            raise Corrupt(f"{path} has no valid token; overwrite it with the newest token that may have been used")
         return int(digits)
 
     @contextmanager
     def locked(self) -> Iterator[None]:
-        """Hold the lock of the directory. Only for a check and a rename, never while code of the user runs."""
-        _make(self._directory)
-        # The lock has its own file, which is never replaced: a lock on a replaced file would exclude nobody.
-        lock = os.open(self._directory / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o666)
-        _open.add(lock)
+        """Hold the directory lock. Use it only around a check and a rename, never around application code."""
+        _ensure_directory(self._directory)
+        # Lock a dedicated file that is never replaced. A lock on a replaced file would not exclude anyone.
+        lock_fd = os.open(self._directory / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o666)
+        _locked_fds.add(lock_fd)
         try:
-            self._wait_for(lock)
+            self._acquire(lock_fd)
             yield
         finally:
-            _open.discard(lock)
-            os.close(lock)
+            _locked_fds.discard(lock_fd)
+            os.close(lock_fd)
 
     def admit_locked(self, name: str, token: int) -> None:
-        """Do the work of `admit`, inside `locked`."""
-        if is_newer(name, token, self.newest(name)):
+        """Like `admit`, for callers that are already inside `locked`."""
+        newest = self.newest(name)
+        reject_if_stale(name, token, newest)
+        if token > newest:
             path = self._path(name)
-            draft = path.with_suffix(".new")  # one name is enough, because the lock allows one writer
-            with draft.open("wb") as file:
+            temp_path = path.with_suffix(".new")  # a fixed name is safe because the lock admits one writer
+            with temp_path.open("wb") as file:
                 file.write(b"%d\n" % token)
                 file.flush()
                 sync_file(file.fileno())
-            draft.replace(path)
+            temp_path.replace(path)
             sync_directory(self._directory)
 
-    def _wait_for(self, lock: int) -> None:
-        # flock has no timeout, and would wait for ever if the other process is stopped.
+    def _acquire(self, lock_fd: int) -> None:
+        # Poll, because a blocking flock has no timeout and would hang forever if the holder is suspended.
         deadline = time.monotonic() + self._timeout
         while True:
             try:
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                fcntl.flock(lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
                 if time.monotonic() >= deadline:
                     raise GuardBusy(
-                        f"timed out after {self._timeout:g} s waiting for another process that locks {self._directory}"
+                        f"timed out after {self._timeout:g} s waiting for another process to unlock {self._directory}"
                     ) from None
-                time.sleep(_POLL_S)
+                time.sleep(_POLL_INTERVAL_S)
             else:
                 return
 
     def _path(self, name: str) -> Path:
-        # A name can contain any character, and can be longer than a file name.
+        # Hash the name: it can contain any character and can exceed the maximum file name length.
         digest = hashlib.sha256(name.encode("utf-8", "surrogatepass")).hexdigest()
         return self._directory / f"{digest[:32]}.token"
 
 
 class FileGuard:
-    """Replaces the content of a file as a whole, and only for the newest token. Thread-safe.
+    """Atomically replaces a file's content, unless a newer token has been seen. Thread-safe.
 
-    The guard of `report.csv` stores its tokens in the directory `report.csv.fence`. Do not remove that directory while
-    old holders may still run.
+    The guard for `report.csv` stores its tokens in the directory `report.csv.fence`. Do not remove that directory while
+    former holders may still be running.
     """
 
     def __init__(self, path: str | Path, *, timeout: float = limits.FENCE_WAIT_MS / 1000) -> None:
-        """Guard the file at `path`, which may not exist yet; wait for other processes at most `timeout` seconds."""
-        self._path = Path(os.path.realpath(path))  # all links to a file share its tokens
-        self._fence = self._path.with_name(f"{self._path.name}.fence")
-        self._gate = FileGate(self._fence, timeout=timeout)
+        """Guard the file at `path`, which need not exist yet. Wait at most `timeout` seconds for other processes."""
+        self._path = Path(os.path.realpath(path))  # symlinks share the tokens of their target
+        self._fence_dir = self._path.with_name(f"{self._path.name}.fence")
+        self._gate = FileGate(self._fence_dir, timeout=timeout)
 
     def write(self, data: bytes, token: int) -> None:
         """Replace the content.
@@ -153,50 +155,49 @@ class FileGuard:
 
     @contextmanager
     def open(self, token: int) -> Iterator[BinaryIO]:
-        """Yield a new file to write to. It replaces the old content if the body ends without an error.
+        """Yield a temporary file that replaces the current content if the block exits without an error.
 
-        The token is checked at the start, which excludes all older tokens from then on, and again at the end.
+        The token is checked on entry, which immediately fences off all older tokens, and again on exit.
 
         Raises:
             StaleToken, GuardBusy, Corrupt, BadRequest: see `FileGate.admit`. The content is unchanged.
         """
-        name, process = self._path.name, os.getpid()
-        check(name, token)
+        name, pid = self._path.name, os.getpid()
+        validate(name, token)
         with self._gate.locked():
             self._gate.admit_locked(name, token)
-            self._remove_left_drafts()
-            draft, file = self._make_draft()
-        _open.add(file.fileno())
+            self._remove_abandoned_drafts()
+            draft, file = self._create_draft()
+        _locked_fds.add(file.fileno())
         with file:
             try:
                 yield file
-                if os.getpid() != process:
-                    raise BadRequest(f"{self._path} was opened by process {process}; only that process can write to it")
+                if os.getpid() != pid:
+                    raise BadRequest(f"{self._path} was opened by process {pid}; only that process can write to it")
                 file.flush()
                 sync_file(file.fileno())
                 with self._gate.locked():
-                    # Check again, because the lock was free during the body: otherwise a holder that is stopped in its
-                    # body would block all others. The token is on disk before the content, so after a crash between
-                    # the two, older tokens are still refused.
+                    # Check again, because the lock was released while the block ran, so that a suspended holder cannot
+                    # block everyone else. The token reaches the disk before the content, so stale tokens are still
+                    # rejected after a crash between the two.
                     self._gate.admit_locked(name, token)
                     draft.replace(self._path)
                     sync_directory(self._path.parent)
             finally:
-                if os.getpid() == process:  # in a forked child, the draft still belongs to the parent
-                    _open.discard(file.fileno())
+                if os.getpid() == pid:  # in a forked child, the draft still belongs to the parent
+                    _locked_fds.discard(file.fileno())
                     draft.unlink(missing_ok=True)
 
     def newest(self) -> int:
-        """Return the newest token, 0 if there is none."""
+        """Return the newest token seen, or 0 if there is none."""
         return self._gate.newest(self._path.name)
 
-    def _make_draft(self) -> tuple[Path, BinaryIO]:
-        draft = self._fence / f"{secrets.token_hex(8)}.draft"
+    def _create_draft(self) -> tuple[Path, BinaryIO]:
+        draft = self._fence_dir / f"{secrets.token_hex(8)}.draft"
         file = draft.open("xb")
         try:
-            fcntl.flock(
-                file, fcntl.LOCK_EX
-            )  # the lock ends with its process, so an unlocked draft is left over from a crash
+            # The lock dies with its process, so an unlocked draft must have been abandoned in a crash.
+            fcntl.flock(file, fcntl.LOCK_EX)
             if self._path.exists():
                 os.fchmod(file.fileno(), self._path.stat().st_mode & 0o7777)
         except BaseException:
@@ -205,22 +206,22 @@ class FileGuard:
             raise
         return draft, file
 
-    def _remove_left_drafts(self) -> None:
-        for draft in self._fence.glob("*.draft"):
+    def _remove_abandoned_drafts(self) -> None:
+        for draft in self._fence_dir.glob("*.draft"):
             try:
                 with draft.open("rb") as file:
                     fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
                     draft.unlink(missing_ok=True)
             except (BlockingIOError, FileNotFoundError):
-                pass  # its writer still runs, or has just removed it
+                pass  # its writer is still running, or has just removed it
 
 
 def guarded_write(path: str | Path, data: bytes, token: int) -> None:
-    """Replace the content of the file at `path`, unless a newer token has been used; see `FileGuard`."""
+    """Replace the content of the file at `path` unless a newer token has been seen. See `FileGuard`."""
     FileGuard(path).write(data, token)
 
 
-def _make(directory: Path) -> None:
+def _ensure_directory(directory: Path) -> None:
     if not directory.is_dir():
         directory.mkdir(exist_ok=True)
         sync_directory(directory.parent)

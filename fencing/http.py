@@ -1,4 +1,4 @@
-"""Fencing over HTTP: a header with the token, and WSGI and ASGI middleware that refuses requests with an old one."""
+"""Fencing over HTTP: a token header, and WSGI and ASGI middleware that rejects requests with a stale token."""
 
 import asyncio
 import json
@@ -13,24 +13,24 @@ from ..core import limits
 from ..core.errors import BadRequest, LessorError
 from .gate import TOKEN_MAX, Gate, HasToken, StaleToken, TokenGate, resource_of
 
-TOKEN_HEADER: Final = "X-Lessor-Token"  # noqa: S105 - the name of a header, not a secret
+TOKEN_HEADER: Final = "X-Lessor-Token"  # noqa: S105 - a header name, not a secret
 SCOPE_KEY: Final = "lessor.token"
-"""The key under which handlers find the `Presented`, in the WSGI environment or the ASGI scope."""
+"""The key in the WSGI environ or ASGI scope under which handlers find the `Presented` token."""
 
-_SAFE_METHODS: Final = frozenset({"GET", "HEAD", "OPTIONS", "TRACE"})  # RFC 9110, 9.2.1: these change nothing
-# A structured field (RFC 9651): a number with two parameters. Its strings are ASCII and names can be any Unicode, so
-# names are percent-encoded.
+_SAFE_METHODS: Final = frozenset({"GET", "HEAD", "OPTIONS", "TRACE"})  # RFC 9110, 9.2.1: read-only methods
+# The header is a structured field (RFC 9651): an integer with two parameters. Structured strings are ASCII-only, while
+# names can be any Unicode, so names are percent-encoded.
 _STRING: Final = r'"((?:[A-Za-z0-9_.~/:@!$&\'()*+,=-]|%[0-9A-Fa-f]{2})+)"'
 _HEADER: Final = re.compile(rf"([1-9][0-9]{{0,18}}); ?namespace={_STRING}; ?name={_STRING}")
 _HEADER_BYTES_MAX: Final = 64 + 3 * (limits.NAMESPACE_BYTES_MAX + limits.NAME_BYTES_MAX)
 
-LeaseOf = Callable[[str, str], tuple[str, str] | None]
-"""Returns the namespace and name of the lease that protects a request, by its method and path; None if none does."""
+LeaseResolver = Callable[[str, str], tuple[str, str] | None]
+"""Maps a request's method and path to the (namespace, name) of the lease that protects it, or None if unprotected."""
 
 
 @dataclass(frozen=True, slots=True)
 class Presented:
-    """The token that a client sent, with the namespace and name of its lease."""
+    """A fencing token presented by a client, with the namespace and name of its lease."""
 
     namespace: str
     name: str
@@ -38,7 +38,7 @@ class Presented:
 
 
 def token_headers(lease: HasToken) -> dict[str, str]:
-    """Return the header to send with each request that the lease protects.
+    """Return the headers to send with every request that the lease protects.
 
     >>> token_headers(Presented("default", "reports/nightly", 7))
     {'X-Lessor-Token': '7; namespace="default"; name="reports/nightly"'}
@@ -48,7 +48,7 @@ def token_headers(lease: HasToken) -> dict[str, str]:
 
 
 def parse_token(value: str) -> Presented:
-    """Read the value of the header; raise BadRequest if it is invalid.
+    """Parse the value of the token header. Raise `BadRequest` if it is invalid.
 
     >>> parse_token('7; namespace="default"; name="reports/nightly"')
     Presented(namespace='default', name='reports/nightly', token=7)
@@ -59,113 +59,112 @@ def parse_token(value: str) -> Presented:
     try:
         namespace, name = unquote(match[2], errors="strict"), unquote(match[3], errors="strict")
     except UnicodeDecodeError:
-        raise BadRequest(f"a name in {TOKEN_HEADER} must be percent-encoded UTF-8") from None
+        raise BadRequest(f"names in {TOKEN_HEADER} must be percent-encoded UTF-8") from None
     token = int(match[1])
     if token > TOKEN_MAX:
-        raise BadRequest(f"token must be a whole number between 1 and {TOKEN_MAX}, got {token}")
-    for what, text, most in (
+        raise BadRequest(f"token must be an integer between 1 and {TOKEN_MAX}, got {token}")
+    for label, text, max_bytes in (
         ("namespace", namespace, limits.NAMESPACE_BYTES_MAX),
         ("name", name, limits.NAME_BYTES_MAX),
     ):
-        if len(text.encode()) > most:
-            raise BadRequest(f"{what} must have at most {most} bytes, got {len(text.encode())}")
+        if len(text.encode()) > max_bytes:
+            raise BadRequest(f"{label} must be at most {max_bytes} bytes, got {len(text.encode())}")
     return Presented(namespace, name, token)
 
 
 @dataclass(frozen=True, slots=True)
-class Refusal:
-    """The answer to a refused request."""
+class ErrorResponse:
+    """The JSON response to a rejected request."""
 
     status: HTTPStatus
     body: bytes
 
     @property
     def headers(self) -> list[tuple[str, str]]:
-        """The headers of the answer."""
         return [("Content-Type", "application/json"), ("Content-Length", str(len(self.body)))]
 
 
-class _Checker:
-    """The checks that both kinds of middleware share."""
+class _RequestChecker:
+    """The logic shared by the WSGI and ASGI middleware."""
 
-    def __init__(self, gate: Gate, lease_of: LeaseOf | None, *, required: bool) -> None:
-        self.gate = gate
+    def __init__(self, gate: Gate, lease_of: LeaseResolver | None, *, required: bool) -> None:
+        self._gate = gate
         self._lease_of = lease_of
         self._required = required
 
-    def read(self, method: str, path: str, values: list[str]) -> Presented | Refusal | None:
-        """Return the token to check, a refusal, or None if the request needs no check."""
+    def extract_token(self, method: str, path: str, header_values: list[str]) -> Presented | ErrorResponse | None:
+        """Return the token to check, an error response, or None if the request needs no check."""
         lease = None
         if self._lease_of is not None:
             lease = self._lease_of(method, path)
             if lease is None:
                 return None
-        if not values:
+        if not header_values:
             if lease is None and (method in _SAFE_METHODS or not self._required):
                 return None
-            return _refusal(HTTPStatus.PRECONDITION_REQUIRED, "token_required", f"send {TOKEN_HEADER}")
-        if len(values) > 1:
-            return _refusal(HTTPStatus.BAD_REQUEST, "bad_token", f"there must be one {TOKEN_HEADER}, got {len(values)}")
+            return _error_response(HTTPStatus.PRECONDITION_REQUIRED, "token_required", f"{TOKEN_HEADER} is required")
+        if len(header_values) > 1:
+            detail = f"expected one {TOKEN_HEADER} header, got {len(header_values)}"
+            return _error_response(HTTPStatus.BAD_REQUEST, "bad_token", detail)
         try:
-            presented = parse_token(values[0])
+            presented = parse_token(header_values[0])
         except BadRequest as error:
-            return _refusal(HTTPStatus.BAD_REQUEST, "bad_token", str(error))
+            return _error_response(HTTPStatus.BAD_REQUEST, "bad_token", str(error))
         if lease is not None and lease != (presented.namespace, presented.name):
-            return _refusal(HTTPStatus.BAD_REQUEST, "wrong_lease", "this resource is protected by another lease")
+            return _error_response(HTTPStatus.BAD_REQUEST, "wrong_lease", "this resource is protected by another lease")
         return presented
 
-    def check(self, presented: Presented) -> Refusal | None:
-        """Return a refusal if the gate does not accept the token. The gate may have to wait for a disk or database."""
+    def admit(self, presented: Presented) -> ErrorResponse | None:
+        """Return an error response unless the gate accepts the token. May block on a disk or database."""
         try:
-            self.gate.admit(resource_of(presented), presented.token)
+            self._gate.admit(resource_of(presented), presented.token)
         except StaleToken as error:
-            # 412: the token is a condition of the request, and the condition is false. 409 would ask the client to
-            # repair the request and repeat it, and some clients repeat it automatically.
+            # The token is a precondition that failed, hence 412. A 409 would invite the client to resolve the conflict
+            # and resubmit, which some clients do automatically.
             tokens = {"token": error.token, "newest": error.newest}
             lease = {"namespace": presented.namespace, "name": presented.name}
-            return _refusal(HTTPStatus.PRECONDITION_FAILED, "stale_token", str(error), **lease, **tokens)
-        except LessorError as error:  # without a check, the request is refused
-            return _refusal(HTTPStatus.SERVICE_UNAVAILABLE, "guard_unavailable", str(error))
+            return _error_response(HTTPStatus.PRECONDITION_FAILED, "stale_token", str(error), **lease, **tokens)
+        except LessorError as error:  # fail closed
+            return _error_response(HTTPStatus.SERVICE_UNAVAILABLE, "guard_unavailable", str(error))
         return None
 
 
 class FencingMiddleware:
-    """WSGI middleware that refuses requests with an old token. Wrap the application in it.
+    """WSGI middleware that rejects requests with a stale fencing token.
 
-    The answer to a refused request has a JSON body and one of these codes: 412 for an old token, 400 for an invalid
-    header, 428 for a missing token, 503 if the gate cannot check the token. A token is needed if the method is unsafe
-    or `lease_of` names a lease. Other errors of the gate, such as a missing database, are raised: the request fails.
+    A token is required if the method is unsafe or `lease_of` returns a lease. Rejected requests get a JSON body and one
+    of these status codes: 412 for a stale token, 400 for an invalid header, 428 for a missing token, and 503 if the
+    gate is unavailable. Any other error from the gate, such as a missing database, propagates and fails the request.
     """
 
     def __init__(
-        self, app: Callable[..., Any], gate: Gate, *, lease_of: LeaseOf | None = None, required: bool = True
+        self, app: Callable[..., Any], gate: Gate, *, lease_of: LeaseResolver | None = None, required: bool = True
     ) -> None:
         """Wrap `app`.
 
         Args:
             app: the WSGI application.
-            gate: stores the newest tokens: a TokenGate, FileGate or SqlGate.
-            lease_of: returns which lease protects a request. With None, the client's header decides. That stops a
-                client with an old token, but not one that names another lease.
-            required: whether unsafe methods need a token. Has no effect with `lease_of`.
+            gate: where tokens are tracked: a `TokenGate`, `FileGate` or `SqlGate`.
+            lease_of: returns the lease that protects a request. If None, the lease named in the client's header is
+                trusted, which stops a client with a stale token but not one that names a different lease.
+            required: whether unsafe methods require a token. Ignored if `lease_of` is set.
         """
         self._app = app
-        self._checker = _Checker(gate, lease_of, required=required)
+        self._checker = _RequestChecker(gate, lease_of, required=required)
 
     def __call__(self, environ: dict[str, Any], start_response: Callable[..., Any]) -> Iterable[bytes]:
-        """Answer one request."""
         value = environ.get("HTTP_X_LESSOR_TOKEN")
         path = environ.get("SCRIPT_NAME", "") + environ.get("PATH_INFO", "")
         path = path.encode("latin-1").decode("utf-8", "replace")  # PEP 3333 passes UTF-8 as Latin-1
-        found = self._checker.read(environ["REQUEST_METHOD"], path, [] if value is None else [value])
-        if isinstance(found, Presented):
-            environ[SCOPE_KEY] = found
-            found = self._checker.check(found)
-        if found is None:
-            answer: Iterable[bytes] = self._app(environ, start_response)
-            return answer
-        start_response(f"{found.status.value} {found.status.phrase}", found.headers)
-        return [found.body]
+        result = self._checker.extract_token(environ["REQUEST_METHOD"], path, [] if value is None else [value])
+        if isinstance(result, Presented):
+            environ[SCOPE_KEY] = result
+            result = self._checker.admit(result)
+        if result is None:
+            response: Iterable[bytes] = self._app(environ, start_response)
+            return response
+        start_response(f"{result.status.value} {result.status.phrase}", result.headers)
+        return [result.body]
 
 
 Scope = MutableMapping[str, Any]
@@ -174,10 +173,10 @@ Send = Callable[[Any], Awaitable[None]]
 
 
 class AsyncFencingMiddleware:
-    """ASGI middleware that refuses requests with an old token. Arguments and answers are those of `FencingMiddleware`.
+    """ASGI middleware that rejects requests with a stale fencing token. See `FencingMiddleware` for details.
 
-    A gate that can wait for a disk runs in a thread, so that the event loop is not blocked. WebSockets are not checked:
-    a check of the handshake would not protect the messages after it.
+    Gates that may block on I/O run in a thread to keep the event loop responsive. WebSockets are not checked, because
+    checking the handshake would not protect the messages that follow it.
     """
 
     def __init__(
@@ -185,36 +184,34 @@ class AsyncFencingMiddleware:
         app: Callable[[Any, Any, Any], Awaitable[Any]],
         gate: Gate,
         *,
-        lease_of: LeaseOf | None = None,
+        lease_of: LeaseResolver | None = None,
         required: bool = True,
     ) -> None:
-        """Wrap the ASGI application `app`; see `FencingMiddleware`."""
         self._app = app
-        self._checker = _Checker(gate, lease_of, required=required)
-        self._gate_never_waits = isinstance(gate, TokenGate)
+        self._checker = _RequestChecker(gate, lease_of, required=required)
+        self._gate_is_in_memory = isinstance(gate, TokenGate)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer one request."""
         if scope["type"] != "http":
             await self._app(scope, receive, send)
             return
         key = TOKEN_HEADER.lower().encode()
         values = [value.decode("latin-1") for name, value in scope["headers"] if name.lower() == key]
-        found = self._checker.read(scope["method"], scope["path"], values)
-        if isinstance(found, Presented):
-            scope = {**scope, SCOPE_KEY: found}
-            found = (
-                self._checker.check(found)
-                if self._gate_never_waits
-                else await asyncio.to_thread(self._checker.check, found)
+        result = self._checker.extract_token(scope["method"], scope["path"], values)
+        if isinstance(result, Presented):
+            scope = {**scope, SCOPE_KEY: result}
+            result = (
+                self._checker.admit(result)
+                if self._gate_is_in_memory
+                else await asyncio.to_thread(self._checker.admit, result)
             )
-        if found is None:
+        if result is None:
             await self._app(scope, receive, send)
             return
-        headers = [(name.lower().encode(), value.encode()) for name, value in found.headers]
-        await send({"type": "http.response.start", "status": found.status.value, "headers": headers})
-        await send({"type": "http.response.body", "body": found.body})
+        headers = [(name.lower().encode(), value.encode()) for name, value in result.headers]
+        await send({"type": "http.response.start", "status": result.status.value, "headers": headers})
+        await send({"type": "http.response.body", "body": result.body})
 
 
-def _refusal(status: HTTPStatus, error: str, detail: str, **more: str | int) -> Refusal:
-    return Refusal(status, json.dumps({"error": error, "detail": detail, **more}).encode() + b"\n")
+def _error_response(status: HTTPStatus, error: str, detail: str, **extra: str | int) -> ErrorResponse:
+    return ErrorResponse(status, json.dumps({"error": error, "detail": detail, **extra}).encode() + b"\n")

@@ -1,4 +1,4 @@
-"""A guard for SQLite and PostgreSQL: it checks the token inside the transaction with the protected writes."""
+"""Fencing for SQLite and PostgreSQL: the token is checked in the same transaction as the writes it protects."""
 
 import re
 from collections.abc import Callable, Iterator, Mapping
@@ -6,28 +6,28 @@ from contextlib import contextmanager
 from typing import Any, Final, Literal, Protocol
 
 from ..core.errors import BadRequest, LessorError
-from .gate import check, is_newer
+from .gate import reject_if_stale, validate
 
 Paramstyle = Literal["qmark", "format", "pyformat", "numeric", "named"]
 Dialect = Literal["sqlite", "postgresql"]
 
-_MARKS: Final[dict[str, str]] = {
+_PLACEHOLDERS: Final[dict[str, str]] = {
     "qmark": "?",
     "format": "%s",
     "pyformat": "%({name})s",
-    "numeric": ":{place}",
+    "numeric": ":{position}",
     "named": ":{name}",
 }
-_TABLE: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)?")
+_TABLE_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)?")
 
-# PostgreSQL locks a conflicting row even if the WHERE is false. So no other token is accepted until the transaction
-# ends, although an equal token, the usual case, writes no new version of the row.
+# PostgreSQL locks the conflicting row even if the WHERE clause is false. An equal token, the common case, therefore
+# blocks other tokens until the transaction ends without writing a new row version.
 _ADMIT: Final = (
     "INSERT INTO {table} AS seen (name, token) VALUES ({name}, {token}) "
     "ON CONFLICT (name) DO UPDATE SET token = excluded.token WHERE seen.token < excluded.token"
 )
-# The row decides and not the cursor's rowcount: PEP 249 allows drivers to leave that at -1. On PostgreSQL a transaction
-# that has written has an id. If there is none after the INSERT, the connection commits each statement separately.
+# Read the row back instead of relying on `rowcount`, which PEP 249 allows to be -1. PostgreSQL assigns a transaction ID
+# on the first write, so if there is none after the INSERT, the connection is in autocommit mode.
 _SELECT: Final[dict[Dialect, str]] = {
     "sqlite": "SELECT token, 1 FROM {table} WHERE name = {name}",
     "postgresql": "SELECT token, txid_current_if_assigned() IS NOT NULL FROM {table} WHERE name = {name}",
@@ -36,52 +36,48 @@ _SCHEMA: Final = "CREATE TABLE IF NOT EXISTS {table} (name TEXT NOT NULL PRIMARY
 
 
 class NoTransaction(LessorError):
-    """The connection commits each statement separately, so checking the token would not protect the writes."""
+    """The connection is in autocommit mode, so checking the token would not protect any writes."""
 
 
-class Connection(Protocol):
+class DbApiConnection(Protocol):
     """The methods of a DB-API 2.0 connection (PEP 249) that the guard uses."""
 
-    def cursor(self) -> Any:
-        """Return a new cursor."""
+    def cursor(self) -> Any: ...
 
-    def commit(self) -> Any:
-        """Commit the transaction."""
+    def commit(self) -> Any: ...
 
-    def rollback(self) -> Any:
-        """Roll the transaction back."""
+    def rollback(self) -> Any: ...
 
-    def close(self) -> Any:
-        """Close the connection, or return it to its pool."""
+    def close(self) -> Any: ...
 
 
 class SqlGuard:
-    """Refuses old tokens inside a transaction of the user. It stores no connection, so threads can share it."""
+    """Rejects stale tokens inside the caller's transaction. It holds no connection, so threads can share it."""
 
     def __init__(self, dialect: Dialect, paramstyle: Paramstyle, table: str = "lessor_fencing") -> None:
-        """Use `SqlGuard.sqlite()` or `SqlGuard.postgresql()`.
+        """Prefer `SqlGuard.sqlite()` or `SqlGuard.postgresql()` to calling this directly.
 
         Args:
             dialect: the SQL dialect of the database.
-            paramstyle: the `paramstyle` of the driver's module.
-            table: the table for the tokens, as `name` or `schema.name`.
+            paramstyle: the driver module's `paramstyle`.
+            table: the table that stores the tokens, as `name` or `schema.name`.
         """
         if dialect not in _SELECT:
             raise BadRequest(f"dialect must be one of {', '.join(_SELECT)}, got {dialect!r}")
-        if paramstyle not in _MARKS:
-            raise BadRequest(f"paramstyle must be one of {', '.join(_MARKS)}, got {paramstyle!r}")
-        if not _TABLE.fullmatch(table):
-            raise BadRequest(f"table must be a name or schema.name of ASCII letters, digits and _, got {table!r}")
+        if paramstyle not in _PLACEHOLDERS:
+            raise BadRequest(f"paramstyle must be one of {', '.join(_PLACEHOLDERS)}, got {paramstyle!r}")
+        if not _TABLE_NAME.fullmatch(table):
+            raise BadRequest(f"table must be name or schema.name, using ASCII letters, digits and _, got {table!r}")
         self._dialect: Dialect = dialect
-        self._named = paramstyle in ("pyformat", "named")
-        places = {
-            key: _MARKS[paramstyle].format(name=key, place=place)
-            for place, key in enumerate(("name", "token"), start=1)
+        self._uses_named_parameters = paramstyle in ("pyformat", "named")
+        placeholders = {
+            key: _PLACEHOLDERS[paramstyle].format(name=key, position=position)
+            for position, key in enumerate(("name", "token"), start=1)
         }
         self.schema = _SCHEMA.format(table=table)
-        """The statement that creates the table, for use in a migration."""
-        self._admit = _ADMIT.format(table=table, **places)
-        self._select = _SELECT[dialect].format(table=table, **places)
+        """The CREATE TABLE statement, for use in a migration."""
+        self._admit_sql = _ADMIT.format(table=table, **placeholders)
+        self._select_sql = _SELECT[dialect].format(table=table, **placeholders)
 
     @classmethod
     def sqlite(cls, paramstyle: Paramstyle = "qmark", table: str = "lessor_fencing") -> "SqlGuard":
@@ -93,39 +89,39 @@ class SqlGuard:
         """Return a guard for PostgreSQL 10 or newer, by default for psycopg."""
         return cls("postgresql", paramstyle, table)
 
-    def create_table(self, connection: Connection) -> None:
+    def create_table(self, connection: DbApiConnection) -> None:
         """Create the table if it does not exist, and commit."""
-        _close(_execute(connection, self.schema))
+        _execute(connection, self.schema).close()
         connection.commit()
 
-    def admit(self, connection: Connection, name: str, token: int) -> None:
-        """Accept the token and store it, in the transaction that is open on the connection.
+    def admit(self, connection: DbApiConnection, name: str, token: int) -> None:
+        """Check and record the token in the connection's current transaction.
 
-        This protects all writes of the transaction, before and after this call. No other token is accepted until the
-        transaction ends. On SQLite the call starts a transaction with BEGIN IMMEDIATE if none is open.
+        This protects every write in the transaction, whether before or after the call, because no other token can be
+        accepted until the transaction ends. On SQLite, the call issues BEGIN IMMEDIATE if no transaction is open.
 
         Raises:
-            StaleToken: a newer token is stored. Roll the transaction back.
-            NoTransaction: the connection commits each statement separately.
+            StaleToken: a newer token has been seen. The caller must roll back.
+            NoTransaction: the connection is in autocommit mode.
             BadRequest: the name or the token is invalid.
         """
-        check(name, token)
+        validate(name, token)
         if self._dialect == "sqlite":
             _begin_immediate(connection)
-        _close(_execute(connection, self._admit, self._parameters(name=name, token=token)))
-        cursor = _execute(connection, self._select, self._parameters(name=name))
-        newest, in_transaction = _columns(cursor.fetchone())
-        _close(cursor)
-        is_newer(name, token, newest)
+        _execute(connection, self._admit_sql, self._parameters(name=name, token=token)).close()
+        cursor = _execute(connection, self._select_sql, self._parameters(name=name))
+        newest, in_transaction = _row_to_tuple(cursor.fetchone())
+        cursor.close()
+        reject_if_stale(name, token, newest)
         if not in_transaction:
-            raise NoTransaction("the connection commits each statement separately: begin a transaction first")
+            raise NoTransaction("the connection is in autocommit mode: begin a transaction first")
 
     @contextmanager
-    def transaction(self, connection: Connection, name: str, token: int) -> Iterator[Any]:
-        """Check the token, yield a cursor for the protected writes, and commit. Roll back after an error.
+    def transaction(self, connection: DbApiConnection, name: str, token: int) -> Iterator[Any]:
+        """Check the token, yield a cursor for the protected writes, and commit. Roll back on error.
 
         Raises:
-            StaleToken, NoTransaction, BadRequest: see `admit`. The body does not run.
+            StaleToken, NoTransaction, BadRequest: see `admit`. The block does not run.
         """
         try:
             self.admit(connection, name, token)
@@ -140,19 +136,19 @@ class SqlGuard:
             raise
 
     def _parameters(self, **values: str | int) -> Any:
-        return values if self._named else tuple(values.values())
+        return values if self._uses_named_parameters else tuple(values.values())
 
 
 class SqlGate:
-    """Stores the newest tokens in a database, each check in its own transaction. For the HTTP middleware."""
+    """A gate for the HTTP middleware that stores tokens in a database, using one transaction per check."""
 
-    def __init__(self, guard: SqlGuard, connect: Callable[[], Connection]) -> None:
-        """Use a new connection from `connect` for each check, and close it afterwards."""
+    def __init__(self, guard: SqlGuard, connect: Callable[[], DbApiConnection]) -> None:
+        """Each check calls `connect` for a new connection and closes it afterwards."""
         self._guard = guard
         self._connect = connect
 
     def admit(self, name: str, token: int) -> None:
-        """Accept the token and store it, in its own transaction.
+        """Check and record the token in its own transaction.
 
         Raises:
             StaleToken, NoTransaction, BadRequest: see `SqlGuard.admit`.
@@ -166,19 +162,19 @@ class SqlGate:
 
 
 def _begin_immediate(connection: Any) -> None:
-    """Take the write lock of the database before anything is read.
+    """Take the database's write lock before reading anything.
 
-    A deferred transaction fails if it has read, another connection has written, and then it writes itself. SQLite
-    reports that at once, whatever the timeout is, because the transaction's data is outdated.
+    A deferred transaction that has already read cannot start writing once another connection has written. SQLite fails
+    it immediately, regardless of the busy timeout, because its snapshot is stale.
     """
     if connection.in_transaction:
         return
-    if getattr(connection, "autocommit", None) is True:  # since Python 3.12; `commit` does nothing then
+    if getattr(connection, "autocommit", None) is True:  # Python 3.12+: `commit` is a no-op in this mode
         raise NoTransaction("the connection was opened with autocommit=True: execute BEGIN IMMEDIATE first")
-    _close(_execute(connection, "BEGIN IMMEDIATE"))
+    _execute(connection, "BEGIN IMMEDIATE").close()
 
 
-def _execute(connection: Connection, statement: str, parameters: Any = None) -> Any:
+def _execute(connection: DbApiConnection, statement: str, parameters: Any = None) -> Any:
     cursor = connection.cursor()
     if parameters is None:
         cursor.execute(statement)
@@ -187,10 +183,6 @@ def _execute(connection: Connection, statement: str, parameters: Any = None) -> 
     return cursor
 
 
-def _close(cursor: Any) -> None:
-    cursor.close()
-
-
-def _columns(row: Any) -> tuple[Any, ...]:
-    """Return a row as a tuple, whatever row type the connection uses."""
+def _row_to_tuple(row: Any) -> tuple[Any, ...]:
+    """Convert a row to a tuple, regardless of the connection's row factory."""
     return tuple(row.values() if isinstance(row, Mapping) else row)

@@ -34,15 +34,15 @@ def overtake(node: Embedded) -> Overtake:
 def open_postgres(postgres_host: str) -> Iterator[Callable[..., Any]]:
     """A function that opens connections to an empty database."""
     psycopg = pytest.importorskip("psycopg")
-    made = []
+    connections = []
 
     def connect(**options: Any) -> Any:
-        made.append(psycopg.connect(host=postgres_host, user=postgres.USER, dbname=postgres.DATABASE, **options))
-        return made[-1]
+        connections.append(psycopg.connect(host=postgres_host, user=postgres.USER, dbname=postgres.DATABASE, **options))
+        return connections[-1]
 
     with connect(autocommit=True) as connection:
         connection.execute("DROP SCHEMA public CASCADE")
         connection.execute("CREATE SCHEMA public")
     yield connect
-    for connection in made:
+    for connection in connections:
         connection.close()

@@ -25,16 +25,16 @@ class StyledCursor:
         self._cursor = cursor
 
     def execute(self, statement: str, parameters: Any = ()) -> None:
-        marks = list(re.finditer(PATTERNS[self._style], statement))
-        if not marks:
+        placeholders = list(re.finditer(PATTERNS[self._style], statement))
+        if not placeholders:
             values: list[Any] = []
         elif self._style in ("pyformat", "named"):
             assert isinstance(parameters, Mapping)
-            values = [parameters[mark[1]] for mark in marks]
+            values = [parameters[match[1]] for match in placeholders]
         else:
             assert not isinstance(parameters, Mapping)
             numeric = self._style == "numeric"
-            values = [parameters[int(mark[1]) - 1 if numeric else place] for place, mark in enumerate(marks)]
+            values = [parameters[int(match[1]) - 1 if numeric else index] for index, match in enumerate(placeholders)]
         assert len(values) == len(parameters)
         text = re.sub(PATTERNS[self._style], "?", statement)
         assert "%" not in text

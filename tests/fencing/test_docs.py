@@ -23,11 +23,11 @@ PAGE = "docs/fencing.md"
 BLOCK = re.compile(r"^```python\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 
 
-def blocks(*, of_postgres: bool) -> Iterator[Any]:
+def blocks(*, postgresql: bool) -> Iterator[Any]:
     """Return the code blocks of the page, compiled so that a failure names the line on the page."""
     text = (ROOT / PAGE).read_text(encoding="utf-8")
     for match in BLOCK.finditer(text):
-        if ("psycopg" in match[1]) is of_postgres:
+        if ("psycopg" in match[1]) is postgresql:
             line = text[: match.start(1)].count("\n")
             yield compile("\n" * line + match[1], PAGE, "exec")
 
@@ -41,31 +41,31 @@ def names(node: Embedded, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> It
         start_response("200 OK", [("Content-Type", "text/plain"), ("Content-Length", "2")])
         return [b"ok"]
 
-    seen = TokenGate()
-    with wsgi_server(FencingMiddleware(app, seen)) as address, lessor.connect(node.endpoints) as client:
+    token_gate = TokenGate()
+    with wsgi_server(FencingMiddleware(app, token_gate)) as address, lessor.connect(node.endpoints) as client:
         with client.lock("nightly-report") as lease:
             pass
-        yield {"client": client, "lease": lease, "app": app, "address": address, "seen": seen}
+        yield {"client": client, "lease": lease, "app": app, "address": address, "token_gate": token_gate}
 
 
 def test_the_code_on_the_page_runs(names: dict[str, Any], capsys: pytest.CaptureFixture[str]) -> None:
     count = 0
-    for block in blocks(of_postgres=False):
+    for block in blocks(postgresql=False):
         exec(block, names)
         count += 1
     assert count == 7
     names["connection"].close()
-    answers: list[str] = []
+    statuses: list[str] = []
     for method in ("GET", "PUT"):
-        names["app"]({"REQUEST_METHOD": method, "PATH_INFO": "/"}, lambda status, _: answers.append(status))
-    assert [answer[:3] for answer in answers] == ["200", "428"], "as in the table of the page"
+        names["app"]({"REQUEST_METHOD": method, "PATH_INFO": "/"}, lambda status, _: statuses.append(status))
+    assert [status[:3] for status in statuses] == ["200", "428"], "as in the table of the page"
     token = names["lease"].token
     with closing(sqlite3.connect("app.sqlite3")) as connection:
         assert connection.execute("SELECT total FROM reports").fetchall() == [(43,)]
         assert connection.execute("SELECT * FROM lessor_fencing").fetchall() == [("nightly-report", token)]
     assert Path("report.csv").read_bytes() == b"day,total\n2024-05-17,42\n"
     assert FileGuard("report.csv").newest() == token
-    assert names["seen"].newest("default/nightly-report") == token
+    assert names["token_gate"].newest("default/nightly-report") == token
     assert capsys.readouterr().out.splitlines() == [
         f'{token}; namespace="default"; name="nightly-report"',
         f"{token} was overtaken by {token + 1}",
@@ -73,7 +73,7 @@ def test_the_code_on_the_page_runs(names: dict[str, Any], capsys: pytest.Capture
 
 
 def test_the_last_example_runs_with_the_first_token_of_a_cluster(capsys: pytest.CaptureFixture[str]) -> None:
-    *_, last = blocks(of_postgres=False)
+    *_, last = blocks(postgresql=False)
     exec(last, {"lease": SimpleNamespace(token=1)})
     assert capsys.readouterr().out == "1 was overtaken by 2\n"
 
@@ -83,7 +83,7 @@ def test_the_postgresql_code_on_the_page_runs(
 ) -> None:
     names |= {"SqlGuard": SqlGuard, "dsn": f"host={postgres_host} user={postgres.USER} dbname={postgres.DATABASE}"}
     count = 0
-    for block in blocks(of_postgres=True):
+    for block in blocks(postgresql=True):
         exec(block, names)
         count += 1
     assert count == 1
@@ -100,5 +100,5 @@ def test_the_docstring_examples_are_correct(module: Any) -> None:
 
 def test_the_page_names_every_public_name() -> None:
     text = (ROOT / PAGE).read_text(encoding="utf-8")
-    left_out = {"Gate", "Presented", "TOKEN_HEADER", "parse_token"}  # only needed to write a new gate or client
-    assert [name for name in lessor.fencing.__all__ if name not in text and name not in left_out] == []
+    exempt = {"Gate", "Presented", "TOKEN_HEADER", "parse_token"}  # only needed to write a new gate or client
+    assert [name for name in lessor.fencing.__all__ if name not in text and name not in exempt] == []

@@ -15,9 +15,9 @@ from lessor.actors.embedded import Embedded
 from ..support.project import ROOT
 
 
-def start(*arguments: object, **settings: Any) -> "subprocess.Popen[str]":
-    words = [sys.executable, str(ROOT / "examples" / "fenced_sqlite.py"), *map(str, arguments)]
-    return subprocess.Popen(words, stdout=subprocess.PIPE, text=True, **settings)
+def start(*arguments: object, **popen_kwargs: Any) -> "subprocess.Popen[str]":
+    command = [sys.executable, str(ROOT / "examples" / "fenced_sqlite.py"), *map(str, arguments)]
+    return subprocess.Popen(command, stdout=subprocess.PIPE, text=True, **popen_kwargs)
 
 
 def runs(path: Path) -> list[int]:
@@ -43,12 +43,12 @@ def test_a_run_that_was_stopped_during_its_work_is_refused(node: Embedded, tmp_p
         common = ("--endpoints", node.endpoints, "--database", path, "--ttl", 0.5)
         with start(*common, "--work", work_s) as first:
             assert first.stdout is not None
-            older = token_in(first.stdout.readline())
+            older = parse_token_line(first.stdout.readline())
             os.kill(first.pid, signal.SIGSTOP)
             output, _ = start(*common).communicate(timeout=90)
             os.kill(first.pid, signal.SIGCONT)
-            begun, done = output.splitlines()
-            newer = token_in(begun)
+            holding_line, done = output.splitlines()
+            newer = parse_token_line(holding_line)
             if done != "done; runs so far: 1":  # this process stalled before it could stop the other one
                 return False
             message = first.stdout.read()
@@ -60,7 +60,7 @@ def test_a_run_that_was_stopped_during_its_work_is_refused(node: Embedded, tmp_p
     assert any(is_refused(work_s) for work_s in (3, 20))
 
 
-def token_in(line: str) -> int:
+def parse_token_line(line: str) -> int:
     assert line.startswith("holding with token ")
     return int(line.rsplit(maxsplit=1)[-1])
 

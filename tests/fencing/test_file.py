@@ -62,9 +62,9 @@ def test_a_holder_that_was_paused_cannot_replace_the_file(overtake: Overtake, pa
 
 def test_an_older_token_cannot_change_the_file(path: Path) -> None:
     guarded_write(path, b"new", 7)
-    with pytest.raises(StaleToken) as refused:
+    with pytest.raises(StaleToken) as raised:
         guarded_write(path, b"old", 6)
-    assert (refused.value.token, refused.value.newest) == (6, 7)
+    assert (raised.value.token, raised.value.newest) == (6, 7)
     assert path.read_bytes() == b"new"
     assert FileGuard(path).newest() == 7
 
@@ -176,14 +176,14 @@ def test_many_processes_end_with_the_highest_token(path: Path, chance: random.Ra
     children = [
         subprocess.Popen([sys.executable, "-c", WRITE_ALL, path, *map(str, tokens[start::4])]) for start in range(4)
     ]
-    seen = [0]
+    observed = [0]
     while any(child.poll() is None for child in children):
         if path.exists():
             content = path.read_bytes()
             assert content == content[:4] * 5_000
-            seen.append(int(content[:4]))
+            observed.append(int(content[:4]))
     assert [child.returncode for child in children] == [0, 0, 0, 0]
-    assert seen == sorted(seen)
+    assert observed == sorted(observed)
     assert path.read_bytes() == str(max(tokens)).encode() * 5_000
     assert FileGuard(path).newest() == max(tokens)
 
@@ -192,16 +192,16 @@ def test_many_threads_end_with_the_highest_token(path: Path, chance: random.Rand
     """Some threads share a guard, others have their own: a file lock belongs to the open file, not to the process."""
     shared = FileGuard(path)
     tokens = [chance.randint(1_000, 9_999) for _ in range(160)]
-    failed: list[BaseException] = []
+    errors: list[BaseException] = []
 
-    def write(mine: list[int]) -> None:
-        for place, token in enumerate(mine):
+    def write(batch: list[int]) -> None:
+        for index, token in enumerate(batch):
             try:
-                (shared if place % 2 else FileGuard(path)).write(b"%d" % token, token)
+                (shared if index % 2 else FileGuard(path)).write(b"%d" % token, token)
             except StaleToken:
                 pass
             except BaseException as error:
-                failed.append(error)
+                errors.append(error)
                 raise
 
     threads = [threading.Thread(target=write, args=(tokens[start::8],)) for start in range(8)]
@@ -209,7 +209,7 @@ def test_many_threads_end_with_the_highest_token(path: Path, chance: random.Rand
         thread.start()
     for thread in threads:
         thread.join()
-    assert failed == []
+    assert errors == []
     assert path.read_bytes() == b"%d" % max(tokens)
 
 
@@ -243,15 +243,15 @@ os.close(end[1])
 
 def test_forked_children_keep_no_lock_and_write_nothing(tmp_path: Path) -> None:
     path = tmp_path / "report.csv"
-    ended = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", FORKED, str(path)], capture_output=True, text=True, timeout=90, check=False
     )
-    assert (ended.returncode, ended.stderr) == (0, "")
+    assert (result.returncode, result.stderr) == (0, "")
     assert path.read_bytes() == b"and then replaced"
-    assert [left.suffix for left in (tmp_path / "report.csv.fence").iterdir() if left.suffix == ".draft"] == []
+    assert [entry.suffix for entry in (tmp_path / "report.csv.fence").iterdir() if entry.suffix == ".draft"] == []
 
 
-LEFT_BY_A_CHILD = """
+EXITED_IN_CHILD = """
 import os, sys
 from lessor import BadRequest
 from lessor.fencing import FileGuard
@@ -270,8 +270,8 @@ assert child and os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 3
 
 def test_a_forked_child_cannot_finish_a_write_of_its_parent(tmp_path: Path) -> None:
     path = tmp_path / "report.csv"
-    ended = subprocess.run(
-        [sys.executable, "-c", LEFT_BY_A_CHILD, str(path)], capture_output=True, text=True, timeout=90, check=False
+    result = subprocess.run(
+        [sys.executable, "-c", EXITED_IN_CHILD, str(path)], capture_output=True, text=True, timeout=90, check=False
     )
-    assert (ended.returncode, ended.stderr) == (0, "")
+    assert (result.returncode, result.stderr) == (0, "")
     assert path.read_bytes() == b"whole"

@@ -44,7 +44,7 @@ while True:
         break
     lines += 1
 """
-WRITE_FOR_EVER = """
+WRITE_FOREVER = """
 import itertools, sys
 from lessor.fencing import FileGuard
 
@@ -81,9 +81,9 @@ def test_each_step_is_synced_before_the_next_one(tmp_path: Path, monkeypatch: py
     steps = []
     fsync, replace = os.fsync, Path.replace
 
-    def recorded_fsync(descriptor: int) -> None:
-        steps.append(("sync", Path(f"/proc/self/fd/{descriptor}").readlink()))
-        fsync(descriptor)
+    def recorded_fsync(fd: int) -> None:
+        steps.append(("sync", Path(f"/proc/self/fd/{fd}").readlink()))
+        fsync(fd)
 
     def recorded_replace(source: Path, target: Path) -> Path:
         steps.append(("replace", Path(target)))
@@ -92,7 +92,7 @@ def test_each_step_is_synced_before_the_next_one(tmp_path: Path, monkeypatch: py
     monkeypatch.setattr(os, "fsync", recorded_fsync)
     monkeypatch.setattr(Path, "replace", recorded_replace)
     guarded_write(tmp_path / "report.csv", b"new", 8)
-    names = [(what, path.suffix or path.name) for what, path in steps]
+    names = [(step, path.suffix or path.name) for step, path in steps]
     assert names == [
         ("sync", tmp_path.name),  # the new directory for the tokens
         ("sync", ".new"),
@@ -109,7 +109,7 @@ def test_a_kill_at_a_random_moment_leaves_a_complete_file(tmp_path: Path, chance
     path = tmp_path / "report.csv"
     reported = 0
     for _ in range(6):
-        child = subprocess.Popen([sys.executable, "-c", WRITE_FOR_EVER, path], stdout=subprocess.PIPE, text=True)
+        child = subprocess.Popen([sys.executable, "-c", WRITE_FOREVER, path], stdout=subprocess.PIPE, text=True)
         assert child.stdout is not None
         with child:
             lines = [child.stdout.readline() for _ in range(chance.randint(1, 20))]

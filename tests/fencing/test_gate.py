@@ -17,10 +17,10 @@ def test_an_older_token_is_refused() -> None:
     """P5: the later grant has the larger token."""
     gate = TokenGate()
     gate.admit("job", 7)
-    with pytest.raises(StaleToken, match="token 6 for 'job' is stale: the newest one is 7") as refused:
+    with pytest.raises(StaleToken, match="token 6 for 'job' is stale: the newest one is 7") as raised:
         gate.admit("job", 6)
-    assert (refused.value.name, refused.value.token, refused.value.newest) == ("job", 6, 7)
-    assert not refused.value.indefinite  # P9: certainly nothing was written
+    assert (raised.value.name, raised.value.token, raised.value.newest) == ("job", 6, 7)
+    assert not raised.value.indefinite  # P9: definitely nothing was written
     assert gate.newest("job") == 7
 
 
@@ -103,23 +103,23 @@ def test_many_threads_end_with_the_highest_token(chance: random.Random) -> None:
     """The newest token never decreases, whatever the order of the threads."""
     gate = TokenGate()
     tokens = [chance.randint(1, 1_000_000) for _ in range(4_000)]
-    fallen: list[tuple[int, int]] = []
+    regressions: list[tuple[int, int]] = []
 
-    def admit(mine: list[int]) -> None:
-        for token in mine:
+    def admit(batch: list[int]) -> None:
+        for token in batch:
             try:
                 gate.admit("job", token)
             except StaleToken as error:
                 if error.newest <= token:
-                    fallen.append((token, error.newest))
+                    regressions.append((token, error.newest))
             else:
                 if (newest := gate.newest("job")) < token:
-                    fallen.append((token, newest))
+                    regressions.append((token, newest))
 
     threads = [threading.Thread(target=admit, args=(tokens[start::8],)) for start in range(8)]
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join()
-    assert fallen == []
+    assert regressions == []
     assert gate.newest("job") == max(tokens)

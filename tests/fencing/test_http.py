@@ -1,4 +1,4 @@
-"""Fencing over HTTP: the header, and the answers to refused requests, with WSGI and ASGI."""
+"""Fencing over HTTP: the header, and the responses to rejected requests, with WSGI and ASGI."""
 
 import asyncio
 import json
@@ -73,7 +73,7 @@ class App:
         await send({"type": "http.response.body", "body": b"ok"})
 
     @contextmanager
-    def served(self, kind: str, gate: Gate, **options: Any) -> Iterator[str]:
+    def serve(self, kind: str, gate: Gate, **options: Any) -> Iterator[str]:
         """Serve the application behind the middleware, and yield its address."""
         if kind == "wsgi":
             with wsgi_server(FencingMiddleware(self.wsgi, gate, **options)) as address:
@@ -83,18 +83,18 @@ class App:
                 yield address
 
 
-def ask(address: str, headers: dict[str, str], method: str = "PUT") -> tuple[int, Any]:
-    """Send a request, and return the status and the body of the answer."""
+def send_request(address: str, headers: dict[str, str], method: str = "PUT") -> tuple[int, Any]:
+    """Send a request, and return the status and the body of the response."""
     try:
-        with urlopen(Request(address, b"x", headers, method=method), timeout=60) as answer:
-            return answer.status, answer.read()
-    except HTTPError as refusal:
-        with refusal as answer:
-            body = json.loads(answer.read()) if answer.headers["Content-Type"] == "application/json" else None
-            return answer.code, body
+        with urlopen(Request(address, b"x", headers, method=method), timeout=60) as response:
+            return response.status, response.read()
+    except HTTPError as error:
+        with error as response:
+            body = json.loads(response.read()) if response.headers["Content-Type"] == "application/json" else None
+            return response.code, body
 
 
-def headers_of(token: int, name: str = "job", namespace: str = "default") -> dict[str, str]:
+def make_headers(token: int, name: str = "job", namespace: str = "default") -> dict[str, str]:
     return token_headers(Presented(namespace, name, token))
 
 
@@ -125,7 +125,7 @@ def gate(request: pytest.FixtureRequest, tmp_path: Path) -> Gate:
 @pytest.mark.parametrize("namespace", ["default", "a/b", "Ä", "%2F", 'a"; name="x'])
 @pytest.mark.parametrize("name", ["nightly-report", "reports/nightly", "Ü\n\r\0\\", " ", "日" * 341])
 @pytest.mark.parametrize("token", [1, 7, 2**63 - 1])
-def test_the_header_is_read_as_it_was_written(namespace: str, name: str, token: int) -> None:
+def test_the_header_round_trips(namespace: str, name: str, token: int) -> None:
     lease = Presented(namespace, name, token)
     (header, value), *rest = token_headers(lease).items()
     assert header == TOKEN_HEADER
@@ -173,10 +173,10 @@ def test_invalid_headers_are_refused(value: str) -> None:
 
 def test_a_holder_that_was_paused_is_refused_over_http(overtake: Overtake, app: App, kind: str, gate: Gate) -> None:
     """P3, P5, for each kind of gate."""
-    with app.served(kind, gate) as address:
+    with app.serve(kind, gate) as address:
 
         def write_as_second(lease: Lease) -> None:
-            assert ask(address, token_headers(lease)) == (200, b"ok")
+            assert send_request(address, token_headers(lease)) == (200, b"ok")
 
         outcome = overtake(WRITE, address, write_as_second=write_as_second)
     assert outcome.refused
@@ -184,46 +184,51 @@ def test_a_holder_that_was_paused_is_refused_over_http(overtake: Overtake, app: 
 
 
 def test_an_old_token_gets_412_with_both_tokens(app: App, kind: str, gate: Gate) -> None:
-    with app.served(kind, gate) as address:
-        assert ask(address, headers_of(7)) == (200, b"ok")
-        status, body = ask(address, headers_of(6))
-        assert ask(address, headers_of(7)) == (200, b"ok")
+    with app.serve(kind, gate) as address:
+        assert send_request(address, make_headers(7)) == (200, b"ok")
+        status, body = send_request(address, make_headers(6))
+        assert send_request(address, make_headers(7)) == (200, b"ok")
     assert (status, body.pop("detail")) == (412, "token 6 for 'default/job' is stale: the newest one is 7")
     assert body == {"error": "stale_token", "namespace": "default", "name": "job", "token": 6, "newest": 7}
     assert app.written == [(b"x", Presented("default", "job", 7))] * 2
 
 
 def test_each_name_and_namespace_has_its_own_newest_token(app: App, kind: str) -> None:
-    with app.served(kind, TokenGate()) as address:
-        for headers in (headers_of(7), headers_of(3, "other"), headers_of(2, "job", "test"), headers_of(1, "é")):
-            assert ask(address, headers) == (200, b"ok")
+    with app.serve(kind, TokenGate()) as address:
+        for headers in (
+            make_headers(7),
+            make_headers(3, "other"),
+            make_headers(2, "job", "test"),
+            make_headers(1, "é"),
+        ):
+            assert send_request(address, headers) == (200, b"ok")
 
 
 @pytest.mark.parametrize("method", ["PUT", "POST", "PATCH", "DELETE"])
 def test_a_write_without_a_token_gets_428(app: App, kind: str, method: str) -> None:
-    with app.served(kind, TokenGate()) as address:
-        status, body = ask(address, {}, method)
+    with app.serve(kind, TokenGate()) as address:
+        status, body = send_request(address, {}, method)
     assert (status, body["error"], app.written) == (428, "token_required", [])
 
 
 def test_a_read_needs_no_token_but_an_old_one_is_refused(app: App, kind: str) -> None:
-    with app.served(kind, TokenGate()) as address:
-        assert ask(address, {}, "GET") == (200, b"ok")
-        assert ask(address, headers_of(7), "GET") == (200, b"ok")
-        assert ask(address, headers_of(6), "GET")[0] == 412
+    with app.serve(kind, TokenGate()) as address:
+        assert send_request(address, {}, "GET") == (200, b"ok")
+        assert send_request(address, make_headers(7), "GET") == (200, b"ok")
+        assert send_request(address, make_headers(6), "GET")[0] == 412
 
 
 def test_tokens_can_be_optional(app: App, kind: str) -> None:
-    with app.served(kind, TokenGate(), required=False) as address:
-        assert ask(address, {}) == (200, b"ok")
-        assert ask(address, headers_of(7)) == (200, b"ok")
-        assert ask(address, headers_of(6))[0] == 412
+    with app.serve(kind, TokenGate(), required=False) as address:
+        assert send_request(address, {}) == (200, b"ok")
+        assert send_request(address, make_headers(7)) == (200, b"ok")
+        assert send_request(address, make_headers(6))[0] == 412
 
 
 def test_an_invalid_header_gets_400(app: App, kind: str) -> None:
     """P11: hostile input is refused."""
-    with app.served(kind, TokenGate()) as address:
-        status, body = ask(address, {TOKEN_HEADER: "seven"})
+    with app.serve(kind, TokenGate()) as address:
+        status, body = send_request(address, {TOKEN_HEADER: "seven"})
     assert (status, body["error"], app.written) == (400, "bad_token", [])
 
 
@@ -234,13 +239,13 @@ def test_the_server_can_decide_which_lease_protects_a_request(app: App, kind: st
         return ("default", "job") if (method, path) == ("PUT", "/report") else None
 
     gate = TokenGate()
-    with app.served(kind, gate, lease_of=lease_of) as address:
-        assert ask(address, headers_of(7)) == (200, b"ok")
-        status, body = ask(address, headers_of(9, "other"))
+    with app.serve(kind, gate, lease_of=lease_of) as address:
+        assert send_request(address, make_headers(7)) == (200, b"ok")
+        status, body = send_request(address, make_headers(9, "other"))
         assert (status, body["error"]) == (400, "wrong_lease")
-        assert ask(address, {})[0] == 428
-        assert ask(address, headers_of(6))[0] == 412
-        assert ask(address, headers_of(6), "GET") == (200, b"ok")
+        assert send_request(address, {})[0] == 428
+        assert send_request(address, make_headers(6))[0] == 412
+        assert send_request(address, make_headers(6), "GET") == (200, b"ok")
     assert gate.newest("default/job") == 7
     assert gate.newest("default/other") == 0
 
@@ -250,20 +255,20 @@ def test_a_request_is_refused_if_the_gate_cannot_check_it(app: App, kind: str) -
         def admit(self, name: str, token: int) -> None:
             raise GuardBusy("the lock is in use")
 
-    with app.served(kind, Busy()) as address:
-        status, body = ask(address, headers_of(7))
+    with app.serve(kind, Busy()) as address:
+        status, body = send_request(address, make_headers(7))
     assert (status, body["error"], app.written) == (503, "guard_unavailable", [])
 
 
 def test_many_clients_end_with_the_highest_token(app: App, kind: str, gate: Gate) -> None:
-    with app.served(kind, gate) as address, ThreadPoolExecutor(8) as pool:
+    with app.serve(kind, gate) as address, ThreadPoolExecutor(8) as pool:
         tokens = [token * 37 % 101 for token in range(1, 101)]
-        answers = list(pool.map(lambda token: ask(address, headers_of(token))[0], tokens))
-    assert set(answers) == {200, 412}
-    assert answers[tokens.index(100)] == 200
-    with pytest.raises(StaleToken) as refused:
+        statuses = list(pool.map(lambda token: send_request(address, make_headers(token))[0], tokens))
+    assert set(statuses) == {200, 412}
+    assert statuses[tokens.index(100)] == 200
+    with pytest.raises(StaleToken) as raised:
         gate.admit("default/job", 1)
-    assert refused.value.newest == 100
+    assert raised.value.newest == 100
 
 
 # --- only ASGI -------------------------------------------------------------------------------------------------------
@@ -273,18 +278,18 @@ def http_scope(*headers: tuple[bytes, bytes]) -> dict[str, Any]:
     return {"type": "http", "method": "PUT", "path": "/", "headers": headers}
 
 
-def header_of(token: int) -> tuple[bytes, bytes]:
-    return b"x-lessor-token", headers_of(token)[TOKEN_HEADER].encode()
+def make_asgi_header(token: int) -> tuple[bytes, bytes]:
+    return b"x-lessor-token", make_headers(token)[TOKEN_HEADER].encode()
 
 
 def test_a_slow_gate_does_not_block_the_event_loop() -> None:
     """The gate waits for an event that only the event loop can set."""
-    asked, go_on = threading.Event(), threading.Event()
+    entered, resume = threading.Event(), threading.Event()
 
     class Slow:
         def admit(self, name: str, token: int) -> None:
-            asked.set()
-            assert go_on.wait(60)
+            entered.set()
+            assert resume.wait(60)
 
     async def app(scope: Any, receive: Any, send: Any) -> None:
         await send("passed")
@@ -295,12 +300,12 @@ def test_a_slow_gate_does_not_block_the_event_loop() -> None:
         async def send(event: Any) -> None:
             sent.append(event)
 
-        async def others() -> None:
-            await asyncio.to_thread(asked.wait)
-            go_on.set()
+        async def unblock() -> None:
+            await asyncio.to_thread(entered.wait)
+            resume.set()
 
         middleware = AsyncFencingMiddleware(app, Slow())
-        await asyncio.gather(middleware(http_scope(header_of(7)), None, send), others())  # type: ignore[arg-type]
+        await asyncio.gather(middleware(http_scope(make_asgi_header(7)), None, send), unblock())  # type: ignore[arg-type]
         return sent
 
     assert asyncio.run(run()) == ["passed"]
@@ -314,7 +319,7 @@ def test_two_token_headers_are_refused() -> None:
             sent.append(event)
 
         middleware = AsyncFencingMiddleware(App().asgi, TokenGate())
-        await middleware(http_scope(header_of(7), header_of(8)), None, send)  # type: ignore[arg-type]
+        await middleware(http_scope(make_asgi_header(7), make_asgi_header(8)), None, send)  # type: ignore[arg-type]
         return int(sent[0]["status"])
 
     assert asyncio.run(run()) == 400
@@ -322,25 +327,25 @@ def test_two_token_headers_are_refused() -> None:
 
 @pytest.mark.parametrize("type_", ["lifespan", "websocket"])
 def test_scopes_other_than_http_pass_unchanged(type_: str) -> None:
-    seen = []
+    scopes = []
 
     async def app(scope: Any, receive: Any, send: Any) -> None:
-        seen.append(scope)
+        scopes.append(scope)
 
     scope = {"type": type_}
     asyncio.run(AsyncFencingMiddleware(app, TokenGate())(scope, None, None))  # type: ignore[arg-type]
-    assert seen == [scope]
-    assert seen[0] is scope
+    assert scopes == [scope]
+    assert scopes[0] is scope
 
 
 def test_lease_of_gets_the_full_decoded_path() -> None:
     """PEP 3333 passes UTF-8 as Latin-1, and splits the path in two."""
-    asked = []
+    calls = []
 
     def lease_of(method: str, path: str) -> None:
-        asked.append((method, path))
+        calls.append((method, path))
 
     environ = {"REQUEST_METHOD": "PUT", "SCRIPT_NAME": "/app", "PATH_INFO": "/é".encode().decode("latin-1")}
-    app = SimpleNamespace(answer=lambda environ, start_response: [b"ok"]).answer
+    app = SimpleNamespace(app=lambda environ, start_response: [b"ok"]).app
     assert FencingMiddleware(app, TokenGate(), lease_of=lease_of)(environ, lambda *_: None) == [b"ok"]
-    assert asked == [("PUT", "/app/é")]
+    assert calls == [("PUT", "/app/é")]

@@ -1,4 +1,4 @@
-"""The guards in a Python without what Windows or macOS lacks."""
+"""The guards on simulated Windows and macOS."""
 
 import os
 import subprocess
@@ -7,7 +7,7 @@ from pathlib import Path
 
 from ..cli.test_platforms import MACOS
 
-AS_WINDOWS = """
+SIMULATE_WINDOWS = """
 import asyncio, os, signal, sqlite3, sys, zmq  # they pick native code by the real platform
 for name in ("fcntl", "grp", "pty", "pwd", "resource", "termios"):
     sys.modules[name] = None
@@ -17,11 +17,11 @@ from lessor.fencing import *
 """
 
 
-def output_of(program: str, directory: Path, **variables: str) -> list[str]:
+def run_program(program: str, directory: Path, **variables: str) -> list[str]:
     command = [sys.executable, "-c", program]
-    done = subprocess.run(command, cwd=directory, env=os.environ | variables, capture_output=True, check=False)
-    assert done.returncode == 0, done.stderr.decode()
-    return done.stdout.decode().splitlines()
+    result = subprocess.run(command, cwd=directory, env=os.environ | variables, capture_output=True, check=False)
+    assert result.returncode == 0, result.stderr.decode()
+    return result.stdout.decode().splitlines()
 
 
 def test_the_sql_guard_works_on_windows(tmp_path: Path) -> None:
@@ -35,7 +35,7 @@ for token in (7, 6):
     except StaleToken as error:
         print("refused", error.token)
 """
-    assert output_of(AS_WINDOWS + program, tmp_path) == ["admitted 7", "refused 6"]
+    assert run_program(SIMULATE_WINDOWS + program, tmp_path) == ["admitted 7", "refused 6"]
 
 
 def test_the_http_guards_work_on_windows(tmp_path: Path) -> None:
@@ -59,7 +59,7 @@ for token in (7, 6):
     scope = {"type": "http", "method": "PUT", "path": "/", "headers": [(b"x-lessor-token", header.encode())]}
     asyncio.run(asynchronous(scope, None, send))
 """
-    assert output_of(AS_WINDOWS + program, tmp_path) == ["200", "200", "412", "412"]
+    assert run_program(SIMULATE_WINDOWS + program, tmp_path) == ["200", "200", "412", "412"]
 
 
 def test_the_file_guard_says_that_it_needs_posix_on_windows(tmp_path: Path) -> None:
@@ -72,13 +72,13 @@ for use in (lambda: FileGate("tokens"), lambda: FileGuard("report"), lambda: gua
         print(error)
 """
     message = "the file guard needs POSIX file locks; on Windows, use SqlGuard with SQLite"
-    assert output_of(AS_WINDOWS + program, tmp_path) == [message] * 3
+    assert run_program(SIMULATE_WINDOWS + program, tmp_path) == [message] * 3
     assert list(tmp_path.iterdir()) == []
 
 
 def test_the_file_guard_syncs_fully_on_macos(tmp_path: Path) -> None:
     program = "from lessor.fencing import guarded_write; guarded_write('report', b'42', 7)"
-    output_of(program, tmp_path, PYTHONPATH=str(MACOS), SYNC_LOG="syncs")
+    run_program(program, tmp_path, PYTHONPATH=str(MACOS), SYNC_LOG="syncs")
     syncs = [line.split(maxsplit=1) for line in (tmp_path / "syncs").read_text().splitlines()]
     assert {kind for kind, _ in syncs} == {"F_FULLFSYNC"}
     assert {Path(path).suffix for _, path in syncs} == {"", ".fence", ".new", ".draft"}

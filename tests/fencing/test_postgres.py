@@ -40,12 +40,12 @@ def connect(open_postgres: Open) -> Open:
     return open_postgres
 
 
-def log_of(connect: Open) -> list[int]:
+def read_log(connect: Open) -> list[int]:
     with connect() as connection:
         return [token for (token,) in connection.execute("SELECT token FROM log ORDER BY id")]
 
 
-def newest_of(connect: Open) -> int:
+def read_newest(connect: Open) -> int:
     with connect() as connection:
         row = connection.execute("SELECT token FROM lessor_fencing WHERE name = 'job'").fetchone()
         return row[0] if row else 0
@@ -66,23 +66,23 @@ def test_a_holder_that_was_paused_cannot_write_to_the_database(
 
     outcome = overtake(WRITE, postgres_host, write_as_second=write_as_second)
     assert outcome.refused
-    assert log_of(connect) == [outcome.first, outcome.second]
+    assert read_log(connect) == [outcome.first, outcome.second]
 
 
 def test_an_older_token_rolls_back_its_whole_transaction(connect: Open) -> None:
     write(connect(), 7)
     connection = connect()
     connection.execute("INSERT INTO log (token) VALUES (6)")
-    with pytest.raises(StaleToken) as refused, connection:
+    with pytest.raises(StaleToken) as raised, connection:
         GUARD.admit(connection, "job", 6)
-    assert (refused.value.token, refused.value.newest) == (6, 7)
-    assert (log_of(connect), newest_of(connect)) == ([7], 7)
+    assert (raised.value.token, raised.value.newest) == (6, 7)
+    assert (read_log(connect), read_newest(connect)) == ([7], 7)
 
 
 def test_an_error_rolls_back_the_token_with_the_writes(connect: Open) -> None:
     with pytest.raises(ZeroDivisionError), GUARD.transaction(connect(), "job", 7) as cursor:
         raise ZeroDivisionError(cursor.execute("INSERT INTO log (token) VALUES (7)"))
-    assert (log_of(connect), newest_of(connect)) == ([], 0)
+    assert (read_log(connect), read_newest(connect)) == ([], 0)
 
 
 @pytest.mark.parametrize("before", [pytest.param(0, id="a new name"), pytest.param(5, id="a name with a token")])
@@ -92,37 +92,37 @@ def test_a_second_transaction_waits_for_the_first(connect: Open, before: int, fi
     if before:
         write(connect(), before)
     write(connect(), first) if first == second else None
-    one, two, looker = connect(), connect(), connect(autocommit=True)
-    GUARD.admit(one, "job", first)
+    first_connection, second_connection, observer = connect(), connect(), connect(autocommit=True)
+    GUARD.admit(first_connection, "job", first)
     with ThreadPoolExecutor(1) as pool:
-        waiting = pool.submit(write, two, second)
-        until(lambda: looker.execute(WAITING).fetchone()[0] == 1, "the second waits for a lock")
-        one.execute("INSERT INTO log (token) VALUES (%s)", [first])
-        one.commit()
+        waiting = pool.submit(write, second_connection, second)
+        until(lambda: observer.execute(WAITING).fetchone()[0] == 1, "the second waits for a lock")
+        first_connection.execute("INSERT INTO log (token) VALUES (%s)", [first])
+        first_connection.commit()
         error = waiting.exception(timeout=60)
     if second < first:
         assert isinstance(error, StaleToken)
         assert (error.token, error.newest) == (second, first)
     else:
         assert error is None
-    assert newest_of(connect) == max(first, second)
-    assert log_of(connect) == sorted(log_of(connect))
+    assert read_newest(connect) == max(first, second)
+    assert read_log(connect) == sorted(read_log(connect))
 
 
 def test_a_rollback_of_the_first_transaction_admits_the_second(connect: Open) -> None:
-    one, two, looker = connect(), connect(), connect(autocommit=True)
-    GUARD.admit(one, "job", 8)
+    first_connection, second_connection, observer = connect(), connect(), connect(autocommit=True)
+    GUARD.admit(first_connection, "job", 8)
     with ThreadPoolExecutor(1) as pool:
-        waiting = pool.submit(write, two, 7)
-        until(lambda: looker.execute(WAITING).fetchone()[0] == 1, "the second waits for a lock")
-        one.rollback()
+        waiting = pool.submit(write, second_connection, 7)
+        until(lambda: observer.execute(WAITING).fetchone()[0] == 1, "the second waits for a lock")
+        first_connection.rollback()
         assert waiting.exception(timeout=60) is None
-    assert (log_of(connect), newest_of(connect)) == ([7], 7)
+    assert (read_log(connect), read_newest(connect)) == ([7], 7)
 
 
 @pytest.mark.parametrize("level", ["REPEATABLE READ", "SERIALIZABLE"])
 def test_a_snapshot_older_than_the_newest_token_is_refused(connect: Open, level: str) -> None:
-    """The server itself refuses it, with the error after which clients repeat a transaction."""
+    """The server itself refuses it, with the error after which clients retry a transaction."""
     from psycopg.errors import SerializationFailure
 
     slow = connect()
@@ -134,7 +134,7 @@ def test_a_snapshot_older_than_the_newest_token_is_refused(connect: Open, level:
             GUARD.admit(slow, "job", token)
     slow.rollback()
     write(slow, 9)
-    assert (log_of(connect), newest_of(connect)) == ([8, 9], 9)
+    assert (read_log(connect), read_newest(connect)) == ([8, 9], 9)
 
 
 def test_a_connection_with_autocommit_needs_an_explicit_transaction(connect: Open) -> None:
@@ -146,7 +146,7 @@ def test_a_connection_with_autocommit_needs_an_explicit_transaction(connect: Ope
         GUARD.admit(connection, "job", 6)
     with connection.transaction():
         GUARD.admit(connection, "job", 7)
-    assert newest_of(connect) == 7
+    assert read_newest(connect) == 7
 
 
 def test_any_row_type_and_schema_work(connect: Open) -> None:
@@ -176,22 +176,22 @@ def test_an_sql_gate_commits_each_check_and_closes_its_connection(connect: Open)
     gate.admit("job", 7)
     with pytest.raises(StaleToken):
         gate.admit("job", 6)
-    assert newest_of(connect) == 7
+    assert read_newest(connect) == 7
 
 
 def test_many_threads_end_with_the_highest_token(connect: Open, chance: random.Random) -> None:
     """In the log, which has the order of the commits, no token is smaller than an earlier one."""
     tokens = [chance.randint(1, 9_999) for _ in range(400)]
-    failed: list[BaseException] = []
+    errors: list[BaseException] = []
 
-    def write_all(connection: Any, mine: list[int]) -> None:
-        for token in mine:
+    def write_all(connection: Any, batch: list[int]) -> None:
+        for token in batch:
             try:
                 write(connection, token)
             except StaleToken:
                 pass
             except BaseException as error:
-                failed.append(error)
+                errors.append(error)
                 raise
 
     threads = [threading.Thread(target=write_all, args=(connect(), tokens[start::8])) for start in range(8)]
@@ -199,6 +199,6 @@ def test_many_threads_end_with_the_highest_token(connect: Open, chance: random.R
         thread.start()
     for thread in threads:
         thread.join()
-    assert failed == []
-    assert log_of(connect) == sorted(log_of(connect))
-    assert (log_of(connect)[-1], newest_of(connect)) == (max(tokens), max(tokens))
+    assert errors == []
+    assert read_log(connect) == sorted(read_log(connect))
+    assert (read_log(connect)[-1], read_newest(connect)) == (max(tokens), max(tokens))

@@ -76,12 +76,12 @@ def connection(path: Path) -> Iterator[sqlite3.Connection]:
         yield connection
 
 
-def log_of(path: Path) -> list[int]:
+def read_log(path: Path) -> list[int]:
     with closing(sqlite3.connect(path)) as connection:
         return [token for (token,) in connection.execute("SELECT token FROM log ORDER BY id")]
 
 
-def newest_of(path: Path, name: str = "job") -> int:
+def read_newest(path: Path, name: str = "job") -> int:
     with closing(sqlite3.connect(path)) as connection:
         row = connection.execute("SELECT token FROM lessor_fencing WHERE name = ?", [name]).fetchone()
         return row[0] if row else 0
@@ -102,21 +102,21 @@ def test_a_holder_that_was_paused_cannot_write_to_the_database(overtake: Overtak
     outcome = overtake(write, path, write_as_second=write_as_second)
     # The slow writer shows its token only after the pause, so only its error shows that it was refused.
     assert outcome.refused
-    assert log_of(path)[-1] == outcome.second
-    assert log_of(path).count(outcome.first) <= 1
+    assert read_log(path)[-1] == outcome.second
+    assert read_log(path).count(outcome.first) <= 1
 
 
 def test_the_token_and_the_writes_are_committed_together(path: Path, connection: sqlite3.Connection) -> None:
     with GUARD.transaction(connection, "job", 7) as cursor:
         cursor.execute("INSERT INTO log (token) VALUES (7)")
-        assert newest_of(path) == 0
-    assert (newest_of(path), log_of(path)) == (7, [7])
+        assert read_newest(path) == 0
+    assert (read_newest(path), read_log(path)) == (7, [7])
 
 
 def test_an_error_rolls_back_the_token_with_the_writes(path: Path, connection: sqlite3.Connection) -> None:
     with pytest.raises(ZeroDivisionError), GUARD.transaction(connection, "job", 7) as cursor:
         raise ZeroDivisionError(cursor.execute("INSERT INTO log (token) VALUES (7)"))
-    assert (newest_of(path), log_of(path)) == (0, [])
+    assert (read_newest(path), read_log(path)) == (0, [])
 
 
 def test_an_older_token_rolls_back_its_whole_transaction(path: Path, connection: sqlite3.Connection) -> None:
@@ -124,17 +124,17 @@ def test_an_older_token_rolls_back_its_whole_transaction(path: Path, connection:
     with connection:
         GUARD.admit(connection, "job", 7)
     log(connection, 6)
-    with pytest.raises(StaleToken) as refused, connection:
+    with pytest.raises(StaleToken) as raised, connection:
         GUARD.admit(connection, "job", 6)
-    assert (refused.value.name, refused.value.token, refused.value.newest) == ("job", 6, 7)
-    assert (newest_of(path), log_of(path)) == (7, [])
+    assert (raised.value.name, raised.value.token, raised.value.newest) == ("job", 6, 7)
+    assert (read_newest(path), read_log(path)) == (7, [])
 
 
 def test_equal_tokens_and_other_names_are_accepted(path: Path, connection: sqlite3.Connection) -> None:
     for name, token in (("job", 7), ("job", 7), ("other", 2), ("job", 8)):
         with connection:
             GUARD.admit(connection, name, token)
-    assert (newest_of(path), newest_of(path, "other")) == (8, 2)
+    assert (read_newest(path), read_newest(path, "other")) == (8, 2)
 
 
 @pytest.mark.parametrize("isolation_level", ["DEFERRED", "IMMEDIATE", None])
@@ -148,9 +148,9 @@ def test_no_other_write_comes_between_check_and_commit(path: Path, isolation_lev
         ):
             GUARD.admit(second, "job", 8)
         log(first, 7)
-        assert log_of(path) == []
+        assert read_log(path) == []
         first.commit()
-    assert (newest_of(path), log_of(path)) == (7, [7])
+    assert (read_newest(path), read_log(path)) == (7, [7])
 
 
 def test_the_lock_is_taken_before_anything_is_read(path: Path) -> None:
@@ -172,14 +172,14 @@ def test_a_transaction_with_outdated_reads_is_refused(path: Path) -> None:
             cursor.execute("INSERT INTO log (token) VALUES (8)")
         with pytest.raises(sqlite3.OperationalError, match="locked"):
             GUARD.admit(slow, "job", 7)
-    assert (newest_of(path), log_of(path)) == (8, [8])
+    assert (read_newest(path), read_log(path)) == (8, [8])
 
 
 def test_a_connection_with_autocommit_is_refused(connection: sqlite3.Connection) -> None:
     """`sqlite3.connect(autocommit=True)` returns one since Python 3.12. Its `commit` does nothing."""
-    always = SimpleNamespace(in_transaction=False, autocommit=True, cursor=connection.cursor)
+    autocommitting = SimpleNamespace(in_transaction=False, autocommit=True, cursor=connection.cursor)
     with pytest.raises(NoTransaction):
-        GUARD.admit(always, "job", 7)
+        GUARD.admit(autocommitting, "job", 7)
     assert not connection.in_transaction
 
 
@@ -194,7 +194,7 @@ def test_each_paramstyle_works(path: Path, style: Any) -> None:
     with pytest.raises(StaleToken), guard.transaction(connection, "job", 7):
         pytest.fail("the body was entered")
     connection.close()
-    assert (newest_of(path), log_of(path)) == (8, [1, 1, 1])
+    assert (read_newest(path), read_log(path)) == (8, [1, 1, 1])
 
 
 @pytest.mark.parametrize(
@@ -238,39 +238,39 @@ def test_the_table_can_have_another_name_and_schema(path: Path, connection: sqli
 
 
 def test_an_sql_gate_commits_each_check_and_closes_its_connection(path: Path) -> None:
-    made: list[sqlite3.Connection] = []
+    connections: list[sqlite3.Connection] = []
 
     def connect() -> sqlite3.Connection:
-        made.append(sqlite3.connect(path))
-        return made[-1]
+        connections.append(sqlite3.connect(path))
+        return connections[-1]
 
     gate = SqlGate(GUARD, connect)
     gate.admit("job", 7)
     with pytest.raises(StaleToken):
         gate.admit("job", 6)
-    assert newest_of(path) == 7
-    for connection in made:
+    assert read_newest(path) == 7
+    for connection in connections:
         with pytest.raises(sqlite3.ProgrammingError, match="closed"):
             connection.execute("SELECT 1")
-    assert len(made) == 2
+    assert len(connections) == 2
 
 
 def test_many_threads_end_with_the_highest_token(path: Path, chance: random.Random) -> None:
     """In the log, which has the order of the commits, no token is smaller than an earlier one."""
     tokens = [chance.randint(1, 9_999) for _ in range(160)]
-    failed: list[BaseException] = []
+    errors: list[BaseException] = []
 
-    def write(mine: list[int]) -> None:
+    def write(batch: list[int]) -> None:
         with closing(sqlite3.connect(path, timeout=30)) as connection:
             connection.execute("PRAGMA synchronous = OFF")
-            for token in mine:
+            for token in batch:
                 try:
                     with GUARD.transaction(connection, "job", token) as cursor:
                         cursor.execute("INSERT INTO log (token) VALUES (?)", [token])
                 except StaleToken:
                     pass
                 except BaseException as error:
-                    failed.append(error)
+                    errors.append(error)
                     raise
 
     threads = [threading.Thread(target=write, args=(tokens[start::8],)) for start in range(8)]
@@ -278,9 +278,9 @@ def test_many_threads_end_with_the_highest_token(path: Path, chance: random.Rand
         thread.start()
     for thread in threads:
         thread.join()
-    assert failed == []
-    assert log_of(path) == sorted(log_of(path))
-    assert (log_of(path)[-1], newest_of(path)) == (max(tokens), max(tokens))
+    assert errors == []
+    assert read_log(path) == sorted(read_log(path))
+    assert (read_log(path)[-1], read_newest(path)) == (max(tokens), max(tokens))
 
 
 def test_many_processes_end_with_the_highest_token(path: Path, chance: random.Random) -> None:
@@ -289,5 +289,5 @@ def test_many_processes_end_with_the_highest_token(path: Path, chance: random.Ra
         subprocess.Popen([sys.executable, "-c", LOG_ALL, path, *map(str, tokens[start::4])]) for start in range(4)
     ]
     assert [child.wait() for child in children] == [0, 0, 0, 0]
-    assert log_of(path) == sorted(log_of(path))
-    assert (log_of(path)[-1], newest_of(path)) == (max(tokens), max(tokens))
+    assert read_log(path) == sorted(read_log(path))
+    assert (read_log(path)[-1], read_newest(path)) == (max(tokens), max(tokens))
