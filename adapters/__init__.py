@@ -1,1 +1,1 @@
-"""lessor behind the interfaces of other libraries, each of which must be installed."""
+"""Adapters that expose lessor through other libraries' interfaces. Each one requires its library to be installed."""

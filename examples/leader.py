@@ -1,6 +1,6 @@
-"""An election: one of several processes leads, and all of them see who leads.
+"""Leader election: one of several processes leads, and all of them observe who the leader is.
 
-Start it several times, each with another --value. Stop the leader with Ctrl-C: another process is elected.
+Start several copies, each with a different --value. Stop the leader with Ctrl-C and another process is elected.
 
     lessor serve --node-id 1 --cluster 1=tcp://127.0.0.1:7411 --data data/1 &
     python examples/leader.py --value 10.0.0.1:80
@@ -10,37 +10,36 @@ import argparse
 import asyncio
 import os
 import signal
-import sys
 
 import lessor
 
-RETRY_S = 1.0
+RETRY_DELAY_S = 1.0
 
 
-async def main(options: argparse.Namespace) -> None:
-    """Take part in the election and observe it, until Ctrl-C or SIGTERM."""
+async def main(args: argparse.Namespace) -> None:
+    """Campaign and observe the election until Ctrl-C or SIGTERM."""
     task = asyncio.current_task()
     assert task is not None
-    for number in (signal.SIGINT, signal.SIGTERM):
-        asyncio.get_running_loop().add_signal_handler(number, task.cancel)
-    async with lessor.aio.connect(options.endpoints, options.namespace) as client:
+    for signum in (signal.SIGINT, signal.SIGTERM):
+        asyncio.get_running_loop().add_signal_handler(signum, task.cancel)
+    async with lessor.aio.connect(args.endpoints, args.namespace) as client:
         try:
-            await asyncio.gather(campaign(client, options), observe(client, options.election))
+            await asyncio.gather(campaign(client, args), observe(client, args.election))
         except asyncio.CancelledError:
             print("stopped", flush=True)
 
 
-async def campaign(client: lessor.aio.Client, options: argparse.Namespace) -> None:
-    """Campaign, lead until the leadership is lost, and campaign again."""
-    election = client.election(options.election, ttl=options.ttl)
+async def campaign(client: lessor.aio.Client, args: argparse.Namespace) -> None:
+    """Campaign, lead until leadership is lost, and campaign again."""
+    election = client.election(args.election, ttl=args.ttl)
     while True:
         try:
-            async with await election.campaign(options.value.encode()) as leadership:
+            async with await election.campaign(args.value.encode()) as leadership:
                 print(f"leading with token {leadership.token}", flush=True)
-                await leadership.lost.wait()  # replace this by the leader's work
+                await leadership.lost.wait()  # replace this with the leader's work
         except (lessor.LeaseLost, lessor.Unavailable, lessor.ServiceBusy) as error:
-            print(f"trying again: {error}", flush=True)
-            await asyncio.sleep(RETRY_S)
+            print(f"retrying: {error}", flush=True)
+            await asyncio.sleep(RETRY_DELAY_S)
 
 
 async def observe(client: lessor.aio.Client, name: str) -> None:
@@ -49,32 +48,26 @@ async def observe(client: lessor.aio.Client, name: str) -> None:
         try:
             async with client.election(name).observe() as leaders:
                 async for leader in leaders:
-                    print(f"the leader is {leader.value.decode()}" if leader else "nobody leads", flush=True)
+                    print(f"the leader is {leader.value.decode()}" if leader else "there is no leader", flush=True)
         except (lessor.Unavailable, lessor.ServiceBusy) as error:
             print(f"the leader is unknown: {error}", flush=True)
-            await asyncio.sleep(RETRY_S)
+            await asyncio.sleep(RETRY_DELAY_S)
 
 
-def arguments() -> argparse.Namespace:
-    """Read the command line."""
-    summary, _, rest = (__doc__ or "").partition("\n\n")
-    raw = argparse.RawDescriptionHelpFormatter
-    parser = argparse.ArgumentParser(description=summary, epilog=rest, formatter_class=raw)
+def parse_args() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     endpoints = os.environ.get("LESSOR_ENDPOINTS", "tcp://127.0.0.1:7411")
-    parser.add_argument(
-        "--endpoints", default=endpoints, help="where the nodes listen, separated by commas [LESSOR_ENDPOINTS]"
-    )
-    parser.add_argument("--namespace", default="default", help="the namespace (%(default)s)")
-    parser.add_argument("--election", default="primary", help="the name of the election (%(default)s)")
+    parser.add_argument("--endpoints", default=endpoints, help="comma-separated node endpoints [LESSOR_ENDPOINTS]")
+    parser.add_argument("--namespace", default="default", help="namespace to use (default: %(default)s)")
+    parser.add_argument("--election", default="primary", help="election name (default: %(default)s)")
     parser.add_argument(
         "--value",
         default=f"process {os.getpid()}",
-        help="what others see of this process as leader, such as its address (%(default)s)",
+        help="value to publish while leading, such as an address (default: %(default)s)",
     )
-    parser.add_argument("--ttl", type=float, default=10, help="ttl of the leadership in seconds (%(default)s)")
+    parser.add_argument("--ttl", type=float, default=10, help="leadership TTL in seconds (default: %(default)s)")
     return parser.parse_args()
 
 
 if __name__ == "__main__":
-    asyncio.run(main(arguments()))
-    sys.exit(0)
+    asyncio.run(main(parse_args()))

@@ -1,7 +1,7 @@
-"""A scheduled job: cron starts it on every host, and only one host runs it.
+"""A scheduled job that cron starts on every host but only one host runs.
 
-The other hosts skip the job, or wait for their turn with --wait. A host with a slow clock could repeat a short job that
-has already ended. --min-hold prevents that: choose more than the clocks differ, and less than the time between runs.
+The other hosts skip the job, or wait their turn with --wait. A host whose clock is behind could rerun a short job that
+has already finished. To prevent that, set --min-hold above the clock skew and below the interval between runs.
 
     lessor serve --node-id 1 --cluster 1=tcp://127.0.0.1:7411 --data data/1 &
     python examples/singleton_job.py --job nightly-report --min-hold 60
@@ -11,58 +11,56 @@ import argparse
 import os
 import signal
 import sys
-import threading
+import time
 
 import lessor
 from lessor.recipes import SKIPPED
 
-DONE, WAS_SKIPPED, NO_SERVICE, STOPPED = 0, 1, 2, 130
+EXIT_OK = 0
+EXIT_SKIPPED = 1
+EXIT_FAILED = 2  # the cluster did not respond, or the lease was lost
+EXIT_INTERRUPTED = 130
 
 
 def main() -> int:
-    """Run the job. Return 0: done, 1: skipped, 2: no answer of the service, or the lease was lost, 130: stopped."""
-    options = arguments()
+    """Run the job unless another host does, and return the exit code."""
+    args = parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        with lessor.connect(options.endpoints, options.namespace) as client:
+        with lessor.connect(args.endpoints, args.namespace) as client:
 
-            @client.singleton(options.job, timeout=options.wait, min_hold=options.min_hold, ttl=options.ttl)
+            @client.singleton(args.job, timeout=args.wait, min_hold=args.min_hold, ttl=args.ttl)
             def job() -> None:
                 print("running", flush=True)
-                threading.Event().wait(options.work)  # replace this by your work
+                time.sleep(args.work)  # replace this with your work
 
             if job() is SKIPPED:
-                print("skipped: another host runs the job, or has just run it")
-                return WAS_SKIPPED
+                print("skipped: another host is running the job or has just run it")
+                return EXIT_SKIPPED
     except (lessor.Unavailable, lessor.AcquireTimeout, lessor.ServiceBusy, lessor.LeaseLost) as error:
         print(f"failed: {error}")
-        return NO_SERVICE
+        return EXIT_FAILED
     except KeyboardInterrupt:
         print("stopped")
-        return STOPPED
+        return EXIT_INTERRUPTED
     print("done")
-    return DONE
+    return EXIT_OK
 
 
-def arguments() -> argparse.Namespace:
-    """Read the command line."""
-    summary, _, rest = (__doc__ or "").partition("\n\n")
-    raw = argparse.RawDescriptionHelpFormatter
-    parser = argparse.ArgumentParser(description=summary, epilog=rest, formatter_class=raw)
+def parse_args() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     endpoints = os.environ.get("LESSOR_ENDPOINTS", "tcp://127.0.0.1:7411")
+    parser.add_argument("--endpoints", default=endpoints, help="comma-separated node endpoints [LESSOR_ENDPOINTS]")
+    parser.add_argument("--namespace", default="default", help="namespace to use (default: %(default)s)")
+    parser.add_argument("--job", default="nightly-report", help="job name (default: %(default)s)")
     parser.add_argument(
-        "--endpoints", default=endpoints, help="where the nodes listen, separated by commas [LESSOR_ENDPOINTS]"
+        "--wait", type=float, default=0, help="how long to wait for other hosts, in seconds (default: %(default)s)"
     )
-    parser.add_argument("--namespace", default="default", help="the namespace (%(default)s)")
-    parser.add_argument("--job", default="nightly-report", help="the name of the job (%(default)s)")
+    parser.add_argument("--min-hold", type=float, default=0, help="minimum seconds between runs (default: %(default)s)")
+    parser.add_argument("--ttl", type=float, default=10, help="lease TTL in seconds (default: %(default)s)")
     parser.add_argument(
-        "--wait", type=float, default=0, help="how long to wait for other hosts, in seconds (%(default)s)"
+        "--work", type=float, default=0, help="how long the job runs, in seconds (default: %(default)s)"
     )
-    parser.add_argument(
-        "--min-hold", type=float, default=0, help="do not repeat the job for this time, in seconds (%(default)s)"
-    )
-    parser.add_argument("--ttl", type=float, default=10, help="ttl of the lease in seconds (%(default)s)")
-    parser.add_argument("--work", type=float, default=0, help="duration of the job in seconds (%(default)s)")
     return parser.parse_args()
 
 

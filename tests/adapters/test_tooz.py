@@ -1,4 +1,4 @@
-"""The driver for tooz passes tooz's own tests, and these tests of what they do not cover."""
+"""The tooz driver passes tooz's own test suite, plus tests of what that suite does not cover."""
 
 import json
 import os
@@ -24,7 +24,7 @@ from ..support.waiting import until
 Start = Callable[..., LessorDriver]
 
 
-def url_of(endpoints: str) -> str:
+def tooz_url(endpoints: str) -> str:
     return "lessor://" + endpoints.replace("tcp://", "")
 
 
@@ -38,30 +38,30 @@ def node() -> Iterator[Embedded]:
 def start(node: Embedded, request: pytest.FixtureRequest) -> Iterator[Start]:
     started: list[Any] = []
 
-    def begin(member: str, options: str = "") -> Any:
-        url = f"{url_of(node.endpoints)}/{request.node.originalname}{options}"
+    def start_coordinator(member: str, options: str = "") -> Any:
+        url = f"{tooz_url(node.endpoints)}/{request.node.originalname}{options}"
         started.append(coordination.get_coordinator(url, member.encode()))
         started[-1].start()
         return started[-1]
 
-    yield begin
-    for each in started:
-        if each.is_started:
-            each.stop()
+    yield start_coordinator
+    for coordinator in started:
+        if coordinator.is_started:
+            coordinator.stop()
 
 
 @pytest.mark.deep
 @pytest.mark.system
 @pytest.mark.timeout(900)
-def test_the_tests_of_tooz_pass() -> None:
+def test_the_upstream_tooz_suite_passes() -> None:
     with Cluster(3) as cluster:
-        environment = {**os.environ, "TOOZ_TEST_URL": url_of(cluster.endpoints)}
+        environment = {**os.environ, "TOOZ_TEST_URL": tooz_url(cluster.endpoints)}
         command = [sys.executable, ROOT / "tests" / "adapters" / "tooz_suite.py"]
-        done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
-    found = json.loads(done.stdout.splitlines()[-1])
-    assert found["bad"] == [], "\n".join(found["bad"])
-    assert (found["run"], found["skipped"]) == (
+        result = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stderr
+    report = json.loads(result.stdout.splitlines()[-1])
+    assert report["failures"] == [], "\n".join(report["failures"])
+    assert (report["run"], report["skipped"]) == (
         98,
         ["This test only works with coordinators that have the ability to destroy groups."],
     )
@@ -70,7 +70,7 @@ def test_the_tests_of_tooz_pass() -> None:
 def test_the_documented_example_runs(node: Embedded, capsys: pytest.CaptureFixture[str]) -> None:
     page = (ROOT / "docs" / "tooz.md").read_text(encoding="utf-8")
     [block] = re.findall(r"^```python\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)
-    exec(re.sub(r'"lessor://[^"?]+', f'"{url_of(node.endpoints)}', block), {})
+    exec(re.sub(r'"lessor://[^"?]+', f'"{tooz_url(node.endpoints)}', block), {})
     assert capsys.readouterr().out == "only here\n"
 
 
@@ -85,7 +85,7 @@ def test_the_documented_example_runs(node: Embedded, capsys: pytest.CaptureFixtu
         ("lessor://127.0.0.1:7411?timout=5", "unknown option timout; the options are timeout, membership_timeout"),
         ("lessor://127.0.0.1:7411?lock_timeout=0", "lock_timeout must be between"),
         ("lessor://127.0.0.1:7411?leader_timeout=x", "leader_timeout must be a number of seconds"),
-        ("lessor://127.0.0.1:7411/a?namespace=b", "the URL names two namespaces"),
+        ("lessor://127.0.0.1:7411/a?namespace=b", "the URL specifies two namespaces"),
     ],
 )
 def test_an_invalid_url_is_refused(url: str, text: str) -> None:
@@ -100,18 +100,18 @@ def test_names_must_be_text(start: Start) -> None:
 
 def test_a_coordinator_must_be_started_first(node: Embedded) -> None:
     with pytest.raises(ToozError, match="must be started first"):
-        coordination.get_coordinator(url_of(node.endpoints), b"one").create_group(b"g")
+        coordination.get_coordinator(tooz_url(node.endpoints), b"one").create_group(b"g")
 
 
 def test_one_heartbeat_renews_groups_and_leaderships_in_one_packet(
     start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    one = start("one")
+    coordinator = start("one")
     for group in (b"a", b"b", b"c"):
-        one.join_group_create(group)
-        one.watch_elected_as_leader(group, lambda event: event.group_id)
-    assert sorted(one.run_watchers()) == []
-    protocol = one._connection._connection.protocol
+        coordinator.join_group_create(group)
+        coordinator.watch_elected_as_leader(group, lambda event: event.group_id)
+    assert sorted(coordinator.run_watchers()) == []
+    protocol = coordinator._client._connection.protocol
     sent, take = [], protocol.take_output
 
     def take_output() -> Any:
@@ -120,34 +120,34 @@ def test_one_heartbeat_renews_groups_and_leaderships_in_one_packet(
         return packets
 
     monkeypatch.setattr(protocol, "take_output", take_output)
-    assert one.heartbeat() == 10
+    assert coordinator.heartbeat() == 10
     assert [number for number in sent if number > 1] == [6]
 
 
 def test_a_coordinator_can_be_stopped_without_the_service() -> None:
-    with lessor.embedded() as gone:
-        one = coordination.get_coordinator(f"{url_of(gone.endpoints)}?timeout=0.5", b"one")
-        one.start(start_heart=True)
-        one.join_group_create(b"g")
+    with lessor.embedded() as stopped_node:
+        coordinator = coordination.get_coordinator(f"{tooz_url(stopped_node.endpoints)}?timeout=0.5", b"one")
+        coordinator.start(start_heart=True)
+        coordinator.join_group_create(b"g")
     with pytest.raises(coordination.ToozConnectionError):
-        one.get_members(b"g").get()
-    one.stop()
-    assert not one.heart.is_alive()
+        coordinator.get_members(b"g").get()
+    coordinator.stop()
+    assert not coordinator.heart.is_alive()
 
 
 def test_a_member_without_heartbeats_loses_its_membership(start: Start) -> None:
-    one, other = start("one", "?timeout=0.5"), start("other")
-    one.join_group_create(b"g")
+    coordinator, other = start("one", "?timeout=0.5"), start("other")
+    coordinator.join_group_create(b"g")
     until(lambda: not other.get_members(b"g").get(), "its membership ends")
     with pytest.raises(coordination.MemberNotJoined):
-        one.update_capabilities(b"g", {}).get()
-    one.heartbeat()
-    one.join_group(b"g").get()
+        coordinator.update_capabilities(b"g", {}).get()
+    coordinator.heartbeat()
+    coordinator.join_group(b"g").get()
 
 
 def test_a_lock_is_kept_without_heartbeats_and_any_thread_may_release_it(start: Start) -> None:
-    one, other = start("one"), start("other")
-    lock = one.get_lock(b"x")
+    coordinator, other = start("one"), start("other")
+    lock = coordinator.get_lock(b"x")
     assert lock.acquire()
     assert lock.is_still_owner()
     assert not other.get_lock(b"x").acquire(timeout=0.1)
@@ -161,9 +161,9 @@ def test_a_lock_is_kept_without_heartbeats_and_any_thread_may_release_it(start: 
 
 
 def test_member_info_has_the_times_of_joining_and_of_the_last_heartbeat(start: Start) -> None:
-    one = start("one")
-    one.join_group_create(b"g", {"role": "primary"})
-    info = one.get_member_info(b"g", b"one").get()
+    coordinator = start("one")
+    coordinator.join_group_create(b"g", {"role": "primary"})
+    info = coordinator.get_member_info(b"g", b"one").get()
     assert info["capabilities"] == {"role": "primary"}
     assert info["created_at"] <= info["updated_at"]
 
@@ -180,86 +180,88 @@ SHORT = "?membership_timeout=0.3"
 
 
 def test_a_heartbeat_rejoins_with_the_capabilities(start: Start, caplog: pytest.LogCaptureFixture) -> None:
-    one, other = start("one", SHORT), start("other")
-    expire(one, other, b"g")
-    one.heartbeat()
+    coordinator, other = start("one", SHORT), start("other")
+    expire(coordinator, other, b"g")
+    coordinator.heartbeat()
     assert other.get_members_with_capabilities(b"g").get() == {b"one": {"group": b"g"}}
-    assert "'one' has rejoined the group 'g'" in caplog.text
+    assert "'one' rejoined group 'g'" in caplog.text
 
 
 @pytest.mark.system
 def test_a_member_returns_after_an_outage() -> None:
     with Cluster(1) as cluster:
-        one = coordination.get_coordinator(f"{url_of(cluster.endpoints)}?membership_timeout=2", b"one")
-        one.start(start_heart=True)
-        one.join_group_create(b"g", {"weight": 1})
-        one.update_capabilities(b"g", {"weight": 2}).get()
-        lease = one._state.members["g"].lease
+        coordinator = coordination.get_coordinator(f"{tooz_url(cluster.endpoints)}?membership_timeout=2", b"one")
+        coordinator.start(start_heart=True)
+        coordinator.join_group_create(b"g", {"weight": 1})
+        coordinator.update_capabilities(b"g", {"weight": 2}).get()
+        lease = coordinator._state.members["g"].lease
         cluster.pause(1)
         assert lease.lost.wait(60)
         cluster.resume(1)
-        until(lambda: one._state.members["g"].lease is not lease, "it has rejoined")
-        assert until(lambda: one.get_members_with_capabilities(b"g").get(), "it is seen") == {b"one": {"weight": 2}}
-        one.stop()
+        until(lambda: coordinator._state.members["g"].lease is not lease, "it has rejoined")
+        assert until(lambda: coordinator.get_members_with_capabilities(b"g").get(), "it is seen") == {
+            b"one": {"weight": 2}
+        }
+        coordinator.stop()
 
 
 def test_a_group_that_was_left_is_not_rejoined(start: Start) -> None:
-    one, other = start("one", SHORT), start("other")
-    expire(one, other, b"g")
+    coordinator, other = start("one", SHORT), start("other")
+    expire(coordinator, other, b"g")
     with pytest.raises(coordination.MemberNotJoined):
-        one.leave_group(b"g").get()
-    one.heartbeat()
+        coordinator.leave_group(b"g").get()
+    coordinator.heartbeat()
     assert other.get_members(b"g").get() == set()
 
 
 def test_a_heartbeat_raises_for_a_deleted_group_and_rejoins_the_others(start: Start) -> None:
-    one, other = start("one", SHORT), start("other")
-    expire(one, other, b"deleted", b"g")
+    coordinator, other = start("one", SHORT), start("other")
+    expire(coordinator, other, b"deleted", b"g")
     other.delete_group(b"deleted").get()
     with pytest.raises(coordination.GroupNotCreated):
-        one.heartbeat()
+        coordinator.heartbeat()
     assert other.get_members(b"g").get() == {b"one"}
-    one.heartbeat()
+    coordinator.heartbeat()
 
 
 def test_a_heartbeat_raises_while_another_process_has_the_name(start: Start) -> None:
-    one, twin = start("one", SHORT), start("one", "?membership_timeout=600")
-    expire(one, twin, b"g")
+    coordinator, twin = start("one", SHORT), start("one", "?membership_timeout=600")
+    expire(coordinator, twin, b"g")
     twin.join_group(b"g").get()
     with pytest.raises(coordination.MemberAlreadyExist):
-        one.heartbeat()
+        coordinator.heartbeat()
     twin.leave_group(b"g").get()
-    one.heartbeat()
+    coordinator.heartbeat()
     assert twin.get_members(b"g").get() == {b"one"}
 
 
 def test_a_member_that_was_removed_stays_out(start: Start) -> None:
-    one, twin = start("one", "?timeout=600"), start("one")
-    one.join_group_create(b"g")
+    coordinator, twin = start("one", "?timeout=600"), start("one")
+    coordinator.join_group_create(b"g")
     twin.leave_group(b"g").get()
     with pytest.raises(coordination.MemberNotJoined):
-        one.heartbeat()
-    one.heartbeat()
+        coordinator.heartbeat()
+    coordinator.heartbeat()
     assert twin.get_members(b"g").get() == set()
 
 
 def test_stop_releases_every_lock_and_locks_work_after_a_restart(node: Embedded) -> None:
-    one = coordination.get_coordinator(f"{url_of(node.endpoints)}/stopped?timeout=600", b"one")
-    early = one.get_lock(b"before the start")
+    coordinator = coordination.get_coordinator(f"{tooz_url(node.endpoints)}/stopped?timeout=600", b"one")
+    early = coordinator.get_lock(b"before the start")
     assert early.acquire()
     with lessor.connect(node.endpoints, "stopped") as observer, unhurried_ends():
-        one.start()
-        late = one.get_lock(b"shared")
+        coordinator.start()
+        late = coordinator.get_lock(b"shared")
         assert late.acquire(shared=True)
         assert late.acquire(shared=True)
         assert len(observer.leases()) == 3
-        one.stop()
+        coordinator.stop()
         assert observer.leases() == []
         assert not early.is_still_owner()
         assert not late.release()
-        one.start()
+        coordinator.start()
         assert early.acquire(blocking=False)
-        one.stop()
+        coordinator.stop()
         assert observer.leases() == []
 
 
@@ -286,20 +288,24 @@ if not os.fork():
 print(os.wait()[1], one.get_members(b"parents").get())
 one.stop()
 """
-    command = [sys.executable, "-c", program, f"{url_of(node.endpoints)}/forked"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.stdout.splitlines() == ["{b'one'} {b'one'} True", "0 {b'one'}"], done.stderr
+    command = [sys.executable, "-c", program, f"{tooz_url(node.endpoints)}/forked"]
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert result.stdout.splitlines() == ["{b'one'} {b'one'} True", "0 {b'one'}"], result.stderr
 
 
 def test_the_options_of_other_drivers_set_ttls_and_the_namespace(node: Embedded) -> None:
-    url = f"{url_of(node.endpoints)}?membership_timeout=100&leader_timeout=200&namespace=options"
-    one = coordination.get_coordinator(url, b"one", lock_timeout=300)
-    one.start()
-    one.join_group_create(b"g")
-    one.watch_elected_as_leader(b"g", lambda _: None)
-    one.run_watchers()
-    assert one.get_lock(b"x").acquire()
+    url = f"{tooz_url(node.endpoints)}?membership_timeout=100&leader_timeout=200&namespace=options"
+    coordinator = coordination.get_coordinator(url, b"one", lock_timeout=300)
+    coordinator.start()
+    coordinator.join_group_create(b"g")
+    coordinator.watch_elected_as_leader(b"g", lambda _: None)
+    coordinator.run_watchers()
+    assert coordinator.get_lock(b"x").acquire()
     with lessor.connect(node.endpoints, "options") as observer:
-        assert {each.path[1]: each.ttl for each in observer.leases()} == {"groups": 100, "leaders": 200, "locks": 300}
-    assert one.heartbeat() == 100
-    one.stop()
+        assert {lease.path[1]: lease.ttl for lease in observer.leases()} == {
+            "groups": 100,
+            "leaders": 200,
+            "locks": 300,
+        }
+    assert coordinator.heartbeat() == 100
+    coordinator.stop()

@@ -1,4 +1,4 @@
-"""Runs tooz's own tests of drivers with the service in TOOZ_TEST_URL, and prints the results as JSON.
+"""Runs tooz's own driver tests against the cluster at TOOZ_TEST_URL, and prints the results as JSON.
 
 They import the drivers of five other services, only to distinguish drivers. Empty classes replace these, so that their
 libraries do not have to be installed.
@@ -11,7 +11,7 @@ from types import ModuleType
 
 import tooz.drivers
 
-OTHERS = {
+OTHER_DRIVERS = {
     "etcd3gw": "Etcd3Driver",
     "file": "FileDriver",
     "ipc": "IPCDriver",
@@ -20,7 +20,7 @@ OTHERS = {
 }
 
 # Processes started by the tests import this file first, because multiprocessing does that.
-for name, driver in OTHERS.items():
+for name, driver in OTHER_DRIVERS.items():
     module = ModuleType(f"tooz.drivers.{name}")
     setattr(module, driver, type(driver, (), {}))
     sys.modules[module.__name__] = module
@@ -31,10 +31,12 @@ def main() -> None:
     from tooz.tests import test_coordination, test_partitioner
 
     loader = unittest.TestLoader()
-    found = [loader.loadTestsFromModule(module) for module in (test_coordination, test_partitioner)]
-    result = unittest.TextTestRunner(stream=sys.stderr, verbosity=2).run(unittest.TestSuite(found))
-    bad = [f"{test.id()}\n{text}" for test, text in [*result.failures, *result.errors]]
-    print(json.dumps({"run": result.testsRun, "skipped": [why for _, why in result.skipped], "bad": bad}))
+    suites = [loader.loadTestsFromModule(module) for module in (test_coordination, test_partitioner)]
+    result = unittest.TextTestRunner(stream=sys.stderr, verbosity=2).run(unittest.TestSuite(suites))
+    failures = [f"{test.id()}\n{text}" for test, text in [*result.failures, *result.errors]]
+    print(
+        json.dumps({"run": result.testsRun, "skipped": [reason for _, reason in result.skipped], "failures": failures})
+    )
 
 
 if __name__ == "__main__":
