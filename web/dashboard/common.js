@@ -1,205 +1,217 @@
-// What both pages use: asking the API, tables, and the question before a lease is broken.
-// Names come from strangers: they become text nodes and parameters, never HTML.
+// Shared by both pages: API access, table rendering, dialogs and live updates.
+// Names are untrusted input: use them only in text nodes and URL parameters, never as HTML.
 
-/** Return an element with these properties and children; text stays text. */
+const UNREACHABLE = "cannot reach lessor web";
+const REFRESH_THROTTLE_MS = 500;
+const POLL_INTERVAL_MS = 5000;
+
+/** Create an element with the given properties and children. Strings become text nodes. */
 export function element(tag, properties = {}, ...children) {
-  const made = Object.assign(document.createElement(tag), properties);
-  made.append(...children.filter((child) => child !== null));
-  return made;
+  const node = Object.assign(document.createElement(tag), properties);
+  node.append(...children.filter((child) => child !== null));
+  return node;
 }
 
-/** Ask the API, and return its answer, or fail with its reason. */
-export async function ask(path, body) {
+/** Call the API and return the parsed response, or throw its error message. Uses POST if there is a body. */
+export async function callApi(path, body) {
   const options = body ? { method: "POST", body: JSON.stringify(body) } : {};
-  let answer;
+  let response;
   try {
-    answer = await fetch(`api/${path}`, options);
+    response = await fetch(`api/${path}`, options);
   } catch {
-    throw new Error("lessor web does not answer");
+    throw new Error(UNREACHABLE);
   }
-  if (answer.status === 401) {
-    logIn();
+  if (response.status === 401) {
+    showLoginDialog();
     throw new Error("not logged in");
   }
-  const told = await answer.json();
-  if (!answer.ok) throw new Error(told.error);
-  return told;
+  const result = await response.json();
+  if (!response.ok) throw new Error(result.error);
+  return result;
 }
 
-/** Ask for the access token, and load the page again once it is accepted. */
-function logIn() {
+/** Prompt for the access token, and reload the page once it is accepted. */
+function showLoginDialog() {
   if (document.getElementById("login")) return;
   const token = element("input", { type: "password", required: true, autocomplete: "current-password", placeholder: "Access token" });
-  const error = element("p", { className: "bad" });
+  const errorText = element("p", { className: "error" });
   const form = element(
     "form",
     {},
     element("h2", {}, "Log in"),
-    element("p", {}, "Whoever runs this `lessor web` knows its access token."),
+    element("p", {}, "Ask the administrator of this server for the access token."),
     token,
-    error,
+    errorText,
     element("menu", {}, element("button", {}, "Log in")),
   );
   const dialog = element("dialog", { id: "login", onclose: () => dialog.remove() }, form);
-  form.onsubmit = async (submitted) => {
-    submitted.preventDefault();
+  form.onsubmit = async (event) => {
+    event.preventDefault();
     try {
-      const answer = await fetch("login", { method: "POST", body: JSON.stringify({ token: token.value }) });
-      if (answer.ok) location.reload();
-      else error.textContent = (await answer.json()).error;
+      const response = await fetch("login", { method: "POST", body: JSON.stringify({ token: token.value }) });
+      if (response.ok) location.reload();
+      else errorText.textContent = (await response.json()).error;
     } catch {
-      error.textContent = "lessor web does not answer";
+      errorText.textContent = UNREACHABLE;
     }
   };
   document.body.append(dialog);
   dialog.showModal();
 }
 
-/** Show a state in the page's head. */
-export function tell(text, kind) {
-  const state = document.getElementById("state");
-  state.textContent = text;
-  state.className = kind;
+/** Update the status line in the page header. */
+export function setStatus(text, className) {
+  const status = document.getElementById("status");
+  status.textContent = text;
+  status.className = className;
 }
 
-/** Fill a section with a table, or with a sentence if there are no rows. A column is [title, cell, class]. */
-export function fill(id, columns, rows, nothing) {
-  const place = document.querySelector(`#${id} > div`);
+/** Render a table in a section, or `emptyText` if there are no rows. Each column is [title, renderCell, className]. */
+export function renderTable(sectionId, columns, rows, emptyText) {
+  const container = document.querySelector(`#${sectionId} > div`);
   if (!rows.length) {
-    place.replaceChildren(element("p", { className: "quiet" }, nothing));
+    container.replaceChildren(element("p", { className: "muted" }, emptyText));
     return;
   }
-  const head = element("tr", {}, ...columns.map(([title, , kind = ""]) => element("th", { className: kind }, title)));
+  const head = element("tr", {}, ...columns.map(([title, , className = ""]) => element("th", { className }, title)));
   const body = rows.map((row) =>
-    element("tr", {}, ...columns.map(([, cell, kind = ""]) => element("td", { className: kind }, cell(row)))),
+    element("tr", {}, ...columns.map(([, renderCell, className = ""]) => element("td", { className }, renderCell(row)))),
   );
-  place.replaceChildren(element("table", {}, element("thead", {}, head), element("tbody", {}, ...body)));
+  container.replaceChildren(element("table", {}, element("thead", {}, head), element("tbody", {}, ...body)));
 }
 
-/** Return a duration in seconds as people read it: 45 s, 3 min, 2 h 5 min, 4 d 1 h. */
-export function span(seconds) {
-  const whole = Math.round(seconds);
-  if (whole < 60) return `${whole} s`;
-  const minutes = Math.floor(whole / 60);
-  if (minutes < 10) return `${minutes} min ${whole % 60} s`;
+/** Format a number of seconds for display: 45 s, 12 min, 2 h 5 min, 4 d 1 h. */
+export function formatDuration(duration) {
+  const seconds = Math.round(duration);
+  if (seconds < 60) return `${seconds} s`;
+  const minutes = Math.floor(seconds / 60);
+  if (minutes < 10) return `${minutes} min ${seconds % 60} s`;
   if (minutes < 60) return `${minutes} min`;
   const hours = Math.floor(minutes / 60);
   return hours < 24 ? `${hours} h ${minutes % 60} min` : `${Math.floor(hours / 24)} d ${hours % 24} h`;
 }
 
-/** Return a path as text: one segment as it is, several as /users/42. */
-export function shown(path) {
+/** Format a single-segment path as a plain name, and any other path as /users/42. */
+export function formatPath(path) {
   return path.length === 1 ? path[0] : `/${path.join("/")}`;
 }
 
-/** Return the query of a name. */
-export function queryOf({ namespace, path }) {
+/** Format an event's kind, followed by its reason if it has one. */
+export function formatEvent(event) {
+  return event.why ? `${event.kind}: ${event.why}` : event.kind;
+}
+
+/** Build the query parameters that identify a lock. */
+export function buildQuery({ namespace, path }) {
   const query = new URLSearchParams({ namespace });
   path.forEach((segment) => query.append("path", segment));
   return query;
 }
 
-/** Return a link to the page of a name. */
-export function link(place) {
-  const prefix = place.namespace === "default" ? "" : `${place.namespace}: `;
-  return element("a", { href: `lock?${queryOf(place)}` }, prefix + shown(place.path));
+/** Render a link to a lock's detail page. */
+export function renderLockLink(lock) {
+  const prefix = lock.namespace === "default" ? "" : `${lock.namespace}: `;
+  return element("a", { href: `lock?${buildQuery(lock)}` }, prefix + formatPath(lock.path));
 }
 
-/** Return when an event happened. */
-export function when(event) {
+/** Render an event's timestamp, omitting the date if it is today. */
+export function renderEventTime(event) {
   const time = event.time ? new Date(event.time) : null;
-  const today = time && time.toDateString() === new Date().toDateString();
-  return element("time", { title: event.time ?? "" }, time ? (today ? time.toLocaleTimeString() : time.toLocaleString()) : "");
+  const isToday = time && time.toDateString() === new Date().toDateString();
+  return element("time", { title: event.time ?? "" }, time ? (isToday ? time.toLocaleTimeString() : time.toLocaleString()) : "");
 }
 
-/** Return a button that breaks a lease after a question. */
-export function breaker(lease, done) {
-  return element("button", { className: "danger", onclick: () => question(lease, done) }, "Break…");
+/** Render a button that breaks a lease after asking for confirmation. */
+export function renderBreakButton(lease, onBroken) {
+  return element("button", { className: "danger", onclick: () => showBreakDialog(lease, onBroken) }, "Break…");
 }
 
-function question(lease, done) {
-  const reason = element("textarea", { required: true, rows: 2, maxLength: 500, placeholder: "Reason, told to the holder" });
-  const error = element("p", { className: "bad" });
+function showBreakDialog(lease, onBroken) {
+  const reason = element("textarea", { required: true, rows: 2, maxLength: 500, placeholder: "Reason (sent to the holder)" });
+  const errorText = element("p", { className: "error" });
   const form = element(
     "form",
     { method: "dialog" },
-    element("h2", {}, `Break the lease on ${shown(lease.path)}?`),
-    element("p", {}, `${lease.holder} holds it under token ${lease.token}, and may still be working. The next in the queue gets it.`),
+    element("h2", {}, `Break the lease on ${formatPath(lease.path)}?`),
+    element("p", {}, `${lease.holder} holds it with token ${lease.token} and may still be working. The lock will pass to the next waiter.`),
     reason,
-    error,
+    errorText,
     element(
       "menu",
       {},
-      element("button", { type: "button", onclick: () => dialog.close() }, "Keep it"),
-      element("button", { className: "danger" }, "Break it"),
+      element("button", { type: "button", onclick: () => dialog.close() }, "Cancel"),
+      element("button", { className: "danger" }, "Break lease"),
     ),
   );
   const dialog = element("dialog", { onclose: () => dialog.remove() }, form);
-  form.onsubmit = async (submitted) => {
-    submitted.preventDefault();
+  form.onsubmit = async (event) => {
+    event.preventDefault();
     try {
-      await ask(`leases/${lease.token}/break`, { reason: reason.value });
+      await callApi(`leases/${lease.token}/break`, { reason: reason.value });
       dialog.close();
-      done();
-    } catch (refused) {
-      error.textContent = refused.message;
+      onBroken();
+    } catch (error) {
+      errorText.textContent = error.message;
     }
   };
   document.body.append(dialog);
   dialog.showModal();
 }
 
-/** Call `look` now, soon after each event, and every few seconds; one call at a time. */
-export function follow(query, look, onEvent, onMissed = () => {}) {
-  let busy = false;
-  let again = false;
+/**
+ * Subscribe to events, and call `update` now, shortly after each event, and every few seconds. Calls never overlap.
+ * Returns a function that requests an update.
+ */
+export function startLiveUpdates(query, update, onEvent, onMissed = () => {}) {
+  let isUpdating = false;
+  let isStale = false;
   async function refresh() {
-    if (busy) {
-      again = true;
+    if (isUpdating) {
+      isStale = true;
       return;
     }
-    busy = true;
-    again = false;
+    isUpdating = true;
+    isStale = false;
     try {
-      await look();
+      await update();
     } catch (error) {
-      tell(error.message, "bad");
+      setStatus(error.message, "error");
     }
     setTimeout(() => {
-      busy = false;
-      if (again) refresh();
-    }, 500);
+      isUpdating = false;
+      if (isStale) refresh();
+    }, REFRESH_THROTTLE_MS);
   }
-  // A browser has six connections to one host: only the page that is looked at keeps one for events.
-  let events = null;
-  let last = null;
-  const close = () => {
-    events?.close();
-    events = null;
+  // Browsers allow only six connections per host, so only visible pages keep an event stream open.
+  let eventSource = null;
+  let lastEventId = null;
+  const disconnect = () => {
+    eventSource?.close();
+    eventSource = null;
   };
-  const open = () => {
-    if (document.hidden || (events && events.readyState !== EventSource.CLOSED)) return;
-    const from = new URLSearchParams(query);
-    if (last !== null) from.set("since", last);
-    events = new EventSource(`api/events?${from}`);
-    const hear = (kind, tellPage) =>
-      events.addEventListener(kind, (told) => {
-        last = told.lastEventId;
-        tellPage(JSON.parse(told.data));
+  const connect = () => {
+    if (document.hidden || (eventSource && eventSource.readyState !== EventSource.CLOSED)) return;
+    const params = new URLSearchParams(query);
+    if (lastEventId !== null) params.set("since", lastEventId);
+    eventSource = new EventSource(`api/events?${params}`);
+    const listen = (type, callback) =>
+      eventSource.addEventListener(type, (message) => {
+        lastEventId = message.lastEventId;
+        callback(JSON.parse(message.data));
         refresh();
       });
-    hear("event", onEvent);
-    hear("missed", onMissed);
+    listen("event", onEvent);
+    listen("missed", onMissed);
   };
-  const lookAgain = () => {
+  const poll = () => {
     if (document.hidden) return;
-    open();
+    connect();
     refresh();
   };
-  document.addEventListener("visibilitychange", () => (document.hidden ? close() : lookAgain()));
-  addEventListener("pagehide", close);
-  addEventListener("pageshow", lookAgain);
-  setInterval(lookAgain, 5000);
-  lookAgain();
+  document.addEventListener("visibilitychange", () => (document.hidden ? disconnect() : poll()));
+  addEventListener("pagehide", disconnect);
+  addEventListener("pageshow", poll);
+  setInterval(poll, POLL_INTERVAL_MS);
+  poll();
   return refresh;
 }

@@ -1,108 +1,126 @@
-// The overview: nodes, what is held and waited for, and what was lost.
-import { ask, breaker, element, fill, follow, link, span, tell, when } from "./common.js";
+// The overview page: node status, the oldest leases, the longest queues and recent losses.
+import {
+  callApi,
+  element,
+  formatDuration,
+  formatEvent,
+  renderBreakButton,
+  renderEventTime,
+  renderLockLink,
+  renderTable,
+  setStatus,
+  startLiveUpdates,
+} from "./common.js";
 
-const REMEMBERED = 2000; // events before now in which losses are looked for
-const LOSSES = 20;
+const LOOKBACK_EVENTS = 2000; // how many past events to scan for losses
+const MAX_LOSSES = 20;
 
 const losses = [];
-const search = document.querySelector("#search input");
+const searchInput = document.querySelector("#search input");
 let refresh = () => {};
 
-const HELD = [
-  ["name", link],
-  ["holder", (lease) => lease.holder],
-  ["held for", (lease) => span(lease.held_for), "number"],
-  ["ends in", (lease) => span(lease.expires_in), "number wide"],
-  ["", (lease) => breaker(lease, () => refresh()), "number"],
-];
-
-function showNodes({ nodes, leader, healthy }) {
-  const state = (node) => {
-    if (node.error) return element("span", { className: "bad" }, node.error);
-    return element("span", { className: node.leads ? "good" : "" }, node.leads ? "leads" : "follows");
+function renderNodes(nodes) {
+  const renderState = (node) => {
+    if (node.error) return element("span", { className: "error" }, node.error);
+    return element("span", { className: node.leads ? "ok" : "" }, node.leads ? "leader" : "follower");
   };
   const columns = [
     ["node", (node) => String(node.node ?? "")],
-    ["state", state, "words"],
-    ["endpoint", (node) => node.endpoint, "wide"],
-    ["release", (node) => node.version ?? "", "wide"],
+    ["state", renderState, "text"],
+    ["endpoint", (node) => node.endpoint, "wide-only"],
+    ["version", (node) => node.version ?? "", "wide-only"],
     ["clients", (node) => String(node.sessions ?? ""), "number"],
     ["revision", (node) => String(node.revision ?? ""), "number"],
   ];
-  fill("nodes", columns, nodes, "No nodes.");
-  return healthy ? `node ${leader} leads` : leader ? "a majority of the nodes does not answer" : "no leader is known";
+  renderTable("nodes", columns, nodes, "No nodes.");
 }
 
-function showConditions({ conditions }) {
-  const level = (condition) => element("span", { className: condition.level === "fault" ? "bad" : "" }, condition.level);
+function renderConditions(conditions) {
   const columns = [
-    ["level", level],
-    ["cause", (condition) => condition.cause, "words"],
-    ["remedy", (condition) => condition.remedy, "words"],
+    ["level", ({ level }) => element("span", { className: level === "fault" ? "error" : "" }, level)],
+    ["cause", (condition) => condition.cause, "text"],
+    ["remedy", (condition) => condition.remedy, "text"],
   ];
-  fill("conditions", columns, conditions, "None.");
+  renderTable("conditions", columns, conditions, "None.");
   document.getElementById("conditions").hidden = !conditions.length;
 }
 
-function showLosses() {
+function renderOldestLeases(leases) {
   const columns = [
-    ["time", when],
-    ["name", link],
-    ["holder", (event) => event.holder],
-    ["why", (event) => `${event.kind}${event.why ? `: ${event.why}` : ""}`, "words"],
-  ];
-  fill("losses", columns, losses, "None of late.");
-}
-
-async function showFound() {
-  const text = search.value.trim();
-  const section = document.getElementById("found");
-  section.hidden = !text;
-  if (!text) return;
-  const { leases, total } = await ask(`leases?${new URLSearchParams({ search: text, limit: 50 })}`);
-  const columns = [
-    ["name", link],
+    ["name", renderLockLink],
     ["holder", (lease) => lease.holder],
-    ["", (lease) => `${lease.waiting ? "waits" : "holds"} for ${span(lease.held_for)}`, "number"],
+    ["held for", (lease) => formatDuration(lease.held_for), "number"],
+    ["expires in", (lease) => formatDuration(lease.expires_in), "number wide-only"],
+    ["", (lease) => renderBreakButton(lease, () => refresh()), "number"],
   ];
-  fill("found", columns, leases, "Nothing that is held or waited for has this in its name or holder.");
-  section.querySelector("h2").textContent = total > leases.length ? `Found ${total}, the first ${leases.length}` : "Found";
+  renderTable("oldest", columns, leases, "No leases are held.");
 }
 
-async function look() {
-  const nodes = await ask("nodes");
-  const state = showNodes(nodes);
-  showConditions(nodes);
-  if (!nodes.healthy) {
-    tell(state, "bad");
+function renderQueues(queues) {
+  const columns = [
+    ["name", renderLockLink],
+    ["waiting", (queue) => String(queue.waiting), "number"],
+    ["longest wait", (queue) => formatDuration(queue.longest), "number"],
+  ];
+  renderTable("queues", columns, queues, "No waiters.");
+}
+
+function renderLosses() {
+  const columns = [
+    ["time", renderEventTime],
+    ["name", renderLockLink],
+    ["holder", (event) => event.holder],
+    ["reason", formatEvent, "text"],
+  ];
+  renderTable("losses", columns, losses, "No recent losses.");
+}
+
+async function updateSearchResults() {
+  const term = searchInput.value.trim();
+  const section = document.getElementById("results");
+  section.hidden = !term;
+  if (!term) return;
+  const { leases, total } = await callApi(`leases?${new URLSearchParams({ search: term, limit: 50 })}`);
+  const columns = [
+    ["name", renderLockLink],
+    ["holder", (lease) => lease.holder],
+    ["", (lease) => `${lease.waiting ? "waiting" : "held"} for ${formatDuration(lease.held_for)}`, "number"],
+  ];
+  renderTable("results", columns, leases, "No leases or waiters have a matching name or holder.");
+  const suffix = total > leases.length ? ` (first ${leases.length} of ${total})` : "";
+  section.querySelector("h2").textContent = `Search results${suffix}`;
+}
+
+async function update() {
+  const { nodes, conditions, leader, healthy } = await callApi("nodes");
+  renderNodes(nodes);
+  renderConditions(conditions);
+  if (!healthy) {
+    setStatus(leader ? "a majority of nodes is unreachable" : "no known leader", "error");
     return;
   }
-  const { held, waiting, oldest, queues } = await ask("overview");
-  fill("oldest", HELD, oldest, "Nothing is held.");
-  const columns = [
-    ["name", link],
-    ["waiting", (queue) => String(queue.waiting), "number"],
-    ["longest wait", (queue) => span(queue.longest), "number"],
-  ];
-  fill("queues", columns, queues, "Nobody waits.");
-  await showFound();
-  const faulty = nodes.conditions.some((condition) => condition.level === "fault");
-  tell(`${state} · ${held} held · ${waiting} waiting`, faulty ? "bad" : "good");
+  const { held, waiting, oldest, queues } = await callApi("overview");
+  renderOldestLeases(oldest);
+  renderQueues(queues);
+  await updateSearchResults();
+  const hasFault = conditions.some((condition) => condition.level === "fault");
+  setStatus(`leader: node ${leader} · ${held} held · ${waiting} waiting`, hasFault ? "error" : "ok");
 }
 
-function take(event) {
+function onEvent(event) {
   if (event.kind !== "expired" && event.kind !== "broken") return;
   losses.unshift(event);
-  losses.splice(LOSSES);
-  showLosses();
+  losses.splice(MAX_LOSSES);
+  renderLosses();
 }
 
-search.addEventListener("input", () => refresh());
-document.getElementById("search").addEventListener("submit", (submitted) => {
-  submitted.preventDefault();
+searchInput.addEventListener("input", () => refresh());
+document.getElementById("search").addEventListener("submit", (event) => {
+  event.preventDefault();
   refresh();
 });
-showLosses();
-const { nodes } = await ask("nodes").catch(() => ({ nodes: [] }));
-const newest = Math.max(0, ...nodes.map((node) => node.revision ?? 0));
-refresh = follow(new URLSearchParams({ since: Math.max(0, newest - REMEMBERED) }), look, take);
+renderLosses();
+const { nodes } = await callApi("nodes").catch(() => ({ nodes: [] }));
+const latestRevision = Math.max(0, ...nodes.map((node) => node.revision ?? 0));
+const since = Math.max(0, latestRevision - LOOKBACK_EVENTS);
+refresh = startLiveUpdates(new URLSearchParams({ since }), update, onEvent);

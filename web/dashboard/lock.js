@@ -1,86 +1,102 @@
-// The page of one name: whether it is free, who has it, who waits, and what has happened.
-import { ask, breaker, element, fill, follow, queryOf, shown, span, tell, when } from "./common.js";
+// The detail page for one lock: its availability, holders, waiters and history.
+import {
+  buildQuery,
+  callApi,
+  element,
+  formatDuration,
+  formatEvent,
+  formatPath,
+  renderBreakButton,
+  renderEventTime,
+  renderTable,
+  setStatus,
+  startLiveUpdates,
+} from "./common.js";
 
-const HISTORY = 200;
+const MAX_HISTORY = 200;
+const MAX_HOLDERS_IN_SUMMARY = 5;
 
 const query = new URLSearchParams(location.search);
-const place = { namespace: query.get("namespace") ?? "default", path: query.getAll("path") };
+const lock = { namespace: query.get("namespace") ?? "default", path: query.getAll("path") };
 const history = [];
-let missed = false;
+let hasMissedEvents = false;
 let refresh = () => {};
 
-document.title = `${shown(place.path)} – lessor`;
-document.getElementById("name").textContent = shown(place.path);
-if (place.namespace !== "default") {
-  document.getElementById("name").append(element("span", { className: "quiet" }, ` in ${place.namespace}`));
+document.title = `${formatPath(lock.path)} – lessor`;
+document.getElementById("name").textContent = formatPath(lock.path);
+if (lock.namespace !== "default") {
+  document.getElementById("name").append(element("span", { className: "muted" }, ` in ${lock.namespace}`));
 }
 
-const isHere = (path) => path.length === place.path.length && path.every((segment, at) => segment === place.path[at]);
+const isLockPath = (path) => path.length === lock.path.length && path.every((segment, i) => segment === lock.path[i]);
 
-function modeOf(lease) {
-  const here = lease.resources.find((resource) => isHere(resource.path)) ?? lease.resources[0];
-  const elsewhere = isHere(here.path) ? "" : ` on ${shown(here.path)}`;
-  return (here.count ? `${here.count} units` : here.mode) + elsewhere;
+function formatMode(lease) {
+  const { path, count, mode } = lease.resources.find((resource) => isLockPath(resource.path)) ?? lease.resources[0];
+  const suffix = isLockPath(path) ? "" : ` on ${formatPath(path)}`;
+  return (count ? `${count} units` : mode) + suffix;
 }
 
-function reasons({ leases, closed_for, lapsed, pins, semaphore }) {
-  const held = leases.filter((lease) => !lease.waiting);
-  const found = held.slice(0, 5).map((lease) => {
-    const end = pins.length ? "does not expire while it is pinned" : `ends in ${span(lease.expires_in)} unless it is renewed`;
-    return `${lease.holder} holds it (${modeOf(lease)}) for ${span(lease.held_for)}; the lease ${end}.`;
+/** Return sentences that explain whether the lock is free and, if not, what blocks it. */
+function describeAvailability({ leases, closed_for, lapsed, pins, semaphore }) {
+  const holders = leases.filter((lease) => !lease.waiting);
+  const lines = holders.slice(0, MAX_HOLDERS_IN_SUMMARY).map((lease) => {
+    const expiry = pins.length ? "does not expire while pinned" : `expires in ${formatDuration(lease.expires_in)} unless renewed`;
+    return `Held by ${lease.holder} (${formatMode(lease)}) for ${formatDuration(lease.held_for)}; the lease ${expiry}.`;
   });
-  if (held.length > found.length) found.push(`${held.length - found.length} more hold it.`);
-  if (semaphore) found.push(`${semaphore.units} of ${semaphore.limit} units are taken.`);
-  if (pins.length) found.push(`It is pinned by ${pins.join(", ")}.`);
-  if (closed_for) found.push(`It stays closed for ${span(closed_for)}, since its last lease was lost (lock delay).`);
-  if (lapsed) found.push(`The lease of ${lapsed.holder} was lost ${span(lapsed.ended_ago)} ago: ${lapsed.why}.`);
-  if (!held.length && !closed_for) found.unshift(leases.length ? "Nobody holds it, and others wait." : "Yes, it is free.");
-  return found;
+  if (holders.length > lines.length) lines.push(`Also held by ${holders.length - lines.length} more.`);
+  if (semaphore) lines.push(`${semaphore.units} of ${semaphore.limit} units are in use.`);
+  if (pins.length) lines.push(`Pinned by ${pins.join(", ")}.`);
+  if (closed_for) lines.push(`Unavailable for another ${formatDuration(closed_for)} because the last lease was lost (lock delay).`);
+  if (lapsed) lines.push(`${lapsed.holder} lost the lease ${formatDuration(lapsed.ended_ago)} ago: ${lapsed.why}.`);
+  if (!holders.length && !closed_for) lines.unshift(leases.length ? "The lock is not held, but it has waiters." : "The lock is free.");
+  return lines;
 }
 
-async function look() {
-  const about = await ask(`name?${queryOf(place)}`);
-  const list = document.querySelector("#why ul");
-  list.replaceChildren(...reasons(about).map((text) => element("li", {}, text)));
-  const holders = [
+async function update() {
+  const details = await callApi(`name?${buildQuery(lock)}`);
+  const list = document.querySelector("#availability ul");
+  list.replaceChildren(...describeAvailability(details).map((line) => element("li", {}, line)));
+  const holderColumns = [
     ["holder", (lease) => lease.holder],
-    ["mode", modeOf, "words"],
-    ["token", (lease) => String(lease.token), "number wide"],
-    ["held for", (lease) => span(lease.held_for), "number"],
-    ["ends in", (lease) => span(lease.expires_in), "number"],
-    ["", (lease) => breaker(lease, () => refresh()), "number"],
+    ["mode", formatMode, "text"],
+    ["token", (lease) => String(lease.token), "number wide-only"],
+    ["held for", (lease) => formatDuration(lease.held_for), "number"],
+    ["expires in", (lease) => formatDuration(lease.expires_in), "number"],
+    ["", (lease) => renderBreakButton(lease, () => refresh()), "number"],
   ];
-  fill("holders", holders, about.leases.filter((lease) => !lease.waiting), "Nobody.");
-  const waiting = [
+  renderTable("holders", holderColumns, details.leases.filter((lease) => !lease.waiting), "No holders.");
+  const waiterColumns = [
     ["holder", (lease) => lease.holder],
-    ["mode", modeOf, "words"],
-    ["waits for", (lease) => span(lease.held_for), "number"],
+    ["mode", formatMode, "text"],
+    ["wait time", (lease) => formatDuration(lease.held_for), "number"],
   ];
-  fill("waiting", waiting, about.leases.filter((lease) => lease.waiting), "Nobody.");
-  tell("live", "good");
+  renderTable("waiters", waiterColumns, details.leases.filter((lease) => lease.waiting), "No waiters.");
+  setStatus("live", "ok");
 }
 
-function showHistory() {
+function renderHistory() {
   const columns = [
-    ["time", when],
-    ["what", (event) => `${event.kind}${event.why ? `: ${event.why}` : ""}`, "words"],
+    ["time", renderEventTime],
+    ["event", formatEvent, "text"],
     ["holder", (event) => event.holder],
-    ["token", (event) => String(event.token ?? ""), "number wide"],
+    ["token", (event) => String(event.token ?? ""), "number wide-only"],
   ];
-  fill("history", columns, history, missed ? "The nodes keep none of its events any more." : "Nothing has happened to it.");
+  renderTable("history", columns, history, hasMissedEvents ? "No events in the retained history." : "No events yet.");
 }
 
-function take(event) {
-  if (event.kind === "renewed") return; // they would hide everything else
+function onEvent(event) {
+  if (event.kind === "renewed") return; // renewals would drown out everything else
   history.unshift(event);
-  history.splice(HISTORY);
-  showHistory();
+  history.splice(MAX_HISTORY);
+  renderHistory();
 }
 
-const events = queryOf(place);
-events.set("since", 0);
-showHistory();
-refresh = follow(events, look, take, () => {
-  missed = true;
-  showHistory();
-});
+function onMissed() {
+  hasMissedEvents = true;
+  renderHistory();
+}
+
+const eventQuery = buildQuery(lock);
+eventQuery.set("since", 0);
+renderHistory();
+refresh = startLiveUpdates(eventQuery, update, onEvent, onMissed);
