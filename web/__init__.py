@@ -1,4 +1,4 @@
-"""A web face of the service: an ASGI application that `lessor web` serves, and that others can mount in their own."""
+"""The web interface: an ASGI application that can be served by `lessor web` or mounted in another application."""
 
 from .app import make_app
 

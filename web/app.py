@@ -1,4 +1,4 @@
-"""The web application, put together from its parts."""
+"""The ASGI application factory."""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Sequence
@@ -12,89 +12,98 @@ from starlette.routing import BaseRoute, Mount, Router
 
 from ..client.durations import Duration, milliseconds
 from ..core import limits
-from .api.service import REPLAYED, Api
-from .auth import Access, TokenNeeded
-from .clients import Clients
-from .csrf import Guard, checked_origin
+from .api.service import REPLAYED_HEADER, HttpApi
+from .auth import Authenticator, AuthMiddleware
+from .clients import ClientPool
+from .csrf import CsrfMiddleware, normalize_origin
 from .dashboard import pages as dashboard
-from .errors import ErrorLog, routing_error
-from .locktopus.service import Locktopus
-from .prefix import routes_under, trailing_slash_route
+from .errors import ErrorLoggingMiddleware, handle_routing_error
+from .locktopus.service import LocktopusService
+from .prefix import add_prefix, trailing_slash_route
 
-ABANDON_TIMEOUT_S = 60.0
-"""How long a lock outlives its connection if the client does not say: as in Locktopus."""
+DEFAULT_ABANDON_TIMEOUT_S = 60.0
+"""Matches the Locktopus default."""
 
 
 def make_app(
     endpoints: str | Sequence[str] | None = None,
     *,
     origins: Iterable[str] = (),
-    abandon_timeout: Duration = ABANDON_TIMEOUT_S,
+    abandon_timeout: Duration = DEFAULT_ABANDON_TIMEOUT_S,
     stats_interval: Duration = 0,
     access_token: str | None = None,
     path_prefix: str = "",
 ) -> Starlette:
-    """Return the ASGI application that `lessor web` serves.
+    """Create the ASGI application that `lessor web` serves.
 
-    To mount it in an application of your own, run its lifespan in yours: see docs/web.md.
+    If you mount it in another application, run its lifespan inside that application's lifespan. See docs/web.md.
 
     Args:
-        endpoints: of the nodes, as `lessor.connect` takes them; None: those in LESSOR_ENDPOINTS.
-        origins: websites that may use it besides its own pages, such as https://locks.example.com; their hosts are also
-            accepted as its own name.
-        abandon_timeout: how long a lock outlives the connection of its Locktopus client, unless that says otherwise.
-        stats_interval: how often the log says how much is locked by Locktopus clients; 0: never.
-        access_token: what scripts must send and browsers log in with; None: nobody is asked for one.
-        path_prefix: the path to serve everything under, such as /locks, for a proxy that does not remove it.
+        endpoints: the cluster's endpoints, as for `lessor.connect`. Defaults to LESSOR_ENDPOINTS.
+        origins: origins that may send cross-origin requests, such as https://locks.example.com. Their host names are
+            also accepted in the `Host` header.
+        abandon_timeout: how long a Locktopus client's lock outlives its connection, unless the client overrides it.
+        stats_interval: how often to log Locktopus lock statistics. 0 disables them.
+        access_token: the token that scripts must send and browsers log in with. None disables authentication.
+        path_prefix: a path to serve everything under, such as /locks, for proxies that do not strip their prefix.
 
     Raises:
-        BadRequest: an argument is wrong.
+        BadRequest: an argument is invalid.
     """
-    clients = Clients(endpoints)
+    clients = ClientPool(endpoints)
     timeout_ms = milliseconds(abandon_timeout, "abandon timeout", 0, limits.ABANDON_TIMEOUT_MS_MAX)
-    locktopus = Locktopus(clients, timeout_ms / 1000)
-    api = Api(clients, clients.endpoints)
+    locktopus = LocktopusService(clients, timeout_ms / 1000)
+    api = HttpApi(clients)
     stats_ms = milliseconds(stats_interval, "stats interval", 0)
 
     @asynccontextmanager
     async def lifespan(_: Starlette) -> AsyncIterator[None]:
-        reports = [asyncio.create_task(locktopus.report(stats_ms / 1000))] if stats_ms else []
+        stats_task = asyncio.create_task(locktopus.log_stats(stats_ms / 1000)) if stats_ms else None
         try:
             yield
         finally:
-            for task in reports:
-                task.cancel()
+            if stats_task is not None:
+                stats_task.cancel()
             await api.streams.stop()
-            await api.keys.stop()
+            await api.idempotency.stop()
             locktopus.stop()
             await clients.close()
 
-    allowed = [checked_origin(origin) for origin in origins]
-    middleware = [Middleware(Guard, origins=allowed)]
-    if allowed:  # so that their scripts may read the answers
-        middleware.append(
-            Middleware(
-                CORSMiddleware,
-                allow_origins=allowed,
-                allow_methods=["GET", "POST", "DELETE"],
-                allow_headers=["*"],
-                expose_headers=[REPLAYED],
-            )
-        )
-    middleware.append(Middleware(ErrorLog))
-    services: list[BaseRoute] = [*locktopus.routes, *api.routes, trailing_slash_route()]
+    middleware = _build_middleware([normalize_origin(origin) for origin in origins])
+    routes: list[BaseRoute] = [*locktopus.routes, *api.routes, trailing_slash_route()]
     if access_token is not None:
-        access = Access(access_token)
-        needs_token = Middleware(TokenNeeded, access=access)
-        services = [*access.routes, Mount("", Router(services, redirect_slashes=False), middleware=[needs_token])]
-    pages = dashboard.routes(log_out=access_token is not None)  # not secret: they ask the API for what they show
+        routes = _require_token(access_token, routes)
+    # The pages need no authentication: they are static and fetch all their data from the API.
+    pages = dashboard.routes(show_logout=access_token is not None)
     app = Starlette(
-        routes=routes_under(path_prefix, [*pages, *services]),
+        routes=add_prefix(path_prefix, [*pages, *routes]),
         middleware=middleware,
-        exception_handlers={HTTPException: routing_error},
+        exception_handlers={HTTPException: handle_routing_error},
         lifespan=lifespan,
     )
     app.router.redirect_slashes = False
+    # Event streams never finish on their own, so a server must call this before it drains open requests.
     app.state.stop = api.streams.stop
-    """Ends answers that have no end of their own. A server that waits for its requests to end calls it before."""
     return app
+
+
+def _build_middleware(origins: list[str]) -> list[Middleware]:
+    middleware = [Middleware(CsrfMiddleware, origins=origins)]
+    if origins:  # let scripts on those origins read the responses
+        middleware.append(
+            Middleware(
+                CORSMiddleware,
+                allow_origins=origins,
+                allow_methods=["GET", "POST", "DELETE"],
+                allow_headers=["*"],
+                expose_headers=[REPLAYED_HEADER],
+            )
+        )
+    return [*middleware, Middleware(ErrorLoggingMiddleware)]
+
+
+def _require_token(token: str, routes: list[BaseRoute]) -> list[BaseRoute]:
+    """Put `routes` behind authentication, and add the login and logout routes."""
+    authenticator = Authenticator(token)
+    auth = Middleware(AuthMiddleware, authenticator=authenticator)
+    return [*authenticator.routes, Mount("", Router(routes, redirect_slashes=False), middleware=[auth])]

@@ -1,4 +1,4 @@
-"""Who may use the web application: whoever knows its access token. Scripts send it, browsers log in with it once."""
+"""Access token authentication. Scripts send a bearer token; browsers exchange the token for a login cookie."""
 
 import hashlib
 import hmac
@@ -16,170 +16,153 @@ from starlette.requests import HTTPConnection, Request, cookie_parser
 from starlette.responses import JSONResponse, RedirectResponse, Response
 from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
-from starlette.websockets import WebSocket
 
 from ..core import limits
 from ..core.errors import BadRequest
 from ..transport.security.keys import check_mode
-from .api.requests import body_of, text_of
-from .csrf import refuse
-from .errors import error_response
+from .api.requests import get_string, read_json_body
+from .errors import error_response, reject
 
 log = logging.getLogger("lessor.web.access")
 
-VARIABLE: Final = "LESSOR_ACCESS_TOKEN"
+TOKEN_ENV_VAR: Final = "LESSOR_ACCESS_TOKEN"  # noqa: S105 - a variable name, not a secret
 
-WARNING_EVERY_S: Final = 10.0
+WARNING_INTERVAL_S: Final = 10.0
 
-MISSING: Final = "this needs the access token of `lessor web`: send the header `Authorization: Bearer TOKEN`"
-WRONG: Final = "this is not the access token of `lessor web`"
-
-_TOKEN: Final = re.compile(r"[A-Za-z0-9._~+/-]+=*")
-"""What a header can carry: RFC 6750."""
+_TOKEN_SYNTAX: Final = re.compile(r"[A-Za-z0-9._~+/-]+=*")
+"""The bearer token syntax of RFC 6750."""
 
 
-def checked_token(text: str) -> str:
-    """Return an access token.
-
-    Raises:
-        BadRequest: it is none.
-    """
-    least, most = limits.WEB_TOKEN_CHARACTERS_MIN, limits.WEB_TOKEN_CHARACTERS_MAX
-    if not least <= len(text) <= most or not _TOKEN.fullmatch(text):
-        # without the text, which may be a secret
+def validate_token(token: str) -> str:
+    """Return `token` if it is a well-formed access token; otherwise raise BadRequest."""
+    min_length, max_length = limits.WEB_TOKEN_CHARACTERS_MIN, limits.WEB_TOKEN_CHARACTERS_MAX
+    if not min_length <= len(token) <= max_length or not _TOKEN_SYNTAX.fullmatch(token):
+        # Do not echo the value: it may be a secret.
         raise BadRequest(
-            f"an access token must have {least} to {most} letters, digits and -._~+/, and = only at its end; "
-            "`openssl rand -hex 32` prints one"
+            f"the access token must be {min_length} to {max_length} characters long and contain only letters, digits, "
+            "-._~+/ and trailing =; generate one with `openssl rand -hex 32`"
         )
-    return text
+    return token
 
 
 def read_token(path: str | None) -> str | None:
-    """Return the token in this file, or else in the environment, None if neither is given.
+    """Read the access token from `path` or, without a path, from the environment. Return None if there is none.
 
     Raises:
-        BadRequest: it cannot be read, others can read it, or it is no token.
+        BadRequest: the file is unreadable or world-readable, or the token is malformed.
     """
     if path is None:
-        text = os.environ.get(VARIABLE)
-        if text == "":  # such as from another variable that is not set: nobody wants to serve everybody by mistake
-            raise BadRequest(f"{VARIABLE} is empty; unset it to serve without an access token")
-        return None if text is None else checked_token(text)
+        token = os.environ.get(TOKEN_ENV_VAR)
+        if token == "":  # probably expanded from an unset variable; do not silently disable authentication
+            raise BadRequest(f"{TOKEN_ENV_VAR} is empty; unset it to serve without an access token")
+        return None if token is None else validate_token(token)
     try:
         with Path(path).open("rb") as file:
             check_mode(Path(path), os.fstat(file.fileno()).st_mode, "access token")
-            text = file.read(limits.WEB_TOKEN_CHARACTERS_MAX + 3).decode("ascii", "replace")
+            token = file.read(limits.WEB_TOKEN_CHARACTERS_MAX + 3).decode("ascii", "replace")
     except OSError as error:
         raise BadRequest(f"cannot read the access token {path}: {error.strerror}") from None
-    return checked_token(text.strip())
+    return validate_token(token.strip())
 
 
-class Access:
-    """Knows the token, and the cookies of those who have logged in with it.
+class Authenticator:
+    """Verifies bearer tokens, and issues and verifies login cookies.
 
-    A cookie says until when it is valid, signed with the token. So every `lessor web` with the same token accepts it,
-    and a new token ends all logins.
+    A cookie holds its expiry time, signed with the token. Every `lessor web` process with the same token therefore
+    accepts it, and changing the token invalidates all logins.
     """
 
     def __init__(self, token: str, clock: Callable[[], float] = time.time) -> None:
-        """Accept this token.
-
-        Raises:
-            BadRequest: it is none.
-        """
-        self._token = checked_token(token).encode()
+        self._token = validate_token(token)
         self._clock = clock
-        # browsers send the cookies of one port to all others of the same host: two services need two names
-        self._cookie = f"lessor-{self._signed('name')[:8]}"
+        # Browsers share cookies between all ports of a host, so services with different tokens need different names.
+        self._cookie_name = f"lessor-{self._sign('name')[:8]}"
+        self._failed_attempts = 0
+        self._last_warning_at = -math.inf
         self.routes = [Route("/login", self.log_in, methods=["POST"]), Route("/logout", self.log_out, methods=["POST"])]
-        self.wrong = 0
-        """How many requests had a wrong token."""
-        self._warned_at = -math.inf
 
-    def allows(self, headers: Headers) -> bool:
-        """Return whether a request with these headers has the token, or the cookie of a login."""
-        kind, _, given = headers.get("authorization", "").partition(" ")
-        if kind.lower() == "bearer" and self._is_token(given.strip()):
+    def is_authenticated(self, headers: Headers) -> bool:
+        """Return whether the headers carry the access token or a valid login cookie."""
+        scheme, _, credentials = headers.get("authorization", "").partition(" ")
+        if scheme.lower() == "bearer" and _constant_time_equals(credentials.strip(), self._token):
             return True
-        until, _, signature = cookie_parser(headers.get("cookie", "")).get(self._cookie, "").partition(".")
-        if not _same(signature, self._signed(f"login until {until}")):
+        expiry, _, signature = cookie_parser(headers.get("cookie", "")).get(self._cookie_name, "").partition(".")
+        if not _constant_time_equals(signature, self._sign_expiry(expiry)):
             return False
-        return self._clock() < int(until)  # signed, so it is a number
+        return self._clock() < int(expiry)  # the signature guarantees that it is a number
 
     async def log_in(self, request: Request) -> Response:
-        """Give a browser its cookie if it sends the token."""
+        """Exchange the access token for a login cookie."""
         try:
-            given = text_of(await body_of(request, "token"), "token")
+            token = get_string(await read_json_body(request, "token"), "token")
         except BadRequest as error:
             return error_response(str(error), 400)
-        if not self._is_token(given.strip()):
-            return self.refuse_token(request)
-        until = str(int(self._clock()) + limits.WEB_LOGIN_S_MAX)
+        if not _constant_time_equals(token.strip(), self._token):
+            return self.reject_token(request)
+        expiry = str(int(self._clock()) + limits.WEB_LOGIN_S_MAX)
         response = JSONResponse({"logged_in": True})
-        self._set_cookie(request, response, f"{until}.{self._signed(f'login until {until}')}")
+        self._set_cookie(request, response, f"{expiry}.{self._sign_expiry(expiry)}")
         return response
 
     async def log_out(self, request: Request) -> Response:
-        """Remove the cookie from a browser, and show it the overview, which asks for the token again."""
+        """Clear the login cookie and redirect to the overview page, which prompts for the token again."""
         response = RedirectResponse("./", 303)
         self._set_cookie(request, response, "", max_age=0)
         return response
 
-    def refuse_token(self, connection: HTTPConnection) -> Response:
-        """Count a wrong token, log it at most once in ten seconds, and return the answer."""
-        self.wrong += 1
+    def reject_token(self, connection: HTTPConnection) -> Response:
+        """Count a failed attempt, log a rate-limited warning, and return the 401 response."""
+        self._failed_attempts += 1
         now = time.monotonic()
-        if now - self._warned_at >= WARNING_EVERY_S:
-            self._warned_at = now
+        if now - self._last_warning_at >= WARNING_INTERVAL_S:
+            self._last_warning_at = now
             address = connection.client.host if connection.client else "unknown"
-            log.warning("%.100s sent a wrong access token; wrong ones since the start: %d", address, self.wrong)
-        return _refusal(WRONG)
+            log.warning(
+                "invalid access token from %.100s; failed attempts since startup: %d", address, self._failed_attempts
+            )
+        return _unauthorized("invalid access token")
 
     def _set_cookie(self, request: Request, response: Response, value: str, max_age: int | None = None) -> None:
         response.set_cookie(
-            self._cookie,
+            self._cookie_name,
             value,
             max_age=max_age,
-            path=None,  # the browser takes the folder of the login, and so any prefix that a proxy has removed
+            path=None,  # browsers default to the login URL's directory, which includes any prefix a proxy stripped
             secure=request.url.scheme == "https" or request.headers.get("origin", "").startswith("https://"),
             httponly=True,
             samesite="strict",
         )
 
-    def _is_token(self, given: str) -> bool:
-        return _same(given, self._token.decode())
+    def _sign_expiry(self, expiry: str) -> str:
+        return self._sign(f"login until {expiry}")
 
-    def _signed(self, text: str) -> str:
-        return hmac.new(self._token, f"lessor web: {text}".encode(), hashlib.sha256).hexdigest()
+    def _sign(self, message: str) -> str:
+        return hmac.new(self._token.encode(), f"lessor web: {message}".encode(), hashlib.sha256).hexdigest()
 
 
-class TokenNeeded:
-    """An ASGI application around another one, that hands on only requests with the token or the cookie."""
+class AuthMiddleware:
+    """Rejects unauthenticated HTTP requests and WebSocket handshakes with status 401."""
 
-    def __init__(self, app: ASGIApp, access: Access) -> None:
-        """Ask `access` about each request."""
+    def __init__(self, app: ASGIApp, authenticator: Authenticator) -> None:
         self._app = app
-        self._access = access
+        self._authenticator = authenticator
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer all others with 401 and what is missing."""
         if scope["type"] in ("http", "websocket"):
             headers = Headers(scope=scope)
-            if not self._access.allows(headers):
-                given = "authorization" in headers
-                response = self._access.refuse_token(HTTPConnection(scope)) if given else _refusal(MISSING)
-                if scope["type"] == "http":
-                    await response(scope, receive, send)
+            if not self._authenticator.is_authenticated(headers):
+                if "authorization" in headers:
+                    response = self._authenticator.reject_token(HTTPConnection(scope))
                 else:
-                    await refuse(WebSocket(scope, receive, send), response)
+                    response = _unauthorized("access token required; send the header `Authorization: Bearer TOKEN`")
+                await reject(response, scope, receive, send)
                 return
         await self._app(scope, receive, send)
 
 
-def _refusal(why: str) -> Response:
-    return error_response(why, 401, headers={"WWW-Authenticate": "Bearer"})
+def _unauthorized(message: str) -> Response:
+    return error_response(message, 401, headers={"WWW-Authenticate": "Bearer"})
 
 
-def _same(given: str, wanted: str) -> bool:
-    """Compare two texts in a time that does not depend on where they differ."""
-    return hmac.compare_digest(given.encode(errors="surrogatepass"), wanted.encode())
+def _constant_time_equals(actual: str, expected: str) -> bool:
+    return hmac.compare_digest(actual.encode(errors="surrogatepass"), expected.encode())

@@ -1,4 +1,4 @@
-"""One client of the service for each namespace that is used, shared by all who use it."""
+"""A pool of lessor clients, one per namespace, shared by all requests."""
 
 import logging
 import os
@@ -16,68 +16,65 @@ log = logging.getLogger("lessor.web.errors")
 
 
 @dataclass(slots=True)
-class _Shared:
+class _PoolEntry:
     client: Client
-    users: int = 0
+    refcount: int = 0
 
     @property
-    def failed(self) -> bool:
-        """Whether the client has ended by itself; one that is closed here is forgotten first."""
-        return self.client._connection.protocol.closed  # noqa: SLF001 - a client has no public state
+    def has_failed(self) -> bool:
+        """The pool removes an entry before closing its client, so a closed client in the pool must have failed."""
+        return self.client._connection.protocol.closed  # noqa: SLF001 - Client does not expose its state
 
 
-class Clients:
-    """Keeps a client open while somebody uses it, and longer if there is room. Replaces one that has failed."""
+class ClientPool:
+    """Opens clients on demand, replaces failed ones, and evicts the least recently used idle client when full."""
 
     def __init__(self, endpoints: str | Sequence[str] | None) -> None:
-        """Start without any.
-
-        Raises:
-            BadRequest: the endpoints are wrong.
-        """
-        connect(endpoints)  # it only checks them: a client has no socket before it is asked
-        given = os.environ[ENDPOINTS] if endpoints is None else endpoints
-        self.endpoints = parse_list(given if isinstance(given, str) else ",".join(given))
-        self._open: dict[str, _Shared] = {}
+        connect(endpoints)  # only validates the endpoints: a client opens no socket until its first request
+        if endpoints is None:
+            endpoints = os.environ[ENDPOINTS]
+        self.endpoints = parse_list(endpoints if isinstance(endpoints, str) else ",".join(endpoints))
+        self._entries: dict[str, _PoolEntry] = {}
 
     @asynccontextmanager
-    async def use(self, namespace: str) -> AsyncIterator[Client]:
-        """Return the client of a namespace, which stays open at least as long as this is used.
+    async def borrow(self, namespace: str) -> AsyncIterator[Client]:
+        """Yield the client for `namespace`. It is not evicted until the context exits.
 
         Raises:
-            BadRequest: no namespace can have this name.
-            ServiceBusy: too many are in use.
+            BadRequest: the namespace name is invalid.
+            ServiceBusy: the pool is full and no client is idle.
         """
-        shared = self._open.pop(namespace, None)
-        if shared is not None and shared.failed:
-            log.warning("the client of namespace %r has failed, and is replaced", namespace)
-            await shared.client.close()  # ends its watches, so that their readers reconnect
-            shared = None
-        if shared is None:
-            await self._make_room()
-            # while others were closed, somebody else may have come for the same one
-            shared = self._open.pop(namespace, None) or _Shared(self._connect(namespace))
-        self._open[namespace] = shared  # last in the order of use
-        shared.users += 1
+        entry = self._entries.pop(namespace, None)
+        if entry is not None and entry.has_failed:
+            log.warning("the client for namespace %r failed; replacing it", namespace)
+            await entry.client.close()  # closes its watches, so event stream subscribers reconnect
+            entry = None
+        if entry is None:
+            await self._evict_if_full()
+            # Another task may have opened a client for this namespace during the eviction.
+            entry = self._entries.pop(namespace, None) or _PoolEntry(self._connect(namespace))
+        self._entries[namespace] = entry  # reinserted as the most recently used
+        entry.refcount += 1
         try:
-            yield shared.client
+            yield entry.client
         finally:
-            shared.users -= 1
+            entry.refcount -= 1
 
     async def close(self) -> None:
-        """Close all of them. Detached leases go on until their ttl ends."""
-        while self._open:
-            _, shared = self._open.popitem()
-            await shared.client.close()
+        """Close all clients. Detached leases remain held until their TTL expires."""
+        while self._entries:
+            _, entry = self._entries.popitem()
+            await entry.client.close()
 
     def _connect(self, namespace: str) -> Client:
         return connect(self.endpoints, namespace, description="lessor web")
 
-    async def _make_room(self) -> None:
-        while len(self._open) >= limits.WEB_NAMESPACES_MAX:
-            idle = next((name for name, shared in self._open.items() if not shared.users), None)
+    async def _evict_if_full(self) -> None:
+        while len(self._entries) >= limits.WEB_NAMESPACES_MAX:
+            idle = next((namespace for namespace, entry in self._entries.items() if not entry.refcount), None)
             if idle is None:
                 raise ServiceBusy(
-                    f"{len(self._open)} namespaces are in use here, and no more may be; close connections to others"
+                    f"too many namespaces in use (limit {limits.WEB_NAMESPACES_MAX}); "
+                    "close connections to other namespaces"
                 )
-            await self._open.pop(idle).client.close()
+            await self._entries.pop(idle).client.close()

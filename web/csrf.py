@@ -1,7 +1,8 @@
-"""Refuses what other websites make a browser ask, so that none of them can take or break locks through it.
+"""Protection against cross-site request forgery, so that other websites cannot use a browser to take or break locks.
 
-A browser names the website that asks in `Origin`, and the host that it believes to ask in `Host`. A website can have
-its own name lead to this machine (DNS rebinding); then `Host` has that name, and never an address.
+Browsers identify the requesting site in `Origin` and the target in `Host`. Checking `Origin` is not enough, because an
+attacker can point their own domain at this machine (DNS rebinding). `Host` then contains that domain, and never an IP
+address, so IP addresses are always safe to accept.
 """
 
 import ipaddress
@@ -12,96 +13,70 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from starlette.datastructures import Headers
-from starlette.responses import PlainTextResponse, Response
+from starlette.responses import PlainTextResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
-from starlette.websockets import WebSocket
 
 from ..core.errors import BadRequest
+from .errors import reject
 
 DEFAULT_PORTS: Final = {"http": 80, "https": 443}
-_HOST: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[^:\[\]/@\s]+)(?::(\d{1,5}))?")
+_HOST_AND_PORT: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[^:\[\]/@\s]+)(?::(\d{1,5}))?")
 
 
-def checked_origin(text: str) -> str:
-    """Return an origin as browsers write it.
+def normalize_origin(origin: str) -> str:
+    """Convert an origin to the form that browsers send. Raise BadRequest if it is invalid.
 
-    Raises:
-        BadRequest: it is none.
-
-    >>> checked_origin("HTTPS://Locks.example.com:443/")
+    >>> normalize_origin("HTTPS://Locks.example.com:443/")
     'https://locks.example.com'
     """
     try:
-        parts = urlsplit(text.strip())
-        port = parts.port
+        url = urlsplit(origin.strip())
+        port = url.port
     except ValueError:
-        parts, port = urlsplit(""), None
-    if (
-        parts.scheme not in DEFAULT_PORTS
-        or not parts.hostname
-        or parts.path.strip("/")
-        or parts.query
-        or parts.username
-    ):
-        raise BadRequest(f"an origin is like https://locks.example.com, not {text!r:.80}")
-    host = f"[{parts.hostname}]" if ":" in parts.hostname else parts.hostname
-    return f"{parts.scheme}://{host}" + ("" if port in (None, DEFAULT_PORTS[parts.scheme]) else f":{port}")
+        url, port = urlsplit(""), None
+    if url.scheme not in DEFAULT_PORTS or not url.hostname or url.path.strip("/") or url.query or url.username:
+        raise BadRequest(f"invalid origin {origin!r:.80}; expected a URL such as https://locks.example.com")
+    host = f"[{url.hostname}]" if ":" in url.hostname else url.hostname
+    return f"{url.scheme}://{host}" + ("" if port in (None, DEFAULT_PORTS[url.scheme]) else f":{port}")
 
 
-async def refuse(websocket: WebSocket, response: Response) -> None:
-    """Answer a WebSocket that is not accepted; a server that cannot send the response sends status 403."""
-    if "websocket.http.response" in websocket.scope.get("extensions", {}):
-        await websocket.send_denial_response(response)
-    else:
-        await websocket.close()
+class CsrfMiddleware:
+    """Rejects requests from untrusted origins, or for unknown hosts, with status 403.
 
-
-class Guard:
-    """An ASGI application around another one, that hands on only what may be asked."""
+    The allowed hosts are localhost, this machine's host name, any IP address, and the hosts in `origins`.
+    """
 
     def __init__(self, app: ASGIApp, origins: Iterable[str] = ()) -> None:
-        """Allow this machine's own names, all addresses, and the hosts of `origins`.
-
-        Raises:
-            BadRequest: one of them is no origin.
-        """
         self._app = app
-        self._origins = {checked_origin(origin) for origin in origins}
+        self._origins = {normalize_origin(origin) for origin in origins}
         hosts = {str(urlsplit(origin).hostname) for origin in self._origins}
         self._hosts = hosts | {"localhost", socket.gethostname().lower()}
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer with 403 and the reason what may not be asked."""
-        if scope["type"] in ("http", "websocket"):
-            why = self.refusal(Headers(scope=scope))
-            if why:
-                response = PlainTextResponse(f"{why}\n", 403)
-                if scope["type"] == "http":
-                    await response(scope, receive, send)
-                else:
-                    await refuse(WebSocket(scope, receive, send), response)
-                return
-        await self._app(scope, receive, send)
+        if scope["type"] in ("http", "websocket") and (reason := self.rejection_reason(Headers(scope=scope))):
+            await reject(PlainTextResponse(f"{reason}\n", 403), scope, receive, send)
+        else:
+            await self._app(scope, receive, send)
 
-    def refusal(self, headers: Headers) -> str:
-        """Return why a request with these headers is refused, "" if it is not."""
-        told = headers.get("host", "")
-        match = _HOST.fullmatch(told)
-        if match is None or not self._is_ours(match[1].lower()):
+    def rejection_reason(self, headers: Headers) -> str:
+        """Return the reason to reject a request with these headers, or "" if it is allowed."""
+        host = headers.get("host", "")
+        match = _HOST_AND_PORT.fullmatch(host)
+        if match is None or not self._is_allowed_host(match[1].lower()):
             return (
-                f"the host {told!r:.200} is not allowed; ask by address, or start `lessor web` with "
-                "--origin and the address that browsers show, such as https://locks.example.com"
+                f"host {host!r:.200} is not allowed; connect by IP address, or start `lessor web` with --origin "
+                "set to the URL in the browser's address bar, such as https://locks.example.com"
             )
         for origin in headers.getlist("origin"):
-            if origin not in self._origins and not _is_same(origin, match[1].lower(), match[2]):
-                return f"the website {origin!r:.200} may not ask this; `lessor web --origin` allows one"
-        # a browser sends no `Origin` when a page loads this as an image or script, but it says where the page is from
-        elsewhere = headers.get("sec-fetch-site") in ("cross-site", "same-site")
-        if elsewhere and headers.get("sec-fetch-mode") != "navigate" and "origin" not in headers:
-            return "another website may not load this; a link to it is allowed"
+            if origin not in self._origins and not _is_same_origin(origin, match[1].lower(), match[2]):
+                return f"origin {origin!r:.200} is not allowed; allow it with `lessor web --origin`"
+        # Browsers omit `Origin` when loading an image or a script, but they still send `Sec-Fetch-Site`.
+        is_cross_origin = headers.get("sec-fetch-site") in ("cross-site", "same-site")
+        if is_cross_origin and headers.get("sec-fetch-mode") != "navigate" and "origin" not in headers:
+            return "other websites may link to this resource but not embed it"
         return ""
 
-    def _is_ours(self, host: str) -> bool:
+    def _is_allowed_host(self, host: str) -> bool:
         try:
             ipaddress.ip_address(host.strip("[]"))
         except ValueError:
@@ -109,11 +84,10 @@ class Guard:
         return True
 
 
-def _is_same(origin: str, host: str, port: str | None) -> bool:
-    """Return whether a page of this origin came from the host that it asks."""
-    scheme, _, place = origin.partition("://")
-    match = _HOST.fullmatch(place)
+def _is_same_origin(origin: str, host: str, port: str | None) -> bool:
+    scheme, _, authority = origin.partition("://")
+    match = _HOST_AND_PORT.fullmatch(authority)
     if scheme not in DEFAULT_PORTS or match is None:
         return False
-    default = DEFAULT_PORTS[scheme]
-    return match[1].lower() == host and int(match[2] or default) == int(port or default)
+    default_port = DEFAULT_PORTS[scheme]
+    return match[1].lower() == host and int(match[2] or default_port) == int(port or default_port)

@@ -1,4 +1,4 @@
-"""Error responses in JSON, and the log of the exceptions behind status 500."""
+"""Error responses, and logging of unhandled exceptions."""
 
 import logging
 from collections.abc import Mapping
@@ -7,6 +7,7 @@ from starlette.exceptions import HTTPException
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import JSONResponse, Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
+from starlette.websockets import WebSocket
 
 from ..core.errors import LessorError
 
@@ -14,42 +15,58 @@ log = logging.getLogger("lessor.web.errors")
 
 
 def error_response(
-    text: str, status: int, *, indefinite: bool = False, headers: Mapping[str, str] | None = None
+    message: str, status: int, *, indefinite: bool = False, headers: Mapping[str, str] | None = None
 ) -> Response:
-    """Return an error; `indefinite`: the request may have taken effect, or may still do so."""
-    return JSONResponse({"error": text, "indefinite": indefinite}, status, headers)
+    """Build a JSON error response. `indefinite` means that the request may have taken effect, or still may."""
+    return JSONResponse({"error": message, "indefinite": indefinite}, status, headers)
 
 
-async def routing_error(_: Request, error: Exception) -> Response:
-    """Report an unknown path or method in the format of all other errors."""
-    assert isinstance(error, HTTPException), "it is registered for these"
+async def reject(response: Response, scope: Scope, receive: Receive, send: Send) -> None:
+    """Reject an HTTP request or a WebSocket handshake with `response`."""
+    if scope["type"] == "http":
+        await response(scope, receive, send)
+    else:
+        await reject_websocket(WebSocket(scope, receive, send), response)
+
+
+async def reject_websocket(websocket: WebSocket, response: Response) -> None:
+    """Reject a handshake with `response`, or with a plain 403 if the server does not support denial responses."""
+    if "websocket.http.response" in websocket.scope.get("extensions", {}):
+        await websocket.send_denial_response(response)
+    else:
+        await websocket.close()
+
+
+async def handle_routing_error(_: Request, error: Exception) -> Response:
+    """Report an unknown path or method in the same JSON format as other errors."""
+    assert isinstance(error, HTTPException), "only registered for HTTPException"
     return error_response(error.detail, error.status_code, headers=error.headers)
 
 
-class ErrorLog:
-    """Middleware that logs every exception that no route has handled, and responds with 500."""
+class ErrorLoggingMiddleware:
+    """Logs unhandled exceptions and responds with status 500."""
 
     def __init__(self, app: ASGIApp) -> None:
         self._app = app
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        started = False
+        response_started = False
 
-        async def send_and_note(message: Message) -> None:
-            nonlocal started
-            started = True
+        async def send_wrapper(message: Message) -> None:
+            nonlocal response_started
+            response_started = True
             await send(message)
 
         try:
-            await self._app(scope, receive, send_and_note)
+            await self._app(scope, receive, send_wrapper)
         except ClientDisconnect:
-            pass  # nothing has failed, and nobody reads a response
+            pass  # not a server error, and there is no client left to respond to
         except Exception as error:
             log.exception("%s %.200r failed", scope.get("method", scope["type"]), scope.get("path", ""))
-            if started or scope["type"] != "http":
+            if response_started or scope["type"] != "http":
                 raise
             if isinstance(error, LessorError):
                 response = error_response(str(error), 500, indefinite=error.indefinite)
             else:
-                response = error_response("internal error; see the log of `lessor web`", 500, indefinite=True)
+                response = error_response("internal error; see the `lessor web` log", 500, indefinite=True)
             await response(scope, receive, send)

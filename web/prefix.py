@@ -1,4 +1,4 @@
-"""Serving under a path prefix. All links are relative, since a proxy may remove a prefix without a trace."""
+"""Path prefix support. All links and redirects are relative, because a proxy may strip a prefix that we never see."""
 
 import re
 from urllib.parse import quote
@@ -11,38 +11,36 @@ from starlette.types import Receive, Scope, Send
 from ..core.errors import BadRequest
 
 
-def routes_under(prefix: str, routes: list[BaseRoute]) -> list[BaseRoute]:
-    """Return routes that serve these under a prefix such as /locks.
-
-    Raises:
-        BadRequest: the prefix is not a plain path.
-    """
+def add_prefix(prefix: str, routes: list[BaseRoute]) -> list[BaseRoute]:
+    """Mount `routes` under a prefix such as /locks. Raise BadRequest if the prefix is not a plain path."""
     path = prefix.removesuffix("/")
     if not re.fullmatch(r"(/[\w~-][\w.~-]*)*", path, re.ASCII):
-        raise BadRequest(f"a path prefix is like /locks, with letters, digits and -._~, not {prefix!r:.80}")
+        raise BadRequest(
+            f"invalid path prefix {prefix!r:.80}; expected a path such as /locks, using only letters, digits and -._~"
+        )
     if not path:
         return routes
-    return [Route(path, _Redirect(add_slash=True)), Mount(path, Router(routes, redirect_slashes=False))]
+    return [Route(path, _SlashRedirect(add_slash=True)), Mount(path, Router(routes, redirect_slashes=False))]
 
 
 def trailing_slash_route() -> BaseRoute:
-    """Return the last route: it redirects `/api/leases/` to `/api/leases`.
+    """Return a catch-all route that redirects `/api/leases/` to `/api/leases`. It must be the last route.
 
-    Starlette's own redirect is absolute, with the host and path behind the proxy.
+    Starlette's built-in redirect uses an absolute URL, whose host and path would be wrong behind a proxy.
     """
-    return Route("/{path:path}/", _Redirect(add_slash=False))
+    return Route("/{path:path}/", _SlashRedirect(add_slash=False))
 
 
-class _Redirect:
-    """Redirects requests of any method to the same path, with or without a slash at its end."""
+class _SlashRedirect:
+    """Adds or removes a trailing slash, for any HTTP method."""
 
     def __init__(self, *, add_slash: bool) -> None:
         self._add_slash = add_slash
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        last = quote(scope["path"].removesuffix("/").rpartition("/")[2])
-        if not last:
+        last_segment = quote(scope["path"].removesuffix("/").rpartition("/")[2])
+        if not last_segment:
             raise HTTPException(404)
-        location = f"./{last}/" if self._add_slash else f"../{last}"
+        location = f"./{last_segment}/" if self._add_slash else f"../{last_segment}"
         query = scope["query_string"].decode("latin-1")
         await RedirectResponse(f"{location}?{query}" if query else location)(scope, receive, send)

@@ -1,4 +1,4 @@
-"""Fixtures of the tests of the web application: a service of one node, and the application on a free loopback port."""
+"""Fixtures for the web tests: a single-node cluster, and the application on a free loopback port."""
 
 import http.client
 import json
@@ -25,37 +25,37 @@ from ..support.waiting import until
 @pytest.fixture(scope="module")
 def service() -> Iterator[str]:
     with lessor.embedded() as node:
-        until(lambda: ask_status([node.endpoints]).healthy, "it leads itself")
+        until(lambda: ask_status([node.endpoints]).healthy, "the node is the leader")
         yield node.endpoints
 
 
-class Web:
-    """The web application from the view of its users."""
+class WebClient:
+    """An HTTP and WebSocket client for the application under test."""
 
     def __init__(self, port: int) -> None:
         self.port = port
         self.address = f"{HOST}:{port}"
 
-    def socket(
+    def websocket(
         self, query: str = "namespace=default", path: str = "/v1", **options: Any
     ) -> "AbstractContextManager[ClientConnection]":
         return connect(f"ws://{self.address}{path}?{query}", open_timeout=60, close_timeout=60, proxy=None, **options)
 
-    def ask(
+    def request(
         self, method: str, path: str, body: Any = None, headers: dict[str, str] | None = None
     ) -> tuple[int, http.client.HTTPMessage, bytes]:
         connection = http.client.HTTPConnection(HOST, self.port, timeout=60)
         try:
-            sent = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
-            connection.request(method, path, sent, headers or {})
-            answer = connection.getresponse()
-            return answer.status, answer.headers, answer.read()
+            content = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
+            connection.request(method, path, content, headers or {})
+            response = connection.getresponse()
+            return response.status, response.headers, response.read()
         finally:
             connection.close()
 
 
 class Server(uvicorn.Server):
-    """It closes event streams before it waits for open requests, as `lessor web` does."""
+    """Closes event streams before draining open requests, as `lessor web` does."""
 
     async def shutdown(self, sockets: Any = None) -> None:
         await self.config.app.state.stop()  # type: ignore[union-attr]
@@ -63,7 +63,7 @@ class Server(uvicorn.Server):
 
 
 @contextmanager
-def serving(endpoints: str, loop: str = "auto", **settings: Any) -> Iterator[Web]:
+def run_app(endpoints: str, loop: str = "auto", **settings: Any) -> Iterator[WebClient]:
     """Run the application in a thread of this process."""
     port = free_port()
     app = make_app(endpoints, **settings)
@@ -76,7 +76,7 @@ def serving(endpoints: str, loop: str = "auto", **settings: Any) -> Iterator[Web
     thread.start()
     try:
         until(lambda: server.started or not thread.is_alive(), "the web server has started")
-        yield Web(port)
+        yield WebClient(port)
     finally:
         server.should_exit = True
         thread.join()
@@ -84,22 +84,22 @@ def serving(endpoints: str, loop: str = "auto", **settings: Any) -> Iterator[Web
 
 @pytest.fixture(scope="module", params=["asyncio", "uvloop"])
 def loop(request: pytest.FixtureRequest) -> str:
-    """The event loop of the server: uvicorn picks uvloop wherever it is installed."""
+    """The server's event loop. Both matter, because uvicorn picks uvloop whenever it is installed."""
     return str(request.param)
 
 
 @pytest.fixture(scope="module")
-def web(service: str, loop: str) -> Iterator[Web]:
-    with serving(service, loop) as found:
-        yield found
+def web(service: str, loop: str) -> Iterator[WebClient]:
+    with run_app(service, loop) as web_client:
+        yield web_client
 
 
 @pytest.fixture
-def serve(loop: str) -> Callable[..., "AbstractContextManager[Web]"]:
-    return partial(serving, loop=loop)
+def serve(loop: str) -> Callable[..., "AbstractContextManager[WebClient]"]:
+    return partial(run_app, loop=loop)
 
 
 @pytest.fixture(autouse=True)
-def unhurried() -> Iterator[None]:
+def relaxed_shutdown_timeouts() -> Iterator[None]:
     with unhurried_ends():
         yield

@@ -1,4 +1,4 @@
-"""What `lessor web` does when its client fails, a route has a bug, or the nodes do not respond."""
+"""How `lessor web` handles a failed client, a bug in a route, and unreachable nodes."""
 
 import json
 from collections.abc import Callable
@@ -17,9 +17,9 @@ from lessor.web import clients
 
 from ..cli.commands import NOBODY
 from ..support.waiting import until
-from .conftest import Web
+from .conftest import WebClient
 
-Serve = Callable[..., AbstractContextManager[Web]]
+Serve = Callable[..., AbstractContextManager[WebClient]]
 
 
 def test_a_failed_client_is_replaced(serve: Serve, service: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -27,25 +27,25 @@ def test_a_failed_client_is_replaced(serve: Serve, service: str, monkeypatch: py
         raise RuntimeError("a bug in the client")
 
     with serve(service) as web, closing(HTTPConnection(web.address, timeout=60)) as reader:
-        token = json.loads(web.ask("POST", "/api/leases", {"name": "x", "ttl": 600})[2])["token"]
+        token = json.loads(web.request("POST", "/api/leases", {"name": "x", "ttl": 600})[2])["token"]
         reader.request("GET", "/api/events?name=y")
         stream = reader.getresponse()
         with monkeypatch.context() as patched:
             patched.setattr(Pump, "step", fail)
-            assert web.ask("GET", "/api/leases")[0] == 504
-        assert json.loads(web.ask("DELETE", f"/api/leases/{token}")[2]) == {"released": True}
-        assert stream.read().startswith(b": watching\nid: ")  # it ends, so that its reader reconnects
+            assert web.request("GET", "/api/leases")[0] == 504
+        assert json.loads(web.request("DELETE", f"/api/leases/{token}")[2]) == {"released": True}
+        assert stream.read().startswith(b": watching\nid: ")  # the stream ends, so the subscriber reconnects
 
 
 @pytest.mark.parametrize("error", [KeyError("a secret"), lessor.ClientClosed("the client is closed")], ids=repr)
 def test_the_exception_behind_a_500_is_logged(
-    web: Web, error: Exception, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    web: WebClient, error: Exception, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def fail(*_: Any, **__: Any) -> None:
         raise error
 
     monkeypatch.setattr(Client, "leases", fail)
-    status, _, content = web.ask("GET", "/api/leases")
+    status, _, content = web.request("GET", "/api/leases")
     assert (status, json.loads(content)["indefinite"]) == (500, isinstance(error, KeyError))
     assert b"secret" not in content
     (record,) = [record for record in caplog.records if record.name == "lessor.web.errors"]
@@ -55,17 +55,21 @@ def test_the_exception_behind_a_500_is_logged(
 
 
 def test_the_exception_behind_a_failed_websocket_is_logged(
-    web: Web, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    web: WebClient, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(Client, "revision", lambda _: 1 / 0)
-    with pytest.raises(InvalidStatus, match="500"), web.socket("namespace=failing"):
+    with pytest.raises(InvalidStatus, match="500"), web.websocket("namespace=failing"):
         pass
-    assert until(lambda: [each for each in caplog.records if each.name == "lessor.web.errors"], "it is logged")
+    assert until(
+        lambda: [record for record in caplog.records if record.name == "lessor.web.errors"], "the error is logged"
+    )
 
 
-def test_events_without_nodes_are_a_504(serve: Serve, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_event_stream_returns_504_if_the_nodes_are_unreachable(
+    serve: Serve, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(clients, "connect", partial(connect, request_timeout=0.1))
     with serve(NOBODY) as web:
         for query in ("", "?name=x", "?since=3"):
-            status, headers, _ = web.ask("GET", f"/api/events{query}")
+            status, headers, _ = web.request("GET", f"/api/events{query}")
             assert (status, headers["Content-Type"]) == (504, "application/json")

@@ -1,4 +1,4 @@
-"""Requests that another website may have made a browser send are refused."""
+"""Protection against cross-site request forgery and DNS rebinding."""
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager
@@ -8,21 +8,21 @@ from starlette.datastructures import Headers
 from websockets.exceptions import InvalidStatus
 
 from lessor.core.errors import BadRequest
-from lessor.web.csrf import Guard, checked_origin
+from lessor.web.csrf import CsrfMiddleware, normalize_origin
 
-from .conftest import Web
+from .conftest import WebClient
 
 
-async def nothing(*_: object) -> None:
+async def unreachable_app(*_: object) -> None:
     """An application that must never be called."""
 
 
-GUARD = Guard(nothing, ["https://locks.example.com", "http://[::2]:81"])
+MIDDLEWARE = CsrfMiddleware(unreachable_app, ["https://locks.example.com", "http://[::2]:81"])
 
 
-def refusal(host: str | None, origin: str | None = None) -> str:
-    given = {"host": host, "origin": origin}
-    return GUARD.refusal(Headers({name: value for name, value in given.items() if value is not None}))
+def rejection_reason(host: str | None, origin: str | None = None) -> str:
+    headers = {"host": host, "origin": origin}
+    return MIDDLEWARE.rejection_reason(Headers({name: value for name, value in headers.items() if value is not None}))
 
 
 @pytest.mark.parametrize(
@@ -38,8 +38,8 @@ def refusal(host: str | None, origin: str | None = None) -> str:
         ("127.0.0.1:9009", "https://locks.example.com"),
     ],
 )
-def test_requests_of_own_pages_and_allowed_websites_are_accepted(host: str, origin: str | None) -> None:
-    assert refusal(host, origin) == ""
+def test_same_origin_and_allowed_origin_requests_are_accepted(host: str, origin: str | None) -> None:
+    assert rejection_reason(host, origin) == ""
 
 
 @pytest.mark.parametrize(
@@ -61,46 +61,51 @@ def test_requests_of_own_pages_and_allowed_websites_are_accepted(host: str, orig
         ("127.0.0.1:9009", "file://"),
     ],
 )
-def test_requests_of_other_websites_and_for_foreign_host_names_are_refused(
-    host: str | None, origin: str | None
-) -> None:
-    assert "allow" in refusal(host, origin) or "may not" in refusal(host, origin)
+def test_other_origins_and_unknown_hosts_are_rejected(host: str | None, origin: str | None) -> None:
+    assert "is not allowed" in rejection_reason(host, origin)
 
 
 @pytest.mark.parametrize("text", ["", "locks.example.com", "ftp://x", "http://", "http://x/path", "http://x:y", "*"])
-def test_an_invalid_origin_is_refused_at_the_start(text: str) -> None:
-    with pytest.raises(BadRequest, match="an origin is like"):
-        checked_origin(text)
+def test_an_invalid_origin_is_rejected_at_startup(text: str) -> None:
+    with pytest.raises(BadRequest, match="invalid origin"):
+        normalize_origin(text)
 
 
-def test_refused_requests_and_websockets_get_status_403_and_the_reason(web: Web) -> None:
-    foreign = {"Origin": "http://other.example"}
-    status, _, body = web.ask("GET", "/stats_v1?namespace=x", headers=foreign)
-    assert (status, b"the website 'http://other.example' may not ask this" in body) == (403, True)
-    assert web.ask("GET", "/stats_v1?namespace=x", headers={"Host": "rebound.example"})[0] == 403
-    with pytest.raises(InvalidStatus) as refused, web.socket(additional_headers=foreign):
+def test_rejected_requests_and_websockets_get_403_with_a_reason(web: WebClient) -> None:
+    cross_origin = {"Origin": "http://other.example"}
+    status, _, body = web.request("GET", "/stats_v1?namespace=x", headers=cross_origin)
+    assert (status, b"origin 'http://other.example' is not allowed" in body) == (403, True)
+    assert web.request("GET", "/stats_v1?namespace=x", headers={"Host": "rebound.example"})[0] == 403
+    with pytest.raises(InvalidStatus) as excinfo, web.websocket(additional_headers=cross_origin):
         pass
-    assert refused.value.response.status_code == 403
+    assert excinfo.value.response.status_code == 403
 
 
-def test_other_websites_may_link_to_pages_but_not_load_anything() -> None:
-    def asked(site: str, mode: str) -> str:
-        return GUARD.refusal(Headers({"host": "127.0.0.1", "sec-fetch-site": site, "sec-fetch-mode": mode}))
+def test_other_websites_may_link_to_pages_but_not_embed_them() -> None:
+    def reason_for(site: str, mode: str) -> str:
+        return MIDDLEWARE.rejection_reason(
+            Headers({"host": "127.0.0.1", "sec-fetch-site": site, "sec-fetch-mode": mode})
+        )
 
-    assert asked("cross-site", "navigate") == asked("same-origin", "cors") == asked("none", "navigate") == ""
-    assert "may not load this" in asked("cross-site", "no-cors")
-    assert "may not load this" in asked("same-site", "no-cors")
+    assert (
+        reason_for("cross-site", "navigate")
+        == reason_for("same-origin", "cors")
+        == reason_for("none", "navigate")
+        == ""
+    )
+    assert "but not embed it" in reason_for("cross-site", "no-cors")
+    assert "but not embed it" in reason_for("same-site", "no-cors")
 
 
-def test_scripts_of_an_allowed_website_can_read_the_answers(
-    serve: Callable[..., "AbstractContextManager[Web]"], service: str
+def test_an_allowed_origin_gets_cors_headers(
+    serve: Callable[..., "AbstractContextManager[WebClient]"], service: str
 ) -> None:
     allowed = {"Origin": "https://locks.example.com"}
     with serve(service, origins=["https://locks.example.com/"]) as web:
-        status, headers, _ = web.ask("GET", "/api/nodes", headers=allowed)
+        status, headers, _ = web.request("GET", "/api/nodes", headers=allowed)
         assert (status, headers["Access-Control-Allow-Origin"]) == (200, "https://locks.example.com")
         preflight = allowed | {"Access-Control-Request-Method": "DELETE"}
-        assert web.ask("OPTIONS", "/api/leases/1", headers=preflight)[0] == 200
-        assert web.ask("GET", "/api/nodes", headers={"Origin": "https://other.example"})[0] == 403
-        with web.socket(additional_headers=allowed):
+        assert web.request("OPTIONS", "/api/leases/1", headers=preflight)[0] == 200
+        assert web.request("GET", "/api/nodes", headers={"Origin": "https://other.example"})[0] == 403
+        with web.websocket(additional_headers=allowed):
             pass

@@ -1,4 +1,4 @@
-"""The application mounted in another one, as in docs/web.md."""
+"""Mounting the application in another application, using the example in docs/web.md."""
 
 import json
 import re
@@ -11,7 +11,7 @@ import lessor
 from ..support.project import ROOT
 from ..support.sockets import HOST, free_port
 from ..support.waiting import until
-from .conftest import Web
+from .conftest import WebClient
 
 
 def test_the_application_can_be_mounted_in_another_one(service: str) -> None:
@@ -26,8 +26,8 @@ def test_the_application_can_be_mounted_in_another_one(service: str) -> None:
     try:
         until(lambda: server.started or not thread.is_alive(), "the web server has started")
         for path in ("/locks/", "/locks/static/common.js", "/locks/api/nodes"):
-            assert Web(port).ask("GET", path)[0] == 200
-        with Web(port).socket(path="/locks/v1") as client:
+            assert WebClient(port).request("GET", path)[0] == 200
+        with WebClient(port).websocket(path="/locks/v1") as client:
             client.send('{"action": "lock", "resources": [{"type": "write", "path": ["mounted"]}]}')
             token = json.loads(client.recv(timeout=60))["token"]
     finally:

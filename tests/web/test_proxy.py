@@ -1,4 +1,4 @@
-"""`lessor web` under a path prefix, and behind nginx: with its defaults, and as docs/web.md configures it."""
+"""`lessor web` under a path prefix and behind nginx, both with nginx's defaults and as configured in docs/web.md."""
 
 import json
 import os
@@ -22,8 +22,8 @@ from lessor.web import make_app
 from ..support.project import ROOT
 from ..support.sockets import HOST, free_port
 from ..support.waiting import until
-from .conftest import Web, serving
-from .test_command import running, take
+from .conftest import WebClient, run_app
+from .test_command import acquire_lock, run_web_process
 
 NGINX = shutil.which("nginx", path=f"{os.environ['PATH']}:/usr/sbin")
 TOKEN = "t0ken-of-the-tests"
@@ -32,35 +32,35 @@ needs_nginx = pytest.mark.skipif(NGINX is None, reason="nginx is not installed")
 
 
 @contextmanager
-def nginx(directory: Path, locations: str) -> Iterator[Web]:
+def nginx(directory: Path, locations: str) -> Iterator[WebClient]:
     port = free_port()
-    temporary = "".join(f"{kind}_temp_path {kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+    temp_paths = "".join(f"{kind}_temp_path {kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
     (directory / "nginx.conf").write_text(
         ("user root;" if os.getuid() == 0 else "")
         + "daemon off; master_process off; pid nginx.pid; events {}"
-        + f"http {{ access_log off; {temporary} server {{ listen {HOST}:{port};\n{locations} }} }}"
+        + f"http {{ access_log off; {temp_paths} server {{ listen {HOST}:{port};\n{locations} }} }}"
     )
 
-    def listens() -> bool:
-        assert process.poll() is None, "nginx has ended"
+    def is_listening() -> bool:
+        assert process.poll() is None, "nginx has exited"
         with socket.socket() as probe:
             return probe.connect_ex((HOST, port)) == 0
 
     with subprocess.Popen([str(NGINX), "-e", "stderr", "-p", directory, "-c", "nginx.conf"]) as process:
         try:
-            until(listens, "nginx listens")
-            yield Web(port)
+            until(is_listening, "nginx is listening")
+            yield WebClient(port)
         finally:
             process.kill()
 
 
-def check_prefix(front: Web, service: str) -> None:
-    """Use everything under /locks, as a browser does."""
-    base, cookies = f"http://{front.address}/locks/", CookieJar()
+def check_prefix(web: WebClient, service: str) -> None:
+    """Exercise pages, login, API and WebSocket under /locks, as a browser would."""
+    base, cookies = f"http://{web.address}/locks/", CookieJar()
     browser = build_opener(ProxyHandler({}), HTTPCookieProcessor(cookies))
 
     def get(url: str, data: bytes | None = None) -> tuple[str, bytes]:
-        with browser.open(Request(url, data, {"Origin": f"http://{front.address}"}), timeout=60) as response:
+        with browser.open(Request(url, data, {"Origin": f"http://{web.address}"}), timeout=60) as response:
             return response.url, response.read()
 
     url, page = get(base.removesuffix("/"))
@@ -68,11 +68,11 @@ def check_prefix(front: Web, service: str) -> None:
         assert get(urljoin(url, link))[0].startswith(base)
     get(f"{base}login", json.dumps({"token": TOKEN}).encode())
     assert [cookie.path for cookie in cookies] == ["/locks"]
-    url, description = get(f"{base}api/openapi.json")
-    assert urljoin(url, json.loads(description)["servers"][0]["url"]) == base
+    url, spec = get(f"{base}api/openapi.json")
+    assert urljoin(url, json.loads(spec)["servers"][0]["url"]) == base
     assert get(f"{base}api/name/?name=x")[0] == f"{base}api/name?name=x"
-    with front.socket(path="/locks/v1", additional_headers={"Authorization": f"Bearer {TOKEN}"}) as websocket:
-        token = take(websocket)
+    with web.websocket(path="/locks/v1", additional_headers={"Authorization": f"Bearer {TOKEN}"}) as websocket:
+        token = acquire_lock(websocket)
     with lessor.connect(service) as client:
         assert client.release(token)
     assert get(f"{base}logout", b"")[0] == base
@@ -80,7 +80,7 @@ def check_prefix(front: Web, service: str) -> None:
 
 
 @needs_nginx
-def test_events_pass_through_a_default_nginx(web: Web, service: str, tmp_path: Path) -> None:
+def test_events_pass_through_a_default_nginx(web: WebClient, service: str, tmp_path: Path) -> None:
     with (
         nginx(tmp_path, f"location / {{ proxy_pass http://{web.address}; }}") as proxy,
         closing(HTTPConnection(proxy.address, timeout=60)) as reader,
@@ -96,7 +96,7 @@ def test_events_pass_through_a_default_nginx(web: Web, service: str, tmp_path: P
 def test_everything_works_behind_the_documented_nginx(service: str, loop: str, tmp_path: Path) -> None:
     (location,) = re.findall(r"```nginx\n(.*?)```", (ROOT / "docs" / "web.md").read_text(encoding="utf-8"), re.DOTALL)
     with (
-        serving(service, loop, access_token=TOKEN) as web,
+        run_app(service, loop, access_token=TOKEN) as web,
         nginx(tmp_path, location.replace("127.0.0.1:9009", web.address)) as proxy,
     ):
         check_prefix(proxy, service)
@@ -105,20 +105,20 @@ def test_everything_works_behind_the_documented_nginx(service: str, loop: str, t
 @pytest.mark.system
 def test_everything_works_under_a_path_prefix(service: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LESSOR_ACCESS_TOKEN", TOKEN)
-    with running(service, "--port", "0", "--path-prefix", "/locks/") as (_, address):
-        web = Web(int(address.rpartition(":")[2]))
+    with run_web_process(service, "--port", "0", "--path-prefix", "/locks/") as (_, address):
+        web = WebClient(int(address.rpartition(":")[2]))
         check_prefix(web, service)
-        assert web.ask("GET", "/api/leases")[0] == 404
+        assert web.request("GET", "/api/leases")[0] == 404
 
 
 def test_the_cookie_is_secure_behind_a_proxy_with_tls(service: str, loop: str) -> None:
     origin = "https://locks.example.com"
-    with serving(service, loop, access_token=TOKEN, origins=[origin]) as web:
-        _, headers, _ = web.ask("POST", "/login", {"token": TOKEN}, {"Origin": origin})
+    with run_app(service, loop, access_token=TOKEN, origins=[origin]) as web:
+        _, headers, _ = web.request("POST", "/login", {"token": TOKEN}, {"Origin": origin})
     assert "Secure" in headers["Set-Cookie"].split("; ")
 
 
 @pytest.mark.parametrize("prefix", ["locks", "/a//b", "/{name}", "/..", "/a?b"])
-def test_an_invalid_prefix_is_refused(service: str, prefix: str) -> None:
-    with pytest.raises(lessor.BadRequest, match="a path prefix is like /locks"):
+def test_an_invalid_prefix_is_rejected(service: str, prefix: str) -> None:
+    with pytest.raises(lessor.BadRequest, match="invalid path prefix"):
         make_app(service, path_prefix=prefix)

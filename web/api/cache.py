@@ -1,28 +1,26 @@
-"""An answer that is looked up once for everybody who asks at about the same time."""
+"""A short-lived cache for responses that every open dashboard polls and that are expensive for the nodes to compute."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
-FRESH_S: Final = 1.0
-"""For how long the same answer is given: each costs the nodes some time, and every open dashboard asks."""
+CACHE_TTL_S: Final = 1.0
 
 
-class Fresh:
-    """Keeps the latest answer for a moment."""
+class TtlCache:
+    """Caches a single value. Concurrent callers share one fetch."""
 
-    def __init__(self, look_up: Callable[[], Awaitable[dict[str, Any]]]) -> None:
-        """Start without an answer."""
-        self._look_up = look_up
-        self._looking = asyncio.Lock()
-        self._answer: dict[str, Any] = {}
-        self._until = 0.0
+    def __init__(self, fetch: Callable[[], Awaitable[dict[str, Any]]]) -> None:
+        self._fetch = fetch
+        self._lock = asyncio.Lock()
+        self._value: dict[str, Any] = {}
+        self._expires_at = 0.0
 
     async def get(self) -> dict[str, Any]:
-        """Return the answer of now, or of a moment ago."""
+        """Return the cached value, refreshing it first if it has expired."""
         loop = asyncio.get_running_loop()
-        async with self._looking:
-            if loop.time() >= self._until:
-                self._answer = await self._look_up()
-                self._until = loop.time() + FRESH_S
-            return self._answer
+        async with self._lock:
+            if loop.time() >= self._expires_at:
+                self._value = await self._fetch()
+                self._expires_at = loop.time() + CACHE_TTL_S
+            return self._value

@@ -1,4 +1,4 @@
-"""Events as server-sent events: what browsers read with `EventSource`, and curl line by line."""
+"""EventStreams lease events as server-sent events, for `EventSource` in browsers and line-based tools such as curl."""
 
 import json
 from collections.abc import AsyncIterator
@@ -13,80 +13,79 @@ from ...client.aio.watch import Watch
 from ...client.errors import ClientClosed, ServiceBusy
 from ...client.sansio.watch import Missed
 from ...core import limits
-from ..clients import Clients
-from .requests import parameter_of, place_of, whole_of
-from .views import event_json, missed_json
+from ..clients import ClientPool
+from .requests import get_query_param, parse_target, parse_uint
+from .views import serialize_event, serialize_missed
 
-SILENCE_S: Final = 15
-"""After so long without an event a comment is sent, so that proxies keep the connection."""
+KEEPALIVE_INTERVAL_S: Final = 15
+"""How long a stream may be idle before a comment is sent to keep proxies from closing the connection."""
 
 HEADERS: Final = {"Cache-Control": "no-store, no-transform", "X-Accel-Buffering": "no"}
-"""They keep proxies from holding events back: some to compress them, nginx to fill its buffer."""
+"""Disable compression and buffering in proxies such as nginx, since both delay events."""
 
 
-class Streams:
-    """Everybody who reads events now."""
+class EventStreams:
+    """Tracks the open event streams."""
 
-    def __init__(self, clients: Clients) -> None:
-        """Start with nobody."""
+    def __init__(self, clients: ClientPool) -> None:
         self._clients = clients
         self._watches: set[Watch] = set()
         self._stopped = False
 
-    async def events(self, request: Request) -> Response:
-        """Answer with what happens from now on, or has happened since a revision.
+    async def subscribe(self, request: Request) -> Response:
+        """Open an event stream, starting now or after a given revision.
 
-        All that can fail is tried before the status is sent.
+        Everything that can fail happens before the response starts, so that errors get the right status code.
 
         Raises:
-            BadRequest: a parameter is wrong.
-            ServiceBusy: too many read already.
+            BadRequest: a parameter is invalid.
+            ServiceBusy: too many streams are open.
             Unavailable: the nodes do not respond.
         """
-        namespace, path = place_of(request)
-        since = _since(request)
-        everywhere = path is None and "namespace" not in request.query_params
-        name = None if everywhere else path or ()
-        below = not everywhere and (path is None or "below" in request.query_params)
+        namespace, path = parse_target(request)
+        since = _parse_since(request)
+        all_namespaces = path is None and "namespace" not in request.query_params
+        name = None if all_namespaces else path or ()
+        below = not all_namespaces and (path is None or "below" in request.query_params)
         async with AsyncExitStack() as cleanup:
-            client = await cleanup.enter_async_context(self._clients.use(namespace))
+            client = await cleanup.enter_async_context(self._clients.borrow(namespace))
             watch = client.watch(name, below=below, since=since)
             cleanup.push_async_callback(watch.close)
             if len(self._watches) >= limits.WEB_STREAMS_MAX:
-                raise ServiceBusy(f"{len(self._watches)} clients read events here, and no more may; read from a node")
+                raise ServiceBusy(f"too many event streams (limit {limits.WEB_STREAMS_MAX}); watch a node directly")
             self._watches.add(watch)
             cleanup.callback(self._watches.discard, watch)
             await cleanup.enter_async_context(watch)
-            if since is not None:  # then entering the watch has sent no request
+            if since is not None:  # opening the watch sent no request, so check that the cluster is reachable
                 await client.revision()
-            chunks = () if request.method == "HEAD" else self._follow(watch)
-            return _EventStream(chunks, cleanup.pop_all())
+            chunks = () if request.method == "HEAD" else self._stream(watch)
+            return _EventStreamResponse(chunks, cleanup.pop_all())
 
     async def stop(self) -> None:
-        """End all of them, and whoever comes from now on."""
+        """Close all streams. Any stream opened later ends immediately."""
         self._stopped = True
         for watch in list(self._watches):
             await watch.close()
 
-    async def _follow(self, watch: Watch) -> AsyncIterator[str]:
-        yield _position("watching", watch)
+    async def _stream(self, watch: Watch) -> AsyncIterator[str]:
+        yield _format_checkpoint("watching", watch)
         while not self._stopped:
             try:
-                event = await watch.next(timeout=SILENCE_S)
+                event = await watch.next(timeout=KEEPALIVE_INTERVAL_S)
             except ClientClosed:
-                return  # the client has failed; the reader resumes with its replacement
+                return  # the pooled client failed; the subscriber reconnects and gets a new one
             if watch.closed:
                 return
             if event is None:
-                yield _position("nothing new", watch)
+                yield _format_checkpoint("nothing new", watch)
             elif isinstance(event, Missed):
-                yield _event("missed", event.last, missed_json(event))
+                yield _format_event("missed", event.last, serialize_missed(event))
             else:
-                yield _event("event", event.revision, event_json(event))
+                yield _format_event("event", event.revision, serialize_event(event))
 
 
-class _EventStream(StreamingResponse):
-    """A response that closes its watch however it ends. A generator cannot: it may never be started or resumed."""
+class _EventStreamResponse(StreamingResponse):
+    """A response that always closes its watch. The generator cannot do that: it may never be started or resumed."""
 
     def __init__(self, chunks: ContentStream, cleanup: AsyncExitStack) -> None:
         super().__init__(chunks, headers=HEADERS, media_type="text/event-stream")
@@ -97,17 +96,17 @@ class _EventStream(StreamingResponse):
             await super().__call__(scope, receive, send)
 
 
-def _since(request: Request) -> int | None:
-    """Return the revision to resume after. A browser reconnects to the same address, so its header comes first."""
-    if last := request.headers.get("last-event-id"):
-        return whole_of(last, "a revision")
-    return whole_of(parameter_of(request, "since", ""), "a revision") if "since" in request.query_params else None
+def _parse_since(request: Request) -> int | None:
+    """Return the revision to resume after. `Last-Event-ID` takes precedence: browsers reconnect to the original URL."""
+    if last_event_id := request.headers.get("last-event-id"):
+        return parse_uint(last_event_id, "Last-Event-ID")
+    return parse_uint(get_query_param(request, "since", ""), "since") if "since" in request.query_params else None
 
 
-def _position(comment: str, watch: Watch) -> str:
-    """Return an ID without data: readers see no event, but resume from there if the connection breaks."""
+def _format_checkpoint(comment: str, watch: Watch) -> str:
+    """Format an ID without data. Subscribers see no event, but resume from this ID after a disconnect."""
     return f": {comment}\nid: {watch.revision}\n\n"
 
 
-def _event(kind: str, revision: int, data: dict[str, Any]) -> str:
+def _format_event(kind: str, revision: int, data: dict[str, Any]) -> str:
     return f"event: {kind}\nid: {revision}\ndata: {json.dumps(data)}\n\n"

@@ -1,4 +1,4 @@
-"""The description of the API for programs, in OpenAPI 3.1. A test holds it against the routes and their answers."""
+"""The OpenAPI 3.1 specification of the HTTP API. Tests check it against the actual routes and responses."""
 
 from typing import Any, Final
 
@@ -7,30 +7,32 @@ from ...core.wire.codec import INT_MAX
 from .idempotency import KEY_PATTERN
 
 Schema = dict[str, Any]
+Parameter = tuple[str, Schema, str]
+"""A parameter's name, schema and description."""
 
-TEXT: Final[Schema] = {"type": "string"}
-WHOLE: Final[Schema] = {"type": "integer"}
+STRING: Final[Schema] = {"type": "string"}
+INTEGER: Final[Schema] = {"type": "integer"}
 NUMBER: Final[Schema] = {"type": "number"}
-YES: Final[Schema] = {"type": "boolean"}
-PATH: Final[Schema] = {"type": "array", "items": TEXT, "maxItems": limits.PATH_SEGMENTS_MAX}
+BOOLEAN: Final[Schema] = {"type": "boolean"}
+PATH: Final[Schema] = {"type": "array", "items": STRING, "maxItems": limits.PATH_SEGMENTS_MAX}
 TTL: Final[Schema] = NUMBER | {"minimum": limits.TTL_MS_MIN / 1000, "maximum": limits.TTL_MS_MAX / 1000}
-UNITS: Final[Schema] = WHOLE | {"minimum": 1, "maximum": limits.SEMAPHORE_LIMIT_MAX}
+UNITS: Final[Schema] = INTEGER | {"minimum": 1, "maximum": limits.SEMAPHORE_LIMIT_MAX}
 
 
-def _name(bytes_max: int) -> Schema:
-    return TEXT | {
+def _name_schema(max_bytes: int) -> Schema:
+    return STRING | {
         "minLength": 1,
-        "maxLength": bytes_max,
-        "description": f"Printable; at most {bytes_max} bytes of UTF-8.",
+        "maxLength": max_bytes,
+        "description": f"Printable characters only, at most {max_bytes} bytes in UTF-8.",
     }
 
 
-SEGMENT: Final = _name(limits.NAME_BYTES_MAX)
-GIVEN_PATH: Final[Schema] = PATH | {"items": SEGMENT}
-GIVEN_NAMESPACE: Final = _name(limits.NAMESPACE_BYTES_MAX)
+SEGMENT: Final = _name_schema(limits.NAME_BYTES_MAX)
+INPUT_PATH: Final[Schema] = PATH | {"items": SEGMENT}
+INPUT_NAMESPACE: Final = _name_schema(limits.NAMESPACE_BYTES_MAX)
 
 
-def _or_null(schema: Schema) -> Schema:
+def _nullable(schema: Schema) -> Schema:
     return {"anyOf": [schema, {"type": "null"}]}
 
 
@@ -42,12 +44,13 @@ def _array(items: Schema) -> Schema:
     return {"type": "array", "items": items}
 
 
-def _named(name: str) -> Schema:
+def _ref(name: str) -> Schema:
     return {"$ref": f"#/components/schemas/{name}"}
 
 
 MODE: Final[Schema] = {
-    "description": "`write`: alone. `read`: with other readers. Or units of a semaphore; `limit` creates it.",
+    "description": "`write` is exclusive, and `read` is shared with other readers. An object requests semaphore "
+    "units; set `limit` to create the semaphore.",
     "oneOf": [
         {"enum": ["write", "read"]},
         {"type": "object", "properties": {"units": UNITS, "limit": UNITS}, "additionalProperties": False},
@@ -57,80 +60,79 @@ MODE: Final[Schema] = {
 
 SCHEMAS: Final[dict[str, Schema]] = {
     "Lease": _object(
-        token=_or_null(WHOLE),
-        name=TEXT,
+        token=_nullable(INTEGER),
+        name=STRING,
         path=PATH,
-        namespace=TEXT,
-        holder=TEXT,
-        waiting=YES,
+        namespace=STRING,
+        holder=STRING,
+        waiting=BOOLEAN,
         ttl=NUMBER,
         expires_in=NUMBER,
         held_for=NUMBER,
-        resources=_array(_object(path=PATH, mode=TEXT, count=_or_null(WHOLE))),
-        data=_or_null(TEXT),
-        data_base64=TEXT,
+        resources=_array(_object(path=PATH, mode=STRING, count=_nullable(INTEGER))),
+        data=_nullable(STRING),
+        data_base64=STRING,
     ),
-    "Leases": _object(leases=_array(_named("Lease")), total=WHOLE),
+    "Leases": _object(leases=_array(_ref("Lease")), total=INTEGER),
     "Name": _object(
-        name=TEXT,
+        name=STRING,
         path=PATH,
-        namespace=TEXT,
-        leases=_array(_named("Lease")),
+        namespace=STRING,
+        leases=_array(_ref("Lease")),
         closed_for=NUMBER,
-        lapsed=_or_null(_object(holder=TEXT, token=WHOLE, why=TEXT, ended_ago=NUMBER, held_for=NUMBER)),
-        pins=_array(TEXT),
-        semaphore=_or_null(_object(limit=WHOLE, units=WHOLE, created=YES)),
-        register_version=_or_null(WHOLE),
+        lapsed=_nullable(_object(holder=STRING, token=INTEGER, why=STRING, ended_ago=NUMBER, held_for=NUMBER)),
+        pins=_array(STRING),
+        semaphore=_nullable(_object(limit=INTEGER, units=INTEGER, created=BOOLEAN)),
+        register_version=_nullable(INTEGER),
     ),
     "Node": _object(
-        endpoint=TEXT,
-        error=_or_null(TEXT),
-        node=_or_null(WHOLE),
-        leads=YES,
-        version=_or_null(TEXT),
-        revision=_or_null(WHOLE),
-        held=_or_null(WHOLE),
-        waiting=_or_null(WHOLE),
-        sessions=_or_null(WHOLE),
+        endpoint=STRING,
+        error=_nullable(STRING),
+        node=_nullable(INTEGER),
+        leads=BOOLEAN,
+        version=_nullable(STRING),
+        revision=_nullable(INTEGER),
+        held=_nullable(INTEGER),
+        waiting=_nullable(INTEGER),
+        sessions=_nullable(INTEGER),
     ),
-    "Condition": _object(name=TEXT, level=TEXT, node=_or_null(WHOLE), cause=TEXT, remedy=TEXT),
+    "Condition": _object(name=STRING, level=STRING, node=_nullable(INTEGER), cause=STRING, remedy=STRING),
     "Nodes": _object(
-        healthy=YES, leader=_or_null(WHOLE), nodes=_array(_named("Node")), conditions=_array(_named("Condition"))
+        healthy=BOOLEAN, leader=_nullable(INTEGER), nodes=_array(_ref("Node")), conditions=_array(_ref("Condition"))
     ),
     "Overview": _object(
-        held=WHOLE,
-        waiting=WHOLE,
-        oldest=_array(_named("Lease")),
-        queues=_array(_object(namespace=TEXT, name=TEXT, path=PATH, waiting=WHOLE, longest=NUMBER)),
+        held=INTEGER,
+        waiting=INTEGER,
+        oldest=_array(_ref("Lease")),
+        queues=_array(_object(namespace=STRING, name=STRING, path=PATH, waiting=INTEGER, longest=NUMBER)),
     ),
     "Event": _object(
-        revision=WHOLE,
-        kind=TEXT,
-        time=_or_null(TEXT),
-        namespace=TEXT,
-        name=TEXT,
+        revision=INTEGER,
+        kind=STRING,
+        time=_nullable(STRING),
+        namespace=STRING,
+        name=STRING,
         path=PATH,
         others=_array(PATH),
-        holder=TEXT,
-        token=_or_null(WHOLE),
-        session=_or_null(WHOLE),
-        why=TEXT,
+        holder=STRING,
+        token=_nullable(INTEGER),
+        session=_nullable(INTEGER),
+        why=STRING,
     ),
-    "Released": _object(released=YES),
-    "Broken": _object(broken=YES),
-    "Error": _object(error=TEXT, indefinite=YES),
+    "Released": _object(released=BOOLEAN),
+    "Broken": _object(broken=BOOLEAN),
+    "Error": _object(error=STRING, indefinite=BOOLEAN),
 }
 
-ACQUIRE: Final[Schema] = {
+ACQUIRE_BODY: Final[Schema] = {
     "type": "object",
-    "description": "What to hold is said by one of `name`, `path` and `resources`. Each of `resources` has its own "
-    "`mode`.",
+    "description": "Specify exactly one of `name`, `path` or `resources`. Each resource has its own `mode`.",
     "oneOf": [{"required": [name]} for name in ("name", "path", "resources")],
     "required": ["ttl"],
     "additionalProperties": False,
     "properties": {
         "name": SEGMENT,
-        "path": GIVEN_PATH,
+        "path": INPUT_PATH,
         "mode": MODE,
         "resources": {
             "type": "array",
@@ -138,140 +140,149 @@ ACQUIRE: Final[Schema] = {
             "maxItems": limits.RESOURCES_PER_CLAIM_MAX,
             "items": {
                 "type": "object",
-                "properties": {"path": GIVEN_PATH, "mode": MODE},
+                "properties": {"path": INPUT_PATH, "mode": MODE},
                 "required": ["path"],
                 "additionalProperties": False,
             },
         },
-        "namespace": GIVEN_NAMESPACE | {"default": "default"},
+        "namespace": INPUT_NAMESPACE | {"default": "default"},
         "ttl": TTL,
         "timeout": NUMBER | {"minimum": 0, "maximum": limits.WEB_WAIT_MS_MAX / 1000, "default": 0},
-        "holder": _name(limits.HOLDER_BYTES_MAX),
-        "data": TEXT,
+        "holder": _name_schema(limits.HOLDER_BYTES_MAX),
+        "data": STRING,
     },
 }
 
-NAMESPACE: Final = (
+NAMESPACE_PARAM: Final = (
     "namespace",
-    GIVEN_NAMESPACE,
-    "where names are looked up; where all are listed, the default is all of them",
+    INPUT_NAMESPACE,
+    "The namespace to look up names in. Listings cover all namespaces by default.",
 )
-NAME: Final = ("name", SEGMENT, "a name of one segment")
-SEGMENTS: Final = ("path", GIVEN_PATH, "instead of `name`: once for each segment, `?path=users&path=42`")
-REVISION: Final[Schema] = WHOLE | {"minimum": 0, "maximum": 10**18 - 1}
-KEY: Final = (
+NAME_PARAM: Final = ("name", SEGMENT, "A single-segment name.")
+PATH_PARAM: Final = ("path", INPUT_PATH, "An alternative to `name`, repeated for each segment: `?path=users&path=42`.")
+REVISION: Final[Schema] = INTEGER | {"minimum": 0, "maximum": 10**18 - 1}
+IDEMPOTENCY_KEY_PARAM: Final = (
     "Idempotency-Key",
-    TEXT | {"pattern": f'^({KEY_PATTERN}|"{KEY_PATTERN}")$'},
-    "a repeated request with this key returns the original grant. 410: it has ended. 422: the request differs",
+    STRING | {"pattern": f'^({KEY_PATTERN}|"{KEY_PATTERN}")$'},
+    "A retry with the same key returns the original grant, 410 if that lease has ended, or 422 if the request differs.",
 )
 
 
-def description() -> Schema:
-    """Return the description of the API."""
+def build_spec() -> Schema:
     token = {
         "name": "token",
         "in": "path",
         "required": True,
-        "schema": WHOLE | {"minimum": 0, "maximum": INT_MAX},
-        "description": "the fencing token",
+        "schema": INTEGER | {"minimum": 0, "maximum": INT_MAX},
+        "description": "The lease's fencing token.",
     }
-    about = "/api/leases/{token}"
     return {
         "openapi": "3.1.0",
-        "info": {"title": "lessor", "version": "1", "description": "Leases over HTTP. Times are in seconds."},
-        "servers": [{"url": ".."}],  # relative to this document, so that it is right behind any proxy
+        "info": {"title": "lessor", "version": "1", "description": "Leases over HTTP. Durations are in seconds."},
+        "servers": [{"url": ".."}],  # relative to this document, so that it works behind any proxy
         "paths": {
             "/api/leases": {
-                "get": _call(
-                    "List what is held and waited for, the oldest first.",
+                "get": _operation(
+                    "List held leases and waiting claims, oldest first.",
                     "Leases",
                     query=(
-                        NAMESPACE,
-                        ("search", TEXT, "only those with this text in a name or holder"),
-                        ("limit", WHOLE | {"minimum": 1, "maximum": limits.WEB_LEASES_MAX}, "how many are told"),
+                        NAMESPACE_PARAM,
+                        ("search", STRING, "Return only leases whose name or holder contains this text."),
+                        (
+                            "limit",
+                            INTEGER | {"minimum": 1, "maximum": limits.WEB_LEASES_MAX},
+                            "The maximum number of results.",
+                        ),
                     ),
                 ),
-                "post": _call(
-                    "Acquire a lease. 409: it was not granted in time.",
+                "post": _operation(
+                    "Acquire a lease. Returns 409 if it is not granted within the timeout.",
                     "Lease",
-                    headers=(KEY,),
-                    body=ACQUIRE,
+                    headers=(IDEMPOTENCY_KEY_PARAM,),
+                    body=ACQUIRE_BODY,
                     status=201,
                 ),
             },
-            about: {
+            "/api/leases/{token}": {
                 "parameters": [token],
-                "get": _call("Describe a lease that is held.", "Lease"),
-                "delete": _call("Release a lease; false if it was not held any more.", "Released"),
+                "get": _operation("Get a held lease.", "Lease"),
+                "delete": _operation("Release a lease. `released` is false if it was no longer held.", "Released"),
             },
-            f"{about}/renew": {
+            "/api/leases/{token}/renew": {
                 "parameters": [token],
-                "post": _call(
-                    "Extend a lease to its ttl, or to another one, from now on.",
+                "post": _operation(
+                    "Renew a lease, optionally with a new TTL.",
                     "Lease",
                     body={"type": "object", "properties": {"ttl": TTL}, "additionalProperties": False},
                 ),
             },
-            f"{about}/break": {
+            "/api/leases/{token}/break": {
                 "parameters": [token],
-                "post": _call(
-                    "End somebody's lease, and tell its holder why.",
+                "post": _operation(
+                    "Revoke a lease and send the reason to its holder.",
                     "Broken",
-                    body=_object(reason=TEXT | {"minLength": 1}) | {"additionalProperties": False},
+                    body=_object(reason=STRING | {"minLength": 1}) | {"additionalProperties": False},
                 ),
             },
             "/api/name": {
-                "get": _call("Describe a name, and why it is not free.", "Name", query=(NAMESPACE, NAME, SEGMENTS))
-            },
-            "/api/nodes": {"get": _call("Tell how each node is.", "Nodes")},
-            "/api/overview": {
-                "get": _call("Tell how much is held, by whom for the longest, and the longest queues.", "Overview")
-            },
-            "/api/events": {
-                "get": _call(
-                    "Server-sent events: `event` for what happens, `missed` for what is not kept any more. The `id` is "
-                    "the revision; `Last-Event-ID` goes on after it.",
-                    "Event",
-                    query=(
-                        NAMESPACE,
-                        NAME,
-                        SEGMENTS,
-                        ("below", TEXT, "if it is there: also what happens to the names under it"),
-                        ("since", REVISION, "begin after this revision"),
-                    ),
-                    headers=(("Last-Event-ID", REVISION, "instead of `since`"),),
-                    media="text/event-stream",
+                "get": _operation(
+                    "Get a name's holders, its waiters, and anything else that blocks it.",
+                    "Name",
+                    query=(NAMESPACE_PARAM, NAME_PARAM, PATH_PARAM),
                 )
             },
-            "/api/openapi.json": {"get": _call("This description.", "")},
+            "/api/nodes": {"get": _operation("Get the status of each node.", "Nodes")},
+            "/api/overview": {
+                "get": _operation("Get lease counts, the oldest leases and the longest queues.", "Overview")
+            },
+            "/api/events": {
+                "get": _operation(
+                    "Stream server-sent events: `event` for each change, and `missed` for events that are no longer "
+                    "retained. Each `id` is a revision; send it as `Last-Event-ID` to resume.",
+                    "Event",
+                    query=(
+                        NAMESPACE_PARAM,
+                        NAME_PARAM,
+                        PATH_PARAM,
+                        ("below", STRING, "If present, include events for names under this path."),
+                        ("since", REVISION, "Start after this revision."),
+                    ),
+                    headers=(("Last-Event-ID", REVISION, "Overrides `since`."),),
+                    media_type="text/event-stream",
+                )
+            },
+            "/api/openapi.json": {"get": _operation("Get this specification.", "")},
         },
         "components": {"schemas": SCHEMAS, "securitySchemes": {"access": {"type": "http", "scheme": "bearer"}}},
-        "security": [{}, {"access": []}],  # if this `lessor web` has an access token
+        "security": [{}, {"access": []}],  # required only if an access token is configured
     }
 
 
-def _call(
+def _operation(
     summary: str,
-    answer: str,
+    schema_name: str,
     *,
-    query: tuple[tuple[str, Schema, str], ...] = (),
-    headers: tuple[tuple[str, Schema, str], ...] = (),
+    query: tuple[Parameter, ...] = (),
+    headers: tuple[Parameter, ...] = (),
     body: Schema | None = None,
     status: int = 200,
-    media: str = "application/json",
+    media_type: str = "application/json",
 ) -> Schema:
-    found: Schema = {
+    operation: Schema = {
         "summary": summary,
         "parameters": [
-            {"name": name, "in": location, "schema": schema, "description": text}
+            {"name": name, "in": location, "schema": schema, "description": description}
             for location, parameters in (("query", query), ("header", headers))
-            for name, schema, text in parameters
+            for name, schema, description in parameters
         ],
         "responses": {
-            str(status): {"description": "done", "content": {media: {"schema": _named(answer) if answer else {}}}},
-            "default": {"description": "an error", "content": {"application/json": {"schema": _named("Error")}}},
+            str(status): {
+                "description": "Success.",
+                "content": {media_type: {"schema": _ref(schema_name) if schema_name else {}}},
+            },
+            "default": {"description": "An error.", "content": {"application/json": {"schema": _ref("Error")}}},
         },
     }
     if body:
-        found["requestBody"] = {"required": "required" in body, "content": {"application/json": {"schema": body}}}
-    return found
+        operation["requestBody"] = {"required": "required" in body, "content": {"application/json": {"schema": body}}}
+    return operation

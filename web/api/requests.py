@@ -1,4 +1,4 @@
-"""Reads what the API is asked: query parameters and JSON bodies, with errors that name the field."""
+"""Parsing and validation of query parameters and JSON bodies. Invalid input raises BadRequest, naming the field."""
 
 import json
 from dataclasses import dataclass
@@ -14,13 +14,13 @@ from ...core.wire.commands import DEFAULT_NAMESPACE
 from ...core.wire.resources import Resource
 
 
-class TooLarge(BadRequest):
-    """The body has more bytes than are read."""
+class BodyTooLarge(BadRequest):
+    """The request body exceeds the size limit."""
 
 
 @dataclass(frozen=True, slots=True)
-class Acquire:
-    """What somebody wants to hold, and how."""
+class AcquireParams:
+    """The parsed body of `POST /api/leases`."""
 
     namespace: str
     resources: list[Resource]
@@ -29,8 +29,8 @@ class Acquire:
     holder: str | None
     data: bytes
 
-    async def send(self, client: Client) -> Lease:
-        """Acquire it as a lease that is renewed and released by its token, by whoever knows that."""
+    async def acquire(self, client: Client) -> Lease:
+        """Acquire a detached lease, which anyone who knows its token can renew or release."""
         return await client.acquire(
             self.resources,
             self.ttl,
@@ -42,161 +42,137 @@ class Acquire:
         )
 
 
-async def body_of(request: Request, *allowed: str) -> dict[str, Any]:
-    """Return the object in a body, which may have these fields.
-
-    Raises:
-        BadRequest: it is none, or has others.
-    """
-    for name in allowed:
+async def read_json_body(request: Request, *allowed_fields: str) -> dict[str, Any]:
+    """Read the request body as a JSON object that contains only `allowed_fields`."""
+    for name in allowed_fields:
         if name in request.query_params:
-            raise BadRequest(f"{name!r} belongs in the JSON body, not in the query")
-    body = b""
-    async for part in request.stream():
-        body += part
-        if len(body) > limits.WEB_MESSAGE_BYTES_MAX:
-            raise TooLarge(f"a body has at most {limits.WEB_MESSAGE_BYTES_MAX} bytes")
+            raise BadRequest(f"{name!r} belongs in the JSON body, not in the query string")
+    content = b""
+    async for chunk in request.stream():
+        content += chunk
+        if len(content) > limits.WEB_MESSAGE_BYTES_MAX:
+            raise BodyTooLarge(f"the body must be at most {limits.WEB_MESSAGE_BYTES_MAX} bytes")
     try:
-        said = json.loads(body or b"{}", object_pairs_hook=_without_duplicates)
+        body = json.loads(content or b"{}", object_pairs_hook=_reject_conflicting_keys)
     except BadRequest:
         raise
     except (ValueError, RecursionError) as error:
-        raise BadRequest(f"the body is no JSON: {error}") from None
-    if not isinstance(said, dict):
-        raise BadRequest("the body must be an object")
-    _check_fields(said, *allowed)
-    return said
+        raise BadRequest(f"the body is not valid JSON: {error}") from None
+    if not isinstance(body, dict):
+        raise BadRequest("the body must be a JSON object")
+    _reject_unknown_fields(body, *allowed_fields)
+    return body
 
 
-async def acquire_of(request: Request) -> Acquire:
-    """Return what is to be acquired.
-
-    Raises:
-        BadRequest: a field is missing or wrong.
-    """
-    said = await body_of(request, "name", "path", "resources", "mode", "namespace", "ttl", "timeout", "holder", "data")
-    given = [name for name in ("name", "path", "resources") if name in said]
-    if len(given) != 1:
-        raise BadRequest('say what to hold by one of: "name", a text; "path", a list of texts; "resources", a list')
-    if given == ["resources"]:
-        listed = said["resources"]
-        if not isinstance(listed, list) or not all(isinstance(each, dict) for each in listed):
-            raise BadRequest('"resources" is a list of objects such as {"path": ["a", "b"], "mode": "read"}')
-        resources = [_listed_resource(each, said) for each in listed]
-    else:
-        path = [text_of(said, "name")] if given == ["name"] else said["path"]
-        resources = [_resource(path, said)]
-    timeout = number_of(said, "timeout", 0)
+async def parse_acquire_params(request: Request) -> AcquireParams:
+    body = await read_json_body(
+        request, "name", "path", "resources", "mode", "namespace", "ttl", "timeout", "holder", "data"
+    )
+    resources = _parse_resources(body)
+    timeout = get_seconds(body, "timeout", 0)
     if not 0 <= timeout <= limits.WEB_WAIT_MS_MAX / 1000:
         raise BadRequest(f"timeout must be between 0 and {limits.WEB_WAIT_MS_MAX / 1000:g} seconds, got {timeout!r}")
-    return Acquire(
-        namespace=text_of(said, "namespace", DEFAULT_NAMESPACE),
+    return AcquireParams(
+        namespace=get_string(body, "namespace", DEFAULT_NAMESPACE),
         resources=resources,
-        ttl=number_of(said, "ttl"),
+        ttl=get_seconds(body, "ttl"),
         timeout=timeout,
-        holder=text_of(said, "holder") if "holder" in said else None,
-        data=text_of(said, "data", "").encode(errors="surrogatepass"),
+        holder=get_string(body, "holder") if "holder" in body else None,
+        data=get_string(body, "data", "").encode(errors="surrogatepass"),
     )
 
 
-def place_of(request: Request) -> tuple[str, tuple[str, ...] | None]:
-    """Return the namespace and the path in the query, None if none is named: `?name=x`, or `?path=users&path=42`.
+def parse_target(request: Request) -> tuple[str, tuple[str, ...] | None]:
+    """Return the namespace and the path from the query string.
 
-    Raises:
-        BadRequest: both are there.
+    The path is given as `?name=x` or `?path=users&path=42`. It is None if neither is present.
     """
     query = request.query_params
     names, path = query.getlist("name"), query.getlist("path")
     if len(names) > 1 or (names and path):
-        raise BadRequest("a name is ?name=x, and a path is ?path=users&path=42")
-    return parameter_of(request, "namespace", DEFAULT_NAMESPACE), tuple(names or path) or None
+        raise BadRequest("specify either one name (?name=x) or a path (?path=users&path=42)")
+    return get_query_param(request, "namespace", DEFAULT_NAMESPACE), tuple(names or path) or None
 
 
-def parameter_of(request: Request, name: str, default: str) -> str:
-    """Return a query parameter that takes one value.
-
-    Raises:
-        BadRequest: it has several.
-    """
+def get_query_param(request: Request, name: str, default: str) -> str:
+    """Return a single-valued query parameter. It may be repeated only with the same value."""
     values = request.query_params.getlist(name) or [default]
     if len(set(values)) > 1:
-        raise BadRequest(f"{name!r} has different values in the query; give it once")
+        raise BadRequest(f"query parameter {name!r} has conflicting values; specify it only once")
     return values[0]
 
 
-def token_of(request: Request) -> int:
-    """Return the token in the path of the address."""
+def get_fencing_token(request: Request) -> int:
+    """Return the fencing token from the URL path."""
     token = request.path_params["token"]
-    assert isinstance(token, int), "the route says so"
+    assert isinstance(token, int), "the route declares {token:int}"
     return token
 
 
-def text_of(said: dict[str, Any], name: str, default: str | None = None) -> str:
-    """Return a field that is text.
-
-    Raises:
-        BadRequest: it is not.
-    """
-    value = said.get(name, default)
+def get_string(body: dict[str, Any], name: str, default: str | None = None) -> str:
+    value = body.get(name, default)
     if not isinstance(value, str):
-        raise BadRequest(f"{name!r} must be a text, got {value!r:.80}")
+        raise BadRequest(f"{name!r} must be a string, got {value!r:.80}")
     return value
 
 
-def number_of(said: dict[str, Any], name: str, default: float | None = None) -> float:
-    """Return a field that is a number.
-
-    Raises:
-        BadRequest: it is not.
-    """
-    value = said.get(name, default)
+def get_seconds(body: dict[str, Any], name: str, default: float | None = None) -> float:
+    value = body.get(name, default)
     if isinstance(value, bool) or not isinstance(value, int | float):
         raise BadRequest(f"{name!r} must be a number of seconds, got {value!r:.80}")
     return value
 
 
-def whole_of(text: str, name: str) -> int:
-    """Return a whole number from a query or header.
-
-    Raises:
-        BadRequest: it is none.
-    """
+def parse_uint(text: str, name: str) -> int:
+    """Parse a non-negative integer from a query parameter or header. `name` is used in the error message."""
     if not text.isascii() or not text.isdigit() or len(text) > 18:
-        raise BadRequest(f"{name} must be a whole number, got {text!r:.80}")
+        raise BadRequest(f"{name} must be a non-negative integer, got {text!r:.80}")
     return int(text)
 
 
-def _without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _reject_conflicting_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     fields: dict[str, Any] = {}
     for name, value in pairs:
         if name in fields and fields[name] != value:
-            raise BadRequest(f"the field {name!r:.80} has different values; give it once")
+            raise BadRequest(f"field {name!r:.80} has conflicting values; specify it only once")
         fields[name] = value
     return fields
 
 
-def _check_fields(fields: dict[str, Any], *allowed: str) -> None:
+def _reject_unknown_fields(fields: dict[str, Any], *allowed_fields: str) -> None:
     for name in fields:
-        if name not in allowed:
-            raise BadRequest(f"unknown field {name!r:.80}; there are {', '.join(allowed)}")
+        if name not in allowed_fields:
+            raise BadRequest(f"unknown field {name!r:.80}; valid fields are {', '.join(allowed_fields)}")
 
 
-def _listed_resource(fields: dict[str, Any], body: dict[str, Any]) -> Resource:
-    """Return one of the `resources` of a body."""
-    _check_fields(fields, "path", "mode")
-    if "mode" in body and body["mode"] != fields.get("mode", "write"):
-        raise BadRequest('"mode" contradicts "resources"; give each resource its own "mode" instead')
-    return _resource(fields.get("path"), fields)
+def _parse_resources(body: dict[str, Any]) -> list[Resource]:
+    if sum(name in body for name in ("name", "path", "resources")) != 1:
+        raise BadRequest(
+            'specify exactly one of "name" (a string), "path" (a list of strings) or "resources" (a list of objects)'
+        )
+    if "resources" not in body:
+        return [_parse_resource([get_string(body, "name")] if "name" in body else body["path"], body)]
+    items = body["resources"]
+    if not isinstance(items, list) or not all(isinstance(item, dict) for item in items):
+        raise BadRequest('"resources" must be a list of objects such as {"path": ["a", "b"], "mode": "read"}')
+    return [_parse_resource_item(item, body) for item in items]
 
 
-def _resource(path: Any, said: dict[str, Any]) -> Resource:
-    if not isinstance(path, list) or not all(isinstance(part, str) for part in path):
-        raise BadRequest(f"a path is a list of texts, not {path!r:.80}")
-    mode = said.get("mode", "write")
+def _parse_resource_item(item: dict[str, Any], body: dict[str, Any]) -> Resource:
+    _reject_unknown_fields(item, "path", "mode")
+    if "mode" in body and body["mode"] != item.get("mode", "write"):
+        raise BadRequest('"mode" conflicts with "resources"; set "mode" on each resource instead')
+    return _parse_resource(item.get("path"), item)
+
+
+def _parse_resource(path: Any, fields: dict[str, Any]) -> Resource:
+    if not isinstance(path, list) or not all(isinstance(segment, str) for segment in path):
+        raise BadRequest(f"path must be a list of strings, got {path!r:.80}")
+    mode = fields.get("mode", "write")
     if mode == "read":
         return read(*path)
     if mode == "write":
         return write(*path)
-    if isinstance(mode, dict) and set(mode) <= {"units", "limit"} and all(type(each) is int for each in mode.values()):
+    if isinstance(mode, dict) and set(mode) <= {"units", "limit"} and all(type(n) is int for n in mode.values()):
         return units(path, mode.get("units", 1), mode.get("limit"))
-    raise BadRequest(f'a mode is "write", "read" or {{"units": 1, "limit": 4}}, not {mode!r:.80}')
+    raise BadRequest(f'mode must be "write", "read" or an object such as {{"units": 1, "limit": 4}}, got {mode!r:.80}')

@@ -1,4 +1,4 @@
-"""The API for scripts: leases by their tokens, names, events and nodes, as JSON over HTTP."""
+"""Request handlers for the JSON API: leases, names, events and node status."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
@@ -17,148 +17,149 @@ from ...client.views import LeaseView
 from ...core import limits
 from ...core.errors import BadRequest
 from ...core.wire.commands import DEFAULT_NAMESPACE
-from ..clients import Clients
+from ..clients import ClientPool
 from ..errors import error_response
-from .cache import Fresh
-from .events import Streams
-from .idempotency import GrantEnded, KeyReused, KeyStore, key_of
-from .openapi import description
-from .requests import TooLarge, acquire_of, body_of, number_of, parameter_of, place_of, text_of, token_of, whole_of
-from .views import acquired_json, lease_json, name_json, node_json, overview_json
+from .cache import TtlCache
+from .events import EventStreams
+from .idempotency import GrantEnded, IdempotencyStore, KeyReused, parse_idempotency_key
+from .openapi import build_spec
+from .requests import (
+    BodyTooLarge,
+    get_fencing_token,
+    get_query_param,
+    get_seconds,
+    get_string,
+    parse_acquire_params,
+    parse_target,
+    parse_uint,
+    read_json_body,
+)
+from .views import serialize_grant, serialize_lease, serialize_name, serialize_node, serialize_overview
 
-STATUS_S: Final = 1.0
-"""How long a node may take to say how it is."""
+STATUS_TIMEOUT_S: Final = 1.0
+"""How long to wait for a node to report its status."""
 
-REPLAYED: Final = "Idempotent-Replayed"
-"""The header of a response that repeats an earlier grant."""
+REPLAYED_HEADER: Final = "Idempotent-Replayed"
+"""Marks a response that replays an earlier grant."""
 
 Handler = Callable[[Request], Awaitable[Response]]
 
 
-class Api:
-    """Its calls. None keeps anything here: any `lessor web` answers for the leases of any other."""
+class HttpApi:
+    """The `/api` routes. They are stateless: any `lessor web` process can serve a lease acquired through another."""
 
-    def __init__(self, clients: Clients, endpoints: list[str]) -> None:
-        """Start without clients."""
+    def __init__(self, clients: ClientPool) -> None:
         self._clients = clients
-        self._endpoints = endpoints
-        self.streams = Streams(clients)
-        self.keys = KeyStore(clients)
-        self._nodes = Fresh(self._ask_nodes)
-        self._overview = Fresh(self._ask_overview)
+        self.streams = EventStreams(clients)
+        self.idempotency = IdempotencyStore(clients)
+        self._nodes_cache = TtlCache(self._fetch_nodes)
+        self._overview_cache = TtlCache(self._fetch_overview)
 
     @property
     def routes(self) -> list[BaseRoute]:
-        """The addresses that it answers at."""
-        calls: dict[str, dict[str, Handler]] = {
-            "/api/leases": {"GET": self.leases, "POST": self.acquire},
-            "/api/leases/{token:int}": {"GET": self.lease, "DELETE": self.release},
+        paths: dict[str, dict[str, Handler]] = {
+            "/api/leases": {"GET": self.list_leases, "POST": self.acquire},
+            "/api/leases/{token:int}": {"GET": self.get_lease, "DELETE": self.release},
             "/api/leases/{token:int}/renew": {"POST": self.renew},
             "/api/leases/{token:int}/break": {"POST": self.break_lease},
-            "/api/name": {"GET": self.name},
-            "/api/nodes": {"GET": self.nodes},
-            "/api/overview": {"GET": self.overview},
-            "/api/events": {"GET": self.streams.events},
-            "/api/openapi.json": {"GET": self.openapi},
+            "/api/name": {"GET": self.describe_name},
+            "/api/nodes": {"GET": self.get_nodes},
+            "/api/overview": {"GET": self.get_overview},
+            "/api/events": {"GET": self.streams.subscribe},
+            "/api/openapi.json": {"GET": self.get_openapi},
         }
-        # One route for each path, so that a 405 lists all of its methods.
-        return [Route(path, _endpoint(handlers), methods=list(handlers)) for path, handlers in calls.items()]
+        # One route per path, so that a 405 response lists all the methods that the path supports.
+        return [Route(path, _make_endpoint(handlers), methods=list(handlers)) for path, handlers in paths.items()]
 
-    async def leases(self, request: Request) -> Response:
-        """List what is held and waited for, the oldest first."""
-        namespace, path = place_of(request)
+    async def list_leases(self, request: Request) -> Response:
+        """List held leases and waiting claims, oldest first."""
+        namespace, path = parse_target(request)
         if path is not None:
-            raise BadRequest("this lists a whole namespace; /api/name describes one name")
-        limit = whole_of(parameter_of(request, "limit", str(limits.WEB_LEASES_MAX)), "limit")
+            raise BadRequest("this endpoint lists a whole namespace; use /api/name for a single name")
+        limit = parse_uint(get_query_param(request, "limit", str(limits.WEB_LEASES_MAX)), "limit")
         if not 1 <= limit <= limits.WEB_LEASES_MAX:
             raise BadRequest(f"limit must be between 1 and {limits.WEB_LEASES_MAX}, got {limit}")
-        async with self._clients.use(namespace) as client:
-            found = await client.leases(all_namespaces="namespace" not in request.query_params)
-        text = parameter_of(request, "search", "").lower()
-        if text:
-            found = [lease for lease in found if _has(lease, text)]
-        return JSONResponse({"leases": [lease_json(lease) for lease in found[:limit]], "total": len(found)})
+        async with self._clients.borrow(namespace) as client:
+            leases = await client.leases(all_namespaces="namespace" not in request.query_params)
+        if term := get_query_param(request, "search", "").lower():
+            leases = [lease for lease in leases if _matches_search(lease, term)]
+        return JSONResponse({"leases": [serialize_lease(lease) for lease in leases[:limit]], "total": len(leases)})
 
     async def acquire(self, request: Request) -> Response:
-        """Acquire a lease, which is renewed and released by its token, by whoever knows it."""
-        asked, key = await acquire_of(request), key_of(request)
-        wait_for = partial(_unless_gone, request)
-        async with self._clients.use(asked.namespace) as client:
-            lease = await (
-                wait_for(asked.send(client)) if key is None else self.keys.acquire(key, asked, client, wait_for)
-            )
+        """Acquire a lease, or replay the earlier grant for the same idempotency key."""
+        params, key = await parse_acquire_params(request), parse_idempotency_key(request)
+        run_acquire = partial(_cancel_on_disconnect, request)
+        lease: Lease | LeaseView
+        async with self._clients.borrow(params.namespace) as client:
+            if key is None:
+                lease = await run_acquire(params.acquire(client))
+            else:
+                lease = await self.idempotency.acquire(key, params, client, run_acquire)
         if isinstance(lease, LeaseView):
-            return JSONResponse(lease_json(lease), 201, {REPLAYED: "true"})
-        return JSONResponse(acquired_json(lease, asked.ttl), 201)
+            return JSONResponse(serialize_lease(lease), 201, {REPLAYED_HEADER: "true"})
+        return JSONResponse(serialize_grant(lease, params.ttl), 201)
 
-    async def lease(self, request: Request) -> Response:
-        """Tell of the lease of a token, if it is held."""
-        return await self._held(token_of(request))
+    async def get_lease(self, request: Request) -> Response:
+        token = get_fencing_token(request)
+        async with self._clients.borrow(DEFAULT_NAMESPACE) as client:
+            lease = await client.validate(token)
+        if lease is None:
+            raise _not_held_error(token)
+        return JSONResponse(serialize_lease(lease))
 
     async def renew(self, request: Request) -> Response:
-        """Extend a lease to its ttl, or another one, from now on."""
-        said = await body_of(request, "ttl")
-        ttl = number_of(said, "ttl") if "ttl" in said else None
-        token = token_of(request)
-        async with self._clients.use(DEFAULT_NAMESPACE) as client:
+        """Restart a lease's TTL, optionally with a new value."""
+        body = await read_json_body(request, "ttl")
+        ttl = get_seconds(body, "ttl") if "ttl" in body else None
+        token = get_fencing_token(request)
+        async with self._clients.borrow(DEFAULT_NAMESPACE) as client:
             if await client.validate(token) is None:
-                raise _not_held(token)
+                raise _not_held_error(token)
             await client.transact(client.transaction().renew(token, ttl))
-        return await self._held(token)
+        return await self.get_lease(request)
 
     async def release(self, request: Request) -> Response:
-        """Release a lease."""
-        async with self._clients.use(DEFAULT_NAMESPACE) as client:
-            return JSONResponse({"released": await client.release(token_of(request))})
+        async with self._clients.borrow(DEFAULT_NAMESPACE) as client:
+            return JSONResponse({"released": await client.release(get_fencing_token(request))})
 
     async def break_lease(self, request: Request) -> Response:
-        """End somebody's lease, and tell its holder why."""
-        reason = text_of(await body_of(request, "reason"), "reason")
-        async with self._clients.use(DEFAULT_NAMESPACE) as client:
-            await client.break_lease(token_of(request), reason)
+        """Revoke a lease and send the reason to its holder."""
+        reason = get_string(await read_json_body(request, "reason"), "reason")
+        async with self._clients.borrow(DEFAULT_NAMESPACE) as client:
+            await client.break_lease(get_fencing_token(request), reason)
         return JSONResponse({"broken": True})
 
-    async def name(self, request: Request) -> Response:
-        """Describe a name: who holds it, who waits, and what else keeps it from being free."""
-        namespace, path = place_of(request)
-        async with self._clients.use(namespace) as client:
-            about = await client.about(path or ())
-        return JSONResponse(name_json(namespace, path or (), about))
+    async def describe_name(self, request: Request) -> Response:
+        """Return a name's holders, its waiters, and anything else that blocks it."""
+        namespace, path = parse_target(request)
+        async with self._clients.borrow(namespace) as client:
+            description = await client.about(path or ())
+        return JSONResponse(serialize_name(namespace, path or (), description))
 
-    async def nodes(self, _: Request) -> Response:
-        """Tell how each node is."""
-        return JSONResponse(await self._nodes.get())
+    async def get_nodes(self, _: Request) -> Response:
+        return JSONResponse(await self._nodes_cache.get())
 
-    async def overview(self, _: Request) -> Response:
-        """Tell how much is held, by whom for the longest, and where the queues are longest."""
-        return JSONResponse(await self._overview.get())
+    async def get_overview(self, _: Request) -> Response:
+        """Return lease counts, the oldest leases and the longest queues."""
+        return JSONResponse(await self._overview_cache.get())
 
-    async def openapi(self, _: Request) -> Response:
-        """Describe all this for programs."""
-        return JSONResponse(description())
+    async def get_openapi(self, _: Request) -> Response:
+        return JSONResponse(build_spec())
 
-    async def _ask_nodes(self) -> dict[str, Any]:
-        cluster = await asyncio.to_thread(ask_status, self._endpoints, STATUS_S)
-        nodes = [node_json(node, cluster.leader) for node in cluster.nodes]
+    async def _fetch_nodes(self) -> dict[str, Any]:
+        cluster = await asyncio.to_thread(ask_status, self._clients.endpoints, STATUS_TIMEOUT_S)
+        nodes = [serialize_node(node, cluster.leader) for node in cluster.nodes]
         conditions = [condition.as_json() for condition in cluster.conditions]
         return {"healthy": cluster.healthy, "leader": cluster.leader or None, "nodes": nodes, "conditions": conditions}
 
-    async def _ask_overview(self) -> dict[str, Any]:
-        async with self._clients.use(DEFAULT_NAMESPACE) as client:
-            return overview_json(overview_of(await client.leases(all_namespaces=True)))
-
-    async def _held(self, token: int) -> Response:
-        async with self._clients.use(DEFAULT_NAMESPACE) as client:
-            found = await client.validate(token)
-        if found is None:
-            raise _not_held(token)
-        return JSONResponse(lease_json(found))
+    async def _fetch_overview(self) -> dict[str, Any]:
+        async with self._clients.borrow(DEFAULT_NAMESPACE) as client:
+            return serialize_overview(overview_of(await client.leases(all_namespaces=True)))
 
 
-def status_of(error: LessorError) -> int:
-    """Return the HTTP status of an error."""
+def _http_status(error: LessorError) -> int:
     match error:
-        case TooLarge():
+        case BodyTooLarge():
             return 413
         case BadRequest():
             return 400
@@ -178,44 +179,44 @@ def status_of(error: LessorError) -> int:
             return 500
 
 
-def _endpoint(handlers: dict[str, Handler]) -> Handler:
-    """Return an endpoint that calls the handler of the method, and responds to its errors in JSON."""
+def _make_endpoint(handlers: dict[str, Handler]) -> Handler:
+    """Build an endpoint that dispatches on the HTTP method and converts errors to JSON responses."""
 
-    async def respond(request: Request) -> Response:
+    async def endpoint(request: Request) -> Response:
         try:
             return await handlers["GET" if request.method == "HEAD" else request.method](request)
         except LessorError as error:
-            status = status_of(error)
+            status = _http_status(error)
             if status == 500:
-                raise  # `ErrorLog` logs it
+                raise  # logged by ErrorLoggingMiddleware
             return error_response(str(error), status, indefinite=error.indefinite)
 
-    return respond
+    return endpoint
 
 
-def _has(lease: LeaseView, text: str) -> bool:
-    """Return whether a lease has this text, in small letters, in its holder or one of its names."""
+def _matches_search(lease: LeaseView, term: str) -> bool:
+    """Return whether the holder or any resource name contains `term`, which must be lowercase."""
     names = ["/".join(resource.path) for resource in lease.resources]
-    return any(text in part.lower() for part in (lease.holder, *names))
+    return any(term in text.lower() for text in (lease.holder, *names))
 
 
-def _not_held(token: int) -> NotHeldError:
-    return NotHeldError(f"no lease of token {token} is held")
+def _not_held_error(token: int) -> NotHeldError:
+    return NotHeldError(f"no lease is held with token {token}")
 
 
-async def _unless_gone(request: Request, acquire: Coroutine[Any, Any, Lease]) -> Lease:
-    """Return the lease. If whoever asked has gone meanwhile, withdraw it: nobody would know its token."""
-    acquiring = asyncio.create_task(acquire)
-    gone = asyncio.ensure_future(request.receive())  # the body is read: only the end can come
+async def _cancel_on_disconnect(request: Request, acquire: Coroutine[Any, Any, Lease]) -> Lease:
+    """Await `acquire`, but withdraw the claim if the client disconnects, since it would never receive the token."""
+    acquire_task = asyncio.create_task(acquire)
+    disconnect = asyncio.ensure_future(request.receive())  # the body has been read, so only a disconnect can follow
     try:
-        await asyncio.wait({acquiring, gone}, return_when=asyncio.FIRST_COMPLETED)
-        if not gone.done():
-            return await acquiring
-        acquiring.cancel()
-        (outcome,) = await asyncio.gather(acquiring, return_exceptions=True)
-        if isinstance(outcome, Lease):
-            await outcome.release()
-        raise AcquireTimeout("whoever asked has gone", indefinite=True)  # the withdrawal may still be under way
+        await asyncio.wait({acquire_task, disconnect}, return_when=asyncio.FIRST_COMPLETED)
+        if not disconnect.done():
+            return await acquire_task
+        acquire_task.cancel()
+        (result,) = await asyncio.gather(acquire_task, return_exceptions=True)
+        if isinstance(result, Lease):
+            await result.release()
+        raise AcquireTimeout("the client disconnected", indefinite=True)  # the withdrawal may still be in flight
     finally:
-        gone.cancel()
-        acquiring.cancel()
+        disconnect.cancel()
+        acquire_task.cancel()

@@ -1,4 +1,4 @@
-"""What the API answers: leases, names, events and nodes as objects that always have the same keys."""
+"""JSON serializers for API responses. Each kind of object always has the same keys."""
 
 import base64
 import datetime as dt
@@ -15,53 +15,51 @@ from ...core.wire.resources import Mode, Resource
 from .idempotency import is_marker
 
 
-def lease_json(lease: LeaseView) -> dict[str, Any]:
-    """Return a lease, or a claim that waits for one."""
-    return _lease_json(
+def serialize_lease(lease: LeaseView) -> dict[str, Any]:
+    """Serialize a held lease or a waiting claim."""
+    return _lease_fields(
         lease, waiting=lease.waiting, ttl=lease.ttl, expires_in=lease.expires_in, held_for=lease.held_for
     )
 
 
-def acquired_json(lease: Lease, ttl: float) -> dict[str, Any]:
-    """Return a lease that was just acquired."""
-    return _lease_json(lease, waiting=False, ttl=ttl, expires_in=lease.remaining(), held_for=0.0)
+def serialize_grant(lease: Lease, ttl: float) -> dict[str, Any]:
+    """Serialize a newly acquired lease."""
+    return _lease_fields(lease, waiting=False, ttl=ttl, expires_in=lease.remaining(), held_for=0.0)
 
 
-def _lease_json(lease: LeaseView | Lease, **times: float) -> dict[str, Any]:
+def _lease_fields(lease: LeaseView | Lease, **state: float) -> dict[str, Any]:
     return {
         "token": lease.token or None,
         "name": lease.name,
         "path": list(lease.path),
         "namespace": lease.namespace,
         "holder": lease.holder,
-        **times,
-        "resources": [_resource_json(resource) for resource in lease.resources if not is_marker(resource.path)],
-        **data_fields(lease.data),
+        **state,
+        "resources": [_serialize_resource(resource) for resource in lease.resources if not is_marker(resource.path)],
+        **_data_fields(lease.data),
     }
 
 
-def name_json(namespace: str, path: tuple[str, ...], about: Description) -> dict[str, Any]:
-    """Return all about a name."""
-    semaphore = {"limit": about.limit, "units": about.units, "created": about.created}
+def serialize_name(namespace: str, path: tuple[str, ...], description: Description) -> dict[str, Any]:
+    semaphore = {"limit": description.limit, "units": description.units, "created": description.created}
     return {
         "name": "/".join(path),
         "path": list(path),
         "namespace": namespace,
-        "leases": [lease_json(lease) for lease in about.leases],
-        "closed_for": about.closed_for,
-        "lapsed": about.lapse and _lapse_json(about.lapse),
-        "pins": list(about.pins),
-        "semaphore": semaphore if about.limit else None,
-        "register_version": about.version or None,
+        "leases": [serialize_lease(lease) for lease in description.leases],
+        "closed_for": description.closed_for,
+        "lapsed": description.lapse and _serialize_tombstone(description.lapse),
+        "pins": list(description.pins),
+        "semaphore": semaphore if description.limit else None,
+        "register_version": description.version or None,
     }
 
 
-def overview_json(found: Overview) -> dict[str, Any]:
-    """Return what is held and waited for."""
+def serialize_overview(overview: Overview) -> dict[str, Any]:
     return {
-        "held": found.held,
-        "waiting": found.waiting,
-        "oldest": [lease_json(lease) for lease in found.oldest],
+        "held": overview.held,
+        "waiting": overview.waiting,
+        "oldest": [serialize_lease(lease) for lease in overview.oldest],
         "queues": [
             {
                 "namespace": queue.namespace,
@@ -70,18 +68,17 @@ def overview_json(found: Overview) -> dict[str, Any]:
                 "waiting": queue.waiting,
                 "longest": queue.longest,
             }
-            for queue in found.queues
+            for queue in overview.queues
         ],
     }
 
 
-def event_json(event: Event) -> dict[str, Any]:
-    """Return an event."""
-    when = dt.datetime.fromtimestamp(event.wall_ms / 1000, dt.UTC) if event.wall_ms else None
+def serialize_event(event: Event) -> dict[str, Any]:
+    timestamp = dt.datetime.fromtimestamp(event.wall_ms / 1000, dt.UTC) if event.wall_ms else None
     return {
         "revision": event.revision,
         "kind": event.kind,
-        "time": when and when.isoformat(timespec="milliseconds"),
+        "time": timestamp and timestamp.isoformat(timespec="milliseconds"),
         "namespace": event.namespace,
         "name": "/".join(event.path),
         "path": list(event.path),
@@ -93,29 +90,29 @@ def event_json(event: Event) -> dict[str, Any]:
     }
 
 
-def missed_json(missed: Missed) -> dict[str, Any]:
-    """Return which events the service does not keep any more."""
+def serialize_missed(missed: Missed) -> dict[str, Any]:
+    """Serialize a range of events that the cluster no longer retains."""
     return {"first": missed.first, "last": missed.last, "count": missed.count}
 
 
-def node_json(node: NodeStatus, leader: int) -> dict[str, Any]:
-    """Return how a node is; if it does not answer, only its endpoint and why."""
-    answer = node.answer
+def serialize_node(node: NodeStatus, leader: int) -> dict[str, Any]:
+    """Serialize a node's status. An unreachable node has only an endpoint and an error."""
+    status = node.answer
     return {
         "endpoint": node.endpoint,
         "error": node.error or None,
-        "node": answer and answer.node,
-        "leads": answer is not None and answer.node == leader,
-        "version": answer and answer.version,
-        "revision": answer and answer.revision,
-        "held": answer and answer.held,
-        "waiting": answer and answer.waiting,
-        "sessions": answer and answer.sessions,
+        "node": status and status.node,
+        "leads": status is not None and status.node == leader,
+        "version": status and status.version,
+        "revision": status and status.revision,
+        "held": status and status.held,
+        "waiting": status and status.waiting,
+        "sessions": status and status.sessions,
     }
 
 
-def data_fields(data: bytes) -> dict[str, str | None]:
-    """Return data as text if it is text, and in base64."""
+def _data_fields(data: bytes) -> dict[str, str | None]:
+    """Return `data` in base64, and also as text if it is valid UTF-8."""
     try:
         text = data.decode()
     except UnicodeDecodeError:
@@ -123,16 +120,16 @@ def data_fields(data: bytes) -> dict[str, str | None]:
     return {"data": text, "data_base64": base64.b64encode(data).decode()}
 
 
-def _resource_json(resource: Resource) -> dict[str, Any]:
+def _serialize_resource(resource: Resource) -> dict[str, Any]:
     count = resource.count if resource.mode == Mode.COUNT else None
     return {"path": list(resource.path), "mode": Mode(resource.mode).name.lower(), "count": count}
 
 
-def _lapse_json(lapse: Lapse) -> dict[str, Any]:
+def _serialize_tombstone(tombstone: Lapse) -> dict[str, Any]:
     return {
-        "holder": lapse.holder,
-        "token": lapse.token,
-        "why": lapse.why,
-        "ended_ago": lapse.ended_ago,
-        "held_for": lapse.held_for,
+        "holder": tombstone.holder,
+        "token": tombstone.token,
+        "why": tombstone.why,
+        "ended_ago": tombstone.ended_ago,
+        "held_for": tombstone.held_for,
     }

@@ -1,4 +1,4 @@
-"""The dashboard: two pages with their style and scripts, which ask the API for everything that they show."""
+"""Routes for the dashboard: two static pages and their assets. The pages fetch all their data from the API."""
 
 from importlib.resources import files
 from typing import Final
@@ -8,36 +8,33 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
 PAGES: Final = {"/": "index.html", "/lock": "lock.html"}
-FILES: Final = ("style.css", "common.js", "index.js", "lock.js")
+ASSETS: Final = ("style.css", "common.js", "index.js", "lock.js")
 
-MEDIA: Final = {"html": "text/html", "css": "text/css", "js": "text/javascript"}
+MEDIA_TYPES: Final = {"html": "text/html", "css": "text/css", "js": "text/javascript"}
 
 HEADERS: Final = {
-    # nothing but our own files is loaded or run, and no other website can show a page in a frame of its own
+    # Load and run only our own files, and forbid other websites from framing the pages.
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; "
     "img-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
     "X-Content-Type-Options": "nosniff",
     "Referrer-Policy": "same-origin",
-    "Cache-Control": "no-cache",  # a newer release has newer scripts
+    "Cache-Control": "no-cache",  # the scripts change between releases
 }
 
-
-LOG_OUT: Final = b'<form action="logout" method="post"><button id="log-out">Log out</button></form>'
-LOG_OUT_PLACE: Final = b"<!-- log out -->"
-
-
-def routes(*, log_out: bool = False) -> list[BaseRoute]:
-    """Return the addresses of the pages and of what they load; `log_out`: the pages have a button for it."""
-    button = LOG_OUT if log_out else b""
-    return [
-        _file(path, name, button) for path, name in [*PAGES.items(), *[(f"/static/{name}", name) for name in FILES]]
-    ]
+LOGOUT_FORM: Final = b'<form action="logout" method="post"><button id="log-out">Log out</button></form>'
+LOGOUT_PLACEHOLDER: Final = b"<!-- log out -->"
 
 
-def _file(path: str, name: str, button: bytes) -> Route:
-    content = files(__package__).joinpath(name).read_bytes().replace(LOG_OUT_PLACE, button)
+def routes(*, show_logout: bool = False) -> list[BaseRoute]:
+    logout_form = LOGOUT_FORM if show_logout else b""
+    filenames = PAGES | {f"/static/{name}": name for name in ASSETS}
+    return [_file_route(path, filename, logout_form) for path, filename in filenames.items()]
 
-    async def answer(_: Request) -> Response:
-        return Response(content, media_type=MEDIA[name.rpartition(".")[2]], headers=HEADERS)
 
-    return Route(path, answer)
+def _file_route(path: str, filename: str, logout_form: bytes) -> Route:
+    content = files(__package__).joinpath(filename).read_bytes().replace(LOGOUT_PLACEHOLDER, logout_form)
+
+    async def endpoint(_: Request) -> Response:
+        return Response(content, media_type=MEDIA_TYPES[filename.rpartition(".")[2]], headers=HEADERS)
+
+    return Route(path, endpoint)

@@ -1,4 +1,4 @@
-"""What is said in the protocol of Locktopus: JSON in text frames, read as its own server reads it."""
+"""Locktopus protocol messages: JSON in text frames, parsed the same way as by the Locktopus server."""
 
 import json
 from dataclasses import dataclass
@@ -9,9 +9,11 @@ from ...core.errors import BadRequest
 from ...core.wire.resources import Mode, Resource
 from ...core.wire.validation import check_resource
 
+# Actions
 LOCK: Final = "lock"
 RELEASE: Final = "release"
 
+# Connection states
 READY: Final = "ready"
 ENQUEUED: Final = "enqueued"
 ACQUIRED: Final = "acquired"
@@ -20,61 +22,61 @@ MODES: Final = {"r": Mode.READ, "read": Mode.READ, "w": Mode.WRITE, "write": Mod
 
 
 @dataclass(frozen=True, slots=True)
-class Request:
-    """What a client asks: to lock resources, or to release them."""
+class LocktopusRequest:
+    """A request to lock resources or to release the current lock."""
 
     action: str
     resources: tuple[Resource, ...] = ()
 
 
-def read_request(text: str, state: str) -> Request:
-    """Read what a client asks while its connection is in this state.
+def parse_request(text: str, state: str) -> LocktopusRequest:
+    """Parse a message from a client whose connection is in `state`.
 
     Raises:
-        BadRequest: it cannot be understood, or cannot be asked now.
+        BadRequest: the message is malformed, or its action is not allowed in this state.
     """
     if len(text) > limits.WEB_MESSAGE_BYTES_MAX:
-        raise BadRequest(f"a message has at most {limits.WEB_MESSAGE_BYTES_MAX} bytes, not {len(text)}")
+        raise BadRequest(f"the message must be at most {limits.WEB_MESSAGE_BYTES_MAX} bytes, got {len(text)}")
     try:
-        said = json.loads(text)
+        message = json.loads(text)
     except (ValueError, RecursionError) as error:
-        raise BadRequest(f"the message is no JSON: {error}") from None
-    if not isinstance(said, dict):
-        raise BadRequest('a message is an object, such as {"action": "release"}')
-    fields = _fields(said)
+        raise BadRequest(f"the message is not valid JSON: {error}") from None
+    if not isinstance(message, dict):
+        raise BadRequest('the message must be a JSON object, such as {"action": "release"}')
+    fields = _lowercase_keys(message)
     action = fields.get("action")
     if action not in (LOCK, RELEASE):
-        raise BadRequest(f"invalid action: {action!r:.80}; it is {LOCK!r} or {RELEASE!r}")
+        raise BadRequest(f"invalid action: {action!r:.80}; expected {LOCK!r} or {RELEASE!r}")
     if (action == LOCK) != (state == READY):
         raise BadRequest(f"invalid action [{action}] in state [{state}]")
-    return Request(action, _resources(fields.get("resources")) if action == LOCK else ())
+    return LocktopusRequest(action, _parse_resources(fields.get("resources")) if action == LOCK else ())
 
 
-def _resources(said: Any) -> tuple[Resource, ...]:
-    if not isinstance(said, list) or not said:
-        raise BadRequest('nothing to lock: `resources` is a list such as [{"type": "write", "path": ["a", "b"]}]')
-    return tuple([_resource(each) for each in said])
+def encode_response(lock_id: int, action: str, state: str, token: int = 0) -> str:
+    """Encode a response. `token` is the fencing token, which only an acquired lock has."""
+    message: dict[str, Any] = {"id": str(lock_id), "action": action, "state": state}
+    return json.dumps(message | ({"token": token} if token else {}))
 
 
-def _resource(said: Any) -> Resource:
-    fields = _fields(said) if isinstance(said, dict) else {}
-    kind, path = fields.get("type"), fields.get("path")
-    mode = MODES.get(kind.lower()) if isinstance(kind, str) else None
+def _parse_resources(items: Any) -> tuple[Resource, ...]:
+    if not isinstance(items, list) or not items:
+        raise BadRequest('nothing to lock: `resources` must be a list such as [{"type": "write", "path": ["a", "b"]}]')
+    return tuple([_parse_resource(item) for item in items])
+
+
+def _parse_resource(item: Any) -> Resource:
+    fields = _lowercase_keys(item) if isinstance(item, dict) else {}
+    lock_type, path = fields.get("type"), fields.get("path")
+    mode = MODES.get(lock_type.lower()) if isinstance(lock_type, str) else None
     if mode is None:
-        raise BadRequest(f"invalid lock type: {kind!r:.80}; it is 'read' or 'write'")
-    if not isinstance(path, list) or not all(isinstance(part, str) for part in path):
-        raise BadRequest(f"a path is a list of texts, not {path!r:.80}; [] is the whole namespace")
+        raise BadRequest(f"invalid lock type: {lock_type!r:.80}; expected 'read' or 'write'")
+    if not isinstance(path, list) or not all(isinstance(segment, str) for segment in path):
+        raise BadRequest(f"path must be a list of strings, got {path!r:.80}; use [] for the whole namespace")
     resource = Resource(tuple(path), mode)
     check_resource(resource)
     return resource
 
 
-def _fields(said: dict[str, Any]) -> dict[str, Any]:
-    """Return the fields of an object by their names in small letters: clients write `Resources`, too."""
-    return {name.lower(): value for name, value in said.items()}
-
-
-def response(number: int, action: str, state: str, token: int = 0) -> str:
-    """Return what a client is told; `token` is the fencing token of a lock that was acquired."""
-    told: dict[str, Any] = {"id": str(number), "action": action, "state": state}
-    return json.dumps(told | ({"token": token} if token else {}))
+def _lowercase_keys(fields: dict[str, Any]) -> dict[str, Any]:
+    # Field names are case-insensitive: some clients send `Resources`.
+    return {name.lower(): value for name, value in fields.items()}

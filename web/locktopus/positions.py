@@ -1,30 +1,30 @@
-"""Tells which locks of a client stand in the queue of the service, with one question for all who want to know."""
+"""Polls the cluster to find out which of a client's claims are waiting in a queue."""
 
 import asyncio
 
 from ...client.aio.client import Client
 
 
-class Places:
-    """Asks what one client waits for. With a thousand connections, a question for each would take too long."""
+class QueuePoller:
+    """Coalesces concurrent polls into one query. With a thousand connections, one query each would be too slow."""
 
     def __init__(self) -> None:
-        """Ask nothing yet."""
-        self._look: asyncio.Task[frozenset[str]] | None = None
+        self._query: asyncio.Task[frozenset[str]] | None = None
 
-    async def holders(self, client: Client) -> frozenset[str]:
-        """Return the holders that wait, as the service tells it after this call.
+    async def fetch_waiters(self, client: Client) -> frozenset[str]:
+        """Return the holder names of the client's waiting claims, from a query that started after this call.
 
         Raises:
-            Unavailable: no answer came.
+            Unavailable: the cluster did not respond.
         """
-        if self._look is not None:  # it may have been asked before this call, and is of no use then
-            await asyncio.wait({self._look})
-        if self._look is None or self._look.done():
-            self._look = asyncio.create_task(_ask(client))
-            self._look.add_done_callback(lambda done: done.cancelled() or done.exception())
-        return await asyncio.shield(self._look)
+        if self._query is not None:  # it predates this call, so its result may be stale
+            await asyncio.wait({self._query})
+        if self._query is None or self._query.done():
+            self._query = asyncio.create_task(_query_waiters(client))
+            # Retrieve the exception, so that asyncio does not log it if every caller has been cancelled.
+            self._query.add_done_callback(lambda task: task.cancelled() or task.exception())
+        return await asyncio.shield(self._query)
 
 
-async def _ask(client: Client) -> frozenset[str]:
-    return frozenset([place.holder for place in await client.waiting()])
+async def _query_waiters(client: Client) -> frozenset[str]:
+    return frozenset([claim.holder for claim in await client.waiting()])

@@ -1,10 +1,12 @@
-"""The protocol of Locktopus as a part of the web application: where its clients connect, and its statistics."""
+"""The Locktopus-compatible routes: the WebSocket endpoint and the statistics endpoint."""
 
 import asyncio
 import logging
 import weakref
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from functools import partial
+from typing import Final
 
 from starlette.requests import Request
 from starlette.responses import JSONResponse, PlainTextResponse, Response
@@ -16,163 +18,160 @@ from ...client.errors import LessorError, ServiceBusy
 from ...client.views import LeaseView
 from ...core import limits
 from ...core.errors import BadRequest
-from ..clients import Clients
-from ..csrf import refuse
-from .connection import Connection, checked_abandon_timeout
-from .positions import Places
+from ..clients import ClientPool
+from ..errors import reject_websocket
+from .connection import LocktopusConnection
+from .positions import QueuePoller
 
-REQUIRED = "URL parameter 'namespace' is required"
+NAMESPACE_REQUIRED: Final = "URL parameter 'namespace' is required"
 
 log = logging.getLogger("lessor.web.clients")
-statistics = logging.getLogger("lessor.web.statistics")
+stats_log = logging.getLogger("lessor.web.statistics")
 
 
 @dataclass(slots=True)
-class Namespace:
-    """What is known of a namespace while its client is open: the number of its last lock, and who waits."""
+class _NamespaceState:
+    """State shared by all connections to a namespace. It lives as long as the namespace's pooled client."""
 
-    number: int
-    places: Places = field(default_factory=Places)
+    last_lock_id: int
+    queue_poller: QueuePoller = field(default_factory=QueuePoller)
 
-    def next_number(self) -> int:
-        """Return the number of the next lock."""
-        self.number += 1
-        return self.number
+    def next_lock_id(self) -> int:
+        self.last_lock_id += 1
+        return self.last_lock_id
 
 
-class Locktopus:
-    """Everybody who is connected by that protocol, and the locks that they have left behind."""
+class LocktopusService:
+    """Accepts Locktopus connections and releases the locks that they abandon."""
 
-    def __init__(self, clients: Clients, abandon_timeout: float) -> None:
-        """Start without connections; `abandon_timeout` in seconds is for those who ask for none."""
+    def __init__(self, clients: ClientPool, default_abandon_timeout: float) -> None:
         self._clients = clients
-        self._abandon_timeout = abandon_timeout
-        self._connections = 0
-        self._namespaces: weakref.WeakKeyDictionary[Client, Namespace] = weakref.WeakKeyDictionary()
-        self._abandoned: set[asyncio.Task[None]] = set()
+        self._default_abandon_timeout = default_abandon_timeout
+        self._connection_count = 0
+        self._namespaces: weakref.WeakKeyDictionary[Client, _NamespaceState] = weakref.WeakKeyDictionary()
+        self._pending_releases: set[asyncio.Task[None]] = set()
 
     @property
     def routes(self) -> list[BaseRoute]:
-        """The addresses that it answers at."""
-        return [WebSocketRoute("/v1", self.connect), Route("/stats_v1", self.statistics)]
+        return [WebSocketRoute("/v1", self.handle_websocket), Route("/stats_v1", self.get_stats)]
 
-    async def connect(self, websocket: WebSocket) -> None:
-        """Serve one connection."""
+    async def handle_websocket(self, websocket: WebSocket) -> None:
         try:
             namespace = websocket.query_params.get("namespace", "")
             if not namespace:
-                raise BadRequest(REQUIRED)
-            timeout = checked_abandon_timeout(websocket.query_params.get("abandon-timeout-ms"), self._abandon_timeout)
-            if self._connections >= limits.WEB_CONNECTIONS_MAX:
-                raise ServiceBusy(f"{self._connections} clients are connected, and no more may be")
-            async with self._clients.use(namespace) as client:
+                raise BadRequest(NAMESPACE_REQUIRED)
+            timeout_ms = websocket.query_params.get("abandon-timeout-ms")
+            timeout = self._default_abandon_timeout if timeout_ms is None else _parse_abandon_timeout(timeout_ms)
+            if self._connection_count >= limits.WEB_CONNECTIONS_MAX:
+                raise ServiceBusy(f"too many connections (limit {limits.WEB_CONNECTIONS_MAX})")
+            async with self._clients.borrow(namespace) as client:
                 if client not in self._namespaces:
-                    # higher than in any earlier process: each lock makes at least one event
+                    # Every lock produces at least one event, so IDs that start at the current revision are higher
+                    # than any issued by an earlier process.
                     revision = await client.revision()
-                    self._namespaces.setdefault(client, Namespace(revision))
-                used = self._namespaces[client]
+                    self._namespaces.setdefault(client, _NamespaceState(revision))
+                state = self._namespaces[client]
                 await websocket.accept()
-                await self._serve(
-                    Connection(
-                        websocket,
-                        client,
-                        used.places,
-                        timeout,
-                        used.next_number,
-                        lambda lease, after: self._abandon(lease, namespace, after),
-                    ),
-                    websocket,
-                    namespace,
+                schedule_release = partial(self._schedule_release, namespace)
+                connection = LocktopusConnection(
+                    websocket, client, state.queue_poller, timeout, state.next_lock_id, schedule_release
                 )
+                await self._serve(connection, namespace)
         except LessorError as error:
-            await refuse(websocket, PlainTextResponse(f"{error}\n", status_of(error)))
+            await reject_websocket(websocket, _plain_error_response(error))
 
-    async def _serve(self, connection: Connection, websocket: WebSocket, namespace: str) -> None:
-        who = f"{websocket.client.host}:{websocket.client.port}" if websocket.client else "a client"
-        self._connections += 1
-        log.info("%s is connected to namespace %r", who, namespace)
+    async def _serve(self, connection: LocktopusConnection, namespace: str) -> None:
+        self._connection_count += 1
+        log.info("%s connected to namespace %r", connection.address, namespace)
         try:
             await connection.run()
         except WebSocketDisconnect:
-            pass  # it went while it was being told something
+            pass  # the client disconnected during a send
         finally:
-            self._connections -= 1
-            log.info("%s is disconnected", who)
+            self._connection_count -= 1
+            log.info("%s disconnected", connection.address)
 
-    async def statistics(self, request: Request) -> Response:
-        """Tell what is locked in a namespace, under the names that Locktopus has for it."""
+    async def get_stats(self, request: Request) -> Response:
+        """Return a namespace's lock statistics in the Locktopus format."""
         namespace = request.query_params.get("namespace", "")
         if not namespace:
-            return PlainTextResponse(REQUIRED, 400)
+            return PlainTextResponse(NAMESPACE_REQUIRED, 400)
         try:
-            async with self._clients.use(namespace) as client:
+            async with self._clients.borrow(namespace) as client:
                 leases = await client.leases()
         except LessorError as error:
-            return PlainTextResponse(f"{error}\n", status_of(error))
-        used = self._namespaces.get(client)
-        if used is None and not leases:
+            return _plain_error_response(error)
+        state = self._namespaces.get(client)
+        if state is None and not leases:
             return PlainTextResponse("Namespace not found", 404)
-        return JSONResponse({"LastGroupID": used.number if used else 0, **counts(leases)})
+        return JSONResponse({"LastGroupID": state.last_lock_id if state else 0, **_compute_stats(leases)})
 
-    async def report(self, interval: float) -> None:
-        """Say in the log how much is locked, in each namespace that was used, every so many seconds."""
+    async def log_stats(self, interval: float) -> None:
+        """Log the lock counts of each active namespace every `interval` seconds."""
         while True:
             await asyncio.sleep(interval)
-            statistics.info("connected clients: %d", self._connections)
+            stats_log.info("connected clients: %d", self._connection_count)
             for namespace in {client.namespace: None for client in self._namespaces}:
                 try:
-                    async with self._clients.use(namespace) as client:
-                        found = counts(await client.leases())
+                    async with self._clients.borrow(namespace) as client:
+                        stats = _compute_stats(await client.leases())
                 except LessorError as error:
-                    statistics.warning("namespace %r: %s", namespace, error)
+                    stats_log.warning("namespace %r: %s", namespace, error)
                 else:
-                    held, waiting = found["GroupsAcquired"], found["GroupsPending"]
-                    statistics.info("namespace %r: %d held, %d waiting", namespace, held, waiting)
+                    held, waiting = stats["GroupsAcquired"], stats["GroupsPending"]
+                    stats_log.info("namespace %r: %d held, %d waiting", namespace, held, waiting)
 
     def stop(self) -> None:
-        """Leave the locks of those who went to their ttl, which is longer than any abandon timeout that is left."""
-        for task in self._abandoned:
+        """Cancel pending releases. Those locks expire instead, and their TTL outlasts the remaining abandon timeout."""
+        for task in self._pending_releases:
             task.cancel()
 
-    def _abandon(self, lease: Lease, namespace: str, seconds: float) -> None:
-        task = asyncio.create_task(self._release_later(lease, namespace, seconds))
-        self._abandoned.add(task)
-        task.add_done_callback(self._abandoned.discard)
+    def _schedule_release(self, namespace: str, lease: Lease, delay: float) -> None:
+        task = asyncio.create_task(self._release_later(namespace, lease, delay))
+        self._pending_releases.add(task)
+        task.add_done_callback(self._pending_releases.discard)
 
-    async def _release_later(self, lease: Lease, namespace: str, seconds: float) -> None:
-        """Release a lease after the abandon timeout, unless it has ended before."""
-        async with self._clients.use(namespace):  # so that its client, which renews it, stays
+    async def _release_later(self, namespace: str, lease: Lease, delay: float) -> None:
+        """Release a lease after `delay` seconds, unless it ends first."""
+        async with self._clients.borrow(namespace):  # the client renews the lease, so it must not be evicted
             try:
-                async with asyncio.timeout(seconds):
+                async with asyncio.timeout(delay):
                     await lease.ended.wait()
             except TimeoutError:
                 try:
                     await lease.release()
                 except LessorError as error:
-                    log.warning("an abandoned lock is released later than its timeout says: %s", error)
+                    log.warning("the release of an abandoned lock is delayed: %s", error)
 
 
-def status_of(error: LessorError) -> int:
-    """Return the HTTP status of an error."""
-    return 400 if isinstance(error, BadRequest) else 503
+def _parse_abandon_timeout(text: str) -> float:
+    """Parse the `abandon-timeout-ms` query parameter and return it in seconds."""
+    maximum = limits.ABANDON_TIMEOUT_MS_MAX
+    if not text.isascii() or not text.isdigit() or len(text) > 15 or int(text) > maximum:
+        raise BadRequest(f"abandon-timeout-ms must be an integer between 0 and {maximum}, got {text!r:.80}")
+    return int(text) / 1000
 
 
-def counts(leases: Iterable[LeaseView]) -> dict[str, int]:
-    """Return the numbers of locks (`Groups`), of their resources (`Locks`), and of the paths and segments in them."""
-    groups, locks = [0, 0], [0, 0]
+def _plain_error_response(error: LessorError) -> Response:
+    return PlainTextResponse(f"{error}\n", 400 if isinstance(error, BadRequest) else 503)
+
+
+def _compute_stats(leases: Iterable[LeaseView]) -> dict[str, int]:
+    """Count leases in Locktopus terms: a lease is a group, a resource is a lock, and a path segment is a token."""
+    groups, locks = [0, 0], [0, 0]  # indexed by `waiting`
     paths = []
     for lease in leases:
         groups[lease.waiting] += 1
         locks[lease.waiting] += len(lease.resources)
         paths += [resource.path for resource in lease.resources]
-    tokens = [segment for path in paths for segment in path]
+    segments = [segment for path in paths for segment in path]
     return {
         "GroupsPending": groups[True],
         "GroupsAcquired": groups[False],
         "LocksPending": locks[True],
         "LocksAcquired": locks[False],
         "LockrefCount": len(paths),
-        "TokensTotal": len(tokens),
-        "TokensUnique": len(set(tokens)),
+        "TokensTotal": len(segments),
+        "TokensUnique": len(set(segments)),
         "PathCount": len(set(paths)),
     }
