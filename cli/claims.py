@@ -5,11 +5,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from ..client.errors import NotAllowed
+from ..client.serialization import data_fields
 from ..client.sync.client import Client
 from ..client.views import Description, Lapse, LeaseView
 from ..core.wire.resources import Mode, Resource
 from .names import Path
-from .output import data_fields
 
 NO_HOLDER = dict.fromkeys("holder token mode count ttl expires_in held_for session detached data data_base64".split())
 

@@ -8,6 +8,7 @@ import sys
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, TextIO
 
+from ..client.serialization import decode_text
 from ..core.errors import BadRequest
 
 COLOURS: Final = {"red": 31, "green": 32, "yellow": 33, "blue": 34, "magenta": 35, "cyan": 36, "bold": 1, "dim": 2}
@@ -43,24 +44,9 @@ def printable(text: str) -> str:
     return text if text.isprintable() else repr(text)
 
 
-def _try_decode(data: bytes) -> str | None:
-    try:
-        return data.decode()
-    except UnicodeDecodeError:
-        return None
-
-
-def data_fields(data: bytes | None) -> dict[str, Any]:
-    """Return the JSON fields for a payload: its text, or null if it is not UTF-8, and its base64 encoding."""
-    return {
-        "data": None if data is None else _try_decode(data),
-        "data_base64": None if data is None else base64.b64encode(data).decode(),
-    }
-
-
 def shown_data(data: bytes) -> str:
     """Format a payload as text, or as base64 if it is not UTF-8."""
-    text = _try_decode(data)
+    text = decode_text(data)
     return f"{base64.b64encode(data).decode()} (base64)" if text is None else printable(text)
 
 

@@ -5,11 +5,12 @@ import sys
 from collections.abc import Callable
 
 from ...client.errors import NotHeldError, VersionConflict
+from ...client.serialization import data_fields
 from .. import exit_codes
 from ..lists import print_list
 from ..names import PATHS, add_name, called, path_fields, path_of, shown
 from ..options import add_all, add_group, client, command_of, finish, positive, where, whole
-from ..output import complain, confirmed, counted, data_fields, print_json
+from ..output import complain, confirmed, counted, print_json
 from ..parser import Commands, Parser
 
 SUMMARY = "Read and write registers: small values stored under a name and protected by fencing tokens."

@@ -5,12 +5,13 @@ from typing import Any
 
 from ...client.errors import SemaphoreInUse
 from ...client.operations import Semaphore
+from ...client.serialization import data_fields
 from .. import exit_codes
 from ..claims import claims_at
 from ..lists import print_list
 from ..names import PATHS, add_name, called, path_fields, path_of, shown
 from ..options import add_all, add_group, client, command_of, finish, positive, where
-from ..output import complain, confirmed, counted, data_fields, print_json, shown_data
+from ..output import complain, confirmed, counted, print_json, shown_data
 from ..parser import Commands, Parser
 from .show import all_as_json, print_all
 

@@ -3,6 +3,7 @@
 import argparse
 from typing import Any
 
+from ...client.serialization import data_fields
 from ...client.sync.client import Client
 from ...client.views import Description, Lapse, LeaseView
 from ...core.wire.resources import Mode
@@ -21,7 +22,7 @@ from ..claims import (
 )
 from ..names import PATHS, Path, add_name, called, path_of, shown
 from ..options import client, finish
-from ..output import complain, counted, data_fields, print_json, printable, short, shown_data, table
+from ..output import complain, counted, print_json, printable, short, shown_data, table
 from ..parser import Commands, Parser
 
 SUMMARY = "Show who holds a name and for how long, who is waiting for it, and what is blocking it."

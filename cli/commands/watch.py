@@ -6,10 +6,11 @@ import math
 import sys
 import time
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final
 
 from ...client.errors import ServiceBusy, Unavailable
 from ...client.sansio.watch import Missed
+from ...client.serialization import serialize_event
 from ...client.status import ClusterStatus, ask_status
 from ...client.sync.client import Client
 from ...client.sync.watch import Watch
@@ -187,32 +188,6 @@ class LeaseClock:
         return self._clock_origin and self._clock_origin + dt.timedelta(milliseconds=event.clock_ms)
 
 
-def as_json(event: Event, estimated_time: dt.datetime | None = None) -> dict[str, Any]:
-    """Serialize an event. `estimated_time` is used if the event has no timestamp."""
-    timestamp = dt.datetime.fromtimestamp(event.wall_ms / 1000, dt.UTC) if event.wall_ms else estimated_time
-    return {
-        "revision": event.revision,
-        "kind": event.kind,
-        "namespace": event.namespace,
-        "name": "/".join(event.path),
-        "path": list(event.path),
-        "others": [list(path) for path in event.others],
-        "holder": event.holder,
-        "token": event.token,
-        "claim": event.claim,
-        "session": event.session,
-        "slot": event.slot,
-        "clock_ms": event.clock_ms,
-        "expires_at_ms": event.expires_at_ms,
-        "why": in_words(event),
-        "cause": event.cause,
-        "who": event.who,
-        "address": event.address,
-        "time": timestamp and timestamp.isoformat(timespec="milliseconds"),
-        "time_estimated": not event.wall_ms,
-    }
-
-
 def _matches_filter(event: Event, path: Path, options: argparse.Namespace) -> bool:
     below = options.below or options.name is None
     return not event.kind.startswith("session_") and event.concerns(options.namespace, path, below=below)
@@ -226,7 +201,7 @@ def _print_missed(missed: Missed, options: argparse.Namespace) -> None:
 
 def _print_event(event: Event, options: argparse.Namespace, estimated_time: dt.datetime | None) -> None:
     if options.json:
-        print_json_line(as_json(event, estimated_time))
+        print_json_line(serialize_event(event, estimated_time))
         return
     kind = f"{event.kind:15}"
     if colourful(sys.stdout) and event.kind in COLOURS:

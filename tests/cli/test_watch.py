@@ -131,7 +131,7 @@ def test_a_missing_event_time_is_estimated_and_marked(service: str, run: Run, mo
 def test_an_unknown_event_time_is_not_invented() -> None:
     assert cli_watch.LeaseClock([NOBODY]).time_of(event(1)) is None
     assert cli_watch._time_of(event(1), None) == "unknown"
-    assert cli_watch.as_json(event(1))["time"] is None
+    assert cli_watch.serialize_event(event(1))["time"] is None
 
 
 def test_an_event_of_another_day_has_its_date() -> None:

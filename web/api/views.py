@@ -1,16 +1,14 @@
 """JSON serializers for API responses. Each kind of object always has the same keys."""
 
-import base64
-import datetime as dt
 from typing import Any
 
 from ...client.aio.client import Lease
 from ...client.overview import Overview
 from ...client.sansio.watch import Missed
+from ...client.serialization import data_fields, summarize_event
 from ...client.status import NodeStatus
 from ...client.views import Description, Lapse, LeaseView
 from ...core.wire.events import Event
-from ...core.wire.reasons import in_words
 from ...core.wire.resources import Mode, Resource
 from .idempotency import is_marker
 
@@ -36,7 +34,7 @@ def _lease_fields(lease: LeaseView | Lease, **state: float) -> dict[str, Any]:
         "holder": lease.holder,
         **state,
         "resources": [_serialize_resource(resource) for resource in lease.resources if not is_marker(resource.path)],
-        **_data_fields(lease.data),
+        **data_fields(lease.data),
     }
 
 
@@ -74,20 +72,7 @@ def serialize_overview(overview: Overview) -> dict[str, Any]:
 
 
 def serialize_event(event: Event) -> dict[str, Any]:
-    timestamp = dt.datetime.fromtimestamp(event.wall_ms / 1000, dt.UTC) if event.wall_ms else None
-    return {
-        "revision": event.revision,
-        "kind": event.kind,
-        "time": timestamp and timestamp.isoformat(timespec="milliseconds"),
-        "namespace": event.namespace,
-        "name": "/".join(event.path),
-        "path": list(event.path),
-        "others": [list(path) for path in event.others if not is_marker(path)],
-        "holder": event.holder,
-        "token": event.token or None,
-        "session": event.session or None,
-        "why": in_words(event),
-    }
+    return summarize_event(event) | {"others": [list(path) for path in event.others if not is_marker(path)]}
 
 
 def serialize_missed(missed: Missed) -> dict[str, Any]:
@@ -109,15 +94,6 @@ def serialize_node(node: NodeStatus, leader: int) -> dict[str, Any]:
         "waiting": status and status.waiting,
         "sessions": status and status.sessions,
     }
-
-
-def _data_fields(data: bytes) -> dict[str, str | None]:
-    """Return `data` in base64, and also as text if it is valid UTF-8."""
-    try:
-        text = data.decode()
-    except UnicodeDecodeError:
-        text = None
-    return {"data": text, "data_base64": base64.b64encode(data).decode()}
 
 
 def _serialize_resource(resource: Resource) -> dict[str, Any]:
