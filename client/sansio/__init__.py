@@ -1,1 +1,1 @@
-"""The client's side of the protocol without any I/O: it is given time and packets, and returns packets."""
+"""The client protocol without I/O: it consumes packets and clock readings, and produces packets."""

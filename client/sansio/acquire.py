@@ -1,9 +1,9 @@
-"""How one client acquires, without any I/O: claims that wait, grants, and claims that are withdrawn.
+"""Tracks acquires in progress: waiting claims, their grants, and their withdrawal.
 
-Laws it keeps:
-- a claim that nobody waits for any longer is withdrawn, and released if it was granted meanwhile;
-- an acquire that failed is called definite only if no claim of it can still be granted (P9);
-- a place in the queue is given up only if the grant certainly came too late (P7).
+Invariants:
+- An abandoned claim is withdrawn, and released if it was granted in the meantime.
+- A failed acquire is reported as definite only if none of its claims can still be granted (P9).
+- A queue position is given up only if the grant definitely arrived too late to be used (P7).
 """
 
 from collections.abc import Callable
@@ -18,46 +18,45 @@ from ...core.wire.results import FREE, GONE, HELD, Cancelled, ClaimStatus, Pong
 from ..errors import AcquireTimeout, ClientClosed, Unavailable, to_error
 from ..states import LeaseState, Loss
 from .held_leases import Leases
-from .records import Acquire, AcquireCallback, AcquireResult, Terms, Waiting, granted
+from .records import Acquire, AcquireCallback, AcquireResult, Terms, Waiting, record_from_grant
 from .requests import Callback, RequestTable, ResultOrError, ignore_result
 from .session import CLOSED, SessionManager
 
 WITHDRAW_GRACE_MS = 500
-"""How long an acquire waits after its timeout for the answer that its claim is withdrawn, so that its error is
-definite."""
+"""How long a timed-out acquire waits for its withdrawal to be confirmed, so that its error can be definite."""
 
 
 class Acquires:
-    """Everything that one client tries to acquire now."""
+    """The pending acquires of one client."""
 
     def __init__(
         self, requests: RequestTable, session: SessionManager, leases: Leases, *, on_doubt: Callable[[int], None]
     ) -> None:
         """`on_doubt` is called with each waiting claim whose state may be stale, and should be polled soon."""
-        self.waiting: dict[int, Acquire] = {}  # what waits in a queue, by claim
+        self.waiting: dict[int, Acquire] = {}  # queued acquires, by claim number
         self._requests = requests
         self._leases = leases
         self._session = session
         self._on_doubt = on_doubt
-        self._under_way: dict[int, Acquire] = {}
-        self._unknown = 0  # the highest claim that was reported while it was not known to wait
+        self._pending: dict[int, Acquire] = {}
+        self._max_unknown_claim = 0  # the highest claim number reported while it was not in `waiting`
 
     def every(self) -> list[Acquire]:
-        """Return every acquire that has not ended."""
-        return list(self._under_way.values())
+        """Return all pending acquires."""
+        return list(self._pending.values())
 
     def begin(self, operation: Claim, terms: Terms, *, on_done: AcquireCallback, deadline_ms: int | None) -> Acquire:
         if operation.wait_ms and operation.resources[0].mode == OBSERVE:
-            # so that its claim can only end because the name is free
+            # Without a server-side timeout, the claim can end only because the name became free.
             operation = replace(operation, wait_ms=FOREVER)
         acquire = Acquire(operation, on_done, deadline_ms, terms)
-        self._under_way[id(acquire)] = acquire
+        self._pending[id(acquire)] = acquire
         self._requests.wake_by(deadline_ms)
         self._enqueue(acquire)
         return acquire
 
     def withdraw(self, acquire: Acquire) -> None:
-        """Withdraw an acquire that nobody waits for any longer."""
+        """Withdraw an acquire whose caller has stopped waiting."""
         if not acquire.finished:
             acquire.on_done = ignore_result
             self._withdraw(acquire)
@@ -78,7 +77,7 @@ class Acquires:
                     poll(remaining)
                 else:
                     acquires = [self.waiting[claim] for claim in sorted(self.waiting)]
-                    on_done([Waiting.of(acquire) for acquire in acquires if not acquire.observes])
+                    on_done([Waiting.of(acquire) for acquire in acquires if not acquire.is_observer])
 
             self._session.call(Ping(tuple(batch)), on_done=done, deadline_ms=deadline_ms)
 
@@ -92,117 +91,121 @@ class Acquires:
                 self.update(status)
 
     def tick(self) -> None:
-        """End each acquire that has reached its deadline."""
+        """Time out the acquires that have reached their deadline."""
         for acquire in self.every():
             if acquire.deadline_ms is not None and self._requests.now_ms >= acquire.deadline_ms:
                 self._time_out(acquire)
 
     def schedule_wake(self) -> None:
-        """Have the client wake at the next deadline."""
-        for acquire in self._under_way.values():
+        for acquire in self._pending.values():
             self._requests.wake_by(acquire.deadline_ms)
 
-    # --- what happens to the client ----------------------------------------------------------------------------------
+    # --- client and session events ------------------------------------------------------------------------------------
 
     def close(self, deadline_ms: int) -> None:
-        """End all waits, since the client is closed. The end of its session will withdraw the claims."""
+        """Fail every acquire because the client is closing. Closing the session withdraws their claims."""
         for acquire in self.every():
             if acquire.call is not None and not (acquire.call.number and acquire.call.indefinite):
                 self._session.forget(acquire.call)
             if acquire.claim and acquire.operation.detached:
-                # if it were granted meanwhile, it would outlive the session
+                # A detached claim that is granted before the session closes would outlive it.
                 self._session.call(Cancel(acquire.claim), on_done=ignore_result, deadline_ms=deadline_ms)
-            doubt = bool(acquire.claim) or acquire.ghost or (acquire.call is not None and acquire.call.indefinite)
-            self._finish(acquire, ClientClosed(CLOSED, indefinite=doubt))
+            indefinite = (
+                bool(acquire.claim) or acquire.may_have_orphan or (acquire.call is not None and acquire.call.indefinite)
+            )
+            self._finish(acquire, ClientClosed(CLOSED, indefinite=indefinite))
 
     def fail(self, error: LessorError) -> None:
-        """End all waits with an error."""
         for acquire in self.every():
             self._finish(acquire, error)
 
-    def session_ended(self) -> None:
-        """Take note that the session has ended, and its claims with it; a grant may outlive it."""
-        for acquire in self._under_way.values():
-            asked = acquire.call is not None and acquire.call.number and acquire.call.indefinite
-            if acquire.claim or asked:
-                acquire.ghost = True  # a grant outlives the session by its own ttl, its namespace's, or a pin
+    def on_session_ended(self) -> None:
+        """Handle the end of the session, which removes its waiting claims but not necessarily its grants."""
+        for acquire in self._pending.values():
+            maybe_executed = acquire.call is not None and acquire.call.number and acquire.call.indefinite
+            if acquire.claim or maybe_executed:
+                acquire.may_have_orphan = True  # a ttl (its own or the namespace's) or a pin keeps a grant alive
             if acquire.token:
-                self._session.give_back(acquire.token)  # it has outlived the session, and would block the next claim
+                self._session.give_back(acquire.token)  # it outlived the session and would block the new claim
                 acquire.token = 0
 
-    def replaced(self) -> None:
-        """Take note that another cluster answers, in which this client has no claims."""
-        self._unknown = 0
-        for acquire in self._under_way.values():
-            asked = acquire.call is not None and acquire.call.indefinite
-            acquire.ghost = acquire.ghost or bool(acquire.claim) or asked
+    def on_cluster_replaced(self) -> None:
+        """Handle a switch to a different cluster, in which this client has no claims."""
+        self._max_unknown_claim = 0
+        for acquire in self._pending.values():
+            maybe_executed = acquire.call is not None and acquire.call.indefinite
+            acquire.may_have_orphan = acquire.may_have_orphan or bool(acquire.claim) or maybe_executed
             acquire.token = 0
 
     def take_waiting(self) -> list[Acquire]:
-        """Return what waited in queues, and forget the places."""
+        """Remove and return the acquires whose claims were queued."""
         waiting = list(self.waiting.values())
         self.waiting.clear()
         return waiting
 
     def requeue(self, acquires: list[Acquire]) -> None:
-        """Send the claims again, for new places in the queues."""
+        """Resend the claims, which join the back of their queues."""
         for acquire in acquires:
             self._enqueue(acquire)
 
-    # --- parts -------------------------------------------------------------------------------------------------------
+    # --- claims -------------------------------------------------------------------------------------------------------
 
     def _enqueue(self, acquire: Acquire) -> None:
         acquire.claim = 0
-        acquire.call = self._session.call(acquire.operation, on_done=lambda result: self._claimed(acquire, result))
+        acquire.call = self._session.call(
+            acquire.operation, on_done=lambda result: self._on_claim_response(acquire, result)
+        )
 
-    def _claimed(self, acquire: Acquire, result: ResultOrError) -> None:
+    def _on_claim_response(self, acquire: Acquire, result: ResultOrError) -> None:
         if isinstance(result, ClaimStatus):
             if result.phase == GONE:
-                # for an observer: the name is free, or it may not wait
+                # Only observers get here: either the name is free, or the claim was not allowed to wait.
                 self._finish(acquire, replace(result, why=in_words(result)))
             elif acquire.finished or acquire.withdrawing:
                 self._withdraw_claim(acquire, result.claim)
             elif result.phase == HELD:
-                self._granted(acquire, result)
+                self._on_granted(acquire, result)
             else:
                 acquire.claim = result.claim
                 acquire.waiters_ahead = result.waiters_ahead
                 self.waiting[result.claim] = acquire
-                if result.claim <= self._unknown or (acquire.call is not None and acquire.call.left > 1):
-                    # The claim may have been granted since this response was made: its notice came first, or was lost
-                    # with the old leader while a retry got the stored response.
+                if result.claim <= self._max_unknown_claim or (acquire.call is not None and acquire.call.left > 1):
+                    # The claim may have been granted since this response was produced: the notice overtook it, or was
+                    # lost with the old leader while a retry got the cached response.
                     self._on_doubt(result.claim)
-        elif acquire.ghost:
-            self._finish(acquire, Unavailable(f"{_name(acquire)}: the session ended meanwhile", indefinite=True))
+        elif acquire.may_have_orphan:
+            self._finish(
+                acquire, Unavailable(f"{_format_name(acquire)}: the session ended during the acquire", indefinite=True)
+            )
         else:
             self._finish(acquire, result)
         self._session.resume_close()
 
     def update(self, status: ClaimStatus) -> None:
-        """Take the new state of a claim, which may belong to another client."""
+        """Apply the new state of a claim, which may belong to another client."""
         acquire = self.waiting.get(status.claim)
         if acquire is None:
-            self._unknown = max(self._unknown, status.claim)
+            self._max_unknown_claim = max(self._max_unknown_claim, status.claim)
             return
         if status.phase == HELD:
-            self._granted(acquire, status)
+            self._on_granted(acquire, status)
         elif status.phase == GONE:
             del self.waiting[status.claim]
-            if acquire.observes and not acquire.withdrawing:
-                # its session is alive and its claim has no timeout, so only a free name ends it; the push that said so
-                # may have been lost
+            if acquire.is_observer and not acquire.withdrawing:
+                # The session is alive and the claim has no timeout, so the name must have become free, even if the
+                # notice that said so was lost.
                 self._finish(acquire, replace(status, why=FREE))
             elif acquire.withdrawing or (
                 acquire.deadline_ms is not None and self._requests.now_ms >= acquire.deadline_ms
             ):
-                self._finish(acquire, _timed_out(acquire, indefinite=False))
+                self._finish(acquire, _timeout_error(acquire, indefinite=False))
             else:
-                self._enqueue(acquire)  # it ended too early: somebody removed it
+                self._enqueue(acquire)  # removed by someone else before its deadline
         else:
             acquire.waiters_ahead = status.waiters_ahead
 
-    def _ask_about(self, claim: int) -> None:
-        """Ask about one claim, in addition to the pings, which ask about the waiting claims in turns."""
+    def _poll_claim(self, claim: int) -> None:
+        """Poll one claim now, without waiting for the regular pings to reach it."""
 
         def done(result: ResultOrError) -> None:
             if isinstance(result, Pong):
@@ -210,34 +213,34 @@ class Acquires:
 
         self._session.call(Ping((claim,)), on_done=done)
 
-    def _granted(self, acquire: Acquire, status: ClaimStatus) -> None:
+    def _on_granted(self, acquire: Acquire, status: ClaimStatus) -> None:
         self.waiting.pop(status.claim, None)
         if acquire.finished or acquire.withdrawing:
             self._withdraw_claim(acquire, status.claim)
             return
-        lease = granted(acquire, status, self._requests.session)
+        lease = record_from_grant(acquire, status, self._requests.session)
         if self._requests.now_ms < self._leases.safe_until_ms(lease):
             self._leases.add(lease, acquire.terms.max_hold_ms, acquire.terms.progress_ms)
             acquire.lease = lease
             self._finish(acquire, lease)
         elif self._leases.expires_at_ms(lease) > self._requests.anchor.clock_ms:
-            # The grant seems to have come too late. But the anchor may be older than a pause of the lease clock: a push
-            # brings no anchor, and an answer brings that of the first time when its request was sent. A new request may
-            # bring a better anchor, so that the place in the queue need not be given up. This ends: either an answer
-            # comes within the time that is left, or the lease clock has advanced by that much.
+            # The grant looks expired, but the anchor may predate a pause of the lease clock: a notice carries no
+            # anchor, and a response is anchored at the first attempt of its request. A fresh request may yield a better
+            # anchor and save the queue position (P7). This terminates: either a response arrives within the remaining
+            # time, or the lease clock has advanced past the expiry.
             acquire.claim, acquire.token = status.claim, status.token
             self.waiting[status.claim] = acquire
-            self._ask_about(status.claim)
+            self._poll_claim(status.claim)
         else:
-            # the grant came too late to be used: release it, and wait in the queue again
-            self._leases.end(lease, LeaseState.LOST, "it expired before the news of it came", Loss.EXPIRED)
-            acquire.ghost = True
+            # The grant arrived too late to be used: release it and queue again.
+            self._leases.end(lease, LeaseState.LOST, "it expired before the client learned of the grant", Loss.EXPIRED)
+            acquire.may_have_orphan = True
             self._session.give_back(lease.token)
             self._enqueue(acquire)
 
     def _time_out(self, acquire: Acquire) -> None:
         if acquire.withdrawing:
-            self._finish(acquire, _timed_out(acquire, indefinite=True))
+            self._finish(acquire, _timeout_error(acquire, indefinite=True))
             return
         call = acquire.call
         assert call is not None
@@ -245,9 +248,10 @@ class Acquires:
             acquire.deadline_ms = self._requests.now_ms + WITHDRAW_GRACE_MS
             self._requests.wake_by(acquire.deadline_ms)
         else:
-            doubt = call.indefinite or acquire.ghost
+            indefinite = call.indefinite or acquire.may_have_orphan
             self._finish(
-                acquire, Unavailable(f"{_name(acquire)}: {self._session.delay_reason(call)}", indefinite=doubt)
+                acquire,
+                Unavailable(f"{_format_name(acquire)}: {self._session.delay_reason(call)}", indefinite=indefinite),
             )
         self._withdraw(acquire)
 
@@ -257,30 +261,34 @@ class Acquires:
             self._withdraw_claim(acquire, acquire.claim)
         elif acquire.call is not None and not acquire.call.indefinite:
             self._session.forget(acquire.call)
-            self._finish(acquire, _timed_out(acquire, indefinite=False))
-        # otherwise the claim is withdrawn as soon as an answer tells its number
+            self._finish(acquire, _timeout_error(acquire, indefinite=False))
+        # Otherwise the claim is withdrawn as soon as a response reveals its number.
 
     def _withdraw_claim(self, acquire: Acquire, claim: int) -> None:
         def done(result: ResultOrError) -> None:
             self.waiting.pop(claim, None)
             if isinstance(result, Cancelled):
-                self._finish(acquire, _timed_out(acquire, indefinite=False))
+                self._finish(acquire, _timeout_error(acquire, indefinite=False))
 
         self.waiting.pop(claim, None)
         self._session.cancel_claim(claim, on_done=done)
 
     def _finish(self, acquire: Acquire, outcome: AcquireResult | LessorError) -> None:
-        self._under_way.pop(id(acquire), None)
+        self._pending.pop(id(acquire), None)
         if not acquire.finished:
             acquire.finished = True
             acquire.on_done(outcome)
 
 
-def _timed_out(acquire: Acquire, *, indefinite: bool) -> LessorError:
+def _timeout_error(acquire: Acquire, *, indefinite: bool) -> LessorError:
     if not acquire.operation.wait_ms:
-        return Unavailable(f"{_name(acquire)}: the news of the grant did not come in time", indefinite=indefinite)
-    return AcquireTimeout(f"{_name(acquire)} was not granted in time", indefinite=indefinite or acquire.ghost)
+        return Unavailable(
+            f"{_format_name(acquire)}: the notification of the grant did not arrive in time", indefinite=indefinite
+        )
+    return AcquireTimeout(
+        f"{_format_name(acquire)} was not granted in time", indefinite=indefinite or acquire.may_have_orphan
+    )
 
 
-def _name(acquire: Acquire) -> str:
+def _format_name(acquire: Acquire) -> str:
     return repr("/".join(acquire.operation.resources[0].path))

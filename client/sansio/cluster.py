@@ -1,11 +1,13 @@
-"""Which cluster it is whose answers a client gets: leases, tokens and the lease clock are of that one alone (P3).
+"""Identifies the cluster that is responding, and locates its leader.
 
-The same addresses may lead to another cluster one day, or to the same one with old disks. So the client tells each node
-that it can read which cluster an answer is from (`Announce`), and looks at the lease clock in every answer.
+Leases, tokens and the lease clock are meaningful only in the cluster that issued them (P3), but the same endpoints may
+later lead to a different cluster, or to the same one restored from old disks. The client therefore sends each node an
+`Announce`, which asks it to include the cluster's identity in its responses, and checks the lease clock in every
+response.
 
-A connection may be made anew without notice, to a node that has heard no announcement. Its answers do not say whose
-they are, and are not believed where that is known; but if they go on coming for requests that were never sent without
-an announcement, then the cluster has no identity, and is another one.
+A socket may silently reconnect to a node that has not seen the announcement. That node's responses carry no identity,
+and are not trusted if the cluster is known to have one. If they keep arriving for requests that were announced on every
+attempt, the responding cluster has no identity, so it must be a different one.
 """
 
 import enum
@@ -16,80 +18,80 @@ from ...core.wire import versions
 from ...core.wire.requests import Announce
 
 UNKNOWN_KIND: Final = "unknown kind of message"
-"""What a node of the first release says of an announcement, and of nothing else that a client sends."""
+"""The reason with which a node of the first release rejects an `Announce`. No other client message causes it."""
 
 UNNAMED_MAX: Final = 30
-"""So many answers in a row without an identity show that the cluster has none.
+"""The number of consecutive unidentified responses that shows that the cluster has no identity.
 
-A node that can remember only a few clients may forget this one before it answers. All answers to one burst of requests
-then come without an identity, so only those to requests that were sent after the last counted answer are counted.
+A node remembers a limited number of clients, and may forget this one before it responds. A whole burst of responses
+then lacks the identity, so a response counts only if its request was sent after the last counted response arrived.
 """
 
 
 class Verdict(enum.Enum):
-    """What to think of an answer."""
+    """Where a response came from. The values are used as error messages."""
 
     OURS = ""
-    UNSURE = "it does not say which cluster it is from"
+    UNSURE = "the response does not identify its cluster"
     REPLACED = "the service was replaced by another cluster"
-    RESTORED = "the service came back in an earlier state"
+    RESTORED = "the service was restored to an earlier state"
 
 
 OURS: Final = Verdict.OURS
 
 
 class Origin:
-    """The cluster that is known, and the nodes that know that it is asked for."""
+    """Tracks the identity of the cluster, and which nodes have received the announcement."""
 
     def __init__(self) -> None:
         self.cluster = 0
-        self._counted_at_ms = -1  # when the last of them came
-        self._unnamed = 0  # answers in a row that did not say whose they are, though the node had been told
-        self._told: set[str] = set()
+        self._unidentified = 0  # consecutive responses without an identity, despite an announcement
+        self._counted_at_ms = -1  # when the last of them arrived
+        self._announced: set[str] = set()
 
     def greeting(self, endpoint: str) -> list[Announce]:
-        """Return what the next packet to a node begins with."""
-        return [] if endpoint in self._told else [Announce(versions.LATEST)]
+        """Return the messages to prepend to the next packet for this endpoint."""
+        return [] if endpoint in self._announced else [Announce(versions.LATEST)]
 
     def told(self, endpoint: str) -> None:
-        """Learn that a node has heard the announcement, or that it knows none."""
-        self._told.add(endpoint)
+        """Record that a node has received the announcement, or does not support it."""
+        self._announced.add(endpoint)
 
-    def tell_again(self, endpoint: str) -> None:
-        """Announce the client once more: this may be a new connection, or the node may have forgotten it."""
-        self._told.discard(endpoint)
+    def reannounce(self, endpoint: str) -> None:
+        """Repeat the announcement: the connection may be new, or the node may have forgotten this client."""
+        self._announced.discard(endpoint)
 
     def judge(
-        self, cluster: int, clock_ms: int, *, asked_at_ms: int, sent_ms: int, now_ms: int, announced: bool, leapt: bool
+        self, cluster: int, clock_ms: int, *, min_clock_ms: int, sent_ms: int, now_ms: int, announced: bool, leapt: bool
     ) -> Verdict:
-        """Return what to think of an answer.
+        """Decide whether a response comes from the known cluster, and adopt the new identity if it has changed.
 
         Args:
-            cluster: that it says it is from; 0 if it does not say it.
-            clock_ms: the lease clock in it.
-            asked_at_ms: the lease clock that was known when its request was first sent; no later one is lower.
-            sent_ms: when its request was last sent.
-            now_ms: when it came.
-            announced: whether no sending of the request went without an announcement.
-            leapt: whether the lease clock is further than it can be.
+            cluster: the identity in the response; 0 if it has none.
+            clock_ms: the lease clock in the response.
+            min_clock_ms: the lease clock known when the request was first sent; a valid response is never below it.
+            sent_ms: when the request was last sent.
+            now_ms: when the response arrived.
+            announced: whether every attempt of the request was preceded by an announcement.
+            leapt: whether the lease clock has advanced further than clock drift can explain.
         """
-        if cluster == self.cluster != 0 and clock_ms >= asked_at_ms:
-            self._unnamed = 0
+        if cluster == self.cluster != 0 and clock_ms >= min_clock_ms:
+            self._unidentified = 0
             return OURS
         if cluster and self.cluster not in (0, cluster):
             verdict = Verdict.REPLACED
-        elif clock_ms < asked_at_ms:
+        elif clock_ms < min_clock_ms:
             verdict = Verdict.RESTORED if cluster == self.cluster else Verdict.REPLACED
         elif self.cluster and not cluster:
             if announced and sent_ms > self._counted_at_ms:
-                self._unnamed, self._counted_at_ms = self._unnamed + 1, now_ms
-            verdict = Verdict.REPLACED if self._unnamed >= UNNAMED_MAX else Verdict.UNSURE
+                self._unidentified, self._counted_at_ms = self._unidentified + 1, now_ms
+            verdict = Verdict.REPLACED if self._unidentified >= UNNAMED_MAX else Verdict.UNSURE
         elif not self.cluster and leapt:
-            verdict = Verdict.REPLACED  # else it would be the same one, which was given an identity
+            verdict = Verdict.REPLACED  # without the leap, it could be the same cluster with a new identity
         else:
             verdict = Verdict.OURS
         if verdict is not Verdict.UNSURE:
-            self.cluster, self._unnamed = cluster, 0
+            self.cluster, self._unidentified = cluster, 0
         return verdict
 
 
@@ -100,58 +102,60 @@ class LeaderLocator:
     publish their ports. A redirect contains such an address, but the same node may respond at a configured endpoint.
     """
 
-    def __init__(self, own: Sequence[str]) -> None:
-        self._own = tuple(own)
-        self._known: dict[int, str] = {}
-        self._wanted = 0
-        self._sent_to = ""  # where it is looked for now
-        self._others: set[str] = set()  # endpoints that are not the wanted node, or are silent
+    def __init__(self, configured: Sequence[str]) -> None:
+        self._configured = tuple(configured)
+        self._cache: dict[int, str] = {}  # the endpoint at which each node last responded as the leader
+        self._leader = 0  # the node being searched for
+        self._candidate = ""  # the endpoint being tried
+        self._excluded: set[str] = set()  # endpoints that are unresponsive, or lead to another node
 
-    def is_own(self, endpoint: str) -> bool:
-        """Return whether the user gave this endpoint."""
-        return endpoint in self._own
+    def is_configured(self, endpoint: str) -> bool:
+        """Return whether the user configured this endpoint."""
+        return endpoint in self._configured
 
     def of_leader(
         self,
         leader: int,
-        named: str,
-        told_by: str,
+        advertised: str,
+        source: str,
         *,
         is_broken: Callable[[str], bool],
         is_silent: Callable[[str], bool] = lambda _: False,
     ) -> str:
-        """Return where to ask next, since the node at `told_by` says that `leader` leads, and names its address.
+        """Return the endpoint to try next, after the node at `source` redirected to `leader` at `advertised`.
 
-        Endpoints that were silent come last: each costs a long wait, and another one only a round trip.
+        Unresponsive endpoints are tried last: each costs a full timeout, while a wrong guess costs one round trip.
         """
-        if named in self._own:
-            self._wanted = 0
-            return named
-        if leader == self._wanted and told_by == self._sent_to != named and told_by not in self._own:
-            self._sent_to = named  # another node has moved to the leader's address, and knows better
-            return named
-        if leader != self._wanted:
-            self._wanted, self._others = leader, set()
-        self._others.add(told_by)
-        if self._known.get(leader) in self._others:
-            del self._known[leader]
-        places = [self._known[leader]] if leader in self._known else []
-        places += [endpoint for endpoint in self._own if endpoint not in self._others and not is_broken(endpoint)]
-        if not places:
-            self._others.clear()  # if it is not there either, the own ones have their turn again
-            places = [named]
-        self._sent_to = min(places, key=is_silent)  # the first of equals
-        return self._sent_to
+        if advertised in self._configured:
+            self._leader = 0
+            return advertised
+        if leader == self._leader and source == self._candidate != advertised and source not in self._configured:
+            self._candidate = advertised  # the cached address now leads to another node, so trust its redirect
+            return advertised
+        if leader != self._leader:
+            self._leader, self._excluded = leader, set()
+        self._excluded.add(source)
+        if self._cache.get(leader) in self._excluded:
+            del self._cache[leader]
+        candidates = [self._cache[leader]] if leader in self._cache else []
+        candidates += [
+            endpoint for endpoint in self._configured if endpoint not in self._excluded and not is_broken(endpoint)
+        ]
+        if not candidates:
+            self._excluded.clear()  # if this fails too, start over with the configured endpoints
+            candidates = [advertised]
+        self._candidate = min(candidates, key=is_silent)  # ties go to the first
+        return self._candidate
 
     def silent(self, endpoint: str) -> None:
-        """Learn that nothing comes from `endpoint`: while a leader is looked for, the others have their turn first."""
-        self._others.add(endpoint)
+        """Skip `endpoint` in the current search for the leader until the others have been tried."""
+        self._excluded.add(endpoint)
 
     def answered(self, endpoint: str) -> None:
-        """Learn that the node at `endpoint` leads.
+        """Record that the node at `endpoint` is the leader.
 
-        If the leader was looked for elsewhere, this is another node, which was elected meanwhile.
+        If the search was trying a different endpoint, this is another node that was elected in the meantime.
         """
-        if self._wanted and endpoint == self._sent_to:
-            self._known[self._wanted] = endpoint
-        self._wanted = 0
+        if self._leader and endpoint == self._candidate:
+            self._cache[self._leader] = endpoint
+        self._leader = 0

@@ -40,9 +40,9 @@ class Dispatcher:
             case Break(token, reason):
                 tokens = [token]
             case DeleteSemaphore(namespace, path, force=True):
-                tokens, reason = self._leases.on(namespace, path), "the semaphore was deleted"
+                tokens, reason = self._leases.list_tokens(namespace, path), "the semaphore was deleted"
             case DropNamespace(namespace, force=True):
-                tokens, reason = self._leases.on(namespace), "its namespace was dropped"
+                tokens, reason = self._leases.list_tokens(namespace), "its namespace was dropped"
             case _:
                 self._session.call(operation, on_done=on_done, deadline_ms=deadline_ms)
                 return
@@ -74,8 +74,8 @@ class Dispatcher:
         def done(result: ResultOrError) -> None:
             no_effect = isinstance(result, Declined | NotHeld)
             no_effect = no_effect or (isinstance(result, LessorError) and not result.indefinite)
-            vanished = _token_not_held(operation, result)
-            self._leases.take_up(leases, released=not no_effect, vanished=vanished, broken=reason)
+            missing_token = _find_missing_token(operation, result)
+            self._leases.resolve_doubt(leases, released=not no_effect, missing_token=missing_token, break_reason=reason)
             if not no_effect and not isinstance(result, Transacted | Released | Done):
                 for lease in leases:
                     if lease.loss is not Loss.REPLACED:
@@ -86,17 +86,17 @@ class Dispatcher:
                         self._record_renewal(step.token, step_result)
             on_done(result)
 
-        leases = self._leases.lay_down(tokens)
+        leases = self._leases.mark_in_doubt(tokens)
         self._session.call(operation, on_done=done, deadline_ms=deadline_ms)
 
     def _record_renewal(self, token: int, result: ResultOrError) -> None:
         lease = self._leases.find(token)
         if lease is not None:
-            self._leases.renewed(lease, result)
+            self._leases.on_renew_result(lease, result)
 
 
-def _token_not_held(operation: Operation, result: ResultOrError) -> int:
-    """Return the token that the result shows is not held, or 0."""
+def _find_missing_token(operation: Operation, result: ResultOrError) -> int:
+    """Return the token that the result reports as not held, or 0."""
     if isinstance(operation, Transact) and isinstance(result, Declined):
         items = operation.checks if result.part == "check" else operation.steps
         item = items[result.index] if result.index < len(items) else None

@@ -1,10 +1,10 @@
-"""The leases that one client holds, without any I/O: deadlines, renewals, jeopardy and losses.
+"""Tracks the leases that a client holds: their deadlines, renewals, jeopardy and loss.
 
-Laws it keeps:
-- a lease is lost no later than its deadline on this client's own clock, whatever the network does (P8);
-- each loss has a reason, and is reported first after a suspend or a stall that outlasted the deadline;
-- a lease that a request of this client may have ended, such as a transaction, is not held until the answer comes; its
-  deadline and its loss still count.
+Invariants:
+- A lease is reported lost no later than its deadline on the client's own clock, whatever the network does (P8).
+- Every loss has a reason. After a suspend or a stall that outlasts the deadline, the loss is reported first.
+- A lease is *in doubt* while a request of this client that may end it, such as a transaction, is pending. It does not
+  count as held until the response arrives (P3), but it can still expire or be lost.
 """
 
 from collections.abc import Callable, Iterable
@@ -20,7 +20,7 @@ from .records import LeaseRecord
 from .requests import RequestTable, ResultCallback, ResultOrError, ignore_result
 from .session import RETRYABLE, SessionManager
 
-NOT_HELD = "the service says that it is not held any more"
+NOT_HELD = "the service reports that it is no longer held"
 
 LOSSES: Final = {
     causes.EXPIRED: Loss.EXPIRED,
@@ -33,75 +33,76 @@ LOSSES: Final = {
     causes.NAMESPACE_DROPPED: Loss.BROKEN,
     causes.SEMAPHORE_DELETED: Loss.BROKEN,
 }
-"""The kind of loss for each cause; any other cause is ENDED, such as a release by somebody with the token."""
+"""The kind of loss for each cause. Any other cause, such as a release by another user of the token, is ENDED."""
 
 STALL_MS = 500
-"""If a turn comes this much later than it was due, the process was paused."""
+"""A tick that is at least this late means that the process was paused."""
 
-RETRY_SHARE = 20
-"""A renewal that the service was too busy for is sent again after the ttl divided by this."""
+RENEWAL_RETRY_DIVISOR = 20
+"""A failed renewal is retried after the ttl divided by this."""
 
 RENEWAL_STEPS = 100
-"""Renewals begin at multiples of the ttl divided by this, so that many leases share packets and log entries."""
+"""Renewals are aligned to multiples of the ttl divided by this, so that many leases share packets and log entries."""
 
 
-def why_gone(told: ClaimStatus | NotHeld) -> tuple[Loss, str]:
-    """Return why the service ended a grant."""
-    if not isinstance(told, ClaimStatus):
+def why_gone(status: ClaimStatus | NotHeld) -> tuple[Loss, str]:
+    """Return the kind of loss and the reason for a grant that the service has ended."""
+    if not isinstance(status, ClaimStatus):
         return Loss.ENDED, NOT_HELD
-    if not told.cause:
-        return _why_gone_in_words(told.why)
-    if told.cause not in LOSSES:
+    if not status.cause:
+        return _classify_v1_loss(status.why)
+    if status.cause not in LOSSES:
         return Loss.ENDED, NOT_HELD
-    unsaid = {causes.EXPIRED: "it expired", causes.BROKEN: told.why or "no reason was given"}
-    return LOSSES[told.cause], unsaid.get(told.cause) or in_words(told)
+    overrides = {causes.EXPIRED: "it expired", causes.BROKEN: status.why or "no reason was given"}
+    return LOSSES[status.cause], overrides.get(status.cause) or in_words(status)
 
 
-def _why_gone_in_words(why: str) -> tuple[Loss, str]:
-    """Return the same for a node of the first release, which sends texts instead of codes."""
-    if not why or why in KINDS:
-        return (Loss.EXPIRED, "it expired") if why == "expired" else (Loss.ENDED, NOT_HELD)
-    if why in (HELD_LONG, OVERDUE):
-        return (Loss.MAX_HOLD if why == HELD_LONG else Loss.EXPIRED), why
-    return (Loss.TAKEN_OVER if why.startswith(TAKEN_OVER) else Loss.BROKEN), why
+def _classify_v1_loss(reason: str) -> tuple[Loss, str]:
+    """Classify a loss reported by a node of the first release, which sends text instead of a cause code."""
+    if not reason or reason in KINDS:
+        return (Loss.EXPIRED, "it expired") if reason == "expired" else (Loss.ENDED, NOT_HELD)
+    if reason in (HELD_LONG, OVERDUE):
+        return (Loss.MAX_HOLD if reason == HELD_LONG else Loss.EXPIRED), reason
+    return (Loss.TAKEN_OVER if reason.startswith(TAKEN_OVER) else Loss.BROKEN), reason
 
 
 class Leases:
-    """What a client holds, by token."""
+    """The leases of one client, by token."""
 
     def __init__(self, requests: RequestTable, session: SessionManager, *, random: Callable[[], float]) -> None:
         self.held: dict[int, LeaseRecord] = {}
         self._requests = requests
         self._session = session
         self._random = random
-        self._laid_down: dict[int, LeaseRecord] = {}
+        self._in_doubt: dict[int, LeaseRecord] = {}
         self._suspended_at_ms = -1
 
     def every(self) -> list[LeaseRecord]:
-        """Return all leases, also those that do not count as held while a request may end them."""
-        return [*self.held.values(), *self._laid_down.values()]
+        """Return all leases, including those in doubt."""
+        return [*self.held.values(), *self._in_doubt.values()]
 
     def find(self, token: int) -> LeaseRecord | None:
-        """Return the lease of a token, also while a request may end it."""
-        return self.held.get(token) or self._laid_down.get(token)
+        """Return the lease with this token, even if it is in doubt."""
+        return self.held.get(token) or self._in_doubt.get(token)
 
-    def on(self, namespace: str, path: tuple[str, ...] | None = None) -> list[int]:
-        """Return the tokens of the leases in a namespace, or of those on one path of it."""
+    def list_tokens(self, namespace: str, path: tuple[str, ...] | None = None) -> list[int]:
+        """Return the tokens of the leases in a namespace, optionally only those on one path."""
         return [
             lease.token
             for lease in self.every()
-            if lease.namespace == namespace and (path is None or any(each.path == path for each in lease.resources))
+            if lease.namespace == namespace
+            and (path is None or any(resource.path == path for resource in lease.resources))
         ]
 
     def add(self, lease: LeaseRecord, max_hold_ms: int, progress_ms: int) -> None:
-        """Begin to hold a lease."""
+        """Start holding a lease."""
         now_ms = self._requests.now_ms
         lease.renewed_ms = lease.progress_at_ms = now_ms
         lease.hold_until_ms = now_ms + max_hold_ms if max_hold_ms else 0
         lease.progress_ms = progress_ms
         self.held[lease.token] = lease
-        self._schedule(lease)
-        self.wake_for(lease)
+        self._schedule_renewal(lease)
+        self.schedule_wake(lease)
 
     # --- deadlines ---------------------------------------------------------------------------------------------------
 
@@ -114,183 +115,186 @@ class Leases:
         return until_ms if lease.kept_until is None else lease.kept_until(until_ms)
 
     def expires_at_ms(self, lease: LeaseRecord) -> int:
-        """Return when it ends on the lease clock if it is not renewed."""
+        """Return when a lease expires on the lease clock unless it is renewed."""
         expires_at_ms = lease.expires_at_ms
         if not lease.ttl_ms:
             expires_at_ms = max(expires_at_ms, self._session.expires_at_ms(lease.session))
-        return min(expires_at_ms, lease.bound_ms) if lease.bound_ms else expires_at_ms
+        return min(expires_at_ms, lease.hold_limit_ms) if lease.hold_limit_ms else expires_at_ms
 
     def _jeopardy_from_ms(self, lease: LeaseRecord, until_ms: int) -> int:
-        """Return from when on a lease that is kept alive is in jeopardy; its deadline, if nobody keeps it alive.
+        """Return when a lease enters jeopardy, or its deadline if it is not being kept alive.
 
-        It is renewed when a third of its ttl has passed. When it is late by half of what was left, a third is left.
+        Renewal is due after a third of the ttl. Jeopardy starts when half of the remainder has passed, with a third
+        left.
         """
         if lease.hold_until_ms and until_ms >= lease.hold_until_ms:
             return lease.hold_until_ms
-        if not lease.kept_alive and lease.ttl_ms:
+        if not lease.is_kept_alive and lease.ttl_ms:
             return until_ms
         return until_ms - (lease.ttl_ms or self._session.timeout_ms) // 3
 
-    def wake_for(self, lease: LeaseRecord) -> None:
-        """Have the client wake in time for the next change of a lease."""
-        # the deadline is read only once, since this runs for each lease in each tick
+    def schedule_wake(self, lease: LeaseRecord) -> None:
+        """Schedule a tick for the lease's next renewal or state change."""
+        # Compute the deadline only once: this runs for every lease on every tick.
         granted_ms = self._granted_until_ms(lease)
-        first_ms = _safe_until_ms(lease, granted_ms)
+        wake_ms = _safe_until_ms(lease, granted_ms)
         if lease.laid_down:
-            self._requests.wake_by(first_ms)
+            self._requests.wake_by(wake_ms)
             return
         if lease.state is LeaseState.HELD:
-            first_ms = min(first_ms, self._jeopardy_from_ms(lease, granted_ms))
-        if lease.renew_at_ms < first_ms and self._is_to_be_renewed(lease, granted_ms):
-            first_ms = lease.renew_at_ms
-        self._requests.wake_by(first_ms)
+            wake_ms = min(wake_ms, self._jeopardy_from_ms(lease, granted_ms))
+        if lease.renew_at_ms < wake_ms and self._should_renew(lease, granted_ms):
+            wake_ms = lease.renew_at_ms
+        self._requests.wake_by(wake_ms)
 
-    # --- what happens ------------------------------------------------------------------------------------------------
+    # --- events -------------------------------------------------------------------------------------------------------
 
     def tick(self) -> None:
-        """Let time pass."""
+        """Report the leases that are past their deadline as lost, and update the jeopardy state of the others."""
         for lease in self.every():
             granted_ms = self._granted_until_ms(lease)
             if self._requests.now_ms >= _safe_until_ms(lease, granted_ms):
                 self._lose(lease)
             elif not lease.laid_down:
-                self._settle(lease, granted_ms)
+                self._update_jeopardy(lease, granted_ms)
 
     def suspended(self) -> None:
-        """Take note that the machine was asleep until now: leases that are still held are renewed at once."""
+        """Handle the machine waking from suspend: renew the surviving leases immediately."""
         self._suspended_at_ms = self._requests.now_ms
         for lease in self.held.values():
             lease.renew_at_ms = min(lease.renew_at_ms, self._requests.now_ms)
         self._requests.wake_by(self._requests.now_ms)
 
     def progress(self, lease: LeaseRecord) -> None:
-        """Take note that the work makes progress."""
+        """Record progress in the work under a lease, which allows renewals to continue."""
         lease.progress_at_ms = self._requests.now_ms
         if not lease.over:
-            self.wake_for(lease)
+            self.schedule_wake(lease)
 
     def gone(self, status: ClaimStatus) -> None:
-        """Take note that the service has ended a grant."""
+        """Handle a grant that the service has ended."""
         lease = self.find(status.token)
         if lease is not None:
-            self._gone(lease, status)
+            self._handle_gone(lease, status)
 
-    def claims_told(self, asked: Iterable[LeaseRecord], told: Iterable[ClaimStatus]) -> None:
-        """Take the states of the leases that a ping asked about; some may no longer belong to this session."""
-        by_claim = {status.claim: status for status in told}
-        for lease in asked:
+    def apply_polled(self, polled: Iterable[LeaseRecord], statuses: Iterable[ClaimStatus]) -> None:
+        """Apply the states of the leases that a ping polled. Some may no longer belong to this session."""
+        by_claim = {status.claim: status for status in statuses}
+        for lease in polled:
             status = by_claim.get(lease.claim)
             if status is None or lease.over:
                 continue
             if status.phase == ClaimPhase.GONE:
-                self._gone(lease, status)
+                self._handle_gone(lease, status)
             elif status.phase == ClaimPhase.HELD:
-                self.stands(status)
+                self.on_held(status)
 
-    def stands(self, status: ClaimStatus) -> None:
-        """Take the new state of a grant that somebody has renewed, pinned or unpinned."""
+    def on_held(self, status: ClaimStatus) -> None:
+        """Apply the new state of a grant that someone has renewed, pinned or unpinned."""
         lease = self.find(status.token)
         if lease is None:
             return
-        if status.pinned and not lease.kept_alive:
-            lease.renew_at_ms = self._requests.now_ms  # from now on it is renewed, and not late with it
+        if status.pinned and not lease.is_kept_alive:
+            lease.renew_at_ms = self._requests.now_ms  # renewals start now, so the first one is not late
         lease.pinned = status.pinned
-        self._prolong(lease, status.expires_at_ms)
-        self.wake_for(lease)
+        self._extend(lease, status.expires_at_ms)
+        self.schedule_wake(lease)
 
-    def _gone(self, lease: LeaseRecord, told: ClaimStatus | NotHeld) -> None:
-        if lease.laid_down and not (isinstance(told, ClaimStatus) and in_words(told)):
-            lease.vanished = True  # by the transaction, or before it: its answer will say
+    def _handle_gone(self, lease: LeaseRecord, status: ClaimStatus | NotHeld) -> None:
+        if lease.laid_down and not (isinstance(status, ClaimStatus) and in_words(status)):
+            lease.reported_gone = True  # the response will show whether the pending request ended it
             return
-        # after its deadline it is no news that the service has ended it
-        over = self._requests.now_ms >= self.safe_until_ms(lease)
-        loss, reason = self.why_over(lease, self._requests.now_ms) if over else why_gone(told)
+        # Past the deadline, the local reason is more informative than the service's.
+        expired = self._requests.now_ms >= self.safe_until_ms(lease)
+        loss, reason = self.why_over(lease, self._requests.now_ms) if expired else why_gone(status)
         self.end(lease, LeaseState.LOST, reason, loss)
 
     def end(self, lease: LeaseRecord, state: LeaseState, reason: str, loss: Loss | None = None) -> None:
-        """End a lease, and report it; a lease ends only once."""
+        """End a lease and notify its listener, unless it has already ended."""
         if lease.over:
             return
         lease.reason, lease.loss = reason, loss
-        for where in (self.held, self._laid_down):
-            if where.get(lease.token) is lease:
-                del where[lease.token]
+        for table in (self.held, self._in_doubt):
+            if table.get(lease.token) is lease:
+                del table[lease.token]
         _move(lease, state)
 
     def let_go(self, lease: LeaseRecord, reason: str) -> None:
-        """Count a lease as released, unless its deadline has passed and the loss has not been reported yet."""
+        """Mark a lease as released, or as lost if its deadline has already passed."""
         if self._requests.now_ms < self.safe_until_ms(lease):
             self.end(lease, LeaseState.RELEASED, reason)
         else:
-            loss, why = self.why_over(lease, self._requests.now_ms)
-            self.end(lease, LeaseState.LOST, why, loss)
+            loss, loss_reason = self.why_over(lease, self._requests.now_ms)
+            self.end(lease, LeaseState.LOST, loss_reason, loss)
 
-    def lay_down(self, tokens: Iterable[int]) -> list[LeaseRecord]:
-        """Stop counting these leases as held until it is known whether a request has ended them; return them."""
-        laid_down: list[LeaseRecord] = []
+    def mark_in_doubt(self, tokens: Iterable[int]) -> list[LeaseRecord]:
+        """Stop counting these leases as held until the outcome of a request is known, and return them."""
+        leases: list[LeaseRecord] = []
         for token in dict.fromkeys(tokens):
-            lease = self.held.pop(token, None) or self._laid_down.get(token)
+            lease = self.held.pop(token, None) or self._in_doubt.get(token)
             if lease is not None:
                 lease.laid_down += 1
-                self._laid_down[token] = lease
-                laid_down.append(lease)
-                self.wake_for(lease)
-        return laid_down
+                self._in_doubt[token] = lease
+                leases.append(lease)
+                self.schedule_wake(lease)
+        return leases
 
-    def take_up(self, laid_down: Iterable[LeaseRecord], *, released: bool, vanished: int = 0, broken: str = "") -> None:
-        """Take the outcome of the request for which leases were laid down.
+    def resolve_doubt(
+        self, leases: Iterable[LeaseRecord], *, released: bool, missing_token: int = 0, break_reason: str = ""
+    ) -> None:
+        """Apply the outcome of a request that put leases in doubt.
 
         Args:
-            laid_down: by one call of `lay_down`.
+            leases: the result of one `mark_in_doubt` call.
             released: whether all of them have ended.
-            vanished: the token of one that was not held.
-            broken: why they have ended, if not by a release.
+            missing_token: a token that the service reported as not held, or 0.
+            break_reason: why they ended, if they were broken rather than released.
         """
-        for lease in laid_down:
+        for lease in leases:
             lease.laid_down -= 1
-            lease.vanished = lease.vanished or lease.token == vanished
-            if released and broken:
-                self.end(lease, LeaseState.LOST, broken, Loss.BROKEN)
+            lease.reported_gone = lease.reported_gone or lease.token == missing_token
+            if released and break_reason:
+                self.end(lease, LeaseState.LOST, break_reason, Loss.BROKEN)
             elif released:
                 self.end(lease, LeaseState.RELEASED, "released")
-            elif not lease.over and not lease.laid_down:  # by another request that is under way
-                del self._laid_down[lease.token]
+            elif not lease.over and not lease.laid_down:  # another pending request may keep it in doubt
+                del self._in_doubt[lease.token]
                 self.held[lease.token] = lease
-                if lease.vanished:
-                    self._gone(lease, NotHeld())
+                if lease.reported_gone:
+                    self._handle_gone(lease, NotHeld())
                 else:
-                    self.wake_for(lease)
+                    self.schedule_wake(lease)
         self.tick()
 
     def _lose(self, lease: LeaseRecord) -> None:
         loss, reason = self.why_over(lease, self._requests.now_ms)
         self.end(lease, LeaseState.LOST, reason, loss)
         if lease.pinned and lease.ttl_ms:
-            return  # the pin keeps its name for it, and it ends by itself when that is removed
+            return  # the pin reserves the name, and the lease expires by itself once unpinned
         if not lease.detached or loss is Loss.MAX_HOLD:
-            # the lease clock may have stood still: to the service it is held on, without a ttl for ever
-            self._give_up(lease)
+            # If the lease clock was paused, the service still considers the lease held: indefinitely, if it has no ttl.
+            self._release_lost(lease)
 
     def why_over(self, lease: LeaseRecord, now_ms: int) -> tuple[Loss, str]:
-        """Return why a lease was not renewed in time, whose deadline has passed at that moment."""
-        bounded = lease.bound_ms and now_ms >= self._requests.anchor.safe_until_ms(lease.bound_ms)
-        if bounded or (lease.hold_until_ms and now_ms >= lease.hold_until_ms):
-            return Loss.MAX_HOLD, "it was held for as long as it may be held (max_hold)"
+        """Explain why a lease that is past its deadline at `now_ms` was not renewed in time."""
+        at_hold_limit = lease.hold_limit_ms and now_ms >= self._requests.anchor.safe_until_ms(lease.hold_limit_ms)
+        if at_hold_limit or (lease.hold_until_ms and now_ms >= lease.hold_until_ms):
+            return Loss.MAX_HOLD, "it reached its maximum hold time (max_hold)"
         if self._suspended_at_ms >= lease.renewed_ms:
             return Loss.SUSPENDED, "it expired while the machine was suspended"
-        wake_ms = self._requests.wake_ms  # a user's thread looks without the lock
+        wake_ms = self._requests.wake_ms  # read once: user threads call this without the lock
         if wake_ms is not None and now_ms - wake_ms >= STALL_MS:
-            return Loss.EXPIRED, "it expired while this process stood still"
-        if not lease.kept_alive:
+            return Loss.EXPIRED, "it expired while this process was paused"
+        if not lease.is_kept_alive:
             return Loss.EXPIRED, "it expired"
-        if not _works(lease, now_ms):
-            return Loss.NO_PROGRESS, "it expired, since its work made no progress (progress_timeout)"
+        if not _has_recent_progress(lease, now_ms):
+            return Loss.NO_PROGRESS, "it expired because its work made no progress (progress_timeout)"
         return Loss.UNREACHABLE, "it expired before it could be renewed"
 
-    def _settle(self, lease: LeaseRecord, granted_ms: int) -> None:
-        """Change whether a lease is in jeopardy."""
-        late = self._requests.now_ms >= self._jeopardy_from_ms(lease, granted_ms)
-        _move(lease, LeaseState.JEOPARDY if late else LeaseState.HELD)
+    def _update_jeopardy(self, lease: LeaseRecord, granted_ms: int) -> None:
+        """Move a lease into or out of jeopardy."""
+        in_jeopardy = self._requests.now_ms >= self._jeopardy_from_ms(lease, granted_ms)
+        _move(lease, LeaseState.JEOPARDY if in_jeopardy else LeaseState.HELD)
 
     # --- release -----------------------------------------------------------------------------------------------------
 
@@ -324,7 +328,7 @@ class Leases:
         else:
             on_done(NotHeld())
 
-    def _give_up(self, lease: LeaseRecord) -> None:
+    def _release_lost(self, lease: LeaseRecord) -> None:
         """Release a lease that was lost locally, unless another client has taken it over."""
         if self._session.owns(lease):
             self._session.cancel_claim(lease.claim)
@@ -341,50 +345,48 @@ class Leases:
 
     # --- renewal -----------------------------------------------------------------------------------------------------
 
-    def renewed(self, lease: LeaseRecord, result: ResultOrError) -> None:
-        """Take the answer to a renewal."""
+    def on_renew_result(self, lease: LeaseRecord, result: ResultOrError) -> None:
         if isinstance(result, Renewed):
-            self._prolong(lease, result.expires_at_ms)
+            self._extend(lease, result.expires_at_ms)
         elif isinstance(result, NotHeld):
-            self._gone(lease, result)
+            self._handle_gone(lease, result)
 
-    def _prolong(self, lease: LeaseRecord, expires_at_ms: int) -> None:
+    def _extend(self, lease: LeaseRecord, expires_at_ms: int) -> None:
         lease.expires_at_ms = max(lease.expires_at_ms, expires_at_ms)
         lease.renewed_ms = self._requests.now_ms
         if not lease.over and not lease.laid_down and self._requests.now_ms < self.safe_until_ms(lease):
-            self._settle(lease, self._granted_until_ms(lease))
+            self._update_jeopardy(lease, self._granted_until_ms(lease))
 
-    def renew_what_is_due(self) -> None:
-        """Begin the renewals that are due."""
+    def renew_due(self) -> None:
         for lease in list(self.held.values()):
-            due = self._requests.now_ms >= lease.renew_at_ms
-            if due and self._is_to_be_renewed(lease, self._granted_until_ms(lease)):
+            is_due = self._requests.now_ms >= lease.renew_at_ms
+            if is_due and self._should_renew(lease, self._granted_until_ms(lease)):
                 self._renew(lease)
 
-    def _is_to_be_renewed(self, lease: LeaseRecord, granted_ms: int) -> bool:
-        if self._session.closed or not lease.kept_alive or not lease.ttl_ms or lease.renewing:
+    def _should_renew(self, lease: LeaseRecord, granted_ms: int) -> bool:
+        if self._session.closed or not lease.is_kept_alive or not lease.ttl_ms or lease.renewing:
             return False
-        if not _works(lease, self._requests.now_ms):
+        if not _has_recent_progress(lease, self._requests.now_ms):
             return False
         return not lease.hold_until_ms or granted_ms < lease.hold_until_ms
 
     def _renew(self, lease: LeaseRecord) -> None:
         def done(result: ResultOrError) -> None:
             lease.renewing = False
-            self._schedule(lease)
+            self._schedule_renewal(lease)
             if not isinstance(result, Renewed):
-                soon_ms = self._requests.now_ms + max(1, lease.ttl_ms // RETRY_SHARE)
-                lease.renew_at_ms = min(lease.renew_at_ms, soon_ms)
-            self.renewed(lease, result)
+                retry_ms = self._requests.now_ms + max(1, lease.ttl_ms // RENEWAL_RETRY_DIVISOR)
+                lease.renew_at_ms = min(lease.renew_at_ms, retry_ms)
+            self.on_renew_result(lease, result)
             if not lease.over:
-                self.wake_for(lease)
+                self.schedule_wake(lease)
 
         lease.renewing = True
         lease.lateness_ms = self._requests.now_ms - lease.renew_at_ms
         self._session.call(Renew(lease.token, 0), on_done=done, deadline_ms=self.safe_until_ms(lease))
 
-    def _schedule(self, lease: LeaseRecord) -> None:
-        # after a third of the ttl there is time for two more tries; the jitter spreads the renewals of many leases
+    def _schedule_renewal(self, lease: LeaseRecord) -> None:
+        # Renewing after a third of the ttl leaves time for two more attempts. The jitter spreads the load.
         due_ms = self._requests.now_ms + int(lease.ttl_ms / 3 * (0.93 + 0.07 * self._random()))
         lease.renew_at_ms = due_ms - due_ms % (lease.ttl_ms // RENEWAL_STEPS or 1)
 
@@ -400,5 +402,5 @@ def _move(lease: LeaseRecord, state: LeaseState) -> None:
             lease.on_change(lease)
 
 
-def _works(lease: LeaseRecord, now_ms: int) -> bool:
+def _has_recent_progress(lease: LeaseRecord, now_ms: int) -> bool:
     return not lease.progress_ms or now_ms < lease.progress_at_ms + lease.progress_ms

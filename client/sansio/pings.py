@@ -42,7 +42,7 @@ class Pings:
         self._count = 0
         self._cursors = {"waiting": 0, "held": 0}
         self._poll_held = False
-        self._doubted: dict[int, None] = {}  # waiting claims whose grant notice may have been lost
+        self._stale: dict[int, None] = {}  # waiting claims whose grant notice may have been lost
 
     def schedule_next(self) -> None:
         self.due_at_ms = self._requests.now_ms + self._session.timeout_ms // 3
@@ -55,17 +55,17 @@ class Pings:
     def poll_all_soon(self) -> None:
         """Poll every claim on a new connection, since notices may have been lost with the old one."""
         self._poll_held = True
-        self._doubted = dict.fromkeys(self._acquires.waiting)
+        self._stale = dict.fromkeys(self._acquires.waiting)
         self._expedite()
 
     def doubt(self, claim: int) -> None:
         """Poll a waiting claim soon, since its state may be stale."""
-        self._doubted[claim] = None
+        self._stale[claim] = None
         self._expedite()
 
     def _expedite(self) -> None:
         """Ping now if there is something to poll. If a ping is in flight, its response triggers the next one."""
-        if not self.in_flight and (self._doubted or (self._poll_held and self._session_leases())):
+        if not self.in_flight and (self._stale or (self._poll_held and self._session_leases())):
             self.due_at_ms = self._requests.now_ms
             self._requests.wake_by(self.due_at_ms)
 
@@ -73,7 +73,7 @@ class Pings:
         if self._session.current is None or self.in_flight or self._requests.now_ms < self.due_at_ms:
             return
         waiting = self._acquires.waiting
-        doubted, self._doubted = [claim for claim in self._doubted if claim in waiting], {}
+        stale, self._stale = [claim for claim in self._stale if claim in waiting], {}
         if not self._auto and not waiting:
             self.schedule_next()
             return
@@ -81,15 +81,15 @@ class Pings:
         is_full = self._count % FULL_PING_INTERVAL == 0
         held: list[LeaseRecord] = []
         if is_full and self._requests.origin.cluster:
-            self._requests.origin.tell_again(self._requests.target)  # a node remembers a limited number of clients
+            self._requests.origin.reannounce(self._requests.target)  # a node remembers a limited number of clients
         if self._poll_held or is_full:
             held = self._next_held()
             self._poll_held = False
             self._validate_outlived()
         # Waiting claims that do not fit into one ping are polled round-robin.
-        room = limits.CLAIMS_PER_PING_MAX - len(held)
-        claims = doubted[:room] or self._round_robin("waiting", list(waiting), room)
-        self._doubted = dict.fromkeys(doubted[room:])
+        capacity = limits.CLAIMS_PER_PING_MAX - len(held)
+        claims = stale[:capacity] or self._round_robin("waiting", list(waiting), capacity)
+        self._stale = dict.fromkeys(stale[capacity:])
 
         def done(result: ResultOrError) -> None:
             self.in_flight = False
@@ -114,7 +114,7 @@ class Pings:
 
     def _on_pong(self, pong: Pong, held: list[LeaseRecord]) -> None:
         self._acquires.on_pong(pong)
-        self._leases.claims_told(held, pong.claims)
+        self._leases.apply_polled(held, pong.claims)
 
     def _session_leases(self) -> list[LeaseRecord]:
         return [lease for lease in self._leases.every() if lease.session == self._requests.session]

@@ -4,9 +4,9 @@
 
 - `RequestTable` numbers, retries and redirects requests;
 - `SessionManager` opens, attaches and closes the session;
-- `Leases` renews held leases, and reports their loss (P8);
-- `Acquires` tracks waiting claims, and withdraws abandoned ones (P9);
-- `Pings` keeps the session alive;
+- `HeldLeases` renews held leases, and reports their loss (P8);
+- `AcquireTable` tracks waiting claims, and withdraws abandoned ones (P9);
+- `PingScheduler` keeps the session alive;
 - `Dispatcher` sends user requests that may affect the client's own leases (P3).
 """
 
@@ -91,7 +91,7 @@ class Protocol:
         self._pings: Pings = Pings(requests, session, self._acquires, leases, auto=auto_ping)
         self._dispatcher = Dispatcher(requests, session, leases)
         self._inherited: list[LeaseRecord] = []  # came with an attached session, and not yet recovered
-        self.deferred_callbacks: list[Callable[[], None]] = []  # no thread could start for these; the engine retries
+        self.deferred_callbacks: list[Callable[[], None]] = []  # no thread was available; the engine retries them
         self.on_session_end: list[Callable[[str], None]] = []  # called with the reason, unless the client was closed
         self.credentials: Credentials | None = None  # for the engine's sockets
 
@@ -180,7 +180,7 @@ class Protocol:
         """Extend a lease to at least `ttl_ms` from now (0: by its own ttl)."""
 
         def done(result: ResultOrError) -> None:
-            self._leases.renewed(lease, result)
+            self._leases.on_renew_result(lease, result)
             on_done(result)
 
         self.call(Renew(lease.token, ttl_ms), on_done=done, deadline_ms=deadline_ms)
@@ -205,7 +205,7 @@ class Protocol:
         """Start holding a resumed lease. If this client already held its token, the earlier record is lost."""
         previous = self._leases.find(lease.token)
         if previous is not None:
-            self._leases.end(previous, LeaseState.LOST, "it was resumed by this client itself", Loss.TAKEN_OVER)
+            self._leases.end(previous, LeaseState.LOST, "this client resumed it again", Loss.TAKEN_OVER)
         lease.auto_renew = terms.auto_renew
         self._leases.add(lease, terms.max_hold_ms, terms.progress_ms)
         if self.closed:
@@ -296,12 +296,12 @@ class Protocol:
         self._requests.connected(endpoint)
 
     def disconnected(self, endpoint: str, now_ms: int, refusal: str = "") -> None:
-        """Handle a broken or failed connection. `refusal` is the reason why the node rejects it, if known."""
+        """Handle a broken or failed connection. `refusal` is why the node rejected it, if known."""
         self.now_ms = now_ms
         self._requests.disconnected(endpoint, refusal)
 
     def not_sent(self, packet: Packet) -> None:
-        """Handle a packet that found no connection: its requests definitely had no effect."""
+        """Handle a packet that could not be sent: its requests definitely had no effect."""
         self._requests.not_sent(packet)
 
     def suspended(self, now_ms: int) -> None:
@@ -318,13 +318,13 @@ class Protocol:
         self._requests.send_what_is_due()
         if not self.closed:
             self._pings.send_if_due()
-            self._leases.renew_what_is_due()
+            self._leases.renew_due()
         self._requests.reset_wake()
         self._session.schedule_wake()
         self._acquires.schedule_wake()
         self._pings.schedule_wake()
         for lease in self._leases.every():
-            self._leases.wake_for(lease)
+            self._leases.schedule_wake(lease)
 
     def take_output(self) -> list[Packet]:
         """Return the packets to send now. Requests from many callers share a packet."""
@@ -332,7 +332,7 @@ class Protocol:
         return self._requests.take_output()
 
     def take_unused(self) -> list[str]:
-        """Return the endpoints whose connections the engine should close, without calling `disconnected`."""
+        """Return the endpoints whose connections the engine should close, without calling `handle_disconnect`."""
         return self._requests.probes.take_unused(self.target)
 
     def wake_at_ms(self) -> int | None:
@@ -346,7 +346,7 @@ class Protocol:
         if notice.status.phase == ClaimPhase.GONE:
             self._leases.gone(notice.status)
         elif notice.status.phase == ClaimPhase.HELD:
-            self._leases.stands(notice.status)
+            self._leases.on_held(notice.status)
 
     def _on_attached(self, leases: list[LeaseRecord]) -> None:
         self._inherited = leases
@@ -355,15 +355,13 @@ class Protocol:
 
     def _on_session_expired(self, call: Call) -> None:
         """Continue in a new session. Leases without a ttl are lost, and waiting claims are queued again."""
-        self._notify_session_end(
-            "the service ended the session: it heard nothing for too long, or an operator ended it"
-        )
+        self._notify_session_end("the service ended the session: it timed out, or an operator ended it")
         expired, self._pings.in_flight = self.session, False
         calls = [call, *self._session.expire()]
         for lease in self._leases.every():
             if not lease.ttl_ms and expired is not None and lease.session == expired.number:
                 self._leases.end(lease, LeaseState.LOST, "the session ended", Loss.SESSION_ENDED)
-        self._acquires.session_ended()
+        self._acquires.on_session_ended()
         self._session.restart_after_expiry(calls)
         self._acquires.requeue(self._acquires.take_waiting())
         self._session.reopen(has_leases=bool(self.leases))
@@ -374,7 +372,7 @@ class Protocol:
         self._pings.in_flight, self._inherited = False, []
         calls = self._session.reset()
         waiting = self._acquires.take_waiting()
-        self._acquires.replaced()
+        self._acquires.on_cluster_replaced()
         for lease in self._leases.every():
             lease.session = 0  # the new session may get the same number
         self.lose_all(verdict.value, Loss.REPLACED)

@@ -1,4 +1,4 @@
-"""What a client stores about each lease that it holds, and about each acquire that waits."""
+"""The client's records of held leases and pending acquires."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -11,14 +11,17 @@ from ...core.wire.results import ClaimInfo, ClaimStatus, Result
 from ..states import LeaseState, Loss
 from .requests import Call, Callback
 
-_OVER: Final = (LeaseState.LOST, LeaseState.RELEASED)
+_ENDED_STATES: Final = (LeaseState.LOST, LeaseState.RELEASED)
 
 
 @value
 class Terms:
-    """The terms of a lease: whether it is renewed in the background, for how long, and only with progress or always.
+    """How the client keeps a lease alive.
 
-    0 stands for without end.
+    Attributes:
+        auto_renew: whether to renew it in the background.
+        max_hold_ms: how long it may be held in total; 0 means no limit.
+        progress_ms: how long renewals continue after the last reported progress; 0 means indefinitely.
     """
 
     auto_renew: bool = True
@@ -31,7 +34,7 @@ DEFAULT_TERMS: Final = Terms()
 
 @dataclass(slots=True, eq=False)
 class LeaseRecord:
-    """A lease of this client. `expires_at_ms` is on the lease clock; without ttl the session's counts."""
+    """A lease of this client. `expires_at_ms` is on the lease clock; without a ttl, the session's expiry applies."""
 
     namespace: str
     path: tuple[str, ...]
@@ -52,25 +55,25 @@ class LeaseRecord:
     renewed_ms: int = 0
     lateness_ms: int = 0
     hold_until_ms: int = 0
-    pinned: bool = False  # the service does not let it expire until it is unpinned, which this client may not be told
-    bound_ms: int = 0  # on the lease clock: when the service ends it, however it is renewed (0: it does not)
+    pinned: bool = False  # it cannot expire until it is unpinned, but the notice of that may be lost
+    hold_limit_ms: int = 0  # when the service ends it regardless of renewals, on the lease clock; 0 for never
     progress_ms: int = 0
     progress_at_ms: int = 0
-    kept_until: Callable[[int], int] | None = None  # the later deadline of the parent's and the keeper's
+    kept_until: Callable[[int], int] | None = None  # extends a deadline to the keeper process's, if that is later
     on_change: Callable[["LeaseRecord"], None] | None = None
 
     resources: tuple[Resource, ...] = ()
-    laid_down: int = 0  # so many requests of this client are under way that may end it
-    vanished: bool = False  # the service has said meanwhile that it is not held
+    laid_down: int = 0  # the number of this client's pending requests that may end it
+    reported_gone: bool = False  # the service reported it as not held while it was in doubt
 
     @property
     def over(self) -> bool:
-        """Whether it has been lost or released."""
-        return self.state in _OVER
+        """Whether the lease has been lost or released."""
+        return self.state in _ENDED_STATES
 
     @property
-    def kept_alive(self) -> bool:
-        """Whether it is renewed in the background: as its holder wants, or as the operator does who has pinned it."""
+    def is_kept_alive(self) -> bool:
+        """Whether the lease is renewed in the background, at its holder's request or because it is pinned."""
         return self.auto_renew or self.pinned
 
 
@@ -88,27 +91,27 @@ class Acquire:
     on_done: AcquireCallback
     deadline_ms: int | None
     terms: Terms
-    claim: int = 0  # once it stands in the queue
+    claim: int = 0  # set once the claim is queued
     call: Call | None = None
     waiters_ahead: int = 0
     finished: bool = False
     withdrawing: bool = False
     lease: LeaseRecord | None = None
-    token: int = 0  # of a grant of which it is not known yet whether the news came in time
-    ghost: bool = False  # a session that ended may have left a grant behind, which lives until its ttl runs out
+    token: int = 0  # set while it is unclear whether a grant arrived in time to be used
+    may_have_orphan: bool = False  # an earlier claim may have left a grant that lasts until its ttl runs out
 
     @property
-    def observes(self) -> bool:
-        """Whether it only waits for others to let go."""
+    def is_observer(self) -> bool:
+        """Whether it only waits for the name to become free."""
         return self.operation.resources[0].mode == Mode.OBSERVE
 
 
 @value
 class Waiting:
-    """What a client waits for in a queue. `waiters_ahead`: how many claims wait before it, on any of its paths.
+    """A claim of this client that is waiting in a queue.
 
-    Holders are not counted. If a client waits in many long queues, not everything is counted: 1000 means that many or
-    more, or not counted.
+    `waiters_ahead` counts the claims queued before it on any of its paths, excluding holders. Counting is limited when
+    a client waits in many long queues: 1000 means at least that many, or not counted.
     """
 
     name: str
@@ -119,35 +122,35 @@ class Waiting:
 
     @classmethod
     def of(cls, acquire: Acquire) -> "Waiting":
-        """Return it as users see it."""
+        """Build the public view of a pending acquire."""
         claim = acquire.operation
         path = claim.resources[0].path
         return cls("/".join(path), path, claim.resources, claim.holder, acquire.waiters_ahead)
 
     @property
     def position(self) -> int:
-        """Its place in the queue: 1 for the next one."""
+        """The position in the queue; 1 is next in line."""
         return self.waiters_ahead + 1
 
 
-def granted(acquire: Acquire, status: ClaimStatus, session: int) -> LeaseRecord:
-    """Return the record of a lease that was granted."""
+def record_from_grant(acquire: Acquire, status: ClaimStatus, session: int) -> LeaseRecord:
+    """Build the record of a lease that was granted to this client."""
     claim = acquire.operation
-    lease = LeaseRecord(  # by position, which takes half the time
+    lease = LeaseRecord(  # positional arguments are twice as fast
         claim.namespace,
         claim.resources[0].path,
         claim.holder,
         claim.data,
         status.claim,
         status.token,
-        status.ttl_ms,  # the namespace may have one for those who ask for none
+        status.ttl_ms,  # may be the namespace's default
         status.expires_at_ms,
         acquire.terms.auto_renew,
         claim.detached,
         session,
     )
     lease.resources = (replace(claim.resources[0], count=status.units),) if status.units else claim.resources
-    lease.bound_ms, lease.pinned = status.hold_until_ms, status.pinned
+    lease.hold_limit_ms, lease.pinned = status.hold_until_ms, status.pinned
     return lease
 
 
@@ -162,7 +165,7 @@ def record_from_claim(info: ClaimInfo, session: int) -> LeaseRecord:
         claim=info.claim,
         token=info.token,
         ttl_ms=info.ttl_ms,
-        bound_ms=info.hold_until_ms,
+        hold_limit_ms=info.hold_until_ms,
         expires_at_ms=info.expires_at_ms,
         auto_renew=True,
         detached=info.detached,

@@ -1,7 +1,7 @@
-"""How a client takes over a lease by its ticket, without any I/O.
+"""Resumes a lease from its ticket.
 
-It asks the service what the lease is, and then to move it to this client's session; the former owner is told. If the
-caller no longer waits, it sends no further request, and releases what it has taken over.
+The client validates the token to learn the lease's details, then adopts the lease into its own session, and the service
+notifies the previous owner. If the caller stops waiting, no further request is sent and an adopted lease is released.
 """
 
 from ...core.wire.commands import Adopt, Validate
@@ -14,7 +14,7 @@ from .requests import Callback, ResultOrError
 
 
 class LeaseResumer:
-    """One lease being resumed."""
+    """Drives one attempt to resume a lease."""
 
     def __init__(
         self,
@@ -35,40 +35,41 @@ class LeaseResumer:
         self._adopt = adopt
         self._abandoned = False
         self._lease: LeaseRecord | None = None
-        protocol.call(Validate(ticket.token), on_done=self._validated, deadline_ms=deadline_ms).foreign_token = True
+        protocol.call(Validate(ticket.token), on_done=self._on_validated, deadline_ms=deadline_ms).foreign_token = True
 
     def abandon(self) -> None:
-        """The caller no longer waits for the result."""
+        """Stop because the caller is no longer waiting, and release the lease if it was already adopted."""
         self._abandoned = True
         if self._lease is not None and self._adopt:
             self._protocol.release(self._lease)
 
-    def _validated(self, result: ResultOrError) -> None:
+    def _on_validated(self, result: ResultOrError) -> None:
         if self._abandoned:
             return
         if not isinstance(result, Valid):
-            self._over(result)
+            self._fail(result)
         elif self._adopt:
             self._info = result.claim
-            self._take_over()
+            self._send_adopt()
         else:
             self._hold(record_from_claim(result.claim, 0))
 
-    def _take_over(self) -> None:
-        call = self._protocol.call(Adopt(self._ticket.token), on_done=self._adopted, deadline_ms=self._deadline_ms)
+    def _send_adopt(self) -> None:
+        call = self._protocol.call(Adopt(self._ticket.token), on_done=self._on_adopted, deadline_ms=self._deadline_ms)
         call.foreign_token = True
 
-    def _adopted(self, result: ResultOrError) -> None:
+    def _on_adopted(self, result: ResultOrError) -> None:
         if not isinstance(result, ClaimStatus) or result.phase != ClaimPhase.HELD:
-            self._over(result)
+            self._fail(result)
             return
         lease = record_from_claim(self._info, self._protocol.session_number)
         lease.expires_at_ms, lease.pinned = result.expires_at_ms, result.pinned
         protocol = self._protocol
-        late = protocol.now_ms >= protocol.safe_until_ms(lease)
-        if late and lease.ttl_ms and lease.expires_at_ms > protocol.anchor.clock_ms and not self._abandoned:
-            # the request was first sent long ago; a new one gives a better anchor
-            self._take_over()
+        looks_expired = protocol.now_ms >= protocol.safe_until_ms(lease)
+        if looks_expired and lease.ttl_ms and lease.expires_at_ms > protocol.anchor.clock_ms and not self._abandoned:
+            # The lease may only look expired because the request was first sent long ago; a fresh one yields a better
+            # anchor.
+            self._send_adopt()
         else:
             self._hold(lease)
 
@@ -80,8 +81,8 @@ class LeaseResumer:
         else:
             self._on_done(lease)
 
-    def _over(self, result: ResultOrError) -> None:
+    def _fail(self, result: ResultOrError) -> None:
         if isinstance(result, NotHeld | ClaimStatus):
             ticket = self._ticket
-            result = LeaseLost(f"{ticket.name!r} is not held any more: its ticket is of token {ticket.token}")
+            result = LeaseLost(f"{ticket.name!r} is not held any more (the ticket is for token {ticket.token})")
         self._on_done(to_error(result))

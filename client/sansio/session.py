@@ -35,7 +35,7 @@ from .requests import Call, Callback, RequestTable, ResultCallback, ResultOrErro
 SESSION_VERSION: Final = 129
 """Distinguishes session tickets from lease tickets."""
 
-CLOSED: Final = "the client was closed while it waited"
+CLOSED: Final = "the client was closed while the request was pending"
 
 RETRYABLE: Final = (ServiceBusy, Unavailable)
 
@@ -109,7 +109,7 @@ class SessionManager:
     ) -> None:
         self.current: Session | None = None
         self.closed = False
-        self.failure = ""  # why the client was closed, if not by its user
+        self.failure = ""  # the fatal error that closed the client, if any
         self.timeout_ms = timeout_ms
         self._requests = requests
         self._namespace = namespace
@@ -290,7 +290,7 @@ class SessionManager:
             self.resume_close()
 
     def resume_close(self) -> None:
-        """Send a deferred close request if nothing holds it back any more."""
+        """Send a deferred close request if nothing is holding it back."""
         if self._close_call is not None and not self._must_defer_close() and self.forget(self._close_call):
             self._submit(self._close_call)
 
@@ -321,10 +321,10 @@ class SessionManager:
                     call.on_done(SessionClosed(0))
                 case operation if call.indefinite and not isinstance(operation, Claim | Renew | Release | Adopt):
                     # A retry could apply it twice: the service's cached responses ended with the session.
-                    call.on_done(Unavailable("the session ended before an answer came", indefinite=True))
+                    call.on_done(Unavailable("the session ended before a response arrived", indefinite=True))
                 case _:
                     call.doubtful = call.indefinite
-                    call.start_over()
+                    call.reset()
                     self._blocked.append(call)
 
     def reopen(self, *, has_leases: bool) -> None:
@@ -351,7 +351,7 @@ class SessionManager:
                 continue
             if isinstance(call.operation, Claim):
                 call.doubtful = call.indefinite
-            call.start_over()
+            call.reset()
             self._submit(call)
 
 

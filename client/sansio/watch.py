@@ -1,7 +1,7 @@
-"""The state of a watch, without any I/O: what to ask and when, and what to report, each event once and in order.
+"""The state machine of a watch: it decides when to poll, and yields each event once and in order.
 
-Events are read from the service, which returns them in order and says which ones it no longer keeps. The event feed
-only tells that there is something to read, so a message that it loses costs time, never an event.
+Events are always read from the service, which returns them in order and reports those that it no longer retains. The
+event feed only hints that there is something to read, so a lost feed message delays an event but never drops it.
 """
 
 from collections import deque
@@ -20,14 +20,14 @@ from ..resources import Name, path_of
 
 @value
 class Missed:
-    """The service does not keep the events from revision `first` to `last` any more, so they cannot be told."""
+    """A gap in a watch: the service no longer retains the events from revision `first` to `last`."""
 
     first: int
     last: int
 
     @property
     def count(self) -> int:
-        """How many they are."""
+        """The number of missed events."""
         return self.last - self.first + 1
 
 
@@ -35,39 +35,39 @@ WatchEvent = Event | Missed
 """An item that a watch yields."""
 
 LOOK_AGAIN_S: Final = 5.0
-"""How often the service is asked while the feed is silent: the feed port of the only living node may not be
-reachable."""
+"""The longest interval between polls. A quiet feed proves nothing: the feed port of the only running node may be
+unreachable."""
 
 LOOK_FIRST_S: Final = 0.1
-"""The first wait without an event. It doubles each time, since the feed may have been connected just after the first
-event."""
+"""The initial poll interval, which doubles each time. It is short because the feed may connect just too late for the
+first event."""
 
 RETRY_S: Final = 0.5
-"""How long to wait after a request without an answer."""
+"""How long to wait before retrying a failed request."""
 
 READ_S: Final = 0.5
-"""The least time for an answer, however short the caller's timeout is. Otherwise repeated calls with a timeout of 0
-would never return an event."""
+"""The minimum timeout of a request, however short the caller's timeout is. Without it, repeated calls with a timeout of
+0 would never return an event."""
 
 
 class WatchState:
-    """The state of a watch. Everything that happened up to `revision` was returned to the user."""
+    """The state of a watch. Every event up to `revision` has been returned to the user."""
 
     def __init__(self, namespace: str, name: Name | None, since: int | None, *, below: bool) -> None:
-        """Begin after revision `since`; None: now."""
+        """Start after revision `since`, or at the current revision if it is None."""
         since = plain(since)
         self.namespace = "" if name is None else namespace
         self.path = () if name is None else path_of(name)
         check_flag("below", below)
         self.below = below or name is None
         self._name = name
-        self._read = since  # up to where it was read; None before it is known what now is
-        self._untold: deque[WatchEvent] = deque()
-        self._hinted = 0
+        self._read = since  # the last revision read; None until the current one is known
+        self._pending: deque[WatchEvent] = deque()
+        self._hinted_revision = 0
         self._catching_up = True
         self._look_after = LOOK_FIRST_S
         self.revision = since or 0
-        check(self._request_since(0 if since is None else since).operation)  # refused before anything is begun
+        check(self._request_since(0 if since is None else since).operation)  # reject invalid arguments early
 
     def __str__(self) -> str:
         name = "everything" if self._name is None else repr("/".join(self.path))
@@ -75,12 +75,12 @@ class WatchState:
 
     @property
     def due(self) -> bool:
-        """Whether there is something to ask, as far as is known."""
-        return self._catching_up or self._read is None or self._hinted > self._read
+        """Whether the service may have events that have not been read yet."""
+        return self._catching_up or self._read is None or self._hinted_revision > self._read
 
     @property
     def begun(self) -> bool:
-        """Whether it is known from where on it tells."""
+        """Whether the starting revision is known."""
         return self._read is not None
 
     def next_request(self) -> PreparedRequest[Events]:
@@ -90,42 +90,42 @@ class WatchState:
         return operations.events_since(self.namespace, self._name, revision, below=self.below)
 
     def take(self, page: Events) -> None:
-        """Take in an answer."""
+        """Handle the response to `next_request`."""
         if self._read is None:
             self._read = self.revision = page.revision
-            self._catching_up = self._hinted > page.revision
+            self._catching_up = self._hinted_revision > page.revision
             return
         if page.revision < self._read:
-            # the revisions start again: this cluster was made anew, or restored from a backup
-            self._read, self._hinted, self._catching_up = 0, 0, True
+            # The revisions went backwards: the cluster was recreated, or restored from a backup.
+            self._read, self._hinted_revision, self._catching_up = 0, 0, True
             return
         if page.missed > self._read:
-            self._untold.append(Missed(self._read + 1, page.missed))
-        self._untold += page.events
-        full = len(page.events) >= limits.EVENT_PAGE_MAX or page.revision - self._read >= limits.LIST_SEARCH_MAX
-        self._catching_up = full or (self._catching_up and bool(page.events))
+            self._pending.append(Missed(self._read + 1, page.missed))
+        self._pending += page.events
+        is_full = len(page.events) >= limits.EVENT_PAGE_MAX or page.revision - self._read >= limits.LIST_SEARCH_MAX
+        self._catching_up = is_full or (self._catching_up and bool(page.events))
         self._read = page.revision
 
     def hint(self, events: Sequence[Event]) -> None:
-        """Learn from the feed that something has happened."""
-        concerning = [each for each in events if each.concerns(self.namespace, self.path, below=self.below)]
-        self._hinted = max([self._hinted, *[event.revision for event in concerning]])
+        """Note the latest matching revision on the feed, so that the watch reads up to it."""
+        matching = [event for event in events if event.concerns(self.namespace, self.path, below=self.below)]
+        self._hinted_revision = max([self._hinted_revision, *[event.revision for event in matching]])
 
     def look(self) -> None:
-        """Have the service asked, although no event is known."""
+        """Force a poll even though the feed has announced no event."""
         self._catching_up = True
 
     def look_after(self) -> float:
-        """Return after how many seconds of silence to ask the service; the time grows with each call."""
-        after = self._look_after
-        self._look_after = min(2 * after, LOOK_AGAIN_S)
-        return after
+        """Return the seconds until the next poll. The interval grows with each call."""
+        interval = self._look_after
+        self._look_after = min(2 * interval, LOOK_AGAIN_S)
+        return interval
 
     def next(self) -> WatchEvent | None:
-        """Return what to report next; None if there is nothing."""
-        if not self._untold:
+        """Return the next item to report, or None if there is none."""
+        if not self._pending:
             self.revision = self.revision if self._read is None else self._read
             return None
-        told = self._untold.popleft()
-        self.revision = told.last if isinstance(told, Missed) else told.revision
-        return told
+        event = self._pending.popleft()
+        self.revision = event.last if isinstance(event, Missed) else event.revision
+        return event
