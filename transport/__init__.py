@@ -1,1 +1,1 @@
-"""CBOR over ZeroMQ: the packets and sockets of nodes and clients, and the event feed."""
+"""CBOR over ZeroMQ: packet encoding, sockets for nodes and clients, and the event feed."""

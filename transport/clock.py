@@ -1,7 +1,7 @@
-"""The clocks for measuring durations. Nobody sets them, and they run at the rate of the machine's crystal.
+"""Clocks for measuring durations. They are never stepped or slewed, so they run at the hardware oscillator's rate.
 
-CLOCK_MONOTONIC is not such a clock: to correct a wrong wall clock, NTP may let the kernel run both faster or slower, by
-up to 8.3 % with chrony's defaults. CLOCK_MONOTONIC_RAW is not changed.
+CLOCK_MONOTONIC does not qualify: NTP slews it together with the wall clock, by up to 8.3% with chrony's defaults.
+CLOCK_MONOTONIC_RAW is unaffected.
 """
 
 import time
@@ -10,57 +10,62 @@ from functools import partial
 from typing import Any, Final
 
 Clock = Callable[[], int]
-"""Returns nanoseconds since a fixed moment."""
+"""Returns nanoseconds since an arbitrary fixed point."""
 
 NOISE_NS: Final = 1_000_000
-"""Two clocks with a smaller difference than this were only read at different moments. A machine sleeps for longer."""
+"""A smaller gap between two clocks is just the delay between reading them. A system suspend always takes longer."""
 
 
-def clocks_of(platform: Any) -> tuple[Clock, Clock]:
-    """Return two clocks of a platform, given its module `time`: without and with the time that the machine sleeps."""
-    raw, whole = _clock(platform, "CLOCK_MONOTONIC_RAW"), _clock(platform, "CLOCK_BOOTTIME")
+def clocks_of(time_module: Any) -> tuple[Clock, Clock]:
+    """Return the platform's best two clocks: one that excludes time spent suspended, and one that includes it."""
+    raw, boottime = _find_clock(time_module, "CLOCK_MONOTONIC_RAW"), _find_clock(time_module, "CLOCK_BOOTTIME")
     if raw is None:
-        # On Windows before Python 3.13, `monotonic` advances in steps of 16 ms, and a holder could rely on a lease for
-        # that long after its deadline. The performance counter is exact, and includes sleep there.
-        steady: Clock = getattr(platform, "perf_counter_ns", platform.monotonic_ns)
-        return steady, whole or steady
-    if whole is None:  # macOS: its CLOCK_MONOTONIC_RAW includes sleep
-        return _clock(platform, "CLOCK_UPTIME_RAW") or raw, raw
-    # not `monotonic_ns`, which tests of users may replace with a clock that stands still
-    return raw, _with_sleep(_clock(platform, "CLOCK_MONOTONIC") or platform.monotonic_ns, whole, raw)
+        # On Windows before Python 3.13, `monotonic` has a resolution of 16 ms, so a holder could trust a lease for that
+        # long past its deadline. The performance counter is precise, and on Windows it includes suspend.
+        steady: Clock = getattr(time_module, "perf_counter_ns", time_module.monotonic_ns)
+        return steady, boottime or steady
+    if boottime is None:  # macOS, where CLOCK_MONOTONIC_RAW includes suspend
+        return _find_clock(time_module, "CLOCK_UPTIME_RAW") or raw, raw
+    # Avoid `monotonic_ns` if possible: users' tests may freeze it.
+    monotonic = _find_clock(time_module, "CLOCK_MONOTONIC") or time_module.monotonic_ns
+    return raw, _add_suspended_time(monotonic, boottime, raw)
 
 
-def _clock(platform: Any, name: str) -> Clock | None:
-    number = getattr(platform, name, None)
-    if number is None:
+def _find_clock(time_module: Any, name: str) -> Clock | None:
+    clock_id = getattr(time_module, name, None)
+    if clock_id is None:
         return None
-    clock = partial(platform.clock_gettime_ns, number)
+    clock = partial(time_module.clock_gettime_ns, clock_id)
     try:
         clock()
     except OSError:
-        return None  # the kernel lacks this clock
+        return None  # not supported by this kernel
     return clock
 
 
-def _with_sleep(awake: Clock, whole: Clock, raw: Clock) -> Clock:
-    """Return the raw clock plus the time asleep, which is the difference of the other two: NTP changes both alike."""
+def _add_suspended_time(monotonic: Clock, boottime: Clock, raw: Clock) -> Clock:
+    """Return a clock that reads `raw` plus the total time spent suspended.
 
-    def look() -> int:
-        since = awake()
-        return whole() - since
+    That total is `boottime - monotonic`. NTP slews both equally, so its adjustments cancel out.
+    """
 
-    asleep_ns = min(look() for _ in range(5))
+    def sample_suspended_ns() -> int:
+        awake = monotonic()
+        return boottime() - awake
+
+    suspended_ns = min(sample_suspended_ns() for _ in range(5))
 
     def read_ns() -> int:
-        nonlocal asleep_ns
-        # The raw clock is read first. After a pause or sleep between these reads, the result is a moment after the
-        # start of the call and never in the future. That is right both for when something was sent, and for whether
-        # something is over.
+        nonlocal suspended_ns
+        # Read the raw clock first. Even if the thread is preempted or the system suspends between these reads, the
+        # result then lies within the call and never in the future. That is safe both for timestamping a send and for
+        # checking a deadline.
         now = raw()
-        since = awake()
-        if not -NOISE_NS < whole() - since - asleep_ns < NOISE_NS:
-            asleep_ns = min(look() for _ in range(5))  # it slept, or only this thread was paused between two reads
-        return now + asleep_ns
+        awake = monotonic()
+        if not -NOISE_NS < boottime() - awake - suspended_ns < NOISE_NS:
+            # Either the system was suspended, or this thread was merely preempted between two reads.
+            suspended_ns = min(sample_suspended_ns() for _ in range(5))
+        return now + suspended_ns
 
     return read_ns
 
@@ -69,5 +74,5 @@ awake_ns, passed_ns = clocks_of(time)
 
 
 def now_ms() -> int:
-    """Return milliseconds on a node's clock, which does not advance while the machine sleeps."""
+    """Return the node's clock in milliseconds. It does not advance while the system is suspended."""
     return awake_ns() // 1_000_000

@@ -1,7 +1,7 @@
-"""File descriptors: how many this process may open, and whether enough are left for ZeroMQ.
+"""Checks of the process's file descriptor and thread limits.
 
-ZeroMQ aborts the whole process if it gets no threads, or no descriptors for them. So nothing is requested of it while
-there are too few.
+ZeroMQ aborts the whole process if it cannot start its threads or open their descriptors, so callers verify that enough
+of both are available before they create a context or a socket.
 """
 
 import errno
@@ -16,69 +16,60 @@ from . import native
 if sys.platform != "win32":
     import resource
 
-UNBOUNDED: Final = 1 << 30
-"""Stands for no limit."""
+UNLIMITED: Final = 1 << 30
 
 
 class NoDescriptors(LessorError):
-    """This process has no file descriptors or threads left for a connection. That may change at any moment."""
+    """The process has run out of file descriptors or threads. The condition may be transient."""
 
 
 def limit() -> int:
-    """Return how many descriptors this process may have open."""
+    """Return the soft limit on open file descriptors."""
     if sys.platform == "win32":
-        return UNBOUNDED
+        return UNLIMITED
     soft = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-    return UNBOUNDED if soft == resource.RLIM_INFINITY else soft
+    return UNLIMITED if soft == resource.RLIM_INFINITY else soft
 
 
 def raise_limit() -> int:
-    """Raise the limit of this process as far as it may, up to `DESCRIPTORS_MAX`. Return the new limit."""
+    """Raise the soft limit to the hard limit, capped at `DESCRIPTORS_MAX`, and return the resulting limit."""
     if sys.platform != "win32":
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-        wanted = limits.DESCRIPTORS_MAX if hard == resource.RLIM_INFINITY else min(hard, limits.DESCRIPTORS_MAX)
-        if soft != resource.RLIM_INFINITY and soft < wanted:
+        target = limits.DESCRIPTORS_MAX if hard == resource.RLIM_INFINITY else min(hard, limits.DESCRIPTORS_MAX)
+        if soft != resource.RLIM_INFINITY and soft < target:
             try:
-                resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+                resource.setrlimit(resource.RLIMIT_NOFILE, (target, hard))
             except (OSError, ValueError):
-                pass  # as on macOS, where another limit is lower
+                pass  # macOS, for one, enforces a lower limit of its own
     return limit()
 
 
 def shortage(error: Exception) -> NoDescriptors | None:
-    """Return what an error says about descriptors or threads that the system refused; None if it was another one."""
+    """Translate an error caused by descriptor or thread exhaustion. Return None for any other error."""
     if isinstance(error, OSError) and error.errno in (errno.EMFILE, errno.ENFILE):
         return NoDescriptors(
-            f"this process has no file descriptors left for a connection; it may have {limit()} (`ulimit -n`)"
+            f"this process has no file descriptors left for a connection; its limit is {limit()} (`ulimit -n`)"
         )
     if isinstance(error, RuntimeError) and "start new thread" in str(error):
-        return NoDescriptors("this process may start no more threads (`ulimit -u`, or the limit of its container)")
+        return NoDescriptors("this process can start no more threads (`ulimit -u`, or its container's limit)")
     return None
 
 
 def need(count: int) -> None:
-    """Check that this many descriptors are free.
-
-    Raises:
-        NoDescriptors: there are fewer.
-    """
-    taken: list[int] = []
+    """Raise `NoDescriptors` unless `count` more descriptors can be opened."""
+    fds: list[int] = []
     try:
-        while len(taken) < count:
-            taken += os.pipe()
+        while len(fds) < count:
+            fds += os.pipe()
     except OSError as error:
         raise shortage(error) or error from None
     finally:
-        for one in taken:
-            os.close(one)
+        for fd in fds:
+            os.close(fd)
 
 
-def need_threads(count: int) -> None:
-    """Check that this process may start as many threads.
-
-    Raises:
-        NoDescriptors: it may not.
-    """
+def require_threads(count: int) -> None:
+    """Raise `NoDescriptors` unless `count` more threads can be started."""
     gate = native.allocate_lock()
     gate.acquire()
 
@@ -86,24 +77,24 @@ def need_threads(count: int) -> None:
         with gate:
             pass
 
-    started: list[native.Thread] = []
+    threads: list[native.Thread] = []
     try:
         for _ in range(count):
-            started.append(native.start_thread(wait, "lessor-trial"))  # noqa: PERF401 - kept if the next one fails
+            threads.append(native.start_thread(wait, "lessor-trial"))  # noqa: PERF401 - joined even if the next fails
     except RuntimeError as error:
         raise shortage(error) or error from None
     finally:
         gate.release()
-        for thread in started:
+        for thread in threads:
             thread.join()
 
 
 def lowest_free() -> int:
-    """Return the number that the next descriptor will have, or the limit if none is free."""
+    """Return the lowest unused descriptor, or the limit if all are in use."""
     try:
-        out, into = os.pipe()
+        read_fd, write_fd = os.pipe()
     except OSError:
         return limit()
-    os.close(out)
-    os.close(into)
-    return min(out, into)
+    os.close(read_fd)
+    os.close(write_fd)
+    return min(read_fd, write_fd)

@@ -1,7 +1,7 @@
-"""The event feed: each node publishes every applied change of a lease to its subscribers.
+"""The event feed: every node publishes each lease change that it applies.
 
-A message has three frames: the topic, the event in the form of this release, and the event in the form of the first
-release. Readers of the first release read the last frame, and refuse an event with a field that they do not know.
+A message has three frames: the topic, the event in the current format, and the event in the first release's format.
+First-release subscribers read only the last frame, and reject events with unknown fields.
 """
 
 from collections.abc import Callable
@@ -19,169 +19,170 @@ from .security.keys import Identity
 from .sockets import Context, Port, publisher, readable, send, subscriber
 from .subscriptions import Subscriptions
 
-_UNSUBSCRIBED, _SUBSCRIBED = b"\x00", b"\x01"
+_UNSUBSCRIBE, _SUBSCRIBE = b"\x00", b"\x01"
 
-READ_EVERY_MS = 250
-"""How often subscriptions are read while nothing is published. Until then ZeroMQ keeps those of lost readers, too."""
+POLL_INTERVAL_MS = 250
+"""How often an idle publisher reads subscriptions. ZeroMQ retains those of departed subscribers until it does."""
 
-READ_ON_MS = 5
-"""The same if there may be more to read."""
+POLL_BACKLOG_INTERVAL_MS = 5
+"""The interval while more subscriptions may be pending."""
 
 TOPICS_MAX = 10_000
-"""Subscribed topics that are tracked. With more, every event is published, whether it has subscribers or not."""
+"""The number of subscribed topics to track. Beyond it, all events are published regardless of subscribers."""
 
+_COMMON_FIELDS = 13
+"""The number of leading items that both formats share. The first release's format adds only the reason text."""
 
-_SHARED = 13
-"""The first items of an event are the same in both forms. In that of the first release, only `why` follows."""
+_PACKET_PREFIX = encode_packet([])[:-1] + b"\x81"
+"""The opening bytes of a packet that holds a single message."""
 
-_PACKET = encode_packet([])[:-1] + b"\x81"
-"""The beginning of a packet with one message."""
-
-_LISTS = [bytes([0x80 + count]) for count in range(24)]
-"""How CBOR begins a list of so many items. Events have less than 24."""
+_ARRAY_HEADERS = [bytes([0x80 + length]) for length in range(24)]
+"""CBOR array headers, indexed by length. Events have fewer than 24 items."""
 
 
 def both_forms(event: Event) -> tuple[bytes, bytes]:
-    """Return the packets with an event in the form of this release and in that of the first one.
+    """Encode an event as two packets: in the current format and in the first release's.
 
-    What they share is encoded once, and what events of one moment have in common is kept. To encode each packet on its
-    own takes twice as long.
+    The common fields are encoded once, and the remainder is cached because simultaneous events tend to share it.
+    Encoding the two packets separately takes twice as long.
     """
     items = to_list(event)
-    shared = dumps(items[:_SHARED])[1:]
-    latest = b"".join((_PACKET, _LISTS[len(items)], shared, _encoded(*items[_SHARED:])))
-    return latest, b"".join((_PACKET, _LISTS[_SHARED + 1], shared, _encoded(in_words(event))))
+    common = dumps(items[:_COMMON_FIELDS])[1:]
+    current = b"".join((_PACKET_PREFIX, _ARRAY_HEADERS[len(items)], common, _encode_items(*items[_COMMON_FIELDS:])))
+    legacy = b"".join((_PACKET_PREFIX, _ARRAY_HEADERS[_COMMON_FIELDS + 1], common, _encode_items(in_words(event))))
+    return current, legacy
 
 
 @lru_cache(1_000)
-def _encoded(*items: int | str) -> bytes:
+def _encode_items(*items: int | str) -> bytes:
     return b"".join(map(dumps, items))
 
 
-@lru_cache(1_000)  # most names have several events
+@lru_cache(1_000)  # most resources produce several events
 def topic_of(namespace: str, path: tuple[str, ...]) -> bytes:
-    """Return the topic of a resource's events. The topic of a namespace is a prefix of those of its resources.
+    """Return the topic for a resource's events. A namespace's topic is a prefix of its resources' topics.
 
-    Each part ends with a zero byte, which no name contains, so the topic of `a` is not a prefix of that of `ab`.
+    Each segment ends with a NUL byte, which names cannot contain, so subscribing to `a` does not match `ab`.
     """
-    return "".join([f"{part}\0" for part in (namespace, *path)]).encode() if namespace else b""
+    return "".join([f"{segment}\0" for segment in (namespace, *path)]).encode() if namespace else b""
 
 
 class FeedPublisher:
-    """The publishing side of the feed, in a node."""
+    """The node's side of the feed."""
 
     def __init__(self, context: Context, endpoint: str) -> None:
-        """Bind the feed's port.
+        """Bind the feed port.
 
         Raises:
             zmq.ZMQError: the address cannot be bound.
         """
         self.socket: Port = publisher(context, endpoint)
         self._topics: set[bytes] = set()
-        self._too_many_topics = False
-        self._confused = False
+        self._publish_all = False
+        self._out_of_sync = False  # see `_apply_subscription`
 
     def publish(self, events: tuple[Event, ...]) -> None:
-        """Publish events in order. This costs nothing without subscribers."""
+        """Publish events in order. Nothing is encoded if there are no subscribers."""
         self._update_topics()
-        if not self._topics and not self._too_many_topics:
+        if not self._topics and not self._publish_all:
             return
         messages: list[list[bytes]] = []
         for event in events:
             packets = both_forms(event)
-            # a claim on several paths has an event for each; a subscriber to all of them gets it several times
+            # A multi-path claim is published under each path, so a subscriber to several of them gets duplicates.
             messages += [[topic_of(event.namespace, path), *packets] for path in (event.path, *event.others)]
-        for message in messages:  # all at once, so that ZeroMQ's thread wakes once and puts many into each TCP packet
+        # Send back to back, so that ZeroMQ's I/O thread wakes once and coalesces the messages into few TCP segments.
+        for message in messages:
             send(self.socket, message)
 
     def look(self) -> int:
-        """Read what subscribers have sent. Return after how many milliseconds to do so again."""
-        return READ_EVERY_MS if self._update_topics() else READ_ON_MS
+        """Process pending subscriptions. Return the delay in milliseconds until the next call."""
+        return POLL_INTERVAL_MS if self._update_topics() else POLL_BACKLOG_INTERVAL_MS
 
     def _update_topics(self) -> bool:
-        """Update the topics that have subscribers. Return whether all that has arrived was read.
+        """Update the set of subscribed topics. Return whether the socket was drained.
 
-        ZeroMQ also forwards a peer's request to unsubscribe from a topic that the peer never subscribed to. So such
-        requests are ignored. A topic is removed only when ZeroMQ itself reports that its last subscriber has
-        disconnected. Otherwise one peer could silence the feed for others.
+        Unsubscribe requests from peers are ignored: ZeroMQ forwards them even for topics that the peer never subscribed
+        to, so one peer could silence the feed for others. A topic is removed only when ZeroMQ itself reports that its
+        last subscriber has disconnected.
         """
         for _ in range(limits.RECEIVE_BURST):
-            try:  # not `readable`, which would keep other threads from running during a flood: see `FeedGuard`
-                parts = self.socket.recv_multipart(zmq.NOBLOCK, copy=False)
+            try:  # avoid `is_readable`, which would starve other threads during a flood (see `FeedGuard`)
+                frames = self.socket.recv_multipart(zmq.NOBLOCK, copy=False)
             except zmq.Again:
-                if self._confused:
-                    self._confused = False
+                if self._out_of_sync:
+                    self._out_of_sync = False
                     self.socket.resets += 1
                 return True
-            told = parts[0]
             if self.socket.identify is not None:
-                self._subscribe(parts, self.socket.identify)
+                self._apply_subscription(frames, self.socket.identify)
                 continue
-            kind, topic = told.bytes[:1], told.bytes[1:]
-            if kind == _SUBSCRIBED and len(self._topics) < TOPICS_MAX:
+            request = frames[0]
+            action, topic = request.bytes[:1], request.bytes[1:]
+            if action == _SUBSCRIBE and len(self._topics) < TOPICS_MAX:
                 self._topics.add(topic)
-            elif kind == _SUBSCRIBED:
-                self._too_many_topics = True
-            elif kind == _UNSUBSCRIBED and not _is_from_a_peer(told):
+            elif action == _SUBSCRIBE:
+                self._publish_all = True
+            elif action == _UNSUBSCRIBE and not _is_from_peer(request):
                 self._topics.discard(topic)
         return False
 
-    def _subscribe(self, parts: list[zmq.Frame], identify: Callable[[str], Identity | None]) -> None:
-        """Do what the sender of this subscription asks for, as far as its key allows: ZeroMQ leaves that to us.
+    def _apply_subscription(self, frames: list[zmq.Frame], identify: Callable[[str], Identity | None]) -> None:
+        """Apply a subscription request, restricted to what the sender's key may see (XPUB manual mode).
 
-        ZeroMQ applies a subscription to the reader whose request was read last. But after anything else than a request,
-        it takes one reader for another until all requests are read. Then none is followed, and all readers have to
-        connect again.
+        ZeroMQ applies a subscription to the peer whose request was read last. Any message that is not a subscription
+        request throws this off, and ZeroMQ then confuses peers until the queue is drained. In that case no request is
+        applied, and all subscribers are forced to reconnect.
         """
-        # ZeroMQ does not tell whether a topic still has other readers, so from now on everything is published
-        self._too_many_topics = True
-        self._confused |= any(part.bytes[:1] not in (_SUBSCRIBED, _UNSUBSCRIBED) for part in parts)
-        told = parts[0]
-        if self._confused or len(parts) > 1 or not _is_from_a_peer(told):
+        # In manual mode ZeroMQ does not report whether a topic has other subscribers left.
+        self._publish_all = True
+        self._out_of_sync |= any(frame.bytes[:1] not in (_SUBSCRIBE, _UNSUBSCRIBE) for frame in frames)
+        request = frames[0]
+        if self._out_of_sync or len(frames) > 1 or not _is_from_peer(request):
             return
-        option = zmq.SUBSCRIBE if told.bytes[:1] == _SUBSCRIBED else zmq.UNSUBSCRIBE
-        for allowed in topics_within(told.bytes[1:], identify(str(told.get("User-Id")))):
-            self.socket.setsockopt(option, allowed)
+        option = zmq.SUBSCRIBE if request.bytes[:1] == _SUBSCRIBE else zmq.UNSUBSCRIBE
+        for topic in topics_within(request.bytes[1:], identify(str(request.get("User-Id")))):
+            self.socket.setsockopt(option, topic)
 
 
-def topics_within(topic: bytes, reader: Identity | None) -> list[bytes]:
-    """Return the topics below this one, or this one itself, whose events a reader may see."""
-    if reader is None:
+def topics_within(topic: bytes, identity: Identity | None) -> list[bytes]:
+    """Narrow a requested topic to the topics that `identity` is allowed to see."""
+    if identity is None:
         return []
-    if reader.grants is None:
+    if identity.grants is None:
         return [topic]
-    visible = [topic_of(grant.namespace, grant.path) for grant in reader.grants]
-    return [max(topic, each, key=len) for each in visible if each.startswith(topic) or topic.startswith(each)]
+    scopes = [topic_of(grant.namespace, grant.path) for grant in identity.grants]
+    return [max(topic, scope, key=len) for scope in scopes if scope.startswith(topic) or topic.startswith(scope)]
 
 
-def _is_from_a_peer(told: zmq.Frame) -> bool:
+def _is_from_peer(frame: zmq.Frame) -> bool:
     try:
-        return bool(told.get("Peer-Address"))
+        return bool(frame.get("Peer-Address"))
     except zmq.ZMQError:
         return False
 
 
 class FeedSubscriber:
-    """A reader of the feeds of one or more nodes, which all publish the same events under the same revisions."""
+    """Reads the feeds of one or more nodes. All nodes publish the same events with the same revisions."""
 
     def __init__(self, context: Context, *endpoints: str, namespace: str = "", path: tuple[str, ...] = ()) -> None:
-        """Subscribe to the events of a resource, of a namespace, or to all."""
+        """Subscribe to one resource, one namespace or, by default, everything."""
         self._socket = subscriber(context, topic_of(namespace, path))
         self._subscriptions = Subscriptions(self._socket, endpoints)
 
     def wait_connected(self, timeout_ms: int) -> bool:
-        """Wait until one feed is connected. The subscription is then sent before anything else."""
+        """Wait until at least one feed is connected. The subscription is the first thing sent on a connection."""
         return self._subscriptions.wait_connected(timeout_ms)
 
     def next(self, timeout_ms: int | None = None) -> Event | None:
-        """Return the next event, None if none arrived in time.
+        """Return the next event, or None on timeout.
 
         Raises:
-            Malformed: the message is not an event of this version.
+            Malformed: the message is not an event that this version understands.
         """
-        return self._take() if self._subscriptions.wait(timeout_ms) else None
+        return self._receive_event() if self._subscriptions.wait(timeout_ms) else None
 
-    def _take(self) -> Event:
+    def _receive_event(self) -> Event:
         frames = self._socket.recv_multipart()
         messages = decode_packet(payload(frames[:2]))
         if len(messages) != 1 or not isinstance(messages[0], Event):
@@ -189,27 +190,26 @@ class FeedSubscriber:
         return messages[0]
 
     def fileno(self) -> int:
-        """Return the descriptor that signals changes. Read everything available before waiting for it."""
+        """Return the descriptor to poll. It is edge-triggered, so drain the feed before waiting on it."""
         return int(self._socket.fileno())
 
     @property
     def readable(self) -> bool:
-        """Whether something has arrived. The descriptor may not signal it again."""
+        """Whether a message is pending. The descriptor may not signal it again."""
         return readable(self._socket)
 
     def arrived(self) -> tuple[list[Event], bool]:
-        """Return the events that have arrived, without waiting, and whether there were unreadable messages."""
+        """Return all pending events without blocking, and whether any message was malformed."""
         events: list[Event] = []
-        garbled = False
+        has_malformed = False
         self._subscriptions.check()
         while readable(self._socket):
             try:
-                events.append(self._take())
+                events.append(self._receive_event())
             except Malformed:
-                garbled = True
-        return events, garbled
+                has_malformed = True
+        return events, has_malformed
 
     def close(self) -> None:
-        """Disconnect from the feed."""
         self._subscriptions.close()
         self._socket.close()

@@ -1,8 +1,8 @@
-"""The header frame of a packet between nodes: what its sender knows of its cluster and of its own journal.
+"""The header frame of a peer packet, which carries the sender's cluster ID and journal position.
 
-The packet itself says for which cluster its sender was configured. A new node knows no more than that, and releases
-before 0.2 send no more. They read only the last frame of a message, so this one does not disturb them.
-For the same reason a `Greeting` travels in one more frame, before the header.
+The packet itself only identifies the cluster configuration that the sender was started with. That is all a new node
+knows, and all that releases before 0.2 send. Those releases read only the last frame of a message, so a separate header
+frame is backward compatible. For the same reason, a `Greeting` travels in its own frame ahead of the header.
 """
 
 from collections.abc import Sequence
@@ -15,47 +15,45 @@ from ..core.value import value
 from ..core.wire.codec import INT_MAX, decode
 from ..core.wire.messages import Greeting, JournalMark
 
-_NUMBERS: Final = Struct(">QQQ")
+_FIELDS: Final = Struct(">QQQ")
 _JOINED: Final = b"\1"
-"""The byte after the numbers if the sender has joined. A header may end before it."""
+"""The flag byte that follows the fixed fields. It is optional on the wire."""
 
 
 @value
 class Header:
-    """The cluster's random identity (0: not known yet), and the position of the sender's journal.
-
-    `joined`: the sender was started to join a running cluster, so it is a member only if the log names it.
-    """
-
     cluster: int = 0
+    """The cluster's random ID, or 0 if the sender does not know it yet."""
     journal: JournalMark = UNKNOWN_MARK
     joined: bool = False
+    """The sender was started to join a running cluster, so it is a member only if the log says so."""
 
 
 def encode_header(header: Header) -> bytes:
-    """Return the header as a frame."""
-    numbers = _NUMBERS.pack(header.cluster, header.journal.life, header.journal.position)
-    return numbers + (_JOINED if header.joined else b"\0")
+    fields = _FIELDS.pack(header.cluster, header.journal.life, header.journal.position)
+    return fields + (_JOINED if header.joined else b"\0")
 
 
 def decode_header(frames: Sequence[bytes]) -> Header:
-    """Return the header of a message that a ROUTER received, an empty one if it has none.
+    """Decode the header of a message received on a ROUTER, or return an empty header if there is none.
+
+    Trailing bytes are ignored, so that later releases can add fields.
 
     Raises:
-        Malformed: the frame is not a header. Later releases may add to its end.
+        Malformed: the frame is not a valid header.
     """
-    if len(frames) < 3 or not frames[-2]:  # the first is the connection's identity, the last the packet
+    if len(frames) < 3 or not frames[-2]:  # the first frame is the routing ID and the last is the packet
         return Header()
-    if len(frames[-2]) < _NUMBERS.size:
-        raise Malformed(f"the header of a packet must have at least {_NUMBERS.size} bytes, got {len(frames[-2])}")
-    cluster, life, position = _NUMBERS.unpack_from(frames[-2])
-    if cluster | life | position > INT_MAX:
+    if len(frames[-2]) < _FIELDS.size:
+        raise Malformed(f"the header of a packet must have at least {_FIELDS.size} bytes, got {len(frames[-2])}")
+    cluster, boot_id, position = _FIELDS.unpack_from(frames[-2])
+    if cluster | boot_id | position > INT_MAX:
         raise Malformed(f"the numbers in the header of a packet must be at most {INT_MAX}")
-    return Header(cluster, JournalMark(life, position), frames[-2].startswith(_JOINED, _NUMBERS.size))
+    return Header(cluster, JournalMark(boot_id, position), frames[-2].startswith(_JOINED, _FIELDS.size))
 
 
 def decode_greeting(frames: Sequence[bytes]) -> Greeting | None:
-    """Return the greeting of a message that a ROUTER received, if it has one.
+    """Decode the greeting of a message received on a ROUTER, if there is one.
 
     Raises:
         Malformed: the frame is not a greeting.

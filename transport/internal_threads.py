@@ -1,24 +1,23 @@
-"""Marks the threads of nodes and clients, which must never wait for an answer of the service.
+"""Marks the internal threads of nodes and clients, which must never block on a response from the service.
 
-They would wait for themselves, or for one that waits for them. The garbage collector may run code of the program in any
-thread: it closes generators, and so ends a `with` in them.
+Doing so would deadlock: the thread would wait for itself, or for a thread that is waiting for it. Application code can
+run on any thread, because the garbage collector closes generators and thereby exits their `with` blocks.
 """
 
 import threading
 
 
-class _Here(threading.local):
-    is_own = False
+class _ThreadState(threading.local):
+    is_internal = False
 
 
-_here = _Here()
+_state = _ThreadState()
 
 
 def mark_own_thread() -> None:
-    """Mark the calling thread as one of a node or a client."""
-    _here.is_own = True
+    _state.is_internal = True
 
 
 def in_own_thread() -> bool:
-    """Return whether the calling thread belongs to a node or a client, of whichever."""
-    return _here.is_own
+    """Return whether the calling thread belongs to any node or client."""
+    return _state.is_internal

@@ -1,7 +1,7 @@
-"""The threads and locks of the operating system, even where gevent has replaced Python's with greenlets.
+"""Native threads and locks, even when gevent has monkey-patched the standard library.
 
-A greenlet runs only while the others of its thread wait. That is not enough for renewing a lease, and a greenlet that
-waits inside ZeroMQ stops all the others. gevent may patch before or after this module is imported.
+A greenlet runs only when the others on its thread yield, which is too unreliable for lease renewal, and a greenlet that
+blocks inside ZeroMQ stalls all the others. Patching may happen before or after this module is imported.
 """
 
 import _thread
@@ -16,7 +16,7 @@ import zmq
 
 
 def original(module: str, name: str) -> Any:
-    """Return an attribute of a standard module as it was before gevent patched it."""
+    """Return the unpatched version of a standard library attribute."""
     monkey = sys.modules.get("gevent.monkey")
     return getattr(import_module(module), name) if monkey is None else monkey.get_original(module, name)
 
@@ -27,39 +27,37 @@ sleep: Final[Callable[[float], None]] = original("time", "sleep")
 
 
 class Thread(Protocol):
-    """A thread that has been started."""
+    """A started thread."""
 
     def join(self, timeout: float | None = None) -> None:
-        """Wait for its end, blocking the whole calling thread."""
+        """Wait for the thread to exit. This blocks the calling OS thread, not just its greenlet."""
         ...
 
-    def is_alive(self) -> bool:
-        """Return whether it is still running."""
-        ...
+    def is_alive(self) -> bool: ...
 
 
 def make_poller() -> Any:
-    """Return a poller of descriptors with the interface of `select.poll`, which Windows lacks and eventlet removes."""
+    """Return a native `select.poll` object, or a substitute where it is missing (on Windows and under eventlet)."""
     return original("select", "poll")() if hasattr(select, "poll") else zmq.Poller()
 
 
 def gevent_patched_threads() -> bool:
-    """Return whether `threading.Thread` starts a greenlet of gevent."""
+    """Return whether `threading.Thread` starts a gevent greenlet."""
     monkey = sys.modules.get("gevent.monkey")
     return monkey is not None and bool(monkey.is_object_patched("_thread", "start_new_thread"))
 
 
 def gevent_hub() -> Any:
-    """Return the event loop of gevent in this thread, or None; never create one."""
-    hubs = sys.modules.get("gevent._hub_local")  # the public `get_hub` would create one
-    return None if hubs is None else hubs.get_hub_if_exists()
+    """Return this thread's gevent hub, or None. Never creates one."""
+    hub_local = sys.modules.get("gevent._hub_local")  # the public `get_hub` would create one
+    return None if hub_local is None else hub_local.get_hub_if_exists()
 
 
 def start_thread(target: Callable[[], object], name: str) -> Thread:
-    """Run a function in a daemon thread.
+    """Run `target` on a native daemon thread.
 
     Raises:
-        RuntimeError: the process may start no more threads.
+        RuntimeError: the process cannot start another thread.
     """
     if gevent_patched_threads():
         return _BareThread(target)
@@ -69,7 +67,7 @@ def start_thread(target: Callable[[], object], name: str) -> Thread:
 
 
 def start_bare_thread(target: Callable[[], object]) -> None:
-    """Run a function in a daemon thread without taking a lock of `threading`, which interrupted code may hold."""
+    """Run `target` on a native daemon thread, bypassing `threading`, whose locks the interrupted code may hold."""
     original("_thread", "start_new_thread")(_run, (target,))
 
 
@@ -77,7 +75,7 @@ def _run(target: Callable[[], object]) -> None:
     try:
         target()
     finally:
-        # a patched call, such as a log handler's, creates a hub, whose descriptors would outlive the thread
+        # Any patched call, such as one in a log handler, creates a hub whose descriptors would outlive the thread.
         if (hub := gevent_hub()) is not None:
             hub.destroy(destroy_loop=True)
 

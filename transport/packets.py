@@ -1,4 +1,4 @@
-"""Packets: a frame of CBOR with a version and several messages; between nodes also with the identity of the sender."""
+"""Packet encoding. A packet is one CBOR frame holding a version, a list of messages and, between nodes, the sender."""
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
@@ -9,12 +9,12 @@ from ..core.value import value
 from ..core.wire.codec import INT_MAX, dumps, from_list, loads, to_list
 
 VERSION: Final = 1
-"""The version of the protocol. A packet of another version is refused as a whole."""
+"""The protocol version. Packets of any other version are rejected outright."""
 
 
 @value
 class Sender:
-    """The sender of a packet between nodes: its cluster, its number, and the incarnation of its data directory."""
+    """The sender of a peer packet: its cluster, its node ID and its data directory's incarnation."""
 
     cluster: int
     node: int
@@ -23,46 +23,46 @@ class Sender:
 
 @value
 class BadMessage:
-    """Stands for a message that could not be read. The other messages of its packet are valid."""
+    """A placeholder for a message that failed to decode. The rest of its packet is unaffected."""
 
     raw: Any
     error: str
 
 
 def encode_packet(messages: Iterable[Any]) -> bytes:
-    """Encode a packet between a client and a gateway, or of the feed."""
+    """Encode a client, gateway or feed packet."""
     return dumps([VERSION, list(map(to_list, messages))])
 
 
 def decode_packet(frame: bytes) -> list[Any]:
-    """Return the messages of a packet, with a `BadMessage` for each that cannot be read.
+    """Return a packet's messages, substituting a `BadMessage` for any that fail to decode.
 
     Raises:
-        Malformed: the frame is not a packet of this version.
+        Malformed: the frame is not a valid packet of this version.
     """
-    return _messages(_parts(frame, 2)[1])
+    return _decode_messages(_parts(frame, 2)[1])
 
 
 def encode_peer_packet(sender: Sender, messages: Iterable[Any]) -> bytes:
-    """Encode a packet between nodes."""
+    """Encode a packet for another node."""
     return dumps([VERSION, sender.cluster, sender.node, sender.incarnation, list(map(to_list, messages))])
 
 
 def decode_peer_packet(frame: bytes) -> tuple[Sender, list[Any]]:
-    """Return the sender and messages of a packet, with a `BadMessage` for each that cannot be read.
+    """Return a peer packet's sender and messages, substituting a `BadMessage` for any that fail to decode.
 
     Raises:
-        Malformed: the frame is not a packet of this version.
+        Malformed: the frame is not a valid packet of this version.
     """
     _, cluster, node, incarnation, items = _parts(frame, 5)
-    for number in (cluster, node, incarnation):
-        if type(number) is not int or not 0 <= number <= INT_MAX:
+    for field in (cluster, node, incarnation):
+        if type(field) is not int or not 0 <= field <= INT_MAX:
             raise Malformed("the sender must be three whole numbers")
-    return Sender(cluster, node, incarnation), _messages(items)
+    return Sender(cluster, node, incarnation), _decode_messages(items)
 
 
 def split(messages: Sequence[Any], encode: Callable[[Sequence[Any]], bytes]) -> list[bytes]:
-    """Encode messages in order, in as few packets as the limits allow."""
+    """Encode messages in order, splitting them across packets as the size limits require."""
     if len(messages) <= limits.PACKET_MESSAGES_MAX:
         packet = encode(messages)
         if len(packet) <= limits.PACKET_BYTES_MAX or len(messages) == 1:
@@ -72,39 +72,39 @@ def split(messages: Sequence[Any], encode: Callable[[Sequence[Any]], bytes]) -> 
 
 
 def payload(frames: Sequence[bytes]) -> bytes:
-    """Return the frame with the packet: the last one of a multipart message.
+    """Return the packet from a multipart message, which is its last frame.
 
     Raises:
-        Malformed: there are more frames than lessor ever sends.
+        Malformed: the message has more frames than lessor ever sends.
     """
     if len(frames) > limits.PACKET_FRAMES_MAX:
         raise Malformed(f"a packet must have at most {limits.PACKET_FRAMES_MAX} frames")
     return frames[-1]
 
 
-def _parts(frame: bytes, count: int) -> list[Any]:
+def _parts(frame: bytes, length: int) -> list[Any]:
     if len(frame) > limits.PACKET_BYTES_MAX:
         raise Malformed(f"a packet must have at most {limits.PACKET_BYTES_MAX} bytes, got {len(frame)}")
     parts = loads(frame)
     if type(parts) is not list or not parts:
         raise Malformed("a packet must be a list that starts with its version")
     if parts[0] != VERSION or type(parts[0]) is not int:
-        raise Malformed(f"this node speaks version {VERSION} of the protocol, and the packet has another")
-    if len(parts) != count:
-        raise Malformed(f"a packet must have {count} parts, got {len(parts)}")
+        raise Malformed(f"unsupported packet version: this node speaks version {VERSION} of the protocol")
+    if len(parts) != length:
+        raise Malformed(f"a packet must have {length} parts, got {len(parts)}")
     return parts
 
 
-def _messages(items: Any) -> list[Any]:
+def _decode_messages(items: Any) -> list[Any]:
     if type(items) is not list or len(items) > limits.PACKET_MESSAGES_MAX:
         raise Malformed(f"a packet must have a list of at most {limits.PACKET_MESSAGES_MAX} messages")
     try:
         return list(map(from_list, items))
     except Malformed:
-        return list(map(_message, items))
+        return list(map(_decode_message, items))
 
 
-def _message(item: Any) -> Any:
+def _decode_message(item: Any) -> Any:
     try:
         return from_list(item)
     except Malformed as error:

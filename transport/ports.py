@@ -1,4 +1,4 @@
-"""Finds free ports on this machine, for embedded nodes and local clusters."""
+"""Finds and reserves free local ports for embedded nodes and local clusters, and opens TCP listeners."""
 
 import random
 import socket
@@ -15,69 +15,69 @@ PORT_MAX: Final = 65_535
 PORT_RANGE: Final = Path("/proc/sys/net/ipv4/ip_local_port_range")
 PORT_RANGE_ELSEWHERE: Final = (32_768, 60_999)
 RESERVATION: Final = "\0lessor-ports-{}"
-"""A process that has bound an abstract socket with this name has reserved these ports."""
+"""The name of the abstract socket that a process binds to reserve a base port."""
 
 
 class AddressInUse(LessorError):
-    """A port of a node cannot be bound, or no free ports were found. The text names the port."""
+    """One of a node's ports cannot be bound, or no free ports were found. The message names the port."""
 
 
 class ReservedPorts:
-    """Free base ports. Until `close`, no other user of this class gets them, in any process.
+    """Free base ports, reserved until `close` against all other users of this class, across processes.
 
-    They are outside the range from which the kernel takes ports for outgoing connections. Otherwise such a connection
-    could take a port of a node that is down, and the node could not start again.
+    They lie outside the kernel's ephemeral range. Otherwise an outgoing connection could take the port of a node that
+    is down and prevent it from restarting.
     """
 
     def __init__(self, count: int, host: str = "127.0.0.1") -> None:
-        """Find this many base ports, each with the ports above it that a node needs.
+        """Reserve `count` base ports, each with the consecutive ports that a node needs.
 
         Raises:
-            AddressInUse: there are not enough.
+            AddressInUse: not enough ports are free.
         """
         self.bases: list[int] = []
-        self._held: list[socket.socket] = []
+        self._reservations: list[socket.socket] = []
         step = limits.PORTS_PER_NODE
         low, high = outgoing_ports()
-        every = range(LOWEST_PORT, PORT_MAX - step, step)
-        candidates = [base for base in every if base + step <= low or base > high] or list(every)
-        # in random order, so that two processes rarely try the same ports at the same time
+        all_bases = range(LOWEST_PORT, PORT_MAX - step, step)
+        candidates = [base for base in all_bases if base + step <= low or base > high] or list(all_bases)
+        # Pick at random, so that concurrent processes rarely try the same ports.
         while candidates and len(self.bases) < count:
-            place = random.randrange(len(candidates))  # noqa: S311 - guards nothing
-            base, candidates[place] = candidates[place], candidates[-1]
+            index = random.randrange(len(candidates))  # noqa: S311 - not security-sensitive
+            base, candidates[index] = candidates[index], candidates[-1]
             candidates.pop()
             if not all(_is_free(host, port) for port in range(base, base + step)):
                 continue
             reservation = _reserve(base)
             if reservation is not None:
-                self._held.append(reservation)
+                self._reservations.append(reservation)
                 self.bases.append(base)
         if len(self.bases) < count:
             self.close()
-            raise AddressInUse(f"there are not {count} times {step} consecutive free ports on {host}")
+            raise AddressInUse(f"cannot find {count} block(s) of {step} consecutive free ports on {host}")
         self.bases.sort()
 
     def close(self) -> None:
-        """Release the ports. May be called twice."""
-        while self._held:
-            self._held.pop().close()
+        """Release the ports. Idempotent."""
+        while self._reservations:
+            self._reservations.pop().close()
 
 
 def free_base_port(host: str = "127.0.0.1") -> int:
-    """Return a base port that is free now. Another process may take it before it is bound.
+    """Return a base port that is currently free. Another process may take it before the caller binds it.
 
     Raises:
-        AddressInUse: there is none.
+        AddressInUse: no base port is free.
     """
-    with closing(ReservedPorts(1, host)) as reserved:
-        return reserved.bases[0]
+    with closing(ReservedPorts(1, host)) as ports:
+        return ports.bases[0]
 
 
-def listen(host: str, port: int, advice: str, backlog: int = 100) -> socket.socket:
-    """Return a socket that listens for TCP connections; port 0 stands for a free one. `advice` ends an error's text.
+def listen(host: str, port: int, hint: str, backlog: int = 100) -> socket.socket:
+    """Return a listening TCP socket. Port 0 picks a free port.
 
     Raises:
-        AddressInUse: the port is taken, or the host is none of this machine.
+        AddressInUse: the port is taken, or `host` is not a local address. The message ends with `hint`.
     """
     try:
         family, _, _, _, address = socket.getaddrinfo(
@@ -85,18 +85,18 @@ def listen(host: str, port: int, advice: str, backlog: int = 100) -> socket.sock
         )[0]
         return socket.create_server(address[:2], family=family, backlog=backlog)
     except OSError as error:
-        why = str(error.strerror).partition(" (")[0]
-        raise AddressInUse(f"cannot listen at {host} port {port}: {why}; {advice}") from None
+        reason = str(error.strerror).partition(" (")[0]
+        raise AddressInUse(f"cannot listen on {host} port {port}: {reason}; {hint}") from None
 
 
 def url_of(listener: socket.socket) -> str:
-    """Return the URL of an HTTP server that listens there."""
+    """Return the HTTP URL of a listening socket."""
     address, port = listener.getsockname()[:2]
     return f"http://{f'[{address}]' if ':' in address else address}:{port}"
 
 
 def outgoing_ports() -> tuple[int, int]:
-    """Return the first and last port that the kernel uses for outgoing connections."""
+    """Return the first and last port of the kernel's ephemeral range."""
     try:
         low, high = PORT_RANGE.read_text(encoding="ascii").split()
         return int(low), int(high)
@@ -106,7 +106,7 @@ def outgoing_ports() -> tuple[int, int]:
 
 def _is_free(host: str, port: int) -> bool:
     with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # as ZeroMQ does when it listens
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # ZeroMQ sets this too
         try:
             probe.bind((host, port))
         except OSError:
@@ -115,10 +115,10 @@ def _is_free(host: str, port: int) -> bool:
 
 
 def _reserve(base: int) -> socket.socket | None:
-    """Return a socket that reserves a base port until it is closed, None if another process has reserved it.
+    """Return a socket that reserves a base port until it is closed, or None if the port is already reserved.
 
-    Only one socket at a time can have the name of an abstract socket, in the same network namespace as the ports, and
-    it ends with its process (unix(7)). On systems without them, only the random order prevents collisions.
+    An abstract socket name is unique within the network namespace, just like a port, and is released when its process
+    exits (see unix(7)). On systems without abstract sockets, only the random order guards against collisions.
     """
     reservation: socket.socket | None = None
     try:
@@ -126,7 +126,7 @@ def _reserve(base: int) -> socket.socket | None:
             return socket.socket()
         reservation = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         reservation.bind(RESERVATION.format(base))
-    except OSError:  # also if this process has no descriptors left
+    except OSError:  # the name is taken, or the process is out of descriptors
         if reservation is not None:
             reservation.close()
         return None

@@ -1,7 +1,7 @@
-"""Finds the addresses of host names without ever waiting for long.
+"""Non-blocking host name resolution, and the choice of which address to connect to.
 
-A resolver waits about five seconds for an answer that was lost. So each lookup has a thread of its own, and another one
-may begin before it has ended. All connections to a host share what was found.
+A resolver takes about five seconds to retry a lost query. Each lookup therefore runs on its own thread, and lookups of
+the same name may overlap. All connections to a host share the results.
 """
 
 import ipaddress
@@ -17,95 +17,108 @@ from typing import Final
 from ..core.endpoints import parse
 from . import native
 
-getaddrinfo = native.original("socket", "getaddrinfo")  # gevent's would start a thread pool for each lookup
+getaddrinfo = native.original("socket", "getaddrinfo")  # gevent's version would start a thread pool per lookup
 
 EVERY_S: Final = 0.5
-"""How often a name is looked up while its host is not reached, or the name cannot be resolved. A container may have
-another address after a restart."""
+"""How often to resolve a name while its host is unreachable or unknown. A restarted container may get a new address."""
 
 AT_ONCE_MAX: Final = 10
-"""So many lookups of one name may be under way: as many as begin while the first one waits for a lost answer."""
+"""Concurrent lookups per name: as many as can start while the first one waits for a lost response."""
 
-FIRST_S: Final = 0.02
-"""How long a new connection waits for the first answer, which most resolvers have at once."""
+FIRST_LOOKUP_WAIT_S: Final = 0.02
+"""How long a new connection waits for the first lookup. Most resolvers respond immediately."""
+
+TIMEOUT_S: Final = 0.2
+"""How long to try one address before moving on to the next. It doubles every round to accommodate distant hosts."""
+
+TIMEOUT_S_MAX: Final = 3.0
+"""The cap on that timeout, which also applies to an address that has worked before."""
+
+DOUBT_S: Final = 10.0
+"""How often to resolve a name again while connected."""
+
+DOUBT_MOVED_S: Final = 60.0
+"""The interval after revalidation has changed the address. A load balancer's name may resolve differently each time."""
+
+DIAGNOSIS_TIMEOUT_S: Final = 1.0
+"""The total time allowed for resolving names to explain a failure, while the user is waiting."""
 
 
-def addresses_of(host: str) -> list[str]:
-    """Return the addresses of a host, none if it has none. This may take many seconds."""
+def addresses_of(name: str) -> list[str]:
+    """Return a host's addresses, or an empty list if it cannot be resolved. May block for many seconds."""
     try:
-        found = getaddrinfo(host, None, type=SOCK_STREAM)
+        results = getaddrinfo(name, None, type=SOCK_STREAM)
     except (OSError, UnicodeError):
         return []
     return list(
-        dict.fromkeys(f"[{address[0]}]" if family == AF_INET6 else str(address[0]) for family, *_, address in found)
+        dict.fromkeys(f"[{address[0]}]" if family == AF_INET6 else str(address[0]) for family, *_, address in results)
     )
 
 
 class Host:
-    """What is known of one host name."""
+    """Caches the addresses of one host name and refreshes them in the background."""
 
     def __init__(self, name: str) -> None:
-        """Start without a lookup."""
         self._name = name
         self._lock = native.allocate_lock()
-        self._unanswered = native.allocate_lock()  # held until the first lookup has ended
-        self._unanswered.acquire()
-        self._answered = False
+        self._first_lookup = native.allocate_lock()  # held until the first lookup completes
+        self._first_lookup.acquire()
+        self._first_lookup_done = False
         self.found: list[str] = []
-        """The latest addresses."""
+        """The most recently resolved addresses."""
         self.found_by = 0
-        """The number of the lookup that found them."""
+        """The sequence number of the lookup that returned them."""
         self.begun = 0
-        """How many lookups have begun."""
-        self._under_way = 0
-        self._begun_at = -EVERY_S
+        self._in_flight = 0
+        self._last_started_at = -EVERY_S
 
     def look_up(self) -> None:
-        """Look the name up, unless the last lookup has just begun."""
+        """Start a background lookup, subject to the rate and concurrency limits."""
         with self._lock:
-            if monotonic() - self._begun_at < EVERY_S or self._under_way >= AT_ONCE_MAX:
+            if monotonic() - self._last_started_at < EVERY_S or self._in_flight >= AT_ONCE_MAX:
                 return
-            self._begun_at = monotonic()
+            self._last_started_at = monotonic()
             try:
-                native.start_thread(partial(self._look_up, self.begun + 1), "lessor-names")
+                native.start_thread(partial(self._run_lookup, self.begun + 1), "lessor-names")
             except RuntimeError:
-                return  # the system allows no more threads now
+                return  # out of threads
             self.begun += 1
-            self._under_way += 1
+            self._in_flight += 1
 
     def addresses(self) -> list[str]:
-        """Return the latest addresses. Look the name up again if that was long ago."""
+        """Return the cached addresses, and refresh them in the background if they are stale."""
         self.look_up()
         return self.found
 
     def first_addresses(self) -> list[str]:
-        """Return the latest addresses; wait a moment for the first answer."""
-        found = self.addresses()
-        if not found and self._unanswered.acquire(timeout=max(0.0, self._begun_at + FIRST_S - monotonic())):
-            self._unanswered.release()
+        """Like `addresses`, but wait briefly for the first lookup to complete."""
+        if not self.addresses():
+            timeout = max(0.0, self._last_started_at + FIRST_LOOKUP_WAIT_S - monotonic())
+            if self._first_lookup.acquire(timeout=timeout):
+                self._first_lookup.release()
         return self.found
 
-    def _look_up(self, number: int) -> None:
-        found = addresses_of(self._name)
+    def _run_lookup(self, sequence: int) -> None:
+        addresses = addresses_of(self._name)
         with self._lock:
-            self._under_way -= 1
-            if found and number > self.found_by:
-                self.found, self.found_by = found, number
-            if not self._answered:
-                self._answered = True
-                self._unanswered.release()
+            self._in_flight -= 1
+            if addresses and sequence > self.found_by:
+                self.found, self.found_by = addresses, sequence
+            if not self._first_lookup_done:
+                self._first_lookup_done = True
+                self._first_lookup.release()
 
 
 _hosts: dict[str, Host] = {}
 
 
 def host(name: str) -> Host:
-    """Return what all connections to this host share."""
+    """Return the cache entry that all connections to this host share."""
     return _hosts.setdefault(name, Host(name))
 
 
 def reset_after_fork() -> None:
-    """Forget all hosts: the threads of their lookups exist only in the parent."""
+    """Clear the cache, because its lookup threads exist only in the parent."""
     _hosts.clear()
 
 
@@ -113,183 +126,159 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=reset_after_fork)
 
 
-# Tries the addresses of an endpoint one after another until one answers.
-#
-# A node may listen on one address of its host name only, and get another one when it starts again. ZeroMQ gets only
-# addresses: it would look a name up in the thread that serves its connections, and a lost answer would hold them all
-# up.
-#
-# ZeroMQ also connects again by itself, to the same address. By then it may belong to another container, such as another
-# node or this one. So after each new connection the name is looked up once more, and then regularly, since a resolver
-# may give old answers for a while.
+def _split_endpoint(endpoint: str) -> tuple[str, str]:
+    """Split a valid endpoint into host and port.
 
-
-TIMEOUT_S: Final = 0.2
-"""How long an address may take to answer before the next one is tried. Doubled after each round, for distant hosts."""
-
-TIMEOUT_S_MAX: Final = 3.0
-"""Longest time for one address, and how long an address that once answered may be unreachable before others are
-tried."""
-
-DOUBT_S: Final = 10.0
-"""How often a name is looked up while there is a connection."""
-
-DOUBT_MOVED_S: Final = 60.0
-"""The same after such a lookup has led to another address: names of load balancers have others at each lookup."""
-
-
-def _parts(endpoint: str) -> tuple[str, str]:
-    """Return the host and the port of a valid endpoint.
-
-    `endpoints.parse` would refuse the highest ports, which are no base ports.
+    `core.endpoints` is too strict for this: it rejects the highest ports, which cannot be base ports.
     """
     name, _, port = endpoint.removeprefix("tcp://").rpartition(":")
     return name.strip("[]"), port
 
 
 def literal(endpoint: str) -> bool:
-    """Return whether the host of an endpoint is an address, not a name."""
+    """Return whether an endpoint's host is an IP address rather than a name."""
     try:
-        ipaddress.ip_address(_parts(endpoint)[0])
+        ipaddress.ip_address(_split_endpoint(endpoint)[0])
     except ValueError:
         return False
     return True
 
 
 def plain(endpoint: str) -> str:
-    """Return an endpoint with an address in its shortest form: ZeroMQ reports them so, but IPv4 as IPv6.
+    """Return an IP endpoint in canonical form, for comparison with ZeroMQ's reports, which map IPv4 into IPv6.
 
-    >>> plain("tcp://[::ffff:10.0.0.1]:7411"), plain("tcp://[fd00:0::1]:7411")
+    >>> normalize_endpoint("tcp://[::ffff:10.0.0.1]:7411"), normalize_endpoint("tcp://[fd00:0::1]:7411")
     ('tcp://10.0.0.1:7411', 'tcp://[fd00::1]:7411')
     """
-    host, port = _parts(endpoint)
-    address = ipaddress.ip_address(host)
+    name, port = _split_endpoint(endpoint)
+    address = ipaddress.ip_address(name)
     address = getattr(address, "ipv4_mapped", None) or address
     return f"tcp://[{address}]:{port}" if address.version == 6 else f"tcp://{address}:{port}"
 
 
 def look_up(endpoint: str) -> list[str]:
-    """Return an endpoint for each address of the host, none if it has none. This may take many seconds."""
-    name, port = _parts(endpoint)
+    """Return one endpoint per address of the host, or none if it cannot be resolved. May block for many seconds."""
+    name, port = _split_endpoint(endpoint)
     return [f"tcp://{address}:{port}" for address in addresses_of(name)]
 
 
 class Addresses:
-    """The address to try for one connection. The thread that owns the connection reports whether it is up."""
+    """Rotates through an endpoint's addresses until one works. The connection's owner reports whether it is up.
+
+    A node may listen on only one of its host's addresses, and may get a different one after a restart. ZeroMQ is never
+    given host names, because it would resolve them on its I/O thread, where a lost response stalls every connection.
+
+    ZeroMQ reconnects to the same address automatically, but by then the address may belong to a different container,
+    such as another node or even this one. The name is therefore revalidated after every new connection, and
+    periodically after that, because a resolver may serve stale records for a while.
+    """
 
     def __init__(self, endpoint: str) -> None:
-        """Look up the name."""
         self.endpoint = endpoint
         self.all_tried = False
-        name, self._port = _parts(endpoint)
+        name, self._port = _split_endpoint(endpoint)
         self._host = host(name)
-        self._known = self._host.first_addresses()
-        self._remaining = self._places()
-        self._unreached_since: float | None = None
+        self._ips = self._host.first_addresses()
+        self._untried = self._candidates()
+        self._unreachable_since: float | None = None
         self._timeout_s = TIMEOUT_S
-        self._doubt_at = 0.0  # when to look the name up though there is a connection
-        self._doubted_since: int | None = None  # how many lookups had begun by then
-        self._moved = False  # to another address, and not connected there yet
-        self.address = self._remaining.pop(0) if self._remaining else ""
-        """Where to connect; "" while no address is known."""
+        self._revalidate_at = 0.0
+        self._revalidate_after_lookup: int | None = None  # only a lookup with a higher sequence number counts
+        self._is_moving = False  # revalidation chose a new address, which is not connected yet
+        self.address = self._untried.pop(0) if self._untried else ""
+        """The address to connect to, or "" while none is known."""
 
     def connected(self) -> None:
-        """Note that there is a new connection."""
-        if not self._moved:
-            self._doubt_at = monotonic()
-        self._moved = False
-        self._doubted_since = None
+        """Record a new connection."""
+        if not self._is_moving:
+            self._revalidate_at = monotonic()
+        self._is_moving = False
+        self._revalidate_after_lookup = None
 
     def reached(self) -> str | None:
-        """Note that the connection is up. Return another address if the host has moved from this one."""
-        self._unreached_since = None
+        """Record that the connection is up. Return a new address if the name no longer resolves to the current one."""
+        self._unreachable_since = None
         self._timeout_s = TIMEOUT_S_MAX
-        self._remaining = []
+        self._untried = []
         now = monotonic()
-        if now < self._doubt_at:
+        if now < self._revalidate_at:
             return None
-        if self._doubted_since is None:
-            self._doubted_since = self._host.begun
-        if self._host.found_by <= self._doubted_since:
-            self._host.look_up()  # it is under way, or the name cannot be resolved now
+        if self._revalidate_after_lookup is None:
+            self._revalidate_after_lookup = self._host.begun
+        if self._host.found_by <= self._revalidate_after_lookup:
+            self._host.look_up()  # no fresh result yet: the lookup is in flight, or the name does not resolve
             return None
-        self._doubted_since = None
-        self._doubt_at = now + DOUBT_S
-        self._known = self._host.found
-        if self.address in self._places():
+        self._revalidate_after_lookup = None
+        self._revalidate_at = now + DOUBT_S
+        self._ips = self._host.found
+        if self.address in self._candidates():
             return None
-        self._moved = True
-        self._doubt_at = now + DOUBT_MOVED_S
-        return self._move(now)
+        self._is_moving = True
+        self._revalidate_at = now + DOUBT_MOVED_S
+        return self._restart(now)
 
     def unreached(self) -> str | None:
-        """Note that the connection is not up. Return the next address if it is time to try it."""
+        """Record that the connection is down. Return the next address if it is time to try one."""
         now = monotonic()
-        if self._unreached_since is None:
-            self._unreached_since = now
-        known = self._host.addresses()
-        if set(known) != set(self._known):
-            self._known = known
-            self._remaining = self._others()
-            if self.address not in self._places():
-                return self._move(now)
-        if not known or now - self._unreached_since < self._timeout_s:
+        if self._unreachable_since is None:
+            self._unreachable_since = now
+        ips = self._host.addresses()
+        if set(ips) != set(self._ips):
+            self._ips = ips
+            self._untried = self._alternatives()
+            if self.address not in self._candidates():
+                return self._restart(now)
+        if not ips or now - self._unreachable_since < self._timeout_s:
             return None
-        if not self._remaining:
+        if not self._untried:
             self.all_tried = True
             self._timeout_s = min(2 * self._timeout_s, TIMEOUT_S_MAX)
-            self._remaining = [*self._others(), self.address]
-        return self._go_on(now)
+            self._untried = [*self._alternatives(), self.address]
+        return self._advance(now)
 
-    def _move(self, now: float) -> str | None:
-        """Try the addresses that are known now, from the first one on."""
+    def _candidates(self) -> list[str]:
+        return [f"tcp://{ip}:{self._port}" for ip in self._ips]
+
+    def _alternatives(self) -> list[str]:
+        return [address for address in self._candidates() if address != self.address]
+
+    def _restart(self, now: float) -> str | None:
+        """Start over from the first candidate."""
         self._timeout_s = TIMEOUT_S
-        self._remaining = self._places()
-        return self._go_on(now)
+        self._untried = self._candidates()
+        return self._advance(now)
 
-    def _places(self) -> list[str]:
-        return [f"tcp://{address}:{self._port}" for address in self._known]
-
-    def _others(self) -> list[str]:
-        return [place for place in self._places() if place != self.address]
-
-    def _go_on(self, now: float) -> str | None:
-        self._unreached_since = now
-        before, self.address = self.address, self._remaining.pop(0)
-        return self.address if self.address != before else None
-
-
-# Finds host names of endpoints that cannot be resolved, to explain a failure. It never takes long.
-
-LOOK_UP_S: Final = 1.0
-"""How long resolving all names may take. A resolver that needs longer is no help to a waiting user."""
+    def _advance(self, now: float) -> str | None:
+        self._unreachable_since = now
+        previous, self.address = self.address, self._untried.pop(0)
+        return self.address if self.address != previous else None
 
 
 def host_of(endpoint: str) -> str:
-    """Return the host of an endpoint for a resolver: an address without brackets."""
+    """Return an endpoint's host in the form that a resolver accepts, without IPv6 brackets."""
     return parse(endpoint)[0].strip("[]")
 
 
-def unresolved(endpoints: Iterable[str], timeout_s: float = LOOK_UP_S) -> list[str]:
-    """Return the hosts of these endpoints for which no address was found in time."""
-    hosts = list(dict.fromkeys(map(host_of, endpoints)))
-    found: set[str] = set()
+def unresolved(endpoints: Iterable[str], timeout_s: float = DIAGNOSIS_TIMEOUT_S) -> list[str]:
+    """Return the hosts among these endpoints that do not resolve within the timeout."""
+    names = list(dict.fromkeys(map(host_of, endpoints)))
+    resolved: set[str] = set()
 
-    def look_up(host: str) -> None:
-        if addresses_of(host):
-            found.add(host)
+    def resolve(name: str) -> None:
+        if addresses_of(name):
+            resolved.add(name)
 
-    # a lookup cannot be cancelled: use daemon threads, which do not keep the program from ending
-    threads = [threading.Thread(target=look_up, args=(host,), name="lessor-names", daemon=True) for host in hosts]
+    # Lookups cannot be cancelled, so use daemon threads, which do not delay exit.
+    threads = [threading.Thread(target=resolve, args=(name,), name="lessor-names", daemon=True) for name in names]
     for thread in threads:
         thread.start()
     deadline = time.monotonic() + timeout_s
     for thread in threads:
         thread.join(max(0.0, deadline - time.monotonic()))
-    return [host for host in hosts if host not in found]
+    return [name for name in names if name not in resolved]
 
 
-def why_unresolved(endpoints: Iterable[str], timeout_s: float = LOOK_UP_S) -> str:
-    """Return a text that names the hosts that cannot be resolved, "" if all can."""
-    names = [repr(host) for host in unresolved(endpoints, timeout_s)]
+def why_unresolved(endpoints: Iterable[str], timeout_s: float = DIAGNOSIS_TIMEOUT_S) -> str:
+    """Return a message that names the unresolvable hosts, or "" if there are none."""
+    names = [repr(name) for name in unresolved(endpoints, timeout_s)]
     return f"the host name{'s' * (len(names) > 1)} {', '.join(names)} cannot be resolved" if names else ""

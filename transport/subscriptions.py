@@ -1,7 +1,7 @@
-"""The connections of one subscriber to the feeds of several nodes, each over any address of its host that answers.
+"""Keeps one SUB socket connected to the feeds of several nodes.
 
-A subscriber sends nothing, so only ZeroMQ's monitor shows which connections are up. `addresses` decides which address
-is next.
+A subscriber sends nothing, so only the socket's monitor reveals which connections are up. For endpoints with a host
+name, an `AddressSelector` chooses the address to try next.
 """
 
 import time
@@ -13,99 +13,102 @@ import zmq
 
 from .resolver import Addresses, literal, plain
 from .sockets import (
-    HANDSHAKE_FAILURE_KINDS,
-    REFUSED_AGAIN_S,
+    HANDSHAKE_FAILURE_EVENTS,
+    REFUSED_RETRY_S,
     Socket,
     end_monitor,
-    expect_service_key,
     monitor_connection,
-    read_connections,
+    read_endpoint_events,
+    select_service_key,
 )
 
 CHECK_MS: Final = 100
-"""How often connections are checked while a feed is not connected."""
+"""The interval between connection checks while any feed is disconnected."""
 
 CHECK_CONNECTED_MS: Final = 1_000
-"""How often they are checked while all are."""
+"""The interval while all feeds are connected."""
 
 
 class Subscriptions:
-    """The connections of a SUB. The thread that reads the SUB owns this."""
+    """The connections of a SUB socket. Owned by the thread that reads the socket."""
 
     def __init__(self, socket: Socket, endpoints: tuple[str, ...]) -> None:
-        """Connect to all endpoints."""
         self._socket = socket
         self._monitor = monitor_connection(socket)
         self._connected: set[str] = set()
-        self._refused: dict[str, float] = {}  # since when; ZeroMQ gives up, or retries with the same service key
+        # We retry failed handshakes ourselves, because ZeroMQ either gives up or reuses the same service key.
+        self._refused: dict[str, float] = {}
         self._attempts: Counter[str] = Counter()
-        self._fixed = {plain(endpoint) for endpoint in endpoints if literal(endpoint)}
+        self._static_addresses = {plain(endpoint) for endpoint in endpoints if literal(endpoint)}
         self._names = [Addresses(endpoint) for endpoint in endpoints if not literal(endpoint)]
-        self._places: set[str] = set()  # where the SUB connects to
-        self._go()
+        self._targets: set[str] = set()  # the addresses passed to `connect`
+        self._update_connections()
         self.check()
 
     def check(self) -> bool:
-        """Try the next address for each name that is not connected, if it is time. Return whether all are connected."""
-        for event, endpoint in read_connections(self._monitor):
-            place = plain(endpoint)
-            if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
-                self._refused.pop(place, None)
-                self._connected.add(place)
-                for addresses in self._names:
-                    if addresses.address == place:
-                        addresses.connected()
-            else:
-                self._connected.discard(place)
-            if event in HANDSHAKE_FAILURE_KINDS:
-                self._refused.setdefault(place, time.monotonic())
-        connected = [addresses.address in self._connected for addresses in self._names]
-        moves = [
-            addresses.reached() if is_up else addresses.unreached()
-            for addresses, is_up in zip(self._names, connected, strict=True)
+        """Advance to the next address or retry a handshake where due. Return whether all named hosts are connected."""
+        self._read_monitor()
+        is_connected = [selector.address in self._connected for selector in self._names]
+        new_addresses = [
+            selector.reached() if is_up else selector.unreached()
+            for selector, is_up in zip(self._names, is_connected, strict=True)
         ]
-        again = [place for place, since in self._refused.items() if time.monotonic() - since >= REFUSED_AGAIN_S]
-        if any(moves) or again:
-            self._go(*again)
-        return all(connected)
+        retries = [address for address, since in self._refused.items() if time.monotonic() - since >= REFUSED_RETRY_S]
+        if any(new_addresses) or retries:
+            self._update_connections(*retries)
+        return all(is_connected)
 
     def wait(self, timeout_ms: int | None) -> bool:
-        """Wait until something has arrived. Return False if nothing did in time."""
-        until = None if timeout_ms is None else time.monotonic() + timeout_ms / 1000
+        """Wait for a message. Return False on timeout."""
+        deadline = None if timeout_ms is None else time.monotonic() + timeout_ms / 1000
         while True:
             step_ms = CHECK_CONNECTED_MS if self.check() else CHECK_MS
-            left_ms = step_ms + 1 if until is None else max(0, int((until - time.monotonic()) * 1000))
-            if self._socket.poll(min(left_ms, step_ms)):
+            remaining_ms = step_ms + 1 if deadline is None else max(0, int((deadline - time.monotonic()) * 1000))
+            if self._socket.poll(min(remaining_ms, step_ms)):
                 return True
-            if left_ms <= step_ms:
+            if remaining_ms <= step_ms:
                 return False
 
     def wait_connected(self, timeout_ms: int) -> bool:
-        """Wait until one feed is connected. The subscription is then sent before anything else."""
-        until = time.monotonic() + timeout_ms / 1000
-        while not self._connected and (left_s := until - time.monotonic()) > 0:
-            self._monitor.poll(min(int(left_s * 1000), CHECK_MS))
+        """Wait until at least one feed is connected. Return False on timeout."""
+        deadline = time.monotonic() + timeout_ms / 1000
+        while not self._connected and (remaining_s := deadline - time.monotonic()) > 0:
+            self._monitor.poll(min(int(remaining_s * 1000), CHECK_MS))
             self.check()
         return bool(self._connected)
 
     def close(self) -> None:
-        """Close the monitor. Whoever opened the SUB closes it."""
+        """Close the monitor. The caller remains responsible for the SUB socket."""
         end_monitor(self._socket, self._monitor)
 
-    def _go(self, *again: str) -> None:
-        """Connect to the present address of each endpoint, and to no other: names may exchange their addresses.
+    def _read_monitor(self) -> None:
+        for event, endpoint in read_endpoint_events(self._monitor):
+            address = plain(endpoint)
+            if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
+                self._refused.pop(address, None)
+                self._connected.add(address)
+                for selector in self._names:
+                    if selector.address == address:
+                        selector.connected()
+            else:
+                self._connected.discard(address)
+            if event in HANDSHAKE_FAILURE_EVENTS:
+                self._refused.setdefault(address, time.monotonic())
 
-        `again`: where to make the connection anew.
+    def _update_connections(self, *retries: str) -> None:
+        """Connect to exactly the current address of every endpoint, and reconnect to those in `retries`.
+
+        The addresses are reconciled as a set, because two names may swap theirs.
         """
-        places = self._fixed.union(addresses.address for addresses in self._names if addresses.address)
-        self._attempts.update(again)
-        ending = (self._places - places).union(again)
-        for place in ending:
-            self._connected.discard(place)  # ZeroMQ may not report the end
-            self._refused.pop(place, None)
-            with suppress(zmq.ZMQError):  # ZeroMQ may have given this connection up
-                self._socket.disconnect(place)
-        for place in places - (self._places - ending):
-            expect_service_key(self._socket, self._attempts[place])
-            self._socket.connect(place)
-        self._places = places
+        targets = self._static_addresses.union(selector.address for selector in self._names if selector.address)
+        self._attempts.update(retries)
+        stale = (self._targets - targets).union(retries)
+        for address in stale:
+            self._connected.discard(address)  # ZeroMQ may not report this disconnect
+            self._refused.pop(address, None)
+            with suppress(zmq.ZMQError):  # ZeroMQ may already have dropped the connection
+                self._socket.disconnect(address)
+        for address in targets - (self._targets - stale):
+            select_service_key(self._socket, self._attempts[address])
+            self._socket.connect(address)
+        self._targets = targets

@@ -1,4 +1,4 @@
-"""A waker: one thread rings it to wake another one, which polls the waker's descriptor together with its sockets."""
+"""Wakes a thread out of `poll`, by way of a descriptor that it polls alongside its sockets."""
 
 import os
 import socket
@@ -11,40 +11,35 @@ from .native import original
 
 
 class Waker(Protocol):
-    """The interface of all wakers."""
-
     def fileno(self) -> int:
         """Return the descriptor to poll for reading."""
         ...
 
     def ring(self) -> None:
-        """Make the descriptor readable, from any thread."""
+        """Make the descriptor readable. Safe to call from any thread."""
         ...
 
     def clear(self) -> None:
-        """Make the descriptor unreadable again."""
+        """Consume pending wakeups."""
         ...
 
     def close(self) -> None:
-        """Close the descriptor; to ring does nothing from now on.
-
-        Without this, it is closed when the waker is no longer referenced.
-        """
+        """Close the descriptor, after which `wake` is a no-op. Garbage collection also closes it."""
         ...
 
 
 class _Descriptor(int):
-    """A descriptor that is closed once nothing refers to it, so never while another thread writes to it."""
+    """A descriptor that closes with its last reference, and so never while another thread is writing to it."""
 
-    # This calls `os.close(self)`, and runs no Python code: an exception of a signal handler would be lost in it, and at
-    # exit, the interpreter may clear the module first.
+    # Calls `os.close(self)` without running any Python code. A Python `__del__` would swallow exceptions raised by
+    # signal handlers, and could run after the interpreter has cleared this module at exit.
     __del__ = property(partial(partial, original("os", "close")))
 
 
 class _EventFd:
     def __init__(self) -> None:
         self._fd: int = _Descriptor(os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC))
-        # one call, which no signal handler can interrupt
+        # A single C call, so that no signal handler can interrupt it.
         self.ring: Callable[[], None] = partial(os.eventfd_write, self._fd, 1)
 
     def fileno(self) -> int:
@@ -57,45 +52,45 @@ class _EventFd:
             pass
 
     def close(self) -> None:
-        self.ring = self._ring_nobody
+        self.ring = self._noop
         self._fd = -1
 
     @staticmethod
-    def _ring_nobody() -> None:
+    def _noop() -> None:
         pass
 
 
 class _Pipe:
     def __init__(self) -> None:
-        out, into = os.pipe()
-        self._out: int = _Descriptor(out)
-        self._in: int = _Descriptor(into)
-        os.set_blocking(self._out, False)
-        os.set_blocking(self._in, False)
+        read_fd, write_fd = os.pipe()
+        self._reader: int = _Descriptor(read_fd)
+        self._writer: int = _Descriptor(write_fd)
+        os.set_blocking(self._reader, False)
+        os.set_blocking(self._writer, False)
 
     def fileno(self) -> int:
-        return int(self._out)
+        return int(self._reader)
 
     def ring(self) -> None:
-        into = self._in
+        writer = self._writer
         try:
-            if into >= 0:
-                os.write(into, b"\0")
+            if writer >= 0:
+                os.write(writer, b"\0")
         except (BlockingIOError, BrokenPipeError):
-            pass  # full: already ringing; or closed just now
+            pass  # either full, so a wakeup is already pending, or just closed
 
     def clear(self) -> None:
         try:
-            os.read(self._out, 4096)
+            os.read(self._reader, 4096)
         except BlockingIOError:
             pass
 
     def close(self) -> None:
-        self._out = self._in = -1
+        self._reader = self._writer = -1
 
 
 class _Socket(socket.SocketType):
-    """A socket that is closed once nothing refers to it, like a `_Descriptor`, and without a ResourceWarning."""
+    """A socket that closes with its last reference, like `_Descriptor`, without emitting a ResourceWarning."""
 
     __del__ = socket.SocketType.close
 
@@ -104,37 +99,37 @@ class _SocketPair:
     """For Windows, which can poll only sockets."""
 
     def __init__(self) -> None:
-        out, into = (_Socket(end.family, end.type, end.proto, end.detach()) for end in socket.socketpair())
-        out.setblocking(False)
-        into.setblocking(False)
-        if into.family != getattr(socket, "AF_UNIX", None):
-            into.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # or a ring waits for the last one's ACK
-        self._out: _Socket | None = out
-        self._in: _Socket | None = into
+        reader, writer = (_Socket(end.family, end.type, end.proto, end.detach()) for end in socket.socketpair())
+        reader.setblocking(False)
+        writer.setblocking(False)
+        if writer.family != getattr(socket, "AF_UNIX", None):
+            writer.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # don't hold a wakeup until the last is ACKed
+        self._reader: _Socket | None = reader
+        self._writer: _Socket | None = writer
 
     def fileno(self) -> int:
-        return -1 if self._out is None else self._out.fileno()
+        return -1 if self._reader is None else self._reader.fileno()
 
     def ring(self) -> None:
         try:
-            if (into := self._in) is not None:
-                into.send(b"\0")
+            if (writer := self._writer) is not None:
+                writer.send(b"\0")
         except (BlockingIOError, ConnectionError):
-            pass  # full: already ringing; or closed just now
+            pass  # either full, so a wakeup is already pending, or just closed
 
     def clear(self) -> None:
         try:
-            if (out := self._out) is not None:
-                out.recv(4096)
+            if (reader := self._reader) is not None:
+                reader.recv(4096)
         except BlockingIOError:
             pass
 
     def close(self) -> None:
-        self._out = self._in = None
+        self._reader = self._writer = None
 
 
 def make_waker() -> Waker:
-    """Return the cheapest waker of this platform."""
+    """Return the cheapest waker that the platform supports."""
     if sys.platform == "win32":
         return _SocketPair()
     return _EventFd() if hasattr(os, "eventfd") else _Pipe()

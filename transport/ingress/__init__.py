@@ -1,1 +1,1 @@
-"""Decides which connections, and how many bytes, the ports of a node accept."""
+"""Controls which connections a node's ports accept, and how much data each may send."""

@@ -1,9 +1,9 @@
-"""Handles new connections to a port when file descriptors run short, without disturbing existing connections.
+"""Sheds new connections when file descriptors run short, leaving established connections alone.
 
-The kernel gives each new connection the lowest free descriptor, so a high number means that almost all are in use. The
-last descriptors are reserved for the node's own files and peers. A connection that gets one of them is temporary: it
-can send a short request, such as `lessor status`, and is then closed. If even those run out, the kernel is told to drop
-the packets of new connections. Otherwise ZeroMQ would try to accept them again and again, as fast as it can.
+The kernel always assigns the lowest free descriptor, so a high one means that nearly all are in use. The topmost
+descriptors are reserved for the node's own files and peers. A connection that lands in that range is temporary: it has
+time for a short request, such as `lessor status`, and is then closed. If the reserve runs low too, a socket filter
+makes the kernel drop new connections. Otherwise ZeroMQ would spin trying to accept them.
 """
 
 import ctypes
@@ -18,118 +18,116 @@ from typing import Final
 from ...core import limits
 from ..fd_limits import limit, lowest_free
 
-TEMPORARY_S: Final = 0.5
-"""How long a temporary connection may last."""
+TEMPORARY_LIFETIME_S: Final = 0.5
+"""How long a temporary connection may stay open."""
 
-CROWDED_S: Final = 0.05
-"""The same while no descriptor is free. The kernel may still have queued connections, and ZeroMQ keeps a core busy
-until it has accepted the last of them."""
+EXHAUSTED_LIFETIME_S: Final = 0.05
+"""Its lifetime while no descriptor is free. ZeroMQ spins until it has drained the kernel's accept queue."""
 
 AGAIN_S: Final = 10.0
-"""The shortage counts as over only after this long without a temporary connection."""
+"""The shortage is considered over after this long without a temporary connection."""
 
-PEERS_SHARE: Final = 4
-"""On ports for peers, the number of reserved descriptors is divided by this."""
+PEER_RESERVE_DIVISOR: Final = 4
+"""Peer ports divide the size of the reserve by this."""
 
 SO_ATTACH_FILTER: Final = 26
 SO_DETACH_FILTER: Final = 27
 DROP_ALL: Final = struct.pack("HBBI", 0x06, 0, 0, 0)
-"""A program for the kernel's packet filter that drops everything: its one instruction returns that 0 bytes are kept."""
+"""A one-instruction BPF program (`ret #0`) that drops every packet."""
 
 log = logging.getLogger("lessor.transport.admission")
 
 
 class Admission:
-    """Admits connections to one port. The thread that watches the port's connections owns this."""
+    """Admission control for one port. Owned by the thread that runs the port's guard."""
 
     def __init__(self, port: int, listeners: tuple[int, ...], *, peers_only: bool) -> None:
-        """Start by admitting all connections.
+        """Start out admitting every connection.
 
         Args:
-            port: for the log.
-            listeners: the descriptors that ZeroMQ listens with.
-            peers_only: no clients connect here, so fewer descriptors are reserved.
+            port: the port number, for log messages.
+            listeners: ZeroMQ's listening descriptors.
+            peers_only: only other nodes connect here, so the reserve is smaller.
         """
         self._port = port
         self._listeners = listeners
-        self._share = PEERS_SHARE if peers_only else 1
-        self._temporary: dict[int, float] = {}
-        self._last_temporary = 0.0
+        self._reserve_divisor = PEER_RESERVE_DIVISOR if peers_only else 1
+        self._temporary: dict[int, float] = {}  # descriptor -> time of acceptance
+        self._last_temporary_at = 0.0
         self.short = False
         self.closed = False
+        """Whether the kernel is dropping new connections."""
         self.held = False
-        """Whether nobody is admitted until the port has been read."""
+        """Whether new connections stay blocked until the port has been drained."""
 
     @property
     def kept(self) -> int:
-        """How many of the last descriptors are reserved: a connection to this port that gets one is temporary."""
-        return min(limits.DESCRIPTORS_KEPT, limit() // 8) // self._share
+        """The size of the reserve. A connection to this port that gets one of these descriptors is temporary."""
+        return min(limits.DESCRIPTORS_KEPT, limit() // 8) // self._reserve_divisor
 
-    def accepted(self, number: int) -> None:
-        """Note that a connection was accepted, with its descriptor."""
-        kept, highest = self.kept, limit()
-        if number < highest - kept:
+    @property
+    def is_urgent(self) -> bool:
+        """Whether connections may soon need to be blocked or closed."""
+        return bool(self._temporary)
+
+    def accepted(self, fd: int) -> None:
+        reserve, max_fds = self.kept, limit()
+        if fd < max_fds - reserve:
             return
-        self._temporary[number] = self._last_temporary = time.monotonic()
+        self._temporary[fd] = self._last_temporary_at = time.monotonic()
         if not self.short:
             self.short = True
             log.warning(
-                "port %d: file descriptors run short: of %d only the last %d are free. New connections are closed "
-                "after a moment until others end; raise the limit (`ulimit -n`, LimitNOFILE)",
+                "port %d: file descriptors are running out: of %d, only the last %d are free. New connections will be "
+                "closed shortly after they open until others end; raise the limit (`ulimit -n`, LimitNOFILE)",
                 self._port,
-                highest,
-                kept,
+                max_fds,
+                reserve,
             )
-        if not self.closed and number >= highest - kept // 2:
-            self._drop_connections(close=True)
+        if not self.closed and fd >= max_fds - reserve // 2:
+            self._set_filter(drop=True)
 
-    @property
-    def urgent(self) -> bool:
-        """Whether new connections may soon have to be dropped or closed."""
-        return bool(self._temporary)
-
-    def ended(self, number: int) -> None:
-        """Note that a connection has ended."""
-        self._temporary.pop(number, None)
+    def ended(self, fd: int) -> None:
+        self._temporary.pop(fd, None)
 
     def hold(self) -> None:
-        """Admit nobody until `release`. Another thread may call this while the one that owns this stands still."""
-        self._drop_connections(close=True)
+        """Block new connections until `release`. Another thread may call this while the owner is stalled."""
+        self._set_filter(drop=True)
         self.held = True
 
     def release(self) -> None:
         """Admit new connections again."""
         self.held = False
-        self._drop_connections(close=False)
+        self._set_filter(drop=False)
 
     def look(self) -> list[int]:
-        """Return the connections to close now, and admit new ones again if there are enough descriptors."""
+        """Return the temporary connections that are due to be closed, and unblock the port if descriptors allow."""
         if not self.short:
             return []
         now = time.monotonic()
-        free_from, highest, kept = lowest_free(), limit(), self.kept
-        if self.closed and not self.held and free_from < highest - kept * 3 // 4:
-            self._drop_connections(close=False)
-        if free_from < highest - kept and not self._temporary and now - self._last_temporary >= AGAIN_S:
+        next_fd, max_fds, reserve = lowest_free(), limit(), self.kept
+        if self.closed and not self.held and next_fd < max_fds - reserve * 3 // 4:
+            self._set_filter(drop=False)
+        if next_fd < max_fds - reserve and not self._temporary and now - self._last_temporary_at >= AGAIN_S:
             self.short = False
             log.warning("port %d: there are enough file descriptors again", self._port)
-        lasts = TEMPORARY_S if free_from < highest else CROWDED_S
-        return [number for number, since in self._temporary.items() if now - since >= lasts]
+        lifetime_s = TEMPORARY_LIFETIME_S if next_fd < max_fds else EXHAUSTED_LIFETIME_S
+        return [fd for fd, accepted_at in self._temporary.items() if now - accepted_at >= lifetime_s]
 
-    def _drop_connections(self, *, close: bool) -> None:
-        """Let the kernel ignore new connections, or stop doing so. Only Linux can."""
+    def _set_filter(self, *, drop: bool) -> None:
+        """Attach or detach the socket filter that drops new connections. Linux only."""
         if sys.platform != "linux":
             return
         program = ctypes.create_string_buffer(DROP_ALL)
-        for listener in self._listeners:
-            borrowed = KernelSocket(AF_INET, SOCK_STREAM, 0, fileno=listener)
+        for fd in self._listeners:
+            listener = KernelSocket(AF_INET, SOCK_STREAM, 0, fileno=fd)
             try:
-                if close:
-                    borrowed.setsockopt(SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HL", 1, ctypes.addressof(program)))
+                if drop:
+                    listener.setsockopt(SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HL", 1, ctypes.addressof(program)))
                 else:
-                    borrowed.setsockopt(SOL_SOCKET, SO_DETACH_FILTER, 0)
-            except OSError as error:  # such as in a sandbox that has no filters
-                log.debug("port %d: cannot hold connections off: %s", self._port, error)
+                    listener.setsockopt(SOL_SOCKET, SO_DETACH_FILTER, 0)
+            except OSError as error:  # some sandboxes do not support socket filters
+                log.debug("port %d: cannot change the socket filter: %s", self._port, error)
             finally:
-                borrowed.detach()
-        self.closed = close
+                listener.detach()  # ZeroMQ owns the descriptor
+        self.closed = drop

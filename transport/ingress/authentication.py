@@ -1,36 +1,28 @@
-"""Decides which keys may open a connection to this node's ports.
+"""Decides which keys may connect to this node's ports.
 
-ZeroMQ asks over its ZAP protocol, in a thread of pyzmq's authenticator. Without one, CURVE would let every key in. The
-keys are asked for again with each message (`Guard`), so that a removed one is refused at once.
+ZeroMQ submits each handshake over its ZAP protocol to pyzmq's authenticator thread. Without an authenticator, CURVE
+would accept any key. `Guard` checks the key again on every message, so that revocation takes effect immediately.
 """
 
 import logging
-from typing import Final, Protocol
+from typing import Final
 
 from zmq.auth.thread import ThreadAuthenticator
 
 from ..security.keys import KeyDirectory
-from ..sockets import ZAP_CLIENTS, ZAP_NODES, KeyedContext
+from ..sockets import ZAP_CLIENTS, ZAP_NODES, SecureContext
+from .guard import CounterSink
 
-QUIET: Final = logging.getLogger("lessor.zap")
-"""For pyzmq's authenticator, which would log keys."""
-QUIET.setLevel(logging.CRITICAL + 1)
-
-
-class Counters(Protocol):
-    """Where refused connections are counted and logged."""
-
-    def warn(self, name: str, text: str) -> None:
-        """Count an occurrence, and log it."""
-        ...
+SILENT_LOG: Final = logging.getLogger("lessor.zap")
+"""A muted logger for pyzmq's authenticator, which would otherwise log keys."""
+SILENT_LOG.setLevel(logging.CRITICAL + 1)
 
 
-class Authentication(ThreadAuthenticator):
-    """Runs from its creation until `stop`, which comes before the end of the context."""
+class KeyAuthenticator(ThreadAuthenticator):
+    """Starts on construction. Call `stop` before terminating the context."""
 
-    def __init__(self, context: KeyedContext, keys: KeyDirectory, counters: Counters) -> None:
-        """Let the ports of a context use these keys, and start the thread."""
-        super().__init__(context, log=QUIET)
+    def __init__(self, context: SecureContext, keys: KeyDirectory, counters: CounterSink) -> None:
+        super().__init__(context, log=SILENT_LOG)
         context.keys = keys
         self._keys = keys
         self._counters = counters
@@ -40,24 +32,22 @@ class Authentication(ThreadAuthenticator):
         self.start()
 
     async def handle_zap_message(self, msg: list[bytes]) -> None:
-        """Answer one question. They come one after another."""
+        """Remember the peer's address for `callback`. This is safe because requests are handled one at a time."""
         self._address = msg[3].decode("ascii", "replace").removeprefix("::ffff:") if len(msg) > 3 else "unknown"
         await super().handle_zap_message(msg)
 
     def callback(self, domain: str, key: bytes) -> bool:
-        """Return whether a key may open a connection to a port of this domain."""
-        client = domain == ZAP_CLIENTS.decode()
-        if self._keys.identify(key.decode(), client=client):
+        """Return whether `key` may connect to a port in `domain`."""
+        is_client = domain == ZAP_CLIENTS.decode()
+        if self._keys.identify(key.decode(), client=is_client):
             return True
-        self._keys.refresh()  # its file may have just been added
-        if self._keys.identify(key.decode(), client=client):
+        self._keys.refresh()  # the key's file may have just been added
+        if self._keys.identify(key.decode(), client=is_client):
             return True
-        whose = "of a client" if client else "of a node"
-        other = self._keys.identify(key.decode(), client=not client)
-        what = (
-            f"the key of {other.name!r}, which is not one {whose}"
-            if other
-            else f"a key that is not known as one {whose}"
-        )
-        self._counters.warn("keys_unknown", f"{self._address} tried to connect with {what}")
+        expected = "client" if is_client else "node"
+        if identity := self._keys.identify(key.decode(), client=not is_client):
+            description = f"the key of {identity.name!r}, which is not a {expected} key"
+        else:
+            description = f"an unknown {expected} key"
+        self._counters.warn("keys_unknown", f"{self._address} tried to connect with {description}")
         return False

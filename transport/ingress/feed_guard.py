@@ -1,8 +1,8 @@
-"""Watches the readers of the event feed in a thread of its own (P10, P11).
+"""Guards the feed port from a dedicated thread (P10, P11).
 
-Readers only send subscriptions. Each time the publishing thread calls ZeroMQ, it first handles all that have arrived,
-and does not return while more arrive as fast. So the publishing thread could not end a flood of them. The thread here
-closes the connection within milliseconds.
+Subscribers send nothing but subscriptions. Whenever the publishing thread calls into ZeroMQ, ZeroMQ first processes all
+pending subscriptions, and does not return as long as they keep coming. The publishing thread therefore cannot stop a
+flood itself. This thread closes the offending connection within milliseconds.
 """
 
 import threading
@@ -14,39 +14,39 @@ import zmq
 from ...core import limits
 from ..sockets import Port
 from ..waker import make_waker
-from .guard import Counters, Guard
+from .guard import CounterSink, Guard
 
-PAUSE_S: Final = 0.001
-"""Shortest time between two checks. Everything that a fast sender sends in this time is kept in memory."""
+MIN_INTERVAL_S: Final = 0.001
+"""The minimum time between checks. Whatever a fast sender transmits in this time is buffered in memory."""
 
 
 class FeedGuard:
-    """Closes the connections of readers that send too much."""
+    """Disconnects subscribers that send too much."""
 
-    def __init__(self, socket: Port, counters: Counters, on_failure: Callable[[BaseException], None]) -> None:
-        """Watch the socket of a feed. `on_failure` is told why the thread has ended, unless it was closed."""
+    def __init__(self, socket: Port, counters: CounterSink, on_failure: Callable[[BaseException], None]) -> None:
+        """Start the thread. If it dies of an exception, `on_failure` receives it."""
         self._guard = Guard(socket, counters, total_max=limits.FEED_READER_BYTES_MAX)
         self._on_failure = on_failure
         self._closing = threading.Event()
         self._waker = make_waker()
-        self._thread = threading.Thread(target=self._watch, name="lessor-feed-guard", daemon=True)
+        self._thread = threading.Thread(target=self._run, name="lessor-feed-guard", daemon=True)
         self._thread.start()
 
     def close(self) -> None:
-        """Stop watching. The thread that owns the socket calls this."""
+        """Stop the thread. Must be called by the thread that owns the socket."""
         self._closing.set()
         self._waker.ring()
         self._thread.join()
         self._waker.close()
         self._guard.close()
 
-    def _watch(self) -> None:
+    def _run(self) -> None:
         try:
             poller = zmq.Poller()
-            for source in (self._waker, *self._guard.sources):
-                poller.register(source, zmq.POLLIN)
+            for pollable in (self._waker, *self._guard.sources):
+                poller.register(pollable, zmq.POLLIN)
             while not self._closing.is_set():
                 if poller.poll(self._guard.look()):
-                    self._closing.wait(PAUSE_S)
-        except Exception as error:  # noqa: BLE001 - whatever it is, the node must not run without this thread
+                    self._closing.wait(MIN_INTERVAL_S)
+        except Exception as error:  # noqa: BLE001 - the node must not run without this thread
             self._on_failure(error)

@@ -1,11 +1,13 @@
-"""Watches the connections of a bound socket, and closes those that send too much (P10, P11).
+"""Monitors the connections of a bound socket and closes those that send too much (P10, P11).
 
-ZeroMQ keeps the parts of a message until the last one arrives, however many there are, and does not report them. So
-this regularly asks the kernel how many bytes each connection has received. While a connection is suspect, it also asks
-ZeroMQ which connection each whole message came from. A connection that receives this much without a whole message is
-not one of our clients. Nor is one that goes on sending whole messages while much of what it has sent waits to be read.
+ZeroMQ buffers any number of frames until a message is complete, and does not report that it is doing so. The guard
+therefore polls the kernel for the number of bytes received on each connection. A connection that has sent a lot becomes
+a suspect, and while there are suspects the guard also asks ZeroMQ which connection each complete message came from.
 
-Only Linux provides these numbers. On other systems connections are counted, and none is closed.
+Two kinds of connections are closed, since our clients do neither: those that send too much without completing a
+message, and those that keep sending while a large backlog of their messages is still unread.
+
+Only Linux exposes these statistics. Elsewhere, connections are counted but never closed.
 """
 
 import array
@@ -25,9 +27,9 @@ from typing import Any, Protocol, cast
 import zmq
 
 from ...core import limits
-from ..security.handshakes import CRYPTOGRAPHIC, MISMATCH
+from ..security.handshakes import CRYPTOGRAPHIC_ERROR, MECHANISM_MISMATCH
 from ..security.keys import Identity
-from ..sockets import Port, Socket, arriving, end_monitor, monitor_port, read_events, read_rest, readable
+from ..sockets import Port, Socket, arriving, end_monitor, monitor_port, read_events, read_frames, readable
 from .admission import Admission
 from .inspection import connections_at
 
@@ -36,212 +38,193 @@ if sys.platform == "linux":
     import termios
 
 CHECK_MS = 100
-"""How often connections are checked. Everything that a fast sender sends in this time is kept in memory."""
+"""The interval between checks. Whatever a fast sender transmits in this time is buffered in memory."""
 
 CHECK_SUSPECT_MS = 5
-"""The same while a suspect connection goes on sending."""
+"""The interval while a suspect keeps sending."""
 
-AHEAD_BYTES = 2 * 1024 * 1024
-"""When a connection has sent this much since its port was last read empty, the node counts what it reads from it."""
+CHECK_CPU_SHARE = 0.02
+"""The fraction of one core that checks may use. A slow check postpones the next one accordingly."""
 
-PART_MEMORY = 64
-"""What each part of a message takes in memory, besides its bytes."""
+CHECK_SUSPECT_CPU_SHARE = 0.2
+"""The fraction while a suspect keeps sending, since it can fill 10 MB of memory in 10 ms."""
 
-ENCRYPTED_BYTES = 33
-"""What encryption adds to each part."""
-
-CHECK_SHARE = 0.02
-"""The share of one processor that checks may take. After a long check, the next one comes later."""
-
-CHECK_SUSPECT_SHARE = 0.2
-"""The same while a suspect connection goes on sending: in 10 ms it may fill ten megabytes of memory."""
-
-CHECK_CONNECTIONS = 200
-"""Connections with new data that one check covers, in about a millisecond. The others come next time."""
+CHECK_CONNECTIONS_MAX = 200
+"""The number of active connections covered by one check, which takes about 1 ms. The rest wait for the next check."""
 
 ROUND_CONNECTIONS = 3
-"""Connections in each check whatever the kernel reports. It does not report new data of a peer that reads nothing of
-what we send."""
+"""The number of connections added to each check regardless of epoll, which misses new data from a peer that reads
+nothing we send."""
+
+AHEAD_BYTES = 2 * 1024 * 1024
+"""Once a connection has sent this much since the port was last drained, we track how much of it has been read."""
+
+FRAME_MEMORY_OVERHEAD = 64
+"""The bytes of memory that a buffered frame takes in addition to its payload."""
+
+FRAME_ENCRYPTION_OVERHEAD = 33
+"""The bytes that CURVE adds to each frame."""
 
 TCP_INFO, TCP_INFO_BYTES, BYTES_RECEIVED = 11, 136, slice(128, 136)
-"""The place of tcpi_bytes_received in struct tcp_info of linux/tcp.h, which has only ever grown at its end."""
-
-
-HANDSHAKE_FAILED = "a connection ended before its handshake was over: it does not speak ZeroMQ, or it went away at once"
+"""Locates tcpi_bytes_received in struct tcp_info (linux/tcp.h). The struct has only ever been extended at the end."""
 
 SHORT = "descriptors_short"
-"""The counter for how many ports have too few file descriptors now."""
+"""The name of the counter of ports that are currently short of file descriptors."""
 
 
-class Counters(Protocol):
-    """Where a guard reports what it saw."""
+class CounterSink(Protocol):
+    """Receives counts and warnings about connections."""
 
-    def count(self, name: str, times: int = 1) -> None:
-        """Count an occurrence."""
-        ...
+    def count(self, name: str, times: int = 1) -> None: ...
 
     def warn(self, name: str, text: str) -> None:
-        """Count an occurrence, and log it."""
+        """Increment a counter and log a warning."""
         ...
 
 
 @dataclass(slots=True)
-class Connection:
-    """The bytes received over a connection, and when they were first counted."""
+class ConnectionStats:
+    """Byte counts for one connection."""
 
     since: float
+    """When the connection was accepted, or last became a suspect."""
     received: int = 0
-    whole: int = 0
-    """How much had arrived with the last whole message, or when the connection became suspect."""
-    judged_from: int | None = None
-    """How many messages had been read from the port when too much had arrived without the end of one."""
-    read: int = 0
-    """How much of it was certainly read."""
-    part_bytes: float = math.inf
-    """The mean size of the parts of messages that were read from it lately, if they were counted."""
+    baseline: int = 0
+    """The value of `received` at the last complete message, or when the connection became a suspect."""
+    over_limit_at: int | None = None
+    """The port's message count when the connection exceeded the limit for an incomplete message."""
+    consumed: int = 0
+    """A lower bound on the bytes that have been read."""
+    mean_frame_bytes: float = math.inf
+    """The mean size of recently read frames, if any were sampled."""
     sample: tuple[int, int] = (0, 0)
-    """The bytes and the number of those that were read since the last check."""
-    empties: int = 0
-    """How often the port had been read empty at the last check."""
-    ended: bool = False
+    """The bytes and frames read since the last check."""
+    drain_count: int = 0
+    """The port's drain count at the last check."""
+    closed: bool = False
 
     @property
-    def unfinished(self) -> int:
-        """Bytes that may belong to an unfinished message."""
-        return self.received - self.whole
+    def incomplete(self) -> int:
+        """Bytes that may belong to an incomplete message."""
+        return self.received - self.baseline
 
     @property
     def unread(self) -> int:
-        """Bytes that may wait to be read."""
-        return self.received - self.read
+        """Bytes that may still be waiting to be read."""
+        return self.received - self.consumed
 
     @property
-    def memory(self) -> float:
-        """About how much memory they take."""
-        return self.unread * (1 + PART_MEMORY / self.part_bytes)
+    def unread_memory(self) -> float:
+        """An estimate of the memory that the unread bytes occupy."""
+        return self.unread * (1 + FRAME_MEMORY_OVERHEAD / self.mean_frame_bytes)
 
-    def count(self, parts: list[int]) -> None:
-        """Note that parts of these sizes were read."""
-        self.read += sum(parts)
-        self.sample = self.sample[0] + sum(parts), self.sample[1] + len(parts)
+    def record_read(self, frame_sizes: list[int]) -> None:
+        self.consumed += sum(frame_sizes)
+        self.sample = self.sample[0] + sum(frame_sizes), self.sample[1] + len(frame_sizes)
 
 
 class Guard:
-    """Watches one bound socket. The thread that reads the socket owns this, except with `total_max`."""
+    """Guards one bound socket. Owned by the thread that reads the socket, unless `total_max` is set."""
 
-    def __init__(self, socket: Socket, counters: Counters, *, total_max: int | None = None) -> None:
-        """Watch `socket`.
+    def __init__(self, socket: Socket, counters: CounterSink, *, total_max: int | None = None) -> None:
+        """Start monitoring `socket`.
 
-        `total_max` limits the bytes of a connection in its whole life, in whatever messages. So it does not matter what
-        was read, and the guard may belong to another thread than the socket: see `FeedGuard`.
+        `total_max` caps the bytes that a connection may send over its lifetime. In that mode it is irrelevant what has
+        been read, so the guard can run on a different thread than the socket (see `FeedGuard`).
         """
         self.socket = cast(Port, socket)
         self._counters = counters
         self._total_max = total_max
         self._monitor = monitor_port(socket)
-        self._connections: dict[int, Connection] = {}
-        self._suspects: dict[int, Connection] = {}
-        self._ahead: dict[int, Connection] = {}  # they have sent much since the port was last read empty
-        self._empties = 0
-        self._messages = 0  # read while some connections were suspect
+        self._connections: dict[int, ConnectionStats] = {}  # by descriptor
+        self._suspects: dict[int, ConnectionStats] = {}
+        self._backlogged: dict[int, ConnectionStats] = {}  # over `BACKLOG_BYTES` since the last drain
+        self._drain_count = 0
+        self._message_count = 0  # only advances while some connection is a suspect or backlogged
         self.looks = 0
-        """How often the connections were checked: it stops growing when the reader stands still."""
+        """The number of checks so far. It stops increasing when the reading thread stalls."""
         self._again: list[int] = []
         self._round: list[int] = []
         self._epoll: Any = select.epoll() if sys.platform == "linux" else None
-        self._spare = os.dup(self._epoll.fileno()) if self._epoll is not None else -1
-        self.number = self._port()
-        """The number of the port."""
+        self._spare_fd = os.dup(self._epoll.fileno()) if self._epoll is not None else -1
+        self.number = _get_bound_port(socket)
         self._admission = Admission(self.number, self.socket.listeners, peers_only=self.socket.peers_only)
-        self._short = False
+        self._shortage_reported = False
         self.sender: Identity | None = None
-        """Whose key the message came with that `arriving` yielded last; None without keys."""
+        """The authenticated sender of the last message from `iter_messages`, or None on an unencrypted port."""
         self.address = ""
-        """Where that message came from; "" without keys."""
+        """That sender's IP address, or "" on an unencrypted port."""
         self._identify = self.socket.identify
-        self._removals = self.socket.removals()
+        self._revocations = self.socket.removals()
 
     @property
     def sources(self) -> list[Any]:
-        """What to poll: one is readable when a connection has begun, ended, or sent something."""
+        """Objects to poll. One of them becomes readable when a connection opens, closes or receives data."""
         return [self._monitor] if self._epoll is None else [self._monitor, self._epoll]
 
     @property
     def connections(self) -> int:
-        """How many connections are open, as far as known."""
+        """The number of connections known to be open."""
         return len(self._connections)
 
     @property
     def suspects(self) -> int:
-        """How many of them have sent much since their last whole message."""
+        """The number of connections that have sent a lot since their last complete message."""
         return len(self._suspects)
 
     def arriving(self) -> Iterator[list[bytes]]:
-        """Yield the messages that have arrived, and note their connections while some are suspect."""
-        checked = self._suspects or self._ahead or self._identify
-        return self._arriving_checked() if checked else arriving(self.socket)
+        """Yield pending messages, attributing them to connections and keys when necessary."""
+        needs_inspection = self._suspects or self._backlogged or self._identify
+        return self._arriving_checked() if needs_inspection else arriving(self.socket)
 
     def drained(self, count: int) -> bool:
-        """Return whether `arriving` has certainly found the socket empty, if it has ended after so many messages."""
-        return count < limits.RECEIVE_BURST and self._identify is None  # with keys, it also counts those that it drops
+        """Return whether the socket is known to be empty, given that `iter_messages` stopped after `count` messages."""
+        # On an encrypted port, dropped messages count toward the burst without being yielded.
+        return count < limits.RECEIVE_BURST and self._identify is None
 
     def look(self) -> int:
-        """Check all connections. Return after how many milliseconds to do so again.
+        """Check the connections. Return the delay in milliseconds until the next call.
 
-        Do not call this while reading from `arriving`, which would not note the source of messages if a suspect is
-        found now.
+        Do not call this while iterating over `iter_messages`: a running iterator would not attribute messages to a
+        newly found suspect.
         """
-        began = time.thread_time_ns()
+        started_ns = time.thread_time_ns()
         self.looks += 1
         if self._total_max is None and not readable(self.socket):
-            self._empties += 1
-            self._ahead.clear()
+            self._drain_count += 1
+            self._backlogged.clear()
             if self._admission.held:
                 self._admission.release()
-        for event, value in read_events(self._monitor):
-            if event == zmq.EVENT_ACCEPTED:
-                self._open(value)
-            elif event == zmq.EVENT_DISCONNECTED:
-                self._forget(value)
-            else:
-                self._report_failure(event, value)
-        for number in self._admission.look():
-            self._refuse(number)
-        if self._admission.short != self._short:
-            self._short = self._admission.short
-            self._counters.count(SHORT, 1 if self._short else -1)
-        if self._total_max is not None and self.socket.removals() != self._removals:
-            self._removals = self.socket.removals()
-            for number in list(self._connections):  # readers send nothing that shows whose they are, and connect again
-                self._refuse(number)
-        urgent = self._admission.urgent
-        for number in self._connections_to_check():
-            urgent |= self._check(number)
-        took_ms = (time.thread_time_ns() - began) / 1_000_000
-        if urgent:
-            return max(CHECK_SUSPECT_MS, int(took_ms / CHECK_SUSPECT_SHARE))
-        return max(CHECK_MS, int(took_ms / CHECK_SHARE))
+        self._read_monitor()
+        self._enforce_admission()
+        is_urgent = self._admission.is_urgent
+        for fd in self._select_connections():
+            is_urgent |= self._check_connection(fd)
+        elapsed_ms = (time.thread_time_ns() - started_ns) / 1_000_000
+        if is_urgent:
+            return max(CHECK_SUSPECT_MS, int(elapsed_ms / CHECK_SUSPECT_CPU_SHARE))
+        return max(CHECK_MS, int(elapsed_ms / CHECK_CPU_SHARE))
 
     def shut(self) -> None:
-        """Close all connections, and admit none before the port is read again.
+        """Close all connections, and block new ones until the port has been drained.
 
-        Another thread calls this while the one that owns this stands still.
+        Called from another thread while the owner is stalled.
         """
         self._admission.hold()
-        for _, connection in connections_at(self.number):
-            with suppress(OSError):  # it has just ended by itself
-                _reset(connection)
+        for _, sock in connections_at(self.number):
+            with suppress(OSError):  # already disconnected
+                _reset(sock)
         self._counters.warn(
-            "ports_shut", f"port {self.number} is closed: much has arrived there, and its role hangs. Is the disk slow?"
+            "ports_shut", f"port {self.number} is closed: its role is stalled with a large backlog. Is the disk slow?"
         )
 
     def close(self) -> None:
-        """Stop watching. May be called twice."""
+        """Stop monitoring. Idempotent."""
         end_monitor(self.socket, self._monitor)
-        if self._spare >= 0:
-            os.close(self._spare)
+        if self._spare_fd >= 0:
+            os.close(self._spare_fd)
             self._epoll.close()
-            self._spare = -1
+            self._spare_fd = -1
 
     # --- reading -----------------------------------------------------------------------------------------------------
 
@@ -251,239 +234,252 @@ class Guard:
                 first = self.socket.recv(zmq.NOBLOCK, copy=False)
             except zmq.Again:
                 return
-            ahead = None
-            if self._suspects or self._ahead:
-                source = _source(first)
-                ahead = self._ahead.get(source)
-                cleared = self._suspects.pop(source, None)
-                if cleared is not None:
-                    cleared.whole, cleared.judged_from = cleared.received, None
-                self._messages += 1
-            frames = read_rest(self.socket, first)
-            if ahead is not None:
-                ahead.count([self._bytes_on_the_wire(frame) for frame in frames[1:]])
+            backlogged = None
+            if self._suspects or self._backlogged:
+                fd = _get_source_fd(first)
+                backlogged = self._backlogged.get(fd)
+                suspect = self._suspects.pop(fd, None)  # a complete message clears the suspicion
+                if suspect is not None:
+                    suspect.baseline, suspect.over_limit_at = suspect.received, None
+                self._message_count += 1
+            frames = read_frames(self.socket, first)
+            if backlogged is not None:
+                backlogged.record_read([self._wire_size(frame) for frame in frames[1:]])
             if self._identify is not None:
                 self.sender = self._identify(str(first.get("User-Id")))
                 self.address = str(first.get("Peer-Address")).removeprefix("::ffff:")
                 if self.sender is None:
-                    self._counters.warn("keys_removed", "a key was removed that is in use; its connection is closed")
-                    self._refuse(_source(first))
+                    self._counters.warn("keys_removed", "a key in use was removed; its connection is closed")
+                    self._refuse(_get_source_fd(first))
                     continue
             yield frames
 
-    def _bytes_on_the_wire(self, frame: bytes) -> int:
-        size = len(frame) + (ENCRYPTED_BYTES if self._identify is not None else 0)
+    def _wire_size(self, frame: bytes) -> int:
+        size = len(frame) + (FRAME_ENCRYPTION_OVERHEAD if self._identify is not None else 0)
         return size + (2 if size < 256 else 9)
 
     # --- checking ----------------------------------------------------------------------------------------------------
 
-    def _connections_to_check(self) -> list[int]:
+    def _read_monitor(self) -> None:
+        for event, value in read_events(self._monitor):
+            if event == zmq.EVENT_ACCEPTED:
+                self._open(value)
+            elif event == zmq.EVENT_DISCONNECTED:
+                self._untrack(value)
+            else:
+                self._report_handshake_failure(event, value)
+
+    def _enforce_admission(self) -> None:
+        for fd in self._admission.look():
+            self._refuse(fd)
+        if self._admission.short != self._shortage_reported:
+            self._shortage_reported = self._admission.short
+            self._counters.count(SHORT, 1 if self._shortage_reported else -1)
+        if self._total_max is not None and self.socket.removals() != self._revocations:
+            self._revocations = self.socket.removals()
+            # We cannot tell which subscriber holds a revoked key, so drop them all. The others will reconnect.
+            for fd in list(self._connections):
+                self._refuse(fd)
+
+    def _select_connections(self) -> list[int]:
         if self._epoll is None:
             return []
         if not self._round:
             self._round = list(self._connections)
-        some, self._round = self._round[:ROUND_CONNECTIONS], self._round[ROUND_CONNECTIONS:]
-        some += self._again
+        fds, self._round = self._round[:ROUND_CONNECTIONS], self._round[ROUND_CONNECTIONS:]
+        fds += self._again
         self._again = []
-        some += [number for number, _ in self._epoll.poll(0, CHECK_CONNECTIONS)]
-        return list(dict.fromkeys(some))
+        fds += [fd for fd, _ in self._epoll.poll(0, CHECK_CONNECTIONS_MAX)]
+        return list(dict.fromkeys(fds))
 
-    def _report_failure(self, event: int, detail: int) -> None:
-        port = self.number
+    def _report_handshake_failure(self, event: int, detail: int) -> None:
         if event == zmq.EVENT_HANDSHAKE_FAILED_AUTH:
-            return  # `Authentication` has reported it, with the address
-        if self._identify is not None and detail != CRYPTOGRAPHIC:
-            # a client without a key may hang up before ZeroMQ has read that it has none
-            self._counters.warn(
-                "keys_missing", f"somebody tried to connect to port {port} without a key, or does not speak ZeroMQ"
-            )
-        elif detail == MISMATCH:
-            self._counters.warn(
-                "keys_unknown",
-                f"somebody with a key tried to connect to port {port}, but this node runs without --keys",
-            )
-        elif detail == CRYPTOGRAPHIC:
-            self._counters.warn(
-                "keys_unknown",
-                f"somebody tried to connect to port {port} who has another public key of the service than this node",
-            )
+            return  # `KeyAuthenticator` has already reported it, with the address
+        attempt = f"someone tried to connect to port {self.number}"
+        if self._identify is not None and detail != CRYPTOGRAPHIC_ERROR:
+            # A client without a key may hang up before ZeroMQ detects the mismatch, so the two cases look the same.
+            self._counters.warn("keys_missing", f"{attempt} without a key, or does not speak ZeroMQ")
+        elif detail == MECHANISM_MISMATCH:
+            self._counters.warn("keys_unknown", f"{attempt} with a key, but this node runs without --keys")
+        elif detail == CRYPTOGRAPHIC_ERROR:
+            self._counters.warn("keys_unknown", f"{attempt} expecting a different service key than this node's")
         else:
-            self._counters.warn("handshakes_failed", HANDSHAKE_FAILED)
+            self._counters.warn(
+                "handshakes_failed",
+                "a connection closed during its handshake: the peer does not speak ZeroMQ, or hung up immediately",
+            )
 
-    def _check(self, number: int) -> bool:
-        """Ask how much a connection has received. Return whether it is suspect and goes on sending."""
-        connection = self._connections.get(number)
-        if connection is None or connection.ended:
+    def _check_connection(self, fd: int) -> bool:
+        """Update a connection's byte counts and enforce the limits. Return whether it is an active suspect."""
+        stats = self._connections.get(fd)
+        if stats is None or stats.closed:
             return False
-        before = connection.received
+        previous = stats.received
         try:
-            connection.received = _received(number)
+            stats.received = _get_fd_bytes_received(fd)
         except OSError:
-            self._forget(number)  # ZeroMQ has closed it, perhaps without an event
+            self._untrack(fd)  # ZeroMQ has closed it, possibly without a monitor event
             return False
-        if connection.empties != self._empties:
-            connection.empties, connection.read = self._empties, before
-        elif connection.unread > AHEAD_BYTES:
-            self._ahead[number] = connection
-            sampled, parts = connection.sample
-            if parts:
-                connection.part_bytes, connection.sample = sampled / parts, (0, 0)
+        if stats.drain_count != self._drain_count:
+            stats.drain_count, stats.consumed = self._drain_count, previous
+        elif stats.unread > AHEAD_BYTES:
+            self._backlogged[fd] = stats
+            sample_bytes, sample_frames = stats.sample
+            if sample_frames:
+                stats.mean_frame_bytes, stats.sample = sample_bytes / sample_frames, (0, 0)
         if self._total_max is not None:
-            if connection.received > self._total_max:
-                self._end(number, connection, "subscriptions_endless")
-        elif connection.memory > limits.UNREAD_MEMORY_MAX:
-            self._end_flood(number, connection)
-        elif number not in self._suspects:
-            if connection.unfinished > limits.UNSUSPECTED_BYTES_MAX:
-                connection.whole, connection.since = connection.received, time.monotonic()
-                self._suspects[number] = connection
+            if stats.received > self._total_max:
+                self._end(fd, stats, "subscriptions_endless")
+        elif stats.unread_memory > limits.UNREAD_MEMORY_MAX:
+            self._drop_flooding(fd, stats)
+        elif fd not in self._suspects:
+            if stats.incomplete > limits.UNSUSPECTED_BYTES_MAX:
+                stats.baseline, stats.since = stats.received, time.monotonic()
+                self._suspects[fd] = stats
                 return True
-        elif connection.unfinished > limits.UNFINISHED_BYTES_MAX:
-            self._check_suspect(number, connection)
+        elif stats.incomplete > limits.UNFINISHED_BYTES_MAX:
+            self._check_suspect(fd, stats)
             return True
         else:
-            return connection.received > before
+            return stats.received > previous
         return False
 
-    def _check_suspect(self, number: int, suspect: Connection) -> None:
+    def _check_suspect(self, fd: int, suspect: ConnectionStats) -> None:
         try:
-            taken_in = suspect.unfinished - _unread(number)
+            buffered_by_zmq = suspect.incomplete - _unread(fd)
         except OSError:
-            return  # it has ended
-        if taken_in > limits.UNFINISHED_BYTES_MAX and self._had_its_turn(suspect):
-            self._end(number, suspect, "messages_endless")
+            return  # already closed
+        if buffered_by_zmq > limits.UNFINISHED_BYTES_MAX and self._has_had_turn(suspect):
+            self._end(fd, suspect, "messages_endless")
         else:
-            self._again.append(number)
+            self._again.append(fd)
 
-    def _had_its_turn(self, suspect: Connection) -> bool:
-        """Return whether a whole message of this connection would have been read by now.
+    def _has_had_turn(self, suspect: ConnectionStats) -> bool:
+        """Return whether a complete message from this connection would have been read by now.
 
-        ZeroMQ reads one message from each connection in turn. Some that have ended may still have messages, too.
+        ZeroMQ fair-queues one message per connection. The margin covers closed connections that still have messages.
         """
-        if suspect.judged_from is None:
-            suspect.judged_from = self._messages
-        turns = self._messages - suspect.judged_from
-        return not readable(self.socket) or turns > 2 * len(self._connections) + limits.RECEIVE_BURST
+        if suspect.over_limit_at is None:
+            suspect.over_limit_at = self._message_count
+        messages_since = self._message_count - suspect.over_limit_at
+        return not readable(self.socket) or messages_since > 2 * len(self._connections) + limits.RECEIVE_BURST
 
-    def _end(self, number: int, connection: Connection, name: str) -> None:
-        peer = self._cut_off(number, connection)
+    # --- disconnecting -----------------------------------------------------------------------------------------------
+
+    def _end(self, fd: int, stats: ConnectionStats, counter: str) -> None:
+        peer = self._disconnect(fd, stats)
         if peer is None:
             return
-        host, port = peer
-        if connection.unfinished < limits.HEARTBEAT_BYTES_S * (time.monotonic() - connection.since):
-            self._counters.count("connections_renewed")
+        if stats.incomplete < limits.HEARTBEAT_BYTES_S * (time.monotonic() - stats.since):
+            self._counters.count("connections_renewed")  # heartbeats alone explain this much traffic
         else:
-            what = "without the end of a message" if self._total_max is None else "of subscriptions"
-            sent = f"{connection.unfinished} bytes {what}"
-            self._counters.warn(
-                name, f"{host.removeprefix('::ffff:')} port {port} has sent {sent}; the connection is closed"
-            )
+            detail = "without completing a message" if self._total_max is None else "of subscriptions"
+            self._counters.warn(counter, f"{peer} has sent {stats.incomplete} bytes {detail}; the connection is closed")
 
-    def _end_flood(self, number: int, connection: Connection) -> None:
-        peer = self._cut_off(number, connection)
+    def _drop_flooding(self, fd: int, stats: ConnectionStats) -> None:
+        peer = self._disconnect(fd, stats)
         if peer is not None:
-            self._admission.hold()  # it could connect again, and send as much again
+            self._admission.hold()  # otherwise it could reconnect and add to the backlog
             self._counters.warn(
                 "connections_flooding",
-                f"{peer[0].removeprefix('::ffff:')} port {peer[1]} has sent {connection.unread} bytes that are still "
-                "to be read; the connection is closed",
+                f"{peer} has sent {stats.unread} bytes that are still unread; the connection is closed",
             )
 
-    def _refuse(self, number: int) -> None:
-        connection = self._connections.get(number)
-        if connection is not None and not connection.ended and self._cut_off(number, connection):
+    def _refuse(self, fd: int) -> None:
+        stats = self._connections.get(fd)
+        if stats is not None and not stats.closed and self._disconnect(fd, stats):
             self._counters.count("connections_refused")
 
-    def _cut_off(self, number: int, connection: Connection) -> tuple[str, int] | None:
-        """Close a connection. Return the address of its peer, None if it has ended by itself."""
+    def _disconnect(self, fd: int, stats: ConnectionStats) -> str | None:
+        """Reset a connection. Return the peer's address for logging, or None if the connection was already gone."""
         try:
-            with self._copy_of(number) as own:
-                if own.getsockname()[1] != self.number or bytes_received(own) < connection.received:
-                    self._forget(number)
+            with self._duplicate(fd) as sock:
+                if sock.getsockname()[1] != self.number or get_bytes_received(sock) < stats.received:
+                    self._untrack(fd)  # the descriptor has been reused
                     return None
-                host, port = own.getpeername()[:2]
-                _reset(own)
+                host, port = sock.getpeername()[:2]
+                _reset(sock)
         except OSError:
-            return None  # the monitor reports it
-        connection.ended = True
-        self._suspects.pop(number, None)
-        self._ahead.pop(number, None)
-        return host, port
+            return None  # the monitor will report the disconnect
+        stats.closed = True
+        self._suspects.pop(fd, None)
+        self._backlogged.pop(fd, None)
+        return f"{host.removeprefix('::ffff:')} port {port}"
 
     @contextmanager
-    def _copy_of(self, number: int) -> Iterator[KernelSocket]:
-        """Return a copy, since ZeroMQ may close the descriptor at any moment, and its number may go to another file.
+    def _duplicate(self, fd: int) -> Iterator[KernelSocket]:
+        """Yield a duplicate of `fd`, because ZeroMQ may close the original at any time and its number may be reused.
 
-        The copy replaces the spare descriptor, since no other may be free.
+        The duplicate takes the place of our spare descriptor, in case no other is free.
         """
-        os.dup2(number, self._spare, inheritable=False)
+        os.dup2(fd, self._spare_fd, inheritable=False)
         try:
-            copy = KernelSocket(fileno=self._spare)
+            sock = KernelSocket(fileno=self._spare_fd)
             try:
-                yield copy
+                yield sock
             finally:
-                copy.detach()
+                sock.detach()
         finally:
-            os.dup2(self._epoll.fileno(), self._spare, inheritable=False)
-
-    def _port(self) -> int:
-        endpoint = self.socket.getsockopt(zmq.LAST_ENDPOINT)
-        assert isinstance(endpoint, bytes)
-        return int(endpoint.rstrip(b"\0").rpartition(b":")[2])
+            os.dup2(self._epoll.fileno(), self._spare_fd, inheritable=False)
 
     # --- tracking connections ----------------------------------------------------------------------------------------
 
-    def _open(self, number: int) -> None:
-        self._forget(number)
-        self._connections[number] = Connection(time.monotonic(), empties=self._empties)
+    def _open(self, fd: int) -> None:
+        self._untrack(fd)
+        self._connections[fd] = ConnectionStats(time.monotonic(), drain_count=self._drain_count)
         self._counters.count("connections_open")
         if self._epoll is None:
             return
-        self._admission.accepted(number)
+        self._admission.accepted(fd)
         try:
-            # with EPOLLOUT, which lasts, new data is reported even if ZeroMQ has already read it
-            self._epoll.register(number, select.EPOLLIN | select.EPOLLOUT | select.EPOLLET)
+            # EPOLLOUT stays set, so epoll reports new data even if ZeroMQ has already read it.
+            self._epoll.register(fd, select.EPOLLIN | select.EPOLLOUT | select.EPOLLET)
         except OSError:
-            pass  # it has already ended; the monitor reports it next
+            pass  # already closed; the monitor will report it next
 
-    def _forget(self, number: int) -> None:
-        if self._connections.pop(number, None) is not None:
-            self._suspects.pop(number, None)
-            self._ahead.pop(number, None)
-            self._admission.ended(number)
+    def _untrack(self, fd: int) -> None:
+        if self._connections.pop(fd, None) is not None:
+            self._suspects.pop(fd, None)
+            self._backlogged.pop(fd, None)
+            self._admission.ended(fd)
             self._counters.count("connections_open", -1)
             self._counters.count("connections_ended")
 
 
-def _reset(connection: KernelSocket) -> None:
-    connection.setsockopt(SOL_SOCKET, SO_LINGER, struct.pack("ii", 1, 0))  # or the peer would keep trying to send
-    connection.shutdown(SHUT_RDWR)
+def _get_bound_port(socket: Socket) -> int:
+    endpoint = socket.getsockopt(zmq.LAST_ENDPOINT)
+    assert isinstance(endpoint, bytes)
+    return int(endpoint.rstrip(b"\0").rpartition(b":")[2])
 
 
-def _received(number: int) -> int:
-    """Return how many bytes have arrived over the connection with this descriptor, which still belongs to ZeroMQ."""
-    borrowed = KernelSocket(AF_INET, SOCK_STREAM, 0, fileno=number)
-    try:
-        return bytes_received(borrowed)
-    finally:
-        borrowed.detach()
+def _reset(sock: KernelSocket) -> None:
+    sock.setsockopt(SOL_SOCKET, SO_LINGER, struct.pack("ii", 1, 0))  # force an RST, or the peer would keep sending
+    sock.shutdown(SHUT_RDWR)
 
 
-def _source(frame: zmq.Frame) -> int:
-    """Return the descriptor that a frame came over, -1 if it is unknown, as for peers with ZMTP 1.0."""
+def _get_source_fd(frame: zmq.Frame) -> int:
+    """Return the descriptor that a frame arrived on, or -1 if it is unknown, as with ZMTP 1.0 peers."""
     try:
         return int(frame.get(zmq.SRCFD))
     except zmq.ZMQError:
         return -1
 
 
-def bytes_received(connection: KernelSocket) -> int:
-    """Return how many bytes have arrived over a connection, also those that were read."""
-    return int.from_bytes(connection.getsockopt(IPPROTO_TCP, TCP_INFO, TCP_INFO_BYTES)[BYTES_RECEIVED], sys.byteorder)
+def get_bytes_received(sock: KernelSocket) -> int:
+    """Return the total number of bytes received on a connection, whether read or not."""
+    return int.from_bytes(sock.getsockopt(IPPROTO_TCP, TCP_INFO, TCP_INFO_BYTES)[BYTES_RECEIVED], sys.byteorder)
 
 
-def _unread(number: int) -> int:
-    """Return how many of its bytes ZeroMQ has not read yet."""
+def _get_fd_bytes_received(fd: int) -> int:
+    sock = KernelSocket(AF_INET, SOCK_STREAM, 0, fileno=fd)
+    try:
+        return get_bytes_received(sock)
+    finally:
+        sock.detach()  # ZeroMQ owns the descriptor
+
+
+def _unread(fd: int) -> int:
+    """Return the number of bytes in the kernel's receive buffer that ZeroMQ has not read yet."""
     size = array.array("i", [0])
-    fcntl.ioctl(number, termios.FIONREAD, size)
+    fcntl.ioctl(fd, termios.FIONREAD, size)
     return size[0]

@@ -1,4 +1,4 @@
-"""Finds the TCP sockets of this process at its ports. ZeroMQ does not expose them."""
+"""Finds this process's TCP sockets by local port, since ZeroMQ does not expose them."""
 
 import os
 import socket
@@ -7,60 +7,63 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-OPEN_FILES: Final = Path("/proc/self/fd"), Path("/dev/fd")
-"""Where the descriptors of this process are listed, on Linux and on other systems."""
+FD_DIRECTORIES: Final = Path("/proc/self/fd"), Path("/dev/fd")
+"""Where Linux and other systems, respectively, list a process's open descriptors."""
 
 
 def close_ports(ports: Iterable[int]) -> None:
-    """Close every TCP socket of this process with one of these local ports: listening ones and connections.
+    """Close every TCP socket, listening or connected, that is bound to one of these local ports.
 
-    Only the child of a fork may call this, since no thread of ZeroMQ runs there.
+    This is safe only in a forked child, where ZeroMQ's threads do not run.
     """
-    ours = set(ports)
-    for descriptor in _descriptors():
+    port_set = set(ports)
+    for fd in _list_open_fds():
         try:
-            found = socket.socket(fileno=descriptor)
+            sock = socket.socket(fileno=fd)
         except OSError:
-            continue  # not a socket, or closed by now
-        with closing(found):
-            if not _is_at(found, ours):
-                found.detach()
+            continue  # not a socket, or already closed
+        with closing(sock):
+            if not _is_bound_to(sock, port_set):
+                sock.detach()
 
 
 def connections_at(port: int) -> Iterator[tuple[int, socket.socket]]:
-    """Yield the descriptor of each connection that was accepted at a port, with a copy. Each copy is soon closed."""
-    for descriptor in _descriptors():
+    """Yield the descriptor and a duplicate socket for each connection accepted on `port`.
+
+    Each duplicate is closed when the iteration advances.
+    """
+    for fd in _list_open_fds():
         try:
-            copy = os.dup(descriptor)  # ZeroMQ may close its own at any moment
+            duplicate = os.dup(fd)  # ZeroMQ may close the original at any time
         except OSError:
             continue
         try:
-            found = socket.socket(fileno=copy)
+            sock = socket.socket(fileno=duplicate)
         except OSError:
-            os.close(copy)
+            os.close(duplicate)
             continue
-        with closing(found):
-            if _is_at(found, {port}) and _is_connected(found):
-                yield descriptor, found
+        with closing(sock):
+            if _is_bound_to(sock, {port}) and _is_connected(sock):
+                yield fd, sock
 
 
-def _descriptors() -> list[int]:
-    listed = next((path for path in OPEN_FILES if path.is_dir()), None)
-    return [int(path.name) for path in listed.iterdir()] if listed is not None else []
+def _list_open_fds() -> list[int]:
+    directory = next((path for path in FD_DIRECTORIES if path.is_dir()), None)
+    return [int(path.name) for path in directory.iterdir()] if directory is not None else []
 
 
-def _is_at(found: socket.socket, ports: set[int]) -> bool:
-    if found.family not in (socket.AF_INET, socket.AF_INET6) or found.type != socket.SOCK_STREAM:
+def _is_bound_to(sock: socket.socket, ports: set[int]) -> bool:
+    if sock.family not in (socket.AF_INET, socket.AF_INET6) or sock.type != socket.SOCK_STREAM:
         return False
     try:
-        return found.getsockname()[1] in ports
+        return sock.getsockname()[1] in ports
     except OSError:
         return False
 
 
-def _is_connected(found: socket.socket) -> bool:
+def _is_connected(sock: socket.socket) -> bool:
     try:
-        found.getpeername()
+        sock.getpeername()
     except OSError:
         return False
     return True

@@ -1,48 +1,47 @@
-"""Limits what arrives at ports that nobody reads at the moment (P10).
+"""Bounds the backlog on ports whose role has stalled (P10).
 
-ZeroMQ never holds a connection back: see `sockets`. While a role waits for a disk that hangs, its own guard does not
-run, and other nodes go on sending.
+Our sockets never apply backpressure (see `sockets`). While a role is blocked on a hung disk, its guard does not run
+either, yet other nodes keep sending.
 """
 
 import sys
 from typing import Final
 
 from ...core import limits
-from .guard import Guard, bytes_received
+from .guard import Guard, get_bytes_received
 from .inspection import connections_at
 
-LOOK_MS: Final = 1_000
-"""How often the guards are looked at. Each of them runs more often while its port is read."""
+CHECK_INTERVAL_MS: Final = 1_000
+"""Longer than a healthy guard's own interval, so a guard that has not run since the last check is stalled."""
 
 
 class Unattended:
-    """Watches the guards of a node. It belongs to a role that never waits for a disk."""
+    """Watches a node's guards. It must run in a role that never blocks on the disk."""
 
     def __init__(self, guards: list[Guard]) -> None:
-        """Watch these guards. Other threads may add some."""
-        self._guards = guards
-        self._looks: dict[Guard, int] = {}
-        self._received: dict[Guard, dict[int, int]] = {}  # by each connection, for the guards that stand still
+        self._guards = guards  # other threads may append to this list
+        self._check_counts: dict[Guard, int] = {}
+        self._received: dict[Guard, dict[int, int]] = {}  # bytes per descriptor, for stalled guards only
         self._unread: dict[Guard, int] = {}
 
     def look(self) -> int:
-        """Shut the ports at which too much waits. Return after how many milliseconds to look again."""
+        """Shut any stalled port whose backlog is too large. Return the delay in milliseconds until the next call."""
         for guard in list(self._guards) if sys.platform == "linux" else ():
-            if guard.looks != self._looks.get(guard):
-                self._looks[guard] = guard.looks
+            if guard.looks != self._check_counts.get(guard):
+                self._check_counts[guard] = guard.looks
                 self._received.pop(guard, None)
             else:
-                self._measure(guard)
-        return LOOK_MS
+                self._check_backlog(guard)
+        return CHECK_INTERVAL_MS
 
-    def _measure(self, guard: Guard) -> None:
-        now = {number: bytes_received(connection) for number, connection in connections_at(guard.number)}
-        before = self._received.get(guard)
-        if before is None:
+    def _check_backlog(self, guard: Guard) -> None:
+        current = {fd: get_bytes_received(sock) for fd, sock in connections_at(guard.number)}
+        previous = self._received.get(guard)
+        if previous is None:
             self._unread[guard] = 0
-            before = now
-        self._received[guard] = now
-        self._unread[guard] += sum(max(0, received - before.get(number, 0)) for number, received in now.items())
+            previous = current
+        self._received[guard] = current
+        self._unread[guard] += sum(max(0, total - previous.get(fd, 0)) for fd, total in current.items())
         if self._unread[guard] > limits.UNATTENDED_BYTES_MAX:
             self._unread[guard] = 0
             guard.shut()

@@ -1,1 +1,1 @@
-"""CURVE keys, and the diagnosis of failed handshakes."""
+"""CURVE key management and handshake diagnostics."""

@@ -1,7 +1,8 @@
-"""Says why a connection does not come about because of keys.
+"""Explains failed CURVE handshakes.
 
-ZeroMQ's handshake fails in silence. Only the events of a socket's monitor tell that it failed, and often not how: the
-other side may have hung up first. Then this asks the port itself, whose greeting names its mechanism (ZMTP 3.1).
+ZeroMQ handshakes fail silently. Only the socket's monitor reports the failure, and often without a cause, because the
+peer may have hung up first. In that case we probe the port directly: its ZMTP 3.1 greeting names its security
+mechanism.
 """
 
 import socket
@@ -13,82 +14,80 @@ import zmq
 from .. import native
 from .keys import Credentials
 
-GREETING_S: Final = 2.0
-"""How long a port may take to greet."""
+PROBE_TIMEOUT_S: Final = 2.0
 
-ASK_AGAIN_S: Final = 0.5
-"""How long to wait before a port is asked again that did not greet."""
+PROBE_INTERVAL_S: Final = 0.5
+"""The minimum delay between two probes of the same port."""
 
-MISMATCH: Final = int(zmq.Event.PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH)
-CRYPTOGRAPHIC: Final = int(zmq.Event.PROTOCOL_ERROR_ZMTP_CRYPTOGRAPHIC)
+MECHANISM_MISMATCH: Final = int(zmq.Event.PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH)
+CRYPTOGRAPHIC_ERROR: Final = int(zmq.Event.PROTOCOL_ERROR_ZMTP_CRYPTOGRAPHIC)
 
 _SIGNATURE: Final = b"\xff\0\0\0\0\0\0\0\1\x7f\3"
 _MECHANISM: Final = slice(12, 32)
 
 
-def mechanism_of(host: str, port: int) -> str:
-    """Return the mechanism in the greeting of a port: `NULL` without keys, `CURVE` with keys, "" without a greeting."""
+def probe_mechanism(host: str, port: int) -> str:
+    """Return a port's security mechanism, "NULL" or "CURVE", or "" if it sends no greeting."""
     greeting = b""
     try:
-        with socket.create_connection((host, port), GREETING_S) as connection:
+        with socket.create_connection((host, port), PROBE_TIMEOUT_S) as connection:
             connection.sendall(_SIGNATURE)
-            while len(greeting) < _MECHANISM.stop and (part := connection.recv(64)):
-                greeting += part
+            while len(greeting) < _MECHANISM.stop and (chunk := connection.recv(64)):
+                greeting += chunk
     except OSError:
         return ""
     return greeting[_MECHANISM].rstrip(b"\0").decode("ascii", "replace")
 
 
-class Handshakes:
-    """The handshakes of one connection, from the side that connects."""
+class HandshakeTracker:
+    """Tracks the handshakes of one outgoing connection."""
 
     def __init__(self, endpoint: str, credentials: Credentials | None) -> None:
-        """Start without a handshake."""
         self.refusal = ""
-        """Why the other side refuses the connection, as far as known."""
+        """Why the peer refuses the connection, if known."""
         self.unsure = False
-        """Whether it is still to be found out why a handshake failed."""
+        """Whether the cause of a failed handshake is still being determined."""
         self._endpoint = endpoint
         self._credentials = credentials
-        self._asking = False
-        self._asked_at = -ASK_AGAIN_S
+        self._is_probing = False
+        self._probed_at = -PROBE_INTERVAL_S
         self._failures = 0
 
-    def learn(self, event: int, detail: int) -> None:
-        """Take an event of the monitor, with its value."""
+    def on_event(self, event: int, detail: int) -> None:
+        """Handle a monitor event."""
         match event:
-            case zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_CLOSED:  # CLOSED: nobody listens there
+            case zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_CLOSED:  # CLOSED means that nothing is listening
                 self.refusal, self.unsure, self._failures = "", False, 0
-            case zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL if detail == MISMATCH:
-                self.refusal = self._mismatch()
+            case zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL if detail == MECHANISM_MISMATCH:
+                self.refusal = self._describe_mismatch()
             case zmq.EVENT_HANDSHAKE_FAILED_AUTH if self._credentials is not None:
                 key = self._credentials
                 self.refusal = (
-                    f"{self._endpoint} does not accept the key of {key.name!r} in {key.path}: it is unknown there, or "
-                    "was removed"
+                    f"{self._endpoint} does not accept the key of {key.name!r} in {key.path}: the key is unknown or "
+                    "has been removed"
                 )
-            case zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL if not self._asking:
+            case zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL if not self._is_probing:
                 self._failures += 1
                 if self._credentials is not None and self._failures < len(self._credentials.services):
-                    self.unsure = True  # the next key of the service may be right
-                elif time.monotonic() - self._asked_at >= ASK_AGAIN_S:
-                    self.unsure = self._asking = True
+                    self.unsure = True  # the next service key may work
+                elif time.monotonic() - self._probed_at >= PROBE_INTERVAL_S:
+                    self.unsure = self._is_probing = True
                     try:
-                        native.start_thread(self._ask, "lessor-greeting")
-                    except RuntimeError:  # the system allows no more threads now
-                        self.unsure = self._asking = False
+                        native.start_thread(self._probe, "lessor-greeting")
+                    except RuntimeError:  # out of threads
+                        self.unsure = self._is_probing = False
 
-    def _ask(self) -> None:
+    def _probe(self) -> None:
         host, _, port = self._endpoint.removeprefix("tcp://").rpartition(":")
-        mechanism = mechanism_of(host.strip("[]"), int(port))
+        mechanism = probe_mechanism(host.strip("[]"), int(port))
         if mechanism == ("NULL" if self._credentials else "CURVE"):
-            self.refusal = self._mismatch()
+            self.refusal = self._describe_mismatch()
         elif mechanism == "CURVE" and self._credentials is not None:
             self.refusal = f"{self._endpoint} has another service key than the one in {self._credentials.path}"
-        self._asked_at = time.monotonic()
-        self.unsure = self._asking = False
+        self._probed_at = time.monotonic()
+        self.unsure = self._is_probing = False
 
-    def _mismatch(self) -> str:
+    def _describe_mismatch(self) -> str:
         if self._credentials is None:
-            return f"{self._endpoint} accepts only clients with a key: give one with key=, --key or LESSOR_KEY"
+            return f"{self._endpoint} accepts only clients with a key: pass one with key=, --key or LESSOR_KEY"
         return f"{self._endpoint} uses no keys: connect without one (key=, --key or LESSOR_KEY)"

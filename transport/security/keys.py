@@ -1,10 +1,10 @@
-"""Keys: the files in which they are kept, and what a client or node proves itself with.
+"""Key files, and the credentials that clients and nodes authenticate with.
 
-Every key has a name. `NAME.key` is private and stays with its owner; `NAME.pub` is public. All nodes share the key
-`service`, by which clients and other nodes know them. Each node also has its own key `node-N`, for its connections to
-other nodes. Any other name is a client's.
+Every key pair has a name. `NAME.key` is private and stays with its owner, and `NAME.pub` is public. All nodes share the
+`service` key, which identifies them to clients and to each other. Each node also has its own `node-N` key for outgoing
+connections to its peers. Any other name belongs to a client.
 
-A public file may have several keys, one a line. All of them are valid, so a key can be replaced without a stop.
+A public key file may list several keys, one per line. All are valid, which allows rotation without downtime.
 """
 
 import logging
@@ -27,59 +27,53 @@ from ...core import limits
 from ...core.errors import BadRequest
 from ...core.value import frozen
 from ...core.wire.access import AccessRule, Grant
-from ...core.wire.validation import KEY_NAME as NAME
+from ...core.wire.validation import KEY_NAME
 
 SERVICE: Final = "service"
 CLIENT: Final = "client"
-"""The name of the only client's key in a cluster that was started with its keys."""
+"""The name of the single client key that `make_keys` generates."""
 PRIVATE, PUBLIC = ".key", ".pub"
 
-_KEY: Final = re.compile(r"[0-9a-f]{64}")
-_NODE: Final = re.compile(r"node-[1-9][0-9]*")
+_HEX_KEY: Final = re.compile(r"[0-9a-f]{64}")
+_NODE_KEY_NAME: Final = re.compile(r"node-[1-9][0-9]*")
 
 FILE_BYTES_MAX: Final = 64 * 1024
-"""The longest file with keys that is read."""
 
 SETTLED_NS: Final = 2_000_000_000
-"""A file that changed more recently is read every time: a second change might not show in its coarse time stamps."""
+"""A file changed more recently than this is always reread, because coarse timestamps could hide a second change."""
 
 log = logging.getLogger("lessor.transport.keys")
 
 
 @frozen
 class Credentials:
-    """What a connection proves itself with. Its text shows no key."""
+    """The keys that an outgoing connection authenticates with. They are omitted from the repr."""
 
     name: str
     path: Path
     secret: bytes = field(repr=False)
     services: tuple[bytes, ...] = field(repr=False)
-    """The public keys of the service: the present one, and perhaps the one that replaces it."""
+    """The service's public keys: the current one and, during a rotation, its successor."""
 
     @property
     def public(self) -> bytes:
-        """The public key, in the form of ZeroMQ."""
+        """The public key, Z85-encoded."""
         return zmq.curve_public(self.secret)
 
 
 @frozen
 class Identity:
-    """Whose key a connection has. Without `grants` it may do everything that its port is for.
-
-    `requests_max`: how many requests a second it may send, 0 for any number.
-    """
+    """The authenticated owner of a key."""
 
     name: str
     grants: tuple[Grant, ...] | None = None
-    requests_max: int = field(default=0, compare=False)  # connections stay open when only this changes
+    """None means unrestricted access to the port."""
+    requests_max: int = field(default=0, compare=False)
+    """Requests per second, or 0 for no limit. Not compared, so that changing it does not close connections."""
 
 
-def need_curve() -> None:
-    """Check that ZeroMQ can encrypt.
-
-    Raises:
-        BadRequest: it was built without.
-    """
+def require_curve() -> None:
+    """Raise `BadRequest` if ZeroMQ was built without CURVE support."""
     if not zmq.has("curve"):
         raise BadRequest(
             "keys need CURVE, which this ZeroMQ was built without; install a wheel: "
@@ -87,226 +81,227 @@ def need_curve() -> None:
         )
 
 
-def node_name(node: int) -> str:
-    """Return the name of a node's own key."""
+def node_key_name(node: int) -> str:
     return f"node-{node}"
 
 
-def is_client(name: str) -> bool:
-    """Return whether a key with this name belongs to a client."""
-    return name != SERVICE and _NODE.fullmatch(name) is None
+def is_client_name(name: str) -> bool:
+    return name != SERVICE and _NODE_KEY_NAME.fullmatch(name) is None
 
 
 def make_key(directory: Path, name: str, *, services: Sequence[str] = (), replace: bool = False) -> tuple[Path, str]:
-    """Write the files of a new key, and return the private one's path and the public key.
+    """Generate a key pair and write its files. Return the path of the private file, and the public key.
 
     Args:
-        directory: where to write them; it is made if it does not exist.
-        name: of the key.
-        services: the public keys of the service; none: those in the directory.
-        replace: the key exists and is to be replaced. Its former public keys stay valid until their lines are deleted.
+        directory: where to write the files. It is created if necessary.
+        name: the name of the key.
+        services: the service's public keys. Defaults to those in `directory`.
+        replace: rotate an existing key. Its old public keys remain valid until their lines are deleted.
 
     Raises:
-        BadRequest: the name or a key is invalid, the key exists, or there is no key of the service.
+        BadRequest: the name or a key is invalid, the key already exists, or there is no service key.
         OSError: a file cannot be written.
     """
-    need_curve()
-    if NAME.fullmatch(name) is None:
+    require_curve()
+    if KEY_NAME.fullmatch(name) is None:
         raise BadRequest(
-            "the name of a key must have 1 to 64 letters, digits and ._@-, and start with a letter or digit, "
+            "the name of a key must be 1 to 64 letters, digits or ._@- and start with a letter or digit, "
             f"got {name!r:.80}"
         )
-    private, public = directory / f"{name}{PRIVATE}", directory / f"{name}{PUBLIC}"
-    if not replace and (os.path.lexists(private) or os.path.lexists(public)):
-        raise BadRequest(f"{directory} has a key {name!r}; --replace makes a new one, and the old one stays valid")
-    known = [checked(key, "the service's public key") for key in services]
-    if name != SERVICE and not known:
-        known = service_keys(directory)[0]
-        if not known:
+    private_path, public_path = directory / f"{name}{PRIVATE}", directory / f"{name}{PUBLIC}"
+    if not replace and (os.path.lexists(private_path) or os.path.lexists(public_path)):
+        raise BadRequest(
+            f"{directory} already has a key {name!r}; --replace generates a new one and keeps the old one valid"
+        )
+    trusted_keys = [checked(key, "the service's public key") for key in services]
+    if name != SERVICE and not trusted_keys:
+        trusted_keys = service_keys(directory)[0]
+        if not trusted_keys:
             raise BadRequest(
-                f"{directory} has no key of the service; make it first with `lessor keys new {SERVICE}`, or give its "
+                f"{directory} has no service key; create it first with `lessor keys new {SERVICE}`, or pass its "
                 "public key with --service"
             )
-    own, secret = map(_text_of, zmq.curve_keypair())
+    public, secret = map(_z85_to_hex, zmq.curve_keypair())
     lines = [f"# The private key of {name}. Whoever can read this file can act as {name}.", f"name {name}"]
-    lines += [f"secret {secret}", *(f"service {key}" for key in known if name != SERVICE)]
-    for path in (private, public):
+    lines += [f"secret {secret}", *(f"service {key}" for key in trusted_keys if name != SERVICE)]
+    for path in (private_path, public_path):
         if path.exists() and not path.is_file():
             raise BadRequest(f"{path} is not a regular file; remove it, or choose another name")
-    earlier = read_public(public) if public.exists() else []
+    old_keys = read_public(public_path) if public_path.exists() else []
     directory.mkdir(parents=True, exist_ok=True)
-    _write(private, lines, 0o600)
-    _write(public, [own, *earlier], 0o644)
-    return private, own
+    _write_atomically(private_path, lines, 0o600)
+    _write_atomically(public_path, [public, *old_keys], 0o644)
+    return private_path, public
 
 
 def service_keys(directory: Path) -> tuple[list[str], str]:
-    """Return the public keys of the service that a new key should trust, and a warning if the public file is outdated.
+    """Return the service keys that a new key should trust, and a warning if the public file is out of date.
 
-    The private file decides: after a rotation, the public one may still have only the retired key.
+    The private file takes precedence, because after a rotation the public file may still list only the retired key.
 
     Raises:
         BadRequest: the public file is invalid.
     """
-    private, public = directory / f"{SERVICE}{PRIVATE}", directory / f"{SERVICE}{PUBLIC}"
-    listed = read_public(public) if public.is_file() else []
+    private_path, public_path = directory / f"{SERVICE}{PRIVATE}", directory / f"{SERVICE}{PUBLIC}"
+    public_keys = read_public(public_path) if public_path.is_file() else []
     try:
-        current = _text_of(read_private(private).public) if private.is_file() else ""
-    except BadRequest:  # whoever makes keys need not be able to read it
+        current = _z85_to_hex(read_private(private_path).public) if private_path.is_file() else ""
+    except BadRequest:  # generating keys does not require access to the private file
         current = ""
-    if not current or current in listed:
-        return listed, ""
-    return [current], f"{public} does not match {private}; replace its contents with {current}" if listed else ""
+    if not current or current in public_keys:
+        return public_keys, ""
+    warning = f"{public_path} does not match {private_path}; replace its contents with {current}"
+    return [current], warning if public_keys else ""
 
 
 def make_keys(directory: Path, nodes: Iterable[int]) -> Path:
-    """Make the keys of a whole cluster and of one client, unless they exist. Return the private file of the client.
+    """Generate any missing keys for a cluster and one client. Return the path of the client's private file.
 
     Raises:
-        BadRequest, OSError: as `make_key`.
+        BadRequest, OSError: see `make_key`.
     """
-    for name in (SERVICE, *map(node_name, nodes), CLIENT):
-        if not (directory / f"{name}{PUBLIC}").exists():  # which is written last
+    for name in (SERVICE, *map(node_key_name, nodes), CLIENT):
+        if not (directory / f"{name}{PUBLIC}").exists():  # the public file is written last
             make_key(directory, name, replace=True)
     return (directory / f"{CLIENT}{PRIVATE}").absolute()
 
 
 def read_private(path: Path) -> Credentials:
-    """Read a private file.
+    """Read a private key file.
 
     Raises:
-        BadRequest: it cannot be read, is not such a file, or others can read it.
+        BadRequest: the file is unreadable, malformed or world-readable.
     """
-    need_curve()
+    require_curve()
+    malformed = f"{path} is not a private key file written by `lessor keys new`"
     fields: dict[str, list[str]] = {"name": [], "secret": [], SERVICE: []}
-    for line in _lines(path, private=True):
-        word, _, value = line.partition(" ")
-        if word not in fields:
-            raise BadRequest(f"{path} is not a private key of lessor, as `lessor keys new` writes it")
-        fields[word].append(value.strip())
-    if len(fields["name"]) != 1 or len(fields["secret"]) != 1 or NAME.fullmatch(fields["name"][0]) is None:
-        raise BadRequest(f"{path} is not a private key of lessor, as `lessor keys new` writes it")
-    secret, *services = (
+    for line in _read_lines(path, private=True):
+        label, _, value = line.partition(" ")
+        if label not in fields:
+            raise BadRequest(malformed)
+        fields[label].append(value.strip())
+    if len(fields["name"]) != 1 or len(fields["secret"]) != 1 or KEY_NAME.fullmatch(fields["name"][0]) is None:
+        raise BadRequest(malformed)
+    secret, *trusted_keys = (
         z85.encode(bytes.fromhex(checked(key, f"each key in {path}"))) for key in (*fields["secret"], *fields[SERVICE])
     )
-    return Credentials(fields["name"][0], path, secret, tuple(services))
+    return Credentials(fields["name"][0], path, secret, tuple(trusted_keys))
 
 
 def read_client(path: Path) -> Credentials:
-    """Read the private file of a client.
+    """Read a private key file for use in outgoing connections.
 
     Raises:
-        BadRequest: as `read_private`, or it lacks the public key of the service.
+        BadRequest: `read_private` rejects the file, or it lacks the service's public key.
     """
-    found = read_private(path)
-    if not found.services:
-        raise BadRequest(f"{path} has no public key of the service, so it cannot be used to connect")
-    return found
+    credentials = read_private(path)
+    if not credentials.services:
+        raise BadRequest(f"{path} lacks the service's public key, so it cannot be used to connect")
+    return credentials
 
 
 class KeyDirectory:
-    """The keys that a node uses and accepts: those in files, and those of the replicated state. Any thread may ask.
+    """The keys that a node uses and accepts, from files and from the replicated state. Safe to query from any thread.
 
-    Clients whose keys are in files may do everything, as the operator who put them there.
+    A client whose key is in a file has unrestricted access, just like the operator who put it there.
     """
 
     def __init__(self, path: Path, node: int, members: Sequence[int] = ()) -> None:
-        """Read the directory. `members` are for `require`, if they are known already.
+        """Load the directory. If `members` are already known, require their public keys too.
 
         Raises:
-            BadRequest: a key that the node needs is missing or invalid; the text says how to make it.
+            BadRequest: a required key is missing or invalid. The message says how to create it.
         """
         self.path = path
         if not path.is_dir():
-            raise BadRequest(f"{path} is not a directory of keys; `lessor keys new {SERVICE}` makes one")
-        missing = [name for name in (SERVICE, node_name(node)) if not (path / f"{name}{PRIVATE}").exists()]
+            raise BadRequest(f"{path} is not a key directory; create one with `lessor keys new {SERVICE}`")
+        missing = [name for name in (SERVICE, node_key_name(node)) if not (path / f"{name}{PRIVATE}").exists()]
         if missing:
-            raise BadRequest(f"{path} has no private key {missing[0]!r}; make it with `lessor keys new {missing[0]}`")
+            raise BadRequest(f"{path} has no private key {missing[0]!r}; create it with `lessor keys new {missing[0]}`")
         service = read_private(path / f"{SERVICE}{PRIVATE}")
         self.service = service.secret
-        self.credentials = read_client(path / f"{node_name(node)}{PRIVATE}")
-        self._refreshing = threading.Lock()  # or an older result could replace a newer one, and revive a key
+        self.credentials = read_client(path / f"{node_key_name(node)}{PRIVATE}")
+        self._refresh_lock = threading.Lock()  # keeps a stale scan from overwriting a newer one and reviving a key
         self._files: dict[Path, _PublicFile] = {}
-        self._problems: set[str] = set()  # each is logged once, until it is fixed
-        self._names: dict[str, str] = {}
+        self._problems: set[str] = set()  # logged once each, until fixed
+        self._names: dict[str, str] = {}  # public key -> name, from files
         self._rules: Mapping[str, AccessRule] = {}
-        self._identities: dict[str, Identity] = {}
+        self._identities: dict[str, Identity] = {}  # public key -> identity, from the replicated state
         self.removals = 0
-        """How often keys were removed or got other rights."""
-        self._read_files()
+        """How many times keys have been revoked or their grants changed."""
+        self._scan_files()
         self.require(members)
-        self._warn_of_mismatches(service)
+        self._warn_about_mismatches(service)
 
     def require(self, members: Iterable[int], *, has_state: bool = False) -> None:
-        """Check that there is a public key of each member.
+        """Check that every member's public key is present.
 
-        If the node `has_state`, a missing one is only logged. That member may have been removed while this node was
-        down, which it learns only by running; and the others may need this node for a majority.
+        If the node already has state, a missing key is only logged. That member may have been removed while this node
+        was down, which it can learn only by running, and the others may need this node for a quorum.
 
         Raises:
-            BadRequest: one is missing.
+            BadRequest: a key is missing.
         """
         for member in members:
-            if not self.knows_node(member):
-                problem = f"{self.path} has no public key of node {member}, {node_name(member)}{PUBLIC}"
+            if not self.has_node_key(member):
+                problem = f"{self.path} has no public key for node {member} ({node_key_name(member)}{PUBLIC})"
                 if not has_state:
                     raise BadRequest(problem)
                 log.warning("%s: copy it there, unless that node was removed", problem)
 
-    def _warn_of_mismatches(self, service: Credentials) -> None:
-        """Log what a half-finished rotation has left. The node starts anyway, since its peers may have other files."""
+    def _warn_about_mismatches(self, service: Credentials) -> None:
+        """Log the leftovers of an incomplete rotation. They are not fatal, because peers may have different files."""
         own = self.credentials
-        with suppress(BadRequest):  # the node itself does not use the public file of the service
-            if outdated := service_keys(self.path)[1]:
-                log.warning("%s", outdated)
+        with suppress(BadRequest):  # the node itself does not need the service's public file
+            if warning := service_keys(self.path)[1]:
+                log.warning("%s", warning)
         if service.public not in own.services:
             log.warning(
                 "%s lacks the line `%s %s`, so this node cannot connect to nodes with the same %s",
-                *(own.path, SERVICE, _text_of(service.public), service.path.name),
+                *(own.path, SERVICE, _z85_to_hex(service.public), service.path.name),
             )
         if own.name in self._names.values() and self._names.get(own.public.decode()) != own.name:
             log.warning("%s%s does not match %s, so other nodes may refuse this one", own.name, PUBLIC, own.path)
 
-    def knows_node(self, node: int) -> bool:
-        """Return whether there is a public key of this node."""
-        return node_name(node) in self._names.values()
+    def has_node_key(self, node: int) -> bool:
+        return node_key_name(node) in self._names.values()
 
     def identify(self, public: str, *, client: bool) -> Identity | None:
-        """Return whose key this is, None if it may not connect: to a port for clients, or to one for nodes."""
+        """Return the owner of a public key, or None if it may not connect. `client` selects client or peer ports."""
         name = self._names.get(public, "")
-        if name and is_client(name) == client:
+        if name and is_client_name(name) == client:
             return Identity(name)
         return self._identities.get(public) if client and not name else None
 
     def follow(self, rules: Mapping[str, AccessRule]) -> None:
-        """Accept the keys of these rules from now on: those of the replicated state."""
+        """Replace the keys that come from the replicated state with those in `rules`."""
         if rules is self._rules:
             return
-        former, self._rules = self._identities, rules
+        previous, self._rules = self._identities, rules
         self._identities = {
             z85.encode(key).decode(): Identity(name, rule.grants, rule.quota.requests)
             for name, rule in rules.items()
             for key in rule.keys
         }
-        if any(self._identities.get(key) != identity for key, identity in former.items()):
+        if any(self._identities.get(key) != identity for key, identity in previous.items()):
             self.removals += 1
-        for key in self._names.keys() & (former.keys() | self._identities.keys()):
-            if former.get(key) != self._identities.get(key):
+        for key in self._names.keys() & (previous.keys() | self._identities.keys()):
+            if previous.get(key) != self._identities.get(key):
                 file = self.path / f"{self._names[key]}{PUBLIC}"
-                log.warning("the key in %s may do everything, whatever `lessor keys` says: delete that file", file)
+                log.warning("the key in %s has full access regardless of `lessor keys`: delete that file", file)
 
     def refresh(self) -> None:
-        """Read the public files that have changed or were bad. Log a bad file, and accept none of its keys."""
-        with self._refreshing:
-            if self._read_files():
+        """Reload public files that have changed or were invalid. An invalid file is logged and its keys are ignored."""
+        with self._refresh_lock:
+            if self._scan_files():
                 log.info("the keys in %s have changed: %d are accepted", self.path, len(self._names))
 
-    def _read_files(self) -> bool:
-        """Judge each public file on its own, and return whether the accepted keys have changed."""
+    def _scan_files(self) -> bool:
+        """Load each public file independently of the others. Return whether the accepted keys have changed."""
         problems = []
         try:
             paths = sorted(path for path in self.path.iterdir() if path.suffix == PUBLIC and path.stem != SERVICE)
-        except OSError as error:  # a shortage of descriptors must neither end nor prolong the keys that are known
+        except OSError as error:  # running out of descriptors must neither revoke known keys nor delay a revocation
             problems.append(f"cannot look for new keys in {self.path}: {error.strerror}")
             paths = list(self._files)
         files: dict[Path, _PublicFile] = {}
@@ -318,119 +313,122 @@ class KeyDirectory:
                 problems.append(f"{error}; its keys are not accepted")
                 continue
             for key in files[path].keys:
-                if (other := names.get(key, path.stem)) != path.stem:
-                    problems.append(f"{path} has a key of {other}{PUBLIC}: it stays valid until both are deleted")
-                if is_client(other) or not is_client(path.stem):  # a stray copy must not lock a node out
-                    other = path.stem
-                names[key] = other
+                if (owner := names.get(key, path.stem)) != path.stem:
+                    problems.append(f"{path} shares a key with {owner}{PUBLIC}: it stays valid until both are deleted")
+                if is_client_name(owner) or not is_client_name(path.stem):  # a stray copy must not lock a node out
+                    owner = path.stem
+                names[key] = owner
         for problem in problems:
             if problem not in self._problems:
                 log.warning("%s", problem)
-        former, self._names, self._files, self._problems = self._names, names, files, set(problems)
-        if any(names.get(key) != name for key, name in former.items()):
+        previous, self._names, self._files, self._problems = self._names, names, files, set(problems)
+        if any(names.get(key) != name for key, name in previous.items()):
             self.removals += 1
-        return names != former
+        return names != previous
 
 
 @frozen
 class _PublicFile:
-    """The keys in a public file, in the form of ZeroMQ. `trace` changes when it is written, exchanged or locked."""
+    """A cached public key file."""
 
     keys: tuple[str, ...]
-    trace: tuple[int, ...]
-    settled: bool
+    """Z85-encoded."""
+    fingerprint: tuple[int, ...]
+    """Changes when the file is written or replaced, or its permissions change."""
+    is_settled: bool
 
 
-def _read_if_changed(path: Path, known: _PublicFile | None) -> _PublicFile:
-    name, most = os.fsencode(path.stem), limits.KEY_NAME_BYTES_MAX
-    if len(name) > most or name.decode(errors="replace") != path.stem:  # no node could read a command with this name
-        raise BadRequest(f"the name of the key {str(path)!r} must have at most {most} bytes in UTF-8: rename the file")
+def _read_if_changed(path: Path, cached: _PublicFile | None) -> _PublicFile:
+    name, max_bytes = os.fsencode(path.stem), limits.KEY_NAME_BYTES_MAX
+    if len(name) > max_bytes or name.decode(errors="replace") != path.stem:
+        # Commands carry the key's name, and no node could decode one with this name.
+        raise BadRequest(
+            f"the name of the key {str(path)!r} must be at most {max_bytes} bytes in UTF-8: rename the file"
+        )
     try:
-        found = path.stat()
+        info = path.stat()
     except OSError as error:
-        dangling = isinstance(error, FileNotFoundError) and os.path.lexists(path)
-        why = "it is a link to a file that does not exist" if dangling else error.strerror
-        raise BadRequest(f"cannot read the key {path}: {why}") from None
-    if not stat.S_ISREG(found.st_mode):  # opening a pipe would block the node
+        is_dangling = isinstance(error, FileNotFoundError) and os.path.lexists(path)
+        reason = "it is a link to a file that does not exist" if is_dangling else error.strerror
+        raise BadRequest(f"cannot read the key {path}: {reason}") from None
+    if not stat.S_ISREG(info.st_mode):  # opening a FIFO would block the node
         raise BadRequest(f"{path} is not a regular file")
-    trace = (found.st_dev, found.st_ino, found.st_size, found.st_mtime_ns, found.st_ctime_ns)
-    unchanged = known if known is not None and known.trace == trace else None
-    if unchanged is not None and unchanged.settled:
-        return unchanged
-    settled = abs(time.time_ns() - found.st_ctime_ns) > SETTLED_NS
+    fingerprint = (info.st_dev, info.st_ino, info.st_size, info.st_mtime_ns, info.st_ctime_ns)
+    if cached is not None and cached.fingerprint != fingerprint:
+        cached = None
+    if cached is not None and cached.is_settled:
+        return cached
+    is_settled = abs(time.time_ns() - info.st_ctime_ns) > SETTLED_NS
     try:
         keys = tuple(z85.encode(bytes.fromhex(key)).decode() for key in read_public(path))
     except BadRequest as error:
-        if unchanged is not None and isinstance(error.__context__, OSError):
-            return unchanged
+        if cached is not None and isinstance(error.__context__, OSError):
+            return cached
         raise
-    return _PublicFile(keys, trace, settled)
+    return _PublicFile(keys, fingerprint, is_settled)
 
 
-def _text_of(key: bytes) -> str:
-    """Return a key of ZeroMQ as it is written in files."""
+def _z85_to_hex(key: bytes) -> str:
+    """Convert a key from ZeroMQ's encoding to the one used in key files."""
     return z85.decode(key).hex()
 
 
 def read_public(path: Path) -> list[str]:
-    """Return the keys in a public file.
+    """Return the keys in a public key file.
 
     Raises:
-        BadRequest: it cannot be read, or is not such a file.
+        BadRequest: the file is unreadable or malformed.
     """
-    return [checked(line, f"each line of {path}") for line in _lines(path, private=False)]
+    return [checked(line, f"each line of {path}") for line in _read_lines(path, private=False)]
 
 
 def is_key(text: str) -> bool:
-    """Return whether a text is a key, as it is written in files."""
-    return _KEY.fullmatch(text) is not None
+    """Return whether `text` is a key in the hexadecimal form used in key files."""
+    return _HEX_KEY.fullmatch(text) is not None
 
 
-def checked(text: str, what: str) -> str:
-    """Return the text of a key if it is one.
-
-    Raises:
-        BadRequest: it is not. The error names `what` it should be.
-    """
+def checked(text: str, description: str) -> str:
+    """Return `text` if it is a valid key, or raise `BadRequest`."""
     if not is_key(text):
-        raise BadRequest(f"{what} must be 64 digits from 0 to f")  # without the text, which may be a secret
+        # Do not echo the text, which may be a secret.
+        raise BadRequest(f"{description} must be 64 lowercase hexadecimal digits")
     return text
 
 
-def _lines(path: Path, *, private: bool) -> list[str]:
-    """Return the lines of a file with keys, without comments."""
+def _read_lines(path: Path, *, private: bool) -> list[str]:
+    """Return a key file's lines, skipping blank lines and comments."""
     try:
         with path.open("rb") as file:
             if private:
                 check_mode(path, os.fstat(file.fileno()).st_mode, "private key")
-            text = file.read(FILE_BYTES_MAX + 1)
+            content = file.read(FILE_BYTES_MAX + 1)
     except OSError as error:
         raise BadRequest(f"cannot read the key {path}: {error.strerror}") from None
-    if len(text) > FILE_BYTES_MAX or not text.isascii():
-        raise BadRequest(f"{path} is not a key of lessor, as `lessor keys new` writes it")
-    lines = (line.strip() for line in text.decode("ascii").splitlines())
+    if len(content) > FILE_BYTES_MAX or not content.isascii():
+        raise BadRequest(f"{path} is not a key file written by `lessor keys new`")
+    lines = (line.strip() for line in content.decode("ascii").splitlines())
     return [line for line in lines if line and not line.startswith("#")]
 
 
-def check_mode(path: Path, mode: int, what: str) -> None:
-    """Check who can read a file with a secret; `what` it is.
+def check_mode(path: Path, mode: int, description: str) -> None:
+    """Check the permissions of a file that holds a secret, and warn if it is group-readable.
 
     Raises:
-        BadRequest: every user can.
+        BadRequest: the file is world-readable.
     """
     if sys.platform == "win32":
         return
     if mode & stat.S_IROTH:
-        raise BadRequest(f"every user of this machine can read the {what} {path}; run: chmod 600 {path}")
-    if mode & stat.S_IRGRP:  # as Kubernetes mounts secrets for programs without root
-        log.warning("the group of the %s %s can read it", what, path)
+        raise BadRequest(f"every user of this machine can read the {description} {path}; run: chmod 600 {path}")
+    if mode & stat.S_IRGRP:  # not an error, because Kubernetes mounts secrets this way for non-root containers
+        log.warning("the %s %s is readable by its group", description, path)
 
 
-def _write(path: Path, lines: Sequence[str], mode: int) -> None:
-    """Write a file as a whole, with this mode from the start. A link stays, and the file behind it is written."""
+def _write_atomically(path: Path, lines: Sequence[str], mode: int) -> None:
+    """Replace a file atomically, creating it with `mode` from the start. Symlinks are followed, not replaced."""
     path = Path(os.path.realpath(path))
-    part = path.with_name(f".{path.name}.{os.getpid()}")
-    part.unlink(missing_ok=True)
-    with os.fdopen(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w", encoding="ascii") as file:
+    temp_path = path.with_name(f".{path.name}.{os.getpid()}")
+    temp_path.unlink(missing_ok=True)
+    with os.fdopen(os.open(temp_path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w", encoding="ascii") as file:
         file.write("\n".join([*lines, ""]))
-    part.replace(path)
+    temp_path.replace(path)
