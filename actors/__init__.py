@@ -1,1 +1,1 @@
-"""The actors of a node, one for each role: each handles messages with its core, commits once, and then sends."""
+"""A node's actors, one per role. Each runs a batch of messages through its core, commits once, and then sends."""

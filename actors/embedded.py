@@ -1,4 +1,4 @@
-"""An embedded service: one node in this process, with the same code as a node of a cluster."""
+"""The embedded service: a single in-process node that runs the same code as a cluster node."""
 
 import os
 import shutil
@@ -11,89 +11,86 @@ from ..transport.ports import AddressInUse, free_base_port
 from ..transport.security.keys import make_keys
 from .node import Node, NodeConfig
 
-ATTEMPTS = 20
+START_ATTEMPTS = 20
 
 
 class Embedded:
-    """A one-node service in this process; stops, and removes a temporary directory, at the end of `with`."""
+    """A single-node service in this process. Leaving the `with` block stops it and deletes any temporary data."""
 
     def __init__(self, data: str | Path | None = None, port: int | None = None, *, secure: bool = False) -> None:
         """Start the service.
 
         Args:
-            data: the directory that keeps its state; None for a temporary one.
-            port: its base port on the loopback interface; None for a free one.
-            secure: encrypt all connections, and accept only clients with the key in the file `key`.
+            data: the data directory, or None for a temporary one.
+            port: the base port on the loopback interface, or None to pick a free one.
+            secure: encrypt all connections, and require clients to use the key file named by the `key` attribute.
 
         Raises:
-            AddressInUse: the port, or one of the four above it, is taken; or none was given, and none are free.
-            StorageFailed: the directory cannot be made, read or written.
+            AddressInUse: the base port or one of the next four is taken, or no free ports were found.
+            StorageFailed: the directory cannot be created, read or written.
             ForeignDatabase, Corrupt: the directory is not usable.
-            BadRequest: it is no path, or the port is none.
+            BadRequest: `data` is not a path, or `port` is not a valid port.
         """
-        given = None if data is None else _checked(data)
-        self._process = os.getpid()
-        self._temporary = tempfile.mkdtemp(prefix="lessor-") if given is None else None
+        directory = None if data is None else _validate_path(data)
+        self._owner_pid = os.getpid()
+        self._temporary = tempfile.mkdtemp(prefix="lessor-") if directory is None else None
         self.key = ""
-        """The file with the key of its clients: `lessor.connect(node.endpoints, key=node.key)`. "": it uses no keys."""
-        self._node = self._start(given or Path(str(self._temporary)), port, secure=secure)
+        """The client key file for `lessor.connect(node.endpoints, key=node.key)`. Empty unless `secure` is set."""
+        self._node = self._start(directory or Path(str(self._temporary)), port, secure=secure)
 
     def _start(self, directory: Path, port: int | None, *, secure: bool) -> Node:
         keys = directory / "keys" if secure else None
-        for attempt in range(ATTEMPTS):
+        for attempt in range(START_ATTEMPTS):
             try:
                 if keys is not None:
                     self.key = str(make_keys(keys, [1]))
                 base = port if port is not None else free_base_port()
                 return Node(NodeConfig(1, {1: f"tcp://127.0.0.1:{base}"}, directory, keys=keys)).start()
             except AddressInUse:
-                # another process took the port between the check and the bind
-                if port is not None or attempt == ATTEMPTS - 1:
-                    self._remove()
+                # Another process may have taken the port between the check and the bind.
+                if port is not None or attempt == START_ATTEMPTS - 1:
+                    self._remove_temporary_data()
                     raise
             except BaseException:
-                self._remove()
+                self._remove_temporary_data()
                 raise
         raise AssertionError("the last attempt returns or raises")
 
     def __repr__(self) -> str:
-        """Show where to connect."""
         return f"<Embedded {self.endpoints}>"
 
     @property
     def endpoints(self) -> str:
-        """Where to connect: `lessor.connect(node.endpoints)`."""
+        """The value to pass to `lessor.connect`."""
         return self._node.endpoints
 
     @property
     def failure(self) -> tuple[str, BaseException] | None:
-        """The role that failed, with its error; None if all is well."""
+        """The role that failed and its error, or None if nothing has failed."""
         return self._node.failure
 
     def stop(self) -> None:
-        """Stop the service. May be called twice."""
+        """Stop the service. Idempotent."""
         self._node.stop()
-        self._remove()
+        self._remove_temporary_data()
 
-    def _remove(self) -> None:
-        if self._temporary is not None and os.getpid() == self._process:  # not in the child of a fork
+    def _remove_temporary_data(self) -> None:
+        if self._temporary is not None and os.getpid() == self._owner_pid:  # never in a forked child
             shutil.rmtree(self._temporary, ignore_errors=True)
 
     def __enter__(self) -> Self:
-        """Return the service itself."""
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Stop the service."""
         self.stop()
 
 
-def _checked(data: Any) -> Path:
-    """Return the path of a directory. Refuse an empty text, which is probably an unset variable, not this directory."""
+def _validate_path(data: Any) -> Path:
+    """Convert `data` to a path. Reject "", which is more likely an unset variable than the current directory."""
     try:
         path = os.fspath(data)
         if isinstance(path, str) and path and b"\0" not in os.fsencode(path):
             return Path(path)
     except (TypeError, UnicodeEncodeError):
         pass
-    raise BadRequest(f"the directory of a node must be a path, got {data!r:.80}")
+    raise BadRequest(f"a node's data directory must be a path, got {data!r:.80}")

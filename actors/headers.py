@@ -1,4 +1,4 @@
-"""What all roles of a node share about its peers: who they are, what they have said, and what this node tells them."""
+"""The peer state that a node's roles share: what incoming packet headers have reported, and what outgoing ones say."""
 
 import threading
 from collections.abc import Callable
@@ -11,38 +11,38 @@ from ..transport.headers import Header, encode_header
 
 
 class Headers(PeerJournals):
-    """One for each node. Each role reads headers of peers, and all need what the others have read."""
+    """One per node, and thread-safe. Every role receives headers from peers, and needs what the others received."""
 
     def __init__(self, admission: Admission) -> None:
-        """Start without knowledge: the learner keeps `admission` up to date, and the acceptor knows the journal."""
         self.admission = admission
+        """Kept up to date by the learner."""
         self.founding = Founding(admission)
         self.journal: Callable[[], JournalMark] = lambda: UNKNOWN_MARK
-        """Returns the position of this node's journal on disk, unknown until the node votes."""
+        """Returns this node's durable journal position, which is unknown until it votes. Set by the acceptor."""
         self.heard_lately: tuple[int, ...] = ()
-        """The peers that the proposer heard in the last seconds."""
+        """The peers that the proposer has seen in the last few seconds."""
         self.unreached: tuple[tuple[int, tuple[int, ...]], ...] = ()
-        """The roles of peers to which the acceptor has no connection, by their nodes."""
+        """(node, roles) pairs for the peer ports that the acceptor cannot connect to."""
         self.disowned = (0, 0)
-        """The last peer that had another directory on record for this node, and when it said so."""
+        """The last peer to report a different data directory for this node, and the time of that report."""
         self._lock = threading.RLock()
         super().__init__()
 
     def own(self) -> bytes:
-        """Return the header for a packet that is sent now."""
+        """Return the header frame for an outgoing packet."""
         return encode_header(Header(self.admission.cluster, self.journal(), self.admission.facts.joined))
 
-    def hear(self, peer: Peer, mark: JournalMark) -> bool:
+    def hear(self, peer: Peer, position: JournalMark) -> bool:
         with self._lock:
-            return super().hear(peer, mark)
+            return super().hear(peer, position)
 
     def forget(self, peer: Peer) -> None:
         with self._lock:
             super().forget(peer)
 
-    def answer(self, peer: Peer, life: int) -> tuple[JournalMark, ...]:
+    def answer(self, peer: Peer, boot_id: int) -> tuple[JournalMark, ...]:
         with self._lock:
-            return super().answer(peer, life)
+            return super().answer(peer, boot_id)
 
     def of(self, peer: Peer) -> tuple[JournalMark, ...]:
         with self._lock:

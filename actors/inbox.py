@@ -1,8 +1,8 @@
-"""An inbox that returns everything that has arrived, from actors and sockets, as one batch.
+"""An actor inbox that delivers all pending messages, from actors and sockets alike, as a single batch.
 
-So one commit serves many messages. It replaces Pykka's queue: Pykka lets each type of actor create its own inbox
-(`_create_actor_inbox`). It never waits. The node's loop gives the actor a turn when the inbox is due, and the inbox
-ends that turn after one batch.
+Batching lets one commit cover many messages. The inbox replaces Pykka's queue through the `_create_actor_inbox` hook,
+and never blocks: the node's loop gives the actor a turn when the inbox is due, and the inbox ends the turn after one
+batch.
 """
 
 from collections import deque
@@ -13,47 +13,46 @@ from typing import Any, Final, Protocol
 from ..transport.sockets import Socket, readable
 
 DEFERRED_MAX: Final = 100
-"""This many messages make an actor due, even if each of them could wait."""
+"""An actor with more queued messages than this is due, even if they are all deferrable."""
 
 NEVER: Final = 2**62
 
 Reader = Callable[[list[Any]], bool | None]
-"""Appends what a socket has received to a batch. Returns True if it has found the socket empty, which saves a check."""
+"""Appends a socket's pending messages to a batch. Returns True if it drained the socket, which saves a check."""
 
 
 class Envelope(Protocol):
-    """Pykka's envelope: a message, and where to put a response if one is expected."""
+    """Pykka's envelope: a message, and a future for the reply if one is expected."""
 
     message: Any
     reply_to: Any
 
 
 class Scheduler(Protocol):
-    """Whoever gives actors their turns."""
+    """Gives actors their turns."""
 
     asleep: bool
 
     def wake(self) -> None:
-        """Check again which actors are due."""
+        """Re-evaluate which actors are due."""
 
     def sockets_changed(self) -> None:
-        """Poll the present sockets of all inboxes from now on."""
+        """Rebuild the set of polled sockets."""
 
 
 class TurnEnded(BaseException):
-    """Leaves Pykka's loop, which would wait for the next message."""
+    """Breaks out of Pykka's loop, which would otherwise block on the next message."""
 
 
 class Batch:
-    """All messages that had arrived; empty if only time has passed.
+    """The messages for one turn, empty if only a timer fired. A batch acts as its own envelope.
 
-    `error` is what went wrong while reading. Raised in the inbox, it would end the loop's thread without a report.
+    `error` carries an exception from reading. Raising it inside the inbox would kill the loop's thread silently.
     """
 
     __slots__ = ("error", "message", "messages", "reply_to")
 
     def __init__(self, messages: list[Any], error: Exception | None = None) -> None:
-        """Be both envelope and message."""
         self.messages = messages
         self.error = error
         self.message = self
@@ -61,83 +60,82 @@ class Batch:
 
 
 @dataclass(slots=True)
-class _RegularCall:
-    function: Callable[[], int]
+class _PeriodicCall:
+    callback: Callable[[], int]
     earliest_ms: int = 0
     due_ms: int = 0
 
 
 class Inbox:
-    """A queue that also reads sockets. Any thread may call `put`; the rest is for whoever runs the actor's turn."""
+    """A queue that also reads sockets. Any thread may call `put`; everything else belongs to the actor's turn."""
 
     scheduler: Scheduler
 
     def __init__(self) -> None:
-        """Start without sockets. The actor is due at once for its first tick."""
-        self.wake_at_ms: int | None = 0
+        self.wake_at_ms: int | None = 0  # the first tick is due immediately
         self.deferrable: tuple[type, ...] = ()
-        """Message types that need no turn of their own, and are read in the next one."""
+        """Message types that do not trigger a turn, but wait for the next one."""
         self.woken = False
         """Whether the actor needs a turn now."""
         self.due_ms = 0
-        """When it needs one otherwise."""
+        """When its next turn is due otherwise."""
         self.busy = False
-        """Whether a thread is running its turn."""
+        """Whether a turn is in progress."""
         self.slow = False
-        """Whether its next turn is likely to wait for a slow disk."""
+        """Whether the next turn is likely to block on a slow disk."""
         self.readers: dict[Socket, Reader] = {}
         self._queue: deque[Envelope] = deque()
         self._signalled: dict[Socket, None] = {}
-        self._used: dict[Socket, None] = {}
-        self._calls: list[_RegularCall] = []
+        self._to_recheck: dict[Socket, None] = {}
+        self._calls: list[_PeriodicCall] = []
         self._calls_earliest_ms = self._calls_due_ms = NEVER
-        self._turn_at_ms: int | None = None  # until the batch of this turn is taken
+        self._turn_at_ms: int | None = None  # cleared once this turn's batch is taken
         self._closed = False
 
     def read_from(self, socket: Socket, reader: Reader) -> None:
-        """Let `reader` append what `socket` has received to each batch."""
+        """Call `reader` to extend the batch whenever `socket` may have messages."""
         self.readers[socket] = reader
         self.signal(socket)
         self.scheduler.sockets_changed()
 
     def stop_reading(self, socket: Socket) -> None:
-        """Forget a socket, which its owner closes."""
+        """Stop reading a socket, without closing it."""
         del self.readers[socket]
         self._signalled.pop(socket, None)
-        self._used.pop(socket, None)
+        self._to_recheck.pop(socket, None)
         self.scheduler.sockets_changed()
 
     def signal(self, socket: Socket) -> None:
-        """Read a socket in the next turn."""
+        """Schedule a socket to be read in the next turn."""
         self._signalled[socket] = None
         self.woken = True
 
     def used(self, socket: Socket) -> None:
-        """Check a socket at the end of this turn. Any call of ZeroMQ may consume the signal of its descriptor."""
-        self._used[socket] = None
+        """Recheck a socket at the end of this turn. Any ZeroMQ call can consume its edge-triggered event."""
+        self._to_recheck[socket] = None
 
-    def call_regularly(self, function: Callable[[], int]) -> None:
-        """Call a function in the actor's turns, also if no message arrives.
+    def call_regularly(self, callback: Callable[[], int]) -> None:
+        """Run `callback` periodically during the actor's turns, whether or not messages arrive.
 
-        It returns after how many milliseconds to call it again. It runs after the sockets were read and, if the actor
-        has a turn anyway, after half of that time.
+        The callback runs after the sockets have been read, and returns the delay in milliseconds until its next call.
+        If the actor takes a turn anyway, it may be called as early as halfway through that delay.
         """
-        self._calls.append(_RegularCall(function))
+        self._calls.append(_PeriodicCall(callback))
         self._calls_earliest_ms = self._calls_due_ms = 0
 
     def begin_turn(self, now_ms: int) -> None:
-        """Let `get` return one batch."""
+        """Allow `get` to return one batch."""
         self._turn_at_ms, self.woken = now_ms, False
 
     def close(self) -> None:
-        """Read no more sockets. The actor calls this at its end."""
+        """Stop reading sockets. Called when the actor stops."""
         self._closed = True
         self.readers = {}
 
-    # --- what Pykka calls --------------------------------------------------------------------------------------------
+    # --- called by Pykka ---------------------------------------------------------------------------------------------
 
     def put(self, envelope: Envelope, /) -> None:
-        """Add an envelope, and make the actor due unless the message can wait."""
+        """Enqueue an envelope, and wake the actor unless the message is deferrable."""
         self._queue.append(envelope)
         if type(envelope.message) not in self.deferrable or len(self._queue) > DEFERRED_MAX:
             self.woken = True
@@ -145,14 +143,14 @@ class Inbox:
                 self.scheduler.wake()
 
     def empty(self) -> bool:
-        """Return whether no envelope is left. Pykka asks this after the actor has stopped."""
+        """Return whether the queue is empty. Pykka calls this after the actor has stopped."""
         return not self._queue
 
     def get(self) -> Envelope:
-        """Return everything that has arrived, or a message of Pykka itself.
+        """Return a batch of all pending messages, or one of Pykka's control messages.
 
         Raises:
-            TurnEnded: there is nothing, or this turn has had its batch.
+            TurnEnded: nothing is pending, or this turn has already had its batch.
         """
         if self._closed:
             return self._queue.popleft()
@@ -160,10 +158,10 @@ class Inbox:
         try:
             if now_ms is not None and (envelope := self._collect(now_ms)) is not None:
                 return envelope
-            self._plan()
+            self._schedule_next_turn()
         except Exception as error:  # noqa: BLE001 - any error must make the actor fail
             return Batch([], error)
-        except BaseException as error:  # noqa: BLE001 - Pykka would end the thread without telling anybody
+        except BaseException as error:  # noqa: BLE001 - Pykka would exit the thread silently
             wrapped = RuntimeError(f"{type(error).__name__}: {error}")
             wrapped.__cause__ = error
             return Batch([], wrapped)
@@ -175,34 +173,33 @@ class Inbox:
         while queue:
             envelope = queue[0]
             if envelope.reply_to is not None or type(envelope.message).__module__ == "pykka.messages":
-                # such as the message to stop: it comes alone, after those before it
+                # A control message, such as stop, is delivered on its own, after everything queued before it.
                 return Batch(batch) if batch else queue.popleft()
             batch.append(queue.popleft().message)
         if self._signalled:
             signalled, self._signalled = self._signalled, {}
             for socket in signalled:
                 if not self.readers[socket](batch):
-                    self._used[socket] = None
+                    self._to_recheck[socket] = None
         if now_ms >= self._calls_earliest_ms:
-            self._run_regular_calls(now_ms)
+            self._run_periodic_calls(now_ms)
         return Batch(batch) if batch or (self.wake_at_ms is not None and now_ms >= self.wake_at_ms) else None
 
-    def _run_regular_calls(self, now_ms: int) -> None:
+    def _run_periodic_calls(self, now_ms: int) -> None:
         for call in self._calls:
             if now_ms >= call.earliest_ms:
-                after_ms = call.function()
-                call.earliest_ms, call.due_ms = now_ms + after_ms // 2, now_ms + max(1, after_ms)
+                delay_ms = call.callback()
+                call.earliest_ms, call.due_ms = now_ms + delay_ms // 2, now_ms + max(1, delay_ms)
         self._calls_earliest_ms = min([call.earliest_ms for call in self._calls])
         self._calls_due_ms = min([call.due_ms for call in self._calls])
-        self._used = dict.fromkeys(self.readers)
+        self._to_recheck = dict.fromkeys(self.readers)
 
-    def _plan(self) -> None:
-        """Work out when the next turn is due."""
-        while self._used:
-            socket, _ = self._used.popitem()
+    def _schedule_next_turn(self) -> None:
+        while self._to_recheck:
+            socket, _ = self._to_recheck.popitem()
             if readable(socket):
                 self.signal(socket)
-        if self._queue or self._signalled:  # a message from another thread may have been deferrable only before
+        if self._queue or self._signalled:  # a message deferred by another thread may no longer be deferrable
             self.woken = True
         wake_at_ms = self.wake_at_ms
         self.due_ms = wake_at_ms if wake_at_ms is not None and wake_at_ms < self._calls_due_ms else self._calls_due_ms

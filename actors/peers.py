@@ -1,136 +1,138 @@
-"""What a node logs about its peers: which are unreachable, silent, or configured for another cluster."""
+"""Detects peers that are unreachable, unresponsive or configured for a different cluster, and words the warnings."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 SILENCE_MS = 5_000
-"""A node sends a hello every second. A peer that is silent for this long is logged."""
+"""Warn about a peer that has been silent for this long. Nodes send a hello every second."""
 
 REPEAT_MS = 30_000
-"""The warning is repeated after this time, and then each time after twice as long,"""
+"""The delay before a warning is repeated. It doubles each time, up to `REPEAT_MS_MAX`."""
 
 REPEAT_MS_MAX = 600_000
-"""but at least this often."""
 
 FOREIGN_MS = 2_000
-"""A peer is logged as foreign only after this long without a valid packet: a hello may be lost, and forged packets must
-not fill the log."""
+"""Report a peer as foreign only after this long without a valid packet. A hello can get lost, and forged packets must
+not flood the log."""
 
 STALL_MS = 3_000
-"""A node that checks its peers less often than this was stalled itself, and cannot know whether they were silent."""
+"""A longer gap between checks means that this node was stalled, so it cannot tell whether its peers were silent."""
 
 ONE_WAY_CHECKS = 2
-"""A wrong address is suspected only if a peer is heard but not reached, or the reverse, at so many checks in a row. A
-peer that dies or returns may look so at one check."""
+"""Suspect a wrong address only after this many consecutive checks with traffic in just one direction. A peer that is
+going down or coming back can look that way for a single check."""
 
 
 @dataclass(slots=True)
-class _Peer:
+class _PeerStatus:
     endpoint: str
-    heard_at_ms: int = 0
-    present: bool = False  # whether it was really heard, not only assumed to be there after a start or a stall
-    reached_at_ms: int = 0
+    last_seen_ms: int = 0
+    is_present: bool = False  # actually seen, as opposed to presumed alive after a start or a stall
+    last_connected_ms: int = 0
     one_way_checks: int = 0
-    reported: set[str] = field(default_factory=set)
-    report_at_ms: int = 0
+    reported_problems: set[str] = field(default_factory=set)
+    next_report_ms: int = 0
     repeat_ms: int = REPEAT_MS
 
 
 class Peers:
-    """The peers of one node. It is told what was heard, and returns what is worth logging. It has no clock."""
+    """Turns observations about a node's peers into log lines. It performs no I/O and reads no clock."""
 
     def __init__(self, node: int, endpoints: dict[int, str]) -> None:
-        """Start as if all peers had just been heard."""
         self.endpoints = endpoints
-        self._own = endpoints.get(node, "")
-        self._members = ", ".join(map(str, sorted(endpoints)))
-        self._peers = {peer: _Peer(endpoint) for peer, endpoint in endpoints.items() if peer != node}
-        self._heard: set[int] = set()
-        self._outlived: set[int] = set()
-        self._strangers: set[int] = set()
-        self._foreign: dict[int, bool] = {}
+        self._own_endpoint = endpoints.get(node, "")
+        self._member_list = ", ".join(map(str, sorted(endpoints)))
+        self._peers = {peer: _PeerStatus(endpoint) for peer, endpoint in endpoints.items() if peer != node}
         self._checked_at_ms: int | None = None
+        # Observations since the last check:
+        self._seen: set[int] = set()
+        self._superseded: set[int] = set()
+        self._strangers: set[int] = set()
+        self._foreign: dict[int, bool] = {}  # peer -> whether its configuration matches ours
 
     def heard(self, peer: int, *, current: bool = True) -> None:
-        """Note that a valid packet of a peer arrived; `current`: not from a life of that node that is over."""
-        (self._heard if current else self._outlived).add(peer)
+        """Record a valid packet. `current` is False if it comes from a boot that a later one has superseded."""
+        (self._seen if current else self._superseded).add(peer)
 
-    def foreign(self, peer: int, *, alike: bool = False) -> bool:
-        """Note a packet in the name of a peer from another cluster. Return False if it is not a peer.
+    def foreign(self, peer: int, *, same_config: bool = False) -> bool:
+        """Record a packet from a different cluster. Return False if its node ID is not one of our peers.
 
-        `alike`: that cluster has the same name and members, but another identity.
+        `same_config` means that the other cluster has the same name and members, but a different cluster ID.
         """
         if peer in self._peers:
-            self._foreign[peer] = alike
+            self._foreign[peer] = same_config
         return peer in self._peers
 
     def stranger(self, peer: int) -> None:
-        """Note a packet in the name of a peer from another data directory, which is logged elsewhere."""
+        """Record a packet with a peer's node ID but an unknown incarnation. The caller logs it."""
         self._strangers.add(peer)
 
     def heard_lately(self) -> tuple[int, ...]:
-        """Return the peers that were heard in the last seconds before the last check."""
-        return tuple(number for number, peer in self._peers.items() if peer.present)
+        """Return the peers that had been seen within `SILENCE_MS` as of the last check."""
+        return tuple(node for node, peer in self._peers.items() if peer.is_present)
 
-    def check(self, now_ms: int, reached: Iterable[int]) -> list[str]:
-        """Return the lines to log. `reached` are the connected peers."""
-        stalled = self._checked_at_ms is None or now_ms - self._checked_at_ms > STALL_MS
+    def check(self, now_ms: int, connected_peers: Iterable[int]) -> list[str]:
+        """Evaluate the observations since the last check, and return the lines to log."""
+        was_stalled = self._checked_at_ms is None or now_ms - self._checked_at_ms > STALL_MS
         self._checked_at_ms = now_ms
-        connected = set(reached)
+        connected = set(connected_peers)
         lines = []
-        for number, peer in self._peers.items():
-            if number in self._heard or stalled:
-                peer.heard_at_ms = now_ms
-            peer.present = number in self._heard or (peer.present and now_ms - peer.heard_at_ms < SILENCE_MS)
-            if number in connected or stalled:
-                peer.reached_at_ms = now_ms
-            peer.one_way_checks = peer.one_way_checks + 1 if (number in self._heard) != (number in connected) else 0
-            what, line = self._problem(number, peer, now_ms)
-            if what == "silent" and number in self._strangers:
+        for node, peer in self._peers.items():
+            is_seen, is_connected = node in self._seen, node in connected
+            if is_seen or was_stalled:
+                peer.last_seen_ms = now_ms
+            peer.is_present = is_seen or (peer.is_present and now_ms - peer.last_seen_ms < SILENCE_MS)
+            if is_connected or was_stalled:
+                peer.last_connected_ms = now_ms
+            peer.one_way_checks = peer.one_way_checks + 1 if is_seen != is_connected else 0
+            problem, line = self._diagnose(node, peer, now_ms)
+            if problem == "silent" and node in self._strangers:
                 continue
-            if what in ("elsewhere", "silent") and peer.one_way_checks < ONE_WAY_CHECKS:
+            if problem in ("wrong_address", "silent") and peer.one_way_checks < ONE_WAY_CHECKS:
                 continue
-            if not what:
-                if peer.reported and number in self._heard:
-                    lines.append(f"node {number} is heard again")
-                    peer.reported, peer.repeat_ms = set(), REPEAT_MS
-            elif what not in peer.reported or now_ms >= peer.report_at_ms:
-                peer.reported.add(what)
-                peer.report_at_ms = now_ms + peer.repeat_ms
+            if not problem:
+                if peer.reported_problems and is_seen:
+                    lines.append(f"node {node} is responding again")
+                    peer.reported_problems, peer.repeat_ms = set(), REPEAT_MS
+            elif problem not in peer.reported_problems or now_ms >= peer.next_report_ms:
+                peer.reported_problems.add(problem)
+                peer.next_report_ms = now_ms + peer.repeat_ms
                 peer.repeat_ms = min(2 * peer.repeat_ms, REPEAT_MS_MAX)
                 lines.append(line)
-        self._heard.clear()
-        self._outlived.clear()
+        self._seen.clear()
+        self._superseded.clear()
         self._strangers.clear()
         self._foreign.clear()
         return lines
 
-    def _problem(self, number: int, peer: _Peer, now_ms: int) -> tuple[str, str]:
-        """Return a keyword and a line for what is wrong with a peer, "" if nothing is."""
-        silent_ms, unreached_ms = now_ms - peer.heard_at_ms, now_ms - peer.reached_at_ms
-        if self._foreign.get(number) and silent_ms >= FOREIGN_MS:
-            return "alike", (
-                f"node {number} at {peer.endpoint} belongs to another cluster, created separately from this one, and "
+    def _diagnose(self, node: int, peer: _PeerStatus, now_ms: int) -> tuple[str, str]:
+        """Return the kind of problem that a peer has and its log line, or two empty strings if it is healthy."""
+        silent_ms, disconnected_ms = now_ms - peer.last_seen_ms, now_ms - peer.last_connected_ms
+        if self._foreign.get(node) and silent_ms >= FOREIGN_MS:
+            return "cluster_id_mismatch", (
+                f"node {node} at {peer.endpoint} belongs to another cluster, created separately from this one, and "
                 "is ignored: one of the two has the wrong data directory (--data), or the wrong address in --cluster"
             )
-        if number in self._foreign and silent_ms >= FOREIGN_MS:
-            return "foreign", (
-                f"node {number} describes another cluster and is ignored: its --cluster-name, or the numbers "
-                f"in its --cluster (here {self._members}), differ from those here"
+        if node in self._foreign and silent_ms >= FOREIGN_MS:
+            return "config_mismatch", (
+                f"node {node} is configured for another cluster and is ignored: its --cluster-name, or the node IDs "
+                f"in its --cluster (here {self._member_list}), differ from this node's"
             )
-        if number in self._outlived and silent_ms >= FOREIGN_MS:
-            return "outlived", (
-                f"node {number} is ignored, since another process has run from a copy of its data directory: end that "
-                "one for good, and restart the node"
+        if node in self._superseded and silent_ms >= FOREIGN_MS:
+            return "superseded", (
+                f"node {node} is ignored because another process has run from a copy of its data directory: stop that "
+                "process for good, and restart the node"
             )
-        if unreached_ms >= SILENCE_MS:
-            away = f"node {number} could not be reached at {peer.endpoint} for {unreached_ms // 1000} s"
+        if disconnected_ms >= SILENCE_MS:
+            summary = f"node {node} could not be reached at {peer.endpoint} for {disconnected_ms // 1000} s"
             if silent_ms < SILENCE_MS:
-                return "elsewhere", f"{away}, though it is heard: is its place in this node's --cluster right?"
-            return "away", f"{away}: is it running, and is that where it listens?"
+                return "wrong_address", (
+                    f"{summary}, though its packets arrive: is its address in this node's --cluster right?"
+                )
+            return "unreachable", f"{summary}: is it running, and is that where it listens?"
         if silent_ms >= SILENCE_MS:
             return "silent", (
-                f"node {number} at {peer.endpoint} was not heard for {silent_ms // 1000} s, though something answers "
-                f"there: does its --cluster say that this node is at {self._own}?"
+                f"node {node} at {peer.endpoint} has been silent for {silent_ms // 1000} s, though that address "
+                f"accepts connections: does its --cluster say that this node is at {self._own_endpoint}?"
             )
         return "", ""

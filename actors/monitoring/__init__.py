@@ -1,1 +1,1 @@
-"""Health checks, metrics and the watchdog of a node."""
+"""A node's health checks, metrics and watchdog."""

@@ -1,6 +1,6 @@
-"""The metrics of a node, for Prometheus. docs/monitoring.md lists them.
+"""A node's Prometheus metrics, as listed in docs/monitoring.md.
 
-No label takes a value that users choose, such as the name of a lock: each value costs memory in Prometheus for ever.
+Labels never carry user-chosen values such as lock names, because every distinct value costs Prometheus memory forever.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -18,27 +18,30 @@ from ...core.histogram import Histogram
 from ...core.paxos.learner import Summary
 from ...core.state.statistics import Tally
 from ...core.wire.requests import Condition
+from ..acceptor import AcceptorShell
+from ..gateway import GatewayShell
+from ..learner import LearnerShell
 from ..links import NodeCounters
 
-KIND: Final = "text/plain; version=0.0.4; charset=utf-8"
-"""The text format that every version of Prometheus reads. Names and labels here need nothing of later ones."""
+CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
+"""The text format that all Prometheus versions support. Our names and labels need nothing newer."""
 
 GAUGES: Final = {
-    "disk_free_bytes": ("disk_free_bytes", "Free space of the disk with the node's data."),
-    "connections_open": ("connections", "Open connections of clients and other nodes."),
+    "disk_free_bytes": ("disk_free_bytes", "Free space on the node's data disk."),
+    "connections_open": ("connections", "Open connections from clients and other nodes."),
     "state_bytes": ("state_bytes", "Size of all sessions, leases and other records."),
 }
-"""Counters of the node that can fall: the name of the metric, and its help."""
+"""Node counters that can decrease, mapped to their metric name and help text."""
 
 COUNTERS: Final = {
-    "answers_dropped": ("answers_dropped", "Answers that could not be sent, since their client was gone or too slow."),
+    "answers_dropped": ("answers_dropped", "Responses dropped because the client had disconnected or was too slow."),
     "packets_sent": ("packets_sent", "Packets sent to other nodes."),
     "packets_dropped": ("packets_dropped", "Packets that could not be sent to another node."),
     "journal_writes": ("journal_writes", "Records written to the journal."),
-    "connections_refused": ("connections_refused", "Connections ended for lack of file descriptors."),
-    "handshakes_failed": ("handshakes_failed", "Connections that ended before their handshake."),
+    "connections_refused": ("connections_refused", "Connections closed for lack of file descriptors."),
+    "handshakes_failed": ("handshakes_failed", "Connections that closed before completing the handshake."),
 }
-"""Counters that only rise."""
+"""Monotonic node counters, in the same form."""
 
 REFUSED: Final = (
     "packets_malformed",
@@ -54,16 +57,16 @@ REFUSED: Final = (
     "keys_unknown",
     "keys_removed",
 )
-"""Counters of what a node refused to read."""
+"""Node counters for rejected input, exported as labels of one metric."""
 
 
 class Metrics(Collector):
-    """Makes the metrics of one node."""
+    """Collects one node's metrics."""
 
     def __init__(
         self, counters: NodeCounters, roles: Mapping[Role, Any], conditions: Callable[[], Sequence[Condition]]
     ) -> None:
-        """Read them from the node's counters, and from the shells of its roles, which may start later."""
+        """`roles` is filled in by the caller as the roles start."""
         self._counters = counters
         self._roles = roles
         self._conditions = conditions
@@ -76,80 +79,83 @@ class Metrics(Collector):
         return generate_latest(self._registry)
 
     def collect(self) -> Iterator[Metric]:
-        """Yield the metrics. The registry calls this."""
         yield _gauge("info", "The version of the node.", 1, version=metadata.version("lessor"))
         conditions = self._conditions()
         ready = not any(map(prevents_readiness, conditions))
-        yield _gauge("ready", "Whether the node is ready, as /readyz says: 1 or 0.", ready)
-        yield _of_conditions(conditions)
-        gateway, acceptor, learner = (self._roles[role] for role in (Role.GATEWAY, Role.ACCEPTOR, Role.LEARNER))
+        yield _gauge("ready", "Whether the node is ready according to /readyz: 1 or 0.", ready)
+        yield _condition_gauge(conditions)
+        gateway: GatewayShell = self._roles[Role.GATEWAY]
+        acceptor: AcceptorShell = self._roles[Role.ACCEPTOR]
+        learner: LearnerShell = self._roles[Role.LEARNER]
         summary = gateway.core.summary
-        yield _gauge("leading", "Whether the node leads: 1 or 0.", gateway.core.leads)
-        yield _gauge("chosen_slot", "The last slot of the log that the node knows to be chosen.", summary.chosen_upto)
-        yield _gauge("applied_slot", "The last slot of the log that the node has applied.", summary.applied_upto)
-        yield _counter("requests", "Requests answered by the node while it led.", gateway.core.answered)
+        yield _gauge("leading", "Whether the node is the leader: 1 or 0.", gateway.core.leads)
+        yield _gauge("chosen_slot", "The highest log slot that the node knows to be chosen.", summary.chosen_upto)
+        yield _gauge("applied_slot", "The highest log slot that the node has applied.", summary.applied_upto)
+        yield _counter("requests", "Requests that the node has served as leader.", gateway.core.answered)
         yield _counter(
             "requests_busy",
-            "Requests refused because too many were under way, or a client sent more than its quota.",
+            "Requests rejected because too many were in flight, or a client exceeded its quota.",
             gateway.core.busy,
         )
-        yield _seconds("journal_commit", "Time of each write to the journal, with its fsync.", acceptor.commit_ms)
-        yield _seconds("apply", "Time to apply the log entries that arrived together.", learner.apply_ms)
-        yield _seconds("save", "Time of each write to the lease tables.", learner.save_ms)
+        yield _seconds("journal_commit", "Duration of journal commits, including the fsync.", acceptor.commit_ms)
+        yield _seconds("apply", "Time to apply a batch of log entries.", learner.apply_ms)
+        yield _seconds("save", "Duration of writes to the lease tables.", learner.save_ms)
         counts = dict(self._counters.all())
-        for name, (metric, text) in GAUGES.items():
-            yield _gauge(metric, text, counts.get(name, 0))
-        for name, (metric, text) in COUNTERS.items():
-            yield _counter(metric, text, counts.get(name, 0))
+        for name, (metric, help_text) in GAUGES.items():
+            yield _gauge(metric, help_text, counts.get(name, 0))
+        for name, (metric, help_text) in COUNTERS.items():
+            yield _counter(metric, help_text, counts.get(name, 0))
         refused = {name: counts.get(name, 0) for name in REFUSED}
-        yield _counters("refused", "What the node refused to read, by kind.", "kind", refused)
-        yield from _of_cluster(summary, learner.core.state.context.tally)
+        yield _labeled_counter("refused", "Input that the node rejected, by kind.", "kind", refused)
+        yield from _collect_cluster_metrics(summary, learner.core.state.context.tally)
 
 
-def _of_conditions(conditions: Sequence[Condition]) -> Metric:
+def _condition_gauge(conditions: Sequence[Condition]) -> Metric:
     family = GaugeMetricFamily("lessor_condition", "Whether the node reports this condition: 1 or 0.", labels=["name"])
     for kind in Kind:
         family.add_metric([kind.value], any(condition.name == kind for condition in conditions))
     return family
 
 
-def _of_cluster(summary: Summary, tally: Tally) -> Iterator[Metric]:
-    """Yield what all nodes find alike, since it follows from the log."""
+def _collect_cluster_metrics(summary: Summary, stats: Tally) -> Iterator[Metric]:
+    """Yield the metrics that are derived from the log, and are therefore the same on every node."""
     yield _gauge("sessions", "Open sessions.", summary.sessions)
-    yield _gauge("leases", "Leases that are held.", summary.held)
-    yield _gauge("waiting", "Requests that wait for a lease.", summary.waiting)
-    yield _histogram("queue_ahead", "Requests ahead of each one that had to wait.", tally.queue_places)
-    yield _seconds("wait", "Time from each request for a lease to its grant.", tally.waits_ms)
-    yield _seconds("hold", "Time from each grant to its end.", tally.holds_ms)
-    yield _seconds("expiry_lateness", "Time from each deadline of a lease or session to its end.", tally.lateness_ms)
-    yield _counters("losses", "Leases that their holder lost, by reason.", "reason", tally.losses)
-    yield _counters("events", "Events, by kind.", "kind", tally.events)
-    yield _histogram("batch_commands", "Commands in each batch of the log.", tally.batch_commands)
-    yield _counter("leader_changes", "How often a node began to lead.", tally.leaders)
+    yield _gauge("leases", "Leases currently held.", summary.held)
+    yield _gauge("waiting", "Requests waiting for a lease.", summary.waiting)
+    yield _histogram("queue_ahead", "Number of requests ahead of a request when it is queued.", stats.queue_places)
+    yield _seconds("wait", "Time from a lease request to its grant.", stats.waits_ms)
+    yield _seconds("hold", "Time for which a lease was held.", stats.holds_ms)
+    yield _seconds(
+        "expiry_lateness", "Delay between a lease or session deadline and the actual expiry.", stats.lateness_ms
+    )
+    yield _labeled_counter("losses", "Leases lost by their holders, by reason.", "reason", stats.losses)
+    yield _labeled_counter("events", "Events, by kind.", "kind", stats.events)
+    yield _histogram("batch_commands", "Commands per log batch.", stats.batch_commands)
+    yield _counter("leader_changes", "Number of times that a node became leader.", stats.leaders)
 
 
-def _gauge(name: str, text: str, value: float, **labels: str) -> Metric:
-    family = GaugeMetricFamily(f"lessor_{name}", text, labels=list(labels))
+def _gauge(name: str, help_text: str, value: float, **labels: str) -> Metric:
+    family = GaugeMetricFamily(f"lessor_{name}", help_text, labels=list(labels))
     family.add_metric(list(labels.values()), value)
     return family
 
 
-def _counter(name: str, text: str, value: float) -> Metric:
-    return CounterMetricFamily(f"lessor_{name}", text, value=value)
+def _counter(name: str, help_text: str, value: float) -> Metric:
+    return CounterMetricFamily(f"lessor_{name}", help_text, value=value)
 
 
-def _counters(name: str, text: str, label: str, values: Mapping[str, float]) -> Metric:
-    family = CounterMetricFamily(f"lessor_{name}", text, labels=[label])
+def _labeled_counter(name: str, help_text: str, label: str, values: Mapping[str, float]) -> Metric:
+    family = CounterMetricFamily(f"lessor_{name}", help_text, labels=[label])
     for value, count in values.items():
         family.add_metric([value], count)
     return family
 
 
-def _seconds(name: str, text: str, milliseconds: Histogram) -> Metric:
-    return _histogram(f"{name}_seconds", text, milliseconds, 1_000)
+def _seconds(name: str, help_text: str, milliseconds: Histogram) -> Metric:
+    return _histogram(f"{name}_seconds", help_text, milliseconds, 1_000)
 
 
-def _histogram(name: str, text: str, histogram: Histogram, unit: int = 1) -> Metric:
+def _histogram(name: str, help_text: str, histogram: Histogram, unit: int = 1) -> Metric:
     bounds = (*(str(bound / unit) for bound in histogram.bounds), "+Inf")
     buckets = list(zip(bounds, accumulate(histogram.counts), strict=True))
-    return HistogramMetricFamily(f"lessor_{name}", text, buckets, histogram.total / unit)
+    return HistogramMetricFamily(f"lessor_{name}", help_text, buckets, histogram.total / unit)

@@ -1,4 +1,4 @@
-"""The thread that checks a node every second: it logs its conditions, notifies systemd, and ends a node that hangs."""
+"""Checks a node every second: logs its conditions, notifies systemd, and terminates the node if it hangs."""
 
 import logging
 import threading
@@ -12,65 +12,65 @@ from ...core.wire.requests import Condition
 from .monitor import Monitor
 from .systemd import Notifier
 
-CHECK_EVERY_S: Final = 1.0
-"""All deadlines are counted in checks, so a time in which the whole process was suspended does not count."""
+CHECK_INTERVAL_S: Final = 1.0
+"""Deadlines are measured in checks, so time during which the whole process is suspended does not count."""
 
 LOG_AFTER: Final = 5
-"""A condition is logged once it has held at this many checks in a row. Every start and election has some briefly."""
+"""A condition is logged after this many consecutive checks. Every startup and election raises some briefly."""
 
 log = logging.getLogger("lessor.actors.watchdog")
 
 
 class NodeHung(LessorError):
-    """A part of the node has not responded within its deadline."""
+    """Part of the node did not respond within its deadline."""
 
 
 class ConditionLog:
-    """Logs each lasting condition once, and its end."""
+    """Logs each persistent condition once, and again when it clears."""
 
     def __init__(self) -> None:
-        self._checks: dict[tuple[str, int], int] = {}  # by name and node: at how many in a row it has held
+        self._streaks: dict[tuple[str, int], int] = {}  # (name, node) -> consecutive checks
 
     def update(self, conditions: Sequence[Condition]) -> None:
-        """Take the conditions that one check has found."""
+        """Record the conditions found by one check."""
         keys = [(condition.name, condition.node) for condition in conditions]
-        before, self._checks = self._checks, {key: self._checks.get(key, 0) + 1 for key in keys}
+        previous, self._streaks = self._streaks, {key: self._streaks.get(key, 0) + 1 for key in keys}
         for key, condition in zip(keys, conditions, strict=True):
-            if self._checks[key] == LOG_AFTER:
+            if self._streaks[key] == LOG_AFTER:
                 log.warning("%s: %s", condition.name, condition)
-        for (name, node), checks in before.items():
-            if checks >= LOG_AFTER and (name, node) not in self._checks:
+        for (name, node), streak in previous.items():
+            if streak >= LOG_AFTER and (name, node) not in self._streaks:
                 log.info("%s: no longer holds for %s", name, f"node {node}" if node else "the cluster")
 
 
 class Watchdog:
-    """Runs during a `with` block, which should begin before the node opens its data and end after it has stopped."""
+    """A context manager. Enter it before the node opens its data, and exit it after the node has stopped."""
 
     def __init__(self, node: int, notifier: Notifier, on_fatal: Callable[[str, BaseException], None]) -> None:
-        """`on_fatal` must end the process: a thread that hangs cannot be stopped."""
+        """`on_fatal` must terminate the process, because a hung thread cannot be stopped."""
         self._node = node
         self._notifier = notifier
         self._on_fatal = on_fatal
         self._monitor: Monitor | None = None
         self._log = ConditionLog()
-        self._checks = 0
+        self._check_count = 0
         self._started = False
         self._stopping = False
         self._closed = threading.Event()
         self._thread = threading.Thread(target=self._run, name="lessor-watchdog", daemon=True)
 
     def watch(self, monitor: Monitor) -> None:
-        """Check the roles of the node from now on. They need not have started."""
+        """Start checking the node's roles, which need not have started yet."""
         monitor.look()
         self._monitor = monitor
 
     def started(self) -> None:
-        """Report that all roles run. A leader is not needed: it may take other nodes that systemd starts later."""
+        """Report that all roles are running. This does not wait for a leader, since systemd may start peers later."""
         self._started = True
         self._notifier.notify(READY=1)
 
     def stopping(self) -> None:
-        """Report that the node stops in order. Its conditions mean nothing from now on, but the deadline holds."""
+        """Report a graceful shutdown. Conditions are no longer logged, but the deadline still applies."""
         self._stopping = True
         self._notifier.notify(STOPPING=1)
 
@@ -78,7 +78,7 @@ class Watchdog:
         """Check the node once.
 
         Raises:
-            NodeHung: it must end.
+            NodeHung: the node must be terminated.
         """
         monitor = self._monitor
         conditions: Sequence[Condition] = (starting(self._node),)
@@ -93,19 +93,17 @@ class Watchdog:
         if monitor is None or not monitor.hung_roles(DEAD_AFTER):
             fields["WATCHDOG"] = 1
         if not self._started:
-            if self._checks >= START_WITHIN:
-                raise NodeHung(f"it has not opened its data within {START_WITHIN} s: its disk or database hangs")
+            if self._check_count >= START_WITHIN:
+                raise NodeHung(f"it has not opened its data within {START_WITHIN} s: its disk or database is hung")
             fields["EXTEND_TIMEOUT_USEC"] = DEAD_AFTER * 1_000_000
-        self._checks += 1
+        self._check_count += 1
         self._notifier.notify(**fields)
 
     def __enter__(self) -> Self:
-        """Start the thread."""
         self._thread.start()
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Stop the thread."""
         self._closed.set()
         self._thread.join()
         self._notifier.close()
@@ -113,8 +111,8 @@ class Watchdog:
     def _run(self) -> None:
         try:
             self.check()
-            while not self._closed.wait(CHECK_EVERY_S):
+            while not self._closed.wait(CHECK_INTERVAL_S):
                 self.check()
         except Exception as error:
-            log.critical("node %d ends: %s", self._node, error, exc_info=error)
+            log.critical("node %d is terminating: %s", self._node, error, exc_info=error)
             self._on_fatal("watchdog", error)
