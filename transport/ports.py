@@ -54,7 +54,7 @@ class ReservedPorts:
                 self.bases.append(base)
         if len(self.bases) < count:
             self.close()
-            raise AddressInUse(f"cannot find {count} block(s) of {step} consecutive free ports on {host}")
+            raise AddressInUse(f"cannot find {count} x {step} consecutive free ports on {host}")
         self.bases.sort()
 
     def close(self) -> None:

@@ -244,7 +244,7 @@ class KeyDirectory:
         """
         for member in members:
             if not self.has_node_key(member):
-                problem = f"{self.path} has no public key for node {member} ({node_key_name(member)}{PUBLIC})"
+                problem = f"{self.path} has no public key for node {member}, {node_key_name(member)}{PUBLIC}"
                 if not has_state:
                     raise BadRequest(problem)
                 log.warning("%s: copy it there, unless that node was removed", problem)
