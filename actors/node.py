@@ -90,7 +90,7 @@ class Node:
             BadRequest: the configuration is invalid.
             AddressInUse: a port is taken.
             ForeignDatabase: the directory belongs to another node or cluster, or has lost its journal.
-            Corrupt: a file in the directory is corrupt.
+            Corrupt: a file in the directory is damaged.
         """
         if not __debug__:
             raise InvariantBroken("a node cannot run under `python -O`: it relies on its assertions")

@@ -89,7 +89,7 @@ def _parts(frame: bytes, length: int) -> list[Any]:
     if type(parts) is not list or not parts:
         raise Malformed("a packet must be a list that starts with its version")
     if parts[0] != VERSION or type(parts[0]) is not int:
-        raise Malformed(f"unsupported packet version: this node speaks version {VERSION} of the protocol")
+        raise Malformed(f"this node speaks version {VERSION} of the protocol, but the packet uses another")
     if len(parts) != length:
         raise Malformed(f"a packet must have {length} parts, got {len(parts)}")
     return parts
