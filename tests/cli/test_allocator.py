@@ -8,7 +8,7 @@ import pytest
 
 PROGRAM = """
 import resource, sys, threading
-from lessor.cli.linux import share_one_arena
+from lessor.cli.allocator import use_single_arena
 
 def long_turn():
     garbage = [bytes([1]) * 1000 for _ in range(30_000)]
@@ -18,7 +18,7 @@ def long_turn():
     threading.Event().wait()
 
 if sys.argv[1] == "shared":
-    share_one_arena()
+    use_single_arena()
 kept, freed = [], threading.Semaphore(0)
 for _ in range(8):
     threading.Thread(target=long_turn, daemon=True).start()
