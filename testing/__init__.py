@@ -1,4 +1,4 @@
-"""A test kit for users of lessor: a real cluster inside a test, with a method for each fault.
+"""A test kit for applications that use lessor: run a real cluster inside a test and inject faults into it.
 
 >>> from lessor.testing import Cluster
 >>> with Cluster() as cluster, cluster.client() as client, client.lock("nightly-report") as lease:
@@ -13,18 +13,19 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from .cluster import Cluster
-    from .nodes import ClusterFailed
+    from .launcher import ClusterFailed
     from .shared_node import share_node
 
 __all__ = ["Cluster", "ClusterFailed", "share_node"]
 
 
 def __getattr__(name: str) -> Any:
-    # Imported at first use: pytest loads this package in every environment where lessor is installed.
+    # Import lazily: pytest loads this package in every environment where lessor is installed.
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     try:
-        module = import_module(".shared_node" if name == "share_node" else ".cluster", __name__)  # one needs pytest
+        # Only `share_node` depends on pytest.
+        module = import_module(".shared_node" if name == "share_node" else ".cluster", __name__)
     except ModuleNotFoundError as error:
         if error.name not in ("pykka", "sqlite_utils"):
             raise

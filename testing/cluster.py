@@ -1,210 +1,183 @@
-"""A cluster for tests: production nodes, real sockets and files, and a method for each fault."""
+"""A test cluster: production nodes on real sockets and files, with methods that inject faults."""
 
-import shutil
-import tempfile
 import threading
-import time
-from collections.abc import Callable
-from contextlib import ExitStack
-from pathlib import Path
+from contextlib import ExitStack, closing, suppress
 from types import TracebackType
-from typing import Final, Self, TypeVar, Unpack
+from typing import Final, Self, Unpack
 
 from ..actors.node import NodeConfig
 from ..client.shared.client import Options
 from ..client.shared.lease import BaseLease
-from ..client.status import ClusterStatus, ask_status
+from ..client.status import ClusterStatus
 from ..client.sync.client import Client, connect
 from ..client.views import LeaseView
 from ..core import limits
-from ..core.ballot import quorum
 from ..core.errors import BadRequest
-from ..core.wire.requests import StatusAnswer
 from ..transport.ports import AddressInUse, free_base_port
-from ..transport.security.keys import make_keys
-from .network import CLIENTS, HOST, Network
-from .nodes import ClusterFailed, Member, ProcessNode, ThreadNode
-from .operator import end_session
+from .admin import end_session
+from .launcher import HOST, STATUS_TIMEOUT_S, ClusterFailed, Launcher
+from .network import BIND_ATTEMPTS, CLIENTS, Network
+from .nodes import ProcessNode, ThreadNode
 
 __all__ = ["Cluster", "ClusterFailed"]
 
-TRIES: Final = 20
-POLL_S: Final = 0.05
-"""How often to ask all nodes for their status. Each round costs some milliseconds of CPU."""
-
-ASK_TIMEOUT_S: Final = 1.0
 TIMEOUT_S: Final = 60.0
-
-T = TypeVar("T")
+POLL_INTERVAL_S: Final = 0.05
+"""Each poll queries all nodes, which costs a few milliseconds of CPU."""
 
 
 class Cluster:
-    """A running cluster with the nodes 1 to `nodes`. After `with`, no thread, socket, process or file is left.
+    """A running cluster of nodes numbered 1 to `nodes`. Closing it leaves no thread, socket, process or file behind.
 
-    Call its methods from one thread at a time. Its clients can be shared between threads.
+    Its methods are not thread-safe, but its clients can be shared between threads.
     """
 
     def __init__(self, nodes: int = 3, *, processes: bool = False, secure: bool = False) -> None:
-        """Start the nodes, and wait for a leader.
+        """Start the nodes and wait for a leader.
 
         Args:
             nodes: the number of nodes.
-            processes: run each node in its own process, so that `kill` and `pause` send real signals. Starts slower.
-            secure: encrypt all connections, and accept only clients with the key in the file `key`.
+            processes: run each node in its own process, so that `kill` and `pause` send real signals. Slower to start.
+            secure: encrypt all connections, and accept only clients that use the key file `key`.
 
         Raises:
-            BadRequest: the number of nodes is out of bounds.
-            ClusterFailed: a node did not start, or no leader was elected.
+            BadRequest: the number of nodes is out of range.
+            ClusterFailed: a node failed to start, or no leader was elected.
         """
         if not 1 <= nodes <= limits.NODES_MAX:
             raise BadRequest(f"nodes must be between 1 and {limits.NODES_MAX}, got {nodes}")
         self.nodes = list(range(1, nodes + 1))
-        self._kind: type[ThreadNode | ProcessNode] = ProcessNode if processes else ThreadNode
-        self._members: dict[int, Member] = {}
-        self._paused: set[int] = set()
+        self._use_processes = processes
         self._clients: list[Client] = []
-        self._network = Network(self.nodes)
-        self._directory = Path(tempfile.mkdtemp(prefix="lessor-testing-"))
-        self._keys = self._directory / "keys" if secure else None
-        self.key = ""
-        """The file with the key of its clients, as `lessor.connect` takes it. "": the cluster uses no keys."""
-        try:
-            if self._keys is not None:
-                self.key = str(make_keys(self._keys, self.nodes))
+        with ExitStack() as stack:
+            self._network = stack.enter_context(closing(Network(self.nodes)))
+            self._launcher: Launcher[ThreadNode | ProcessNode] = stack.enter_context(
+                Launcher(nodes, secure=secure, poll_interval=POLL_INTERVAL_S, is_reachable=self._network.is_reachable)
+            )
+            stack.callback(self._close_clients)
+            self.key = self._launcher.client_key
+            """The client key file to pass to `lessor.connect`, or "" if the cluster is not secure."""
             self._start_nodes(*self.nodes)
             self.wait_for_leader()
-        except BaseException:
-            self.close()
-            raise
+            self._cleanup = stack.pop_all()
 
     # --- clients and status ------------------------------------------------------------------------------------------
 
     @property
     def endpoints(self) -> str:
-        """The endpoints for `lessor.connect`. They stay the same after restarts."""
+        """The endpoints to pass to `lessor.connect`. They are stable across restarts."""
         return ",".join(self.endpoint_of(node) for node in self.nodes)
 
     def endpoint_of(self, node: int) -> str:
-        """Return the endpoint at which clients reach a node."""
+        """Return the client endpoint of a node."""
         return self._network.endpoint(CLIENTS, node)
 
     def client(self, namespace: str = "default", **options: Unpack[Options]) -> Client:
-        """Return a client, with the options of `lessor.connect`. It is closed with the cluster, if not before."""
-        options.setdefault("key", self.key)  # whatever LESSOR_KEY says
+        """Return a new client, which is closed with the cluster. Takes the same options as `lessor.connect`."""
+        options.setdefault("key", self.key)  # ignore LESSOR_KEY
         client = connect(self.endpoints, namespace, **options)
         self._clients.append(client)
         return client
 
     @property
     def running(self) -> list[int]:
-        """The nodes that run, including paused ones."""
-        return sorted(self._members)
+        """The running nodes, including paused ones."""
+        return sorted(self._launcher.handles)
 
     @property
     def leader(self) -> int:
-        """The node that leads now and that a majority follows; 0 if there is none."""
-        answers = self.status().answers
-        for answer in answers:
-            if answer.role == "leader" and self._followers(answer, answers) >= quorum(len(self.nodes)):
-                return answer.node
-        return 0
+        """The leader that a majority currently follows, or 0 if there is none."""
+        return self._launcher.leader
 
     def status(self) -> ClusterStatus:
-        """Return the status of every node that runs and is not paused. Partitions do not affect this."""
-        asked = [node for node in self.running if node not in self._paused]
-        return ask_status([f"tcp://{HOST}:{self._members[node].base}" for node in asked], ASK_TIMEOUT_S, key=self.key)
+        """Return the status of every running node that is not paused, regardless of partitions."""
+        return self._launcher.status()
 
     def wait_for_leader(self, timeout: float = TIMEOUT_S, *, other_than: int = 0) -> int:
-        """Wait for a leader that a majority follows, and return its number.
+        """Wait until a majority follows a leader, and return its node ID.
 
         Raises:
-            ClusterFailed: there was no leader in time, or a node ended by itself.
+            ClusterFailed: the wait timed out, or a node exited unexpectedly.
         """
-
-        def new_leader() -> int:
-            leader = self.leader
-            return leader if leader != other_than else 0
-
-        return self._wait_for(new_leader, "a leader that a majority follows", timeout)
+        return self._launcher.wait_for_leader(timeout, other_than=other_than)
 
     # --- faults ------------------------------------------------------------------------------------------------------
 
     def kill(self, node: int) -> None:
-        """End a node like SIGKILL: its connections break, and everything that it has not committed is lost."""
-        member = self._running_member(node)
+        """Crash a node, like SIGKILL. Its connections break and its uncommitted writes are lost."""
+        self._require_running(node)
         self._network.down(node)
-        member.kill()
-        self._forget(node)
+        self._launcher.kill(node)
+        self._network.resume(node)
 
     def kill_leader(self) -> int:
-        """Kill the leader, and return its number. If there is none, wait for one first."""
+        """Kill the leader and return its node ID. If there is no leader, wait for one first."""
         leader = self.wait_for_leader()
         self.kill(leader)
         return leader
 
     def restart(self, node: int) -> None:
-        """Start a node with its old data. If it still runs, it is stopped in order first, as for an upgrade."""
-        if node in self._members:
-            member = self._members[node]
+        """Start a node on its existing data. A running node is first shut down gracefully, as in an upgrade."""
+        self._validate_node(node)
+        if node in self.running:
             self.resume(node)
-            member.stop()
+            with suppress(ClusterFailed):  # a node that hangs during shutdown is killed, and can still be restarted
+                self._launcher.stop(node)
             self._network.down(node)
-            self._forget(node)
-        self._start_nodes(self._checked(node))
+        self._start_nodes(node)
 
     def pause(self, node: int) -> None:
-        """Suspend a node like SIGSTOP, or like an overloaded machine. Its connections stay open."""
-        member = self._running_member(node)
+        """Suspend a node, like SIGSTOP or an overloaded machine. Its connections stay open."""
+        self._require_running(node)
         self._network.pause(node)
-        self._paused.add(node)
-        member.pause()
+        self._launcher.pause(node)
 
     def resume(self, node: int) -> None:
-        """Continue a paused node. Messages that were sent to it meanwhile arrive now."""
-        member = self._running_member(node)
-        member.resume()
+        """Resume a paused node. Messages sent to it during the pause are delivered now."""
+        self._require_running(node)
+        self._launcher.resume(node)
         self._network.resume(node)
-        self._paused.discard(node)
 
     def partition(
         self, *nodes: int, peers: bool = True, clients: bool = True, hears: bool = False, heard: bool = False
     ) -> None:
-        """Cut these nodes off, until `heal`. As with lost packets, no connection is closed, but nothing arrives.
+        """Isolate these nodes until `heal`. As with packet loss, connections stay open but nothing is delivered.
 
-        The nodes still reach each other. Several partitions add up.
+        The isolated nodes can still reach each other. Partitions are cumulative.
 
         Args:
             nodes: the nodes on one side of the partition.
-            peers: cut them off from the other nodes.
-            clients: cut them off from the clients.
-            hears: messages of the others still reach them, so that only one direction is cut.
-            heard: their messages still reach the others.
+            peers: isolate them from the other nodes.
+            clients: isolate them from the clients.
+            hears: make the partition one-way, so that they still receive messages.
+            heard: make the partition one-way, so that they can still send messages.
         """
         if not nodes or not (peers or clients) or (hears and heard):
             raise ValueError("this partition would cut nothing")
-        inside = {self._checked(node) for node in nodes}
-        outside = [node for node in self.nodes if peers and node not in inside] + [CLIENTS] * clients
-        directions = [(other, node) for node in inside for other in outside if not hears]
-        directions += [(node, other) for node in inside for other in outside if not heard]
+        for node in nodes:
+            self._validate_node(node)
+        outside = [node for node in self.nodes if peers and node not in nodes] + [CLIENTS] * clients
+        directions = [(other, node) for node in nodes for other in outside if not hears]
+        directions += [(node, other) for node in nodes for other in outside if not heard]
         self._network.block(directions)
 
     def heal(self) -> None:
-        """End every partition. Messages that were held back arrive now, on connections that are still open."""
+        """Remove all partitions. Delayed messages are delivered now, on connections that are still open."""
         self._network.heal()
 
     def expire(self, session: BaseLease | LeaseView | int) -> int:
-        """End a session now, with everything that it holds and waits for, and return its number.
+        """End a session immediately, along with its leases and queued claims, and return its ID.
 
-        First its leases are released by their tokens, and its client is informed. Then the session is closed. Other
-        clients are granted the leases at once. For a real expiry, use `partition` to cut all nodes off from the
-        clients, for longer than the session's timeout and the ttl of its leases.
+        Its leases are first released by token, which notifies its client, and then the session is closed. Waiting
+        clients are granted the leases at once. For a real expiry, use `partition` to isolate all nodes from the clients
+        for longer than both the session timeout and the ttl of the leases.
 
         Args:
-            session: the number of the session, or one of its leases.
+            session: a session ID, or one of the session's leases.
 
         Raises:
             ValueError: the lease belongs to no session, because it is detached or has ended.
-            Unavailable: there is no leader that clients can reach.
+            Unavailable: clients cannot reach a leader.
         """
         with connect(self.endpoints, request_timeout=TIMEOUT_S, description="lessor.testing", key=self.key) as client:
             views = client.leases(all_namespaces=True)
@@ -212,27 +185,35 @@ class Cluster:
                 token = session.token
                 session = next((view.session for view in views if view.token == token and not view.detached), 0)
             if not session:
-                raise ValueError("this lease belongs to no session: it is detached, or has ended")
+                raise ValueError("this lease belongs to no session: it is detached or has ended")
             for view in views:
                 if view.session == session and not view.waiting and not view.detached:
                     client.release(view.token)
-        self._wait_for(lambda: self._end_session(session), f"the end of session {session}", TIMEOUT_S)
+        self._launcher.wait_until(lambda: self._try_end_session(session), f"session {session} to end", TIMEOUT_S)
         return session
 
-    # --- closing -----------------------------------------------------------------------------------------------------
+    def _validate_node(self, node: int) -> None:
+        if node not in self.nodes:
+            raise ValueError(f"node must be one of {self.nodes}, got {node}")
+
+    def _require_running(self, node: int) -> None:
+        self._validate_node(node)
+        if node not in self.running:
+            raise ValueError(f"node {node} is not running")
+
+    def _try_end_session(self, session: int) -> bool:
+        leader = self.leader
+        return bool(leader) and end_session(
+            self._launcher.handles[leader].endpoint, session, STATUS_TIMEOUT_S, self.key
+        )
+
+    # --- startup and shutdown ----------------------------------------------------------------------------------------
 
     def close(self) -> None:
-        """End all clients and nodes, and remove their data. Can be called twice."""
-        with ExitStack() as steps:  # runs the steps in reverse order, each of them even if another one fails
-            steps.callback(shutil.rmtree, self._directory, ignore_errors=True)
-            steps.callback(self._network.close)
-            for node in self.running:
-                steps.callback(self._members[node].kill)
-            steps.callback(self._close_clients)
-        self._members.clear()
+        """Close all clients, stop all nodes and remove their data. Idempotent."""
+        self._cleanup.close()
 
     def __enter__(self) -> Self:
-        """Return the cluster itself."""
         return self
 
     def __exit__(
@@ -241,112 +222,62 @@ class Cluster:
         """Close the cluster.
 
         Raises:
-            ClusterFailed: a node ended by itself.
+            ClusterFailed: a node exited unexpectedly.
         """
-        failures = self._failures()
+        failures = self._launcher.describe_failures()
         self.close()
         if failures and error is None:
             raise ClusterFailed(failures)
 
-    # --- starting nodes ----------------------------------------------------------------------------------------------
-
     def _start_nodes(self, *nodes: int) -> None:
-        for node in nodes:  # first create all of them, because processes start slowly
-            self._prepare(node)
+        for node in nodes:  # create all of them first, so that processes start in parallel
+            self._create_node(node)
         for node in nodes:
-            self._start(node)
+            self._start_node(node)
 
-    def _prepare(self, node: int) -> None:
-        """Create a node. It listens at its own ports, and the others reach it through the proxy."""
-        endpoints = {each: self.endpoint_of(each) for each in self.nodes}
-        peers = {each: self._network.endpoint(node if each != node else CLIENTS, each) for each in self.nodes}
-        for attempt in range(TRIES):
+    def _create_node(self, node: int) -> None:
+        """Create a node on free ports. Clients and peers reach it only through the proxy."""
+        launcher = self._launcher
+        endpoints = {member: self.endpoint_of(member) for member in self.nodes}
+        peers = endpoints | {peer: self._network.endpoint(node, peer) for peer in self.nodes if peer != node}
+        for attempt in range(1, BIND_ATTEMPTS + 1):
+            port = free_base_port(HOST)
             config = NodeConfig(
-                node,
-                endpoints,
-                self._directory / f"node{node}",
-                bind=HOST,
-                bind_port=free_base_port(HOST),
-                peers=peers,
-                keys=self._keys,
+                node, endpoints, launcher.data_dir(node), bind=HOST, bind_port=port, peers=peers, keys=launcher.key_dir
             )
             try:
-                self._members[node] = member = self._kind(config)
-            except AddressInUse:  # another process took the port meanwhile
-                if attempt == TRIES - 1:
+                handle = ProcessNode(config, launcher.log_path(node)) if self._use_processes else ThreadNode(config)
+            except AddressInUse:  # another process took the port in the meantime
+                if attempt == BIND_ATTEMPTS:
                     raise
             else:
-                self._network.up(node, member.base)
+                launcher.handles[node] = handle
+                self._network.up(node, port)
                 return
 
-    def _start(self, node: int) -> None:
-        for attempt in range(TRIES):
+    def _start_node(self, node: int) -> None:
+        for attempt in range(1, BIND_ATTEMPTS + 1):
             try:
-                self._members[node].start()
-            except AddressInUse:  # a node in a process reports it only here
-                if attempt == TRIES - 1:
+                self._launcher.handles[node].start()
+            except AddressInUse:  # a child process reports this only after it was created
+                if attempt == BIND_ATTEMPTS:
                     raise
-                self._prepare(node)
+                self._create_node(node)
+            except ClusterFailed as error:
+                raise ClusterFailed(f"{error}{self._launcher.log_tail(node)}") from None
             else:
                 return
-
-    # --- helpers -----------------------------------------------------------------------------------------------------
-
-    def _forget(self, node: int) -> None:
-        del self._members[node]
-        self._paused.discard(node)
-        self._network.resume(node)
-
-    def _checked(self, node: int) -> int:
-        if node not in self.nodes:
-            raise ValueError(f"node must be one of {self.nodes}, got {node}")
-        return node
-
-    def _running_member(self, node: int) -> Member:
-        if self._checked(node) not in self._members:
-            raise ValueError(f"node {node} does not run")
-        return self._members[node]
-
-    def _followers(self, leader: StatusAnswer, answers: list[StatusAnswer]) -> int:
-        """Return how many nodes follow a leader and are not cut off from it, including itself."""
-        passes = self._network.passes
-        return sum(
-            (other.leader, other.ballot) == (leader.node, leader.ballot)
-            and passes(leader.node, other.node)
-            and passes(other.node, leader.node)
-            for other in answers
-        )
-
-    def _end_session(self, session: int) -> bool:
-        leader = self.leader
-        return bool(leader) and end_session(
-            f"tcp://{HOST}:{self._members[leader].base}", session, ASK_TIMEOUT_S, self.key
-        )
-
-    def _wait_for(self, ask: Callable[[], T], what: str, timeout: float) -> T:
-        deadline = time.monotonic() + timeout
-        while not (answer := ask()):
-            if failures := self._failures():
-                raise ClusterFailed(f"{failures} (while waiting for {what})")
-            if time.monotonic() >= deadline:
-                raise ClusterFailed(f"timed out after {timeout:g} s waiting for {what}; running nodes: {self.running}")
-            time.sleep(POLL_S)
-        return answer
-
-    def _failures(self) -> str:
-        found = {node: member.failure for node, member in self._members.items()}
-        return "; ".join(f"node {node} ended: {failure}" for node, failure in found.items() if failure)
 
     def _close_clients(self) -> None:
         if not self._clients:
             return
         self.heal()
-        for node in sorted(self._paused):
+        for node in sorted(self._launcher.paused):
             self.resume(node)
-        # In parallel: without a majority, each client waits some time before it gives up.
-        closing = [threading.Thread(target=client.close, name="lessor-close") for client in self._clients]
+        # Close them in parallel: without a majority, each client waits for a timeout.
+        threads = [threading.Thread(target=client.close, name="lessor-close") for client in self._clients]
         self._clients = []
-        for thread in closing:
+        for thread in threads:
             thread.start()
-        for thread in closing:
+        for thread in threads:
             thread.join()

@@ -1,9 +1,9 @@
-"""The network of a test cluster: a proxy that passes on every connection to a node, and can cut it.
+"""A TCP proxy that carries all connections to the nodes of a test cluster, and can simulate partitions.
 
-One thread copies bytes between a port that others connect to and the node behind it. Each ordered pair of nodes has its
-own ports, and so have the clients. So each direction between any two parties can be blocked. A blocked direction drops
-nothing and closes nothing. As with lost packets, neither side is informed. The bytes arrive once the direction is open
-again, unless one side has given up the connection meanwhile.
+A single thread forwards bytes between the proxy's ports and the nodes behind them. Every ordered pair of nodes has its
+own ports, as do the clients, so each direction between two parties can be blocked independently. Blocking neither drops
+data nor closes connections, and as with packet loss, neither side is notified. The data is delivered once the direction
+is unblocked, unless one side has closed the connection by then.
 """
 
 import selectors
@@ -18,31 +18,31 @@ from typing import Final
 from ..core.effects import Role
 from ..core.errors import LessorError
 from ..transport.ports import AddressInUse, free_base_port
+from .launcher import HOST
 
 CLIENTS: Final = 0
-"""The number that stands for all clients, as one party."""
+"""The pseudo node ID that represents all clients."""
 
 CLIENT_ROLES: Final = (Role.GATEWAY, Role.FEED)
 PEER_ROLES: Final = (Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER)
 
-HOST: Final = "127.0.0.1"
 READ_BYTES: Final = 64 * 1024
 BUFFER_BYTES: Final = 256 * 1024
-"""How much is read ahead of a slow receiver. Then the sender has to wait, as with the buffers of a real network."""
+"""How much is buffered for a slow receiver before the sender sees backpressure, as on a real network."""
 
-TRIES: Final = 20
-RESET: Final = b"\x01\x00\x00\x00\x00\x00\x00\x00"
-"""SO_LINGER with a time of 0: closing the socket resets the connection."""
+BIND_ATTEMPTS: Final = 20
+LINGER_RESET: Final = b"\x01\x00\x00\x00\x00\x00\x00\x00"
+"""SO_LINGER with a zero timeout, which makes `close` reset the connection."""
 
 Direction = tuple[int, int]
-"""From one party to another: node numbers, or CLIENTS."""
+"""A source and a target, each a node ID or CLIENTS."""
 
 
 class Network:
-    """The ports of a cluster, and the thread that serves them."""
+    """The proxy ports of a cluster and the thread that serves them."""
 
     def __init__(self, nodes: Iterable[int]) -> None:
-        """Take the ports. Every node is down until `up` says where it listens.
+        """Bind the ports. Every node is down until `up` provides its address.
 
         Raises:
             AddressInUse: there are not enough free ports.
@@ -50,18 +50,18 @@ class Network:
         self._selector = selectors.DefaultSelector()
         self._blocked: set[Direction] = set()
         self._paused: set[int] = set()
-        self._connections: set[Connection] = set()
+        self._connections: set[ProxyConnection] = set()
         self._tasks: deque[_Task] = deque()
         self._closing = False
         nodes = list(nodes)
-        self._base_of: dict[Direction, int] = {}
+        self._base_ports: dict[Direction, int] = {}
         self._ports: list[ProxyPort] = []
         self._wake_sender, self._wake_receiver = socket.socketpair()
         try:
             for target in nodes:
                 for source in (CLIENTS, *nodes):
                     if source != target:
-                        self._take_ports((source, target))
+                        self._bind_ports((source, target))
         except BaseException:
             self._release()
             raise
@@ -74,12 +74,12 @@ class Network:
 
     def endpoint(self, source: int, target: int) -> str:
         """Return the endpoint at which `source` reaches `target`."""
-        return f"tcp://{HOST}:{self._base_of[source, target]}"
+        return f"tcp://{HOST}:{self._base_ports[source, target]}"
 
     # --- faults ------------------------------------------------------------------------------------------------------
 
     def up(self, node: int, base: int) -> None:
-        """Accept connections to a node, which listens at the port `base`."""
+        """Start forwarding connections to a node whose base port is `base`."""
 
         def task() -> None:
             for port in self._ports:
@@ -89,7 +89,7 @@ class Network:
         self._run_task(task)
 
     def down(self, node: int) -> None:
-        """Close every connection of a node, as the end of its process does, and refuse new ones."""
+        """Close all of a node's connections and refuse new ones, as if its process had exited."""
 
         def task() -> None:
             for port in self._ports:
@@ -102,29 +102,28 @@ class Network:
         self._run_task(task)
 
     def pause(self, node: int) -> None:
-        """Hold back everything from and to a node."""
-        self._change(lambda: self._paused.add(node))
+        """Delay all traffic to and from a node."""
+        self._update_faults(lambda: self._paused.add(node))
 
     def resume(self, node: int) -> None:
-        """Undo `pause`."""
-        self._change(lambda: self._paused.discard(node))
+        self._update_faults(lambda: self._paused.discard(node))
 
     def block(self, directions: Iterable[Direction]) -> None:
-        """Hold back everything in these directions."""
+        """Delay all traffic in these directions."""
         directions = list(directions)
-        self._change(lambda: self._blocked.update(directions))
+        self._update_faults(lambda: self._blocked.update(directions))
 
     def heal(self, directions: Iterable[Direction] | None = None) -> None:
-        """Undo every `block`, or only that of these directions."""
+        """Unblock the given directions, or by default all of them."""
         healed = None if directions is None else list(directions)
-        self._change(self._blocked.clear if healed is None else lambda: self._blocked.difference_update(healed))
+        self._update_faults(self._blocked.clear if healed is None else lambda: self._blocked.difference_update(healed))
 
-    def passes(self, source: int, target: int) -> bool:
-        """Return whether messages of `source` reach `target`."""
+    def is_reachable(self, source: int, target: int) -> bool:
+        """Return whether traffic from `source` currently reaches `target`."""
         return (source, target) not in self._blocked and not self._paused & {source, target}
 
     def close(self) -> None:
-        """Close every connection and release the ports. Can be called twice."""
+        """Close all connections and release the ports. Idempotent."""
         self._closing = True
         try:
             self._wake_sender.send(b"!")
@@ -132,7 +131,7 @@ class Network:
             return
         self._thread.join()
 
-    # --- the thread --------------------------------------------------------------------------------------------------
+    # --- proxy thread ------------------------------------------------------------------------------------------------
 
     def _run(self) -> None:
         try:
@@ -148,7 +147,7 @@ class Network:
                 self._tasks.popleft().done.set()
 
     def _run_task(self, function: Callable[[], None]) -> None:
-        """Run a function in the network's thread, and wait until it has ended."""
+        """Run a function on the proxy thread and wait for it to finish."""
         task = _Task(function)
         self._tasks.append(task)
         if self._closing:
@@ -158,7 +157,7 @@ class Network:
         if task.error is not None:
             raise task.error
 
-    def _change(self, function: Callable[[], object]) -> None:
+    def _update_faults(self, function: Callable[[], object]) -> None:
         def task() -> None:
             function()
             for connection in list(self._connections):
@@ -166,8 +165,8 @@ class Network:
 
         self._run_task(task)
 
-    def _take_ports(self, direction: Direction) -> None:
-        for _ in range(TRIES):
+    def _bind_ports(self, direction: Direction) -> None:
+        for _ in range(BIND_ATTEMPTS):
             base = free_base_port(HOST)
             roles = CLIENT_ROLES if direction[0] == CLIENTS else PEER_ROLES
             ports: list[ProxyPort] = []
@@ -179,12 +178,14 @@ class Network:
                     port.close()
                 continue
             self._ports += ports
-            self._base_of[direction] = base
+            self._base_ports[direction] = base
             return
-        raise AddressInUse(f"found no free ports on {HOST} in {TRIES} tries")
+        raise AddressInUse(f"found no free ports on {HOST} in {BIND_ATTEMPTS} attempts")
 
     def _accept(self, port: "ProxyPort", accepted: socket.socket) -> None:
-        connection = Connection(self._selector, port.direction, accepted, self.passes, self._connections.discard)
+        connection = ProxyConnection(
+            self._selector, port.direction, accepted, self.is_reachable, self._connections.discard
+        )
         self._connections.add(connection)
         connection.connect((HOST, port.target_base + port.role))
 
@@ -199,7 +200,7 @@ class Network:
 
 
 class _Task:
-    """A function that the network's thread runs for another thread."""
+    """A function call that another thread hands to the proxy thread."""
 
     def __init__(self, function: Callable[[], None]) -> None:
         self.function = function
@@ -209,14 +210,14 @@ class _Task:
     def run(self) -> None:
         try:
             self.function()
-        except Exception as error:  # noqa: BLE001 - it is raised in the other thread
+        except Exception as error:  # noqa: BLE001 - re-raised in the calling thread
             self.error = error
         finally:
             self.done.set()
 
 
 class ProxyPort:
-    """A port at which a node is reached. While the node is down, the port stays taken and refuses connections."""
+    """A port that forwards to a node. While the node is down, the port stays bound but refuses connections."""
 
     def __init__(
         self,
@@ -226,11 +227,6 @@ class ProxyPort:
         role: Role,
         on_accept: Callable[["ProxyPort", socket.socket], None],
     ) -> None:
-        """Take the port.
-
-        Raises:
-            OSError: the port is in use.
-        """
         self.direction = direction
         self.role = role
         self.target_base = 0
@@ -249,7 +245,7 @@ class ProxyPort:
             raise
 
     def open(self, target_base: int) -> None:
-        """Accept connections for the node at this base port."""
+        """Accept connections on behalf of the node whose base port is `target_base`."""
         self.target_base = target_base
         if not self._is_open:
             self._set_reuse(True)
@@ -258,13 +254,11 @@ class ProxyPort:
             self._is_open = True
 
     def refuse(self) -> None:
-        """Refuse connections."""
         if self._is_open:
             self._unregister()
             self._stop_listening()
 
     def close(self) -> None:
-        """Release the port."""
         if self._is_open:
             self._unregister()
         self._socket.close()
@@ -274,102 +268,102 @@ class ProxyPort:
         self._is_open = False
 
     def _stop_listening(self) -> None:
-        # On Linux the socket keeps its port after this. Without SO_REUSEADDR no other socket can take it.
+        # On Linux the socket stays bound after shutdown, and without SO_REUSEADDR no other socket can take its port.
         self._socket.shutdown(socket.SHUT_RDWR)
         self._set_reuse(False)
 
     def _set_reuse(self, reuse: bool) -> None:  # noqa: FBT001 - private
-        # Without this option, connections that have just ended would prevent listening.
+        # Without this option, connections in TIME_WAIT would make `listen` fail.
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, reuse)
 
     def _accept(self, _: int) -> None:
         try:
             accepted, _address = self._socket.accept()
         except OSError:
-            return  # the other side has closed it already
+            return  # the peer has already disconnected
         try:
             self._on_accept(self, accepted)
         except OSError:
-            accepted.close()  # there is no file descriptor for the connection to the node
+            accepted.close()  # out of file descriptors for the upstream connection
 
 
 @dataclass(slots=True, eq=False)
 class Side:
-    """One of the two sockets of a connection, and the bytes that wait to be written to it."""
+    """One of the two sockets of a proxied connection, with its write buffer."""
 
     party: int
     socket: socket.socket
     unsent: bytearray = field(default_factory=bytearray)
     connecting: bool = False
-    ended: bool = False
+    eof: bool = False
     mask: int = 0
 
 
-class Connection:
-    """A connection from a party to a node. It has two sockets, and copies the bytes of each to the other."""
+class ProxyConnection:
+    """A connection from a client or peer to a node, which forwards bytes between its two sockets."""
 
     def __init__(
         self,
         selector: selectors.BaseSelector,
         direction: Direction,
         accepted: socket.socket,
-        passes: Callable[[int, int], bool],
-        on_end: Callable[["Connection"], None],
+        is_reachable: Callable[[int, int], bool],
+        on_close: Callable[["ProxyConnection"], None],
     ) -> None:
-        """Start with the accepted socket."""
         self.direction = direction
         self._selector = selector
-        self._passes = passes
-        self._on_end = on_end
+        self._is_reachable = is_reachable
+        self._on_close = on_close
         self._closed = False
-        self.near = Side(direction[0], accepted)
-        self.far = Side(direction[1], socket.socket(), connecting=True)
-        for side in (self.near, self.far):
+        self.downstream = Side(direction[0], accepted)
+        self.upstream = Side(direction[1], socket.socket(), connecting=True)
+        for side in (self.downstream, self.upstream):
             side.socket.setblocking(False)
             side.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
     def connect(self, address: tuple[str, int]) -> None:
-        """Connect to the node."""
         with self._closing_on_error():
             try:
-                self.far.socket.connect(address)
+                self.upstream.socket.connect(address)
             except BlockingIOError:
                 pass
 
     def update(self) -> None:
-        """Wait for the events that matter now: which directions are open, and what is left to write."""
+        """Update the selector to match the open directions and the buffered data."""
         if not self._closed:
-            for side, other in ((self.near, self.far), (self.far, self.near)):
-                reads = self._passes(side.party, other.party) and not side.ended and len(other.unsent) < BUFFER_BYTES
-                writes = side.connecting or (bool(side.unsent) and self._passes(other.party, side.party))
-                self._watch(side, reads * selectors.EVENT_READ | writes * selectors.EVENT_WRITE)
+            for side, other in ((self.downstream, self.upstream), (self.upstream, self.downstream)):
+                can_read = (
+                    self._is_reachable(side.party, other.party) and not side.eof and len(other.unsent) < BUFFER_BYTES
+                )
+                can_write = side.connecting or (bool(side.unsent) and self._is_reachable(other.party, side.party))
+                self._set_events(side, can_read * selectors.EVENT_READ | can_write * selectors.EVENT_WRITE)
 
     def close(self, *, reset: bool = False) -> None:
-        """Close both sockets, as the end of a process would, or reset the connection."""
+        """Close both sockets. With `reset`, send RST instead of FIN."""
         if not self._closed:
             self._closed = True
-            for side in (self.near, self.far):
-                self._watch(side, 0)
+            for side in (self.downstream, self.upstream):
+                self._set_events(side, 0)
                 if reset:
                     try:
-                        side.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)
+                        side.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)
                     except OSError:
                         pass
                 side.socket.close()
-            self._on_end(self)
+            self._on_close(self)
 
-    def _watch(self, side: Side, mask: int) -> None:
+    def _set_events(self, side: Side, mask: int) -> None:
         if mask == side.mask:
             return
         if not mask:
             self._selector.unregister(side.socket)
         elif not side.mask:
-            self._selector.register(side.socket, mask, self._handler(side))
+            self._selector.register(side.socket, mask, self._make_handler(side))
         else:
-            self._selector.modify(side.socket, mask, self._handler(side))
+            self._selector.modify(side.socket, mask, self._make_handler(side))
         side.mask = mask
 
-    def _handler(self, side: Side) -> Callable[[int], None]:
+    def _make_handler(self, side: Side) -> Callable[[int], None]:
         def handle(mask: int) -> None:
             if not self._closed:
                 with self._closing_on_error():
@@ -381,28 +375,28 @@ class Connection:
         return handle
 
     def _read(self, side: Side) -> None:
-        other = self.far if side is self.near else self.near
-        if not self._passes(side.party, other.party):
+        other = self.upstream if side is self.downstream else self.downstream
+        if not self._is_reachable(side.party, other.party):
             return
         data = side.socket.recv(READ_BYTES)
         other.unsent += data
-        side.ended = not data
+        side.eof = not data
         if not other.connecting:
             self._write(other)
 
     def _write(self, side: Side) -> None:
-        other = self.far if side is self.near else self.near
+        other = self.upstream if side is self.downstream else self.downstream
         if side.connecting:
             error = side.socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
             if error:
                 raise OSError(error, "cannot connect")
             side.connecting = False
-        if side.unsent and self._passes(other.party, side.party):
+        if side.unsent and self._is_reachable(other.party, side.party):
             del side.unsent[: side.socket.send(side.unsent)]
 
     @contextmanager
     def _closing_on_error(self) -> Iterator[None]:
-        """Reset the connection after an error. Close it once one side has ended and all its bytes were passed on."""
+        """Reset the connection on error. Close it once one side has reached EOF and all its data is forwarded."""
         try:
             yield
         except BlockingIOError:
@@ -410,7 +404,10 @@ class Connection:
         except OSError:
             self.close(reset=True)
             return
-        if any(one.ended and not other.unsent for one, other in ((self.near, self.far), (self.far, self.near))):
+        if any(
+            side.eof and not other.unsent
+            for side, other in ((self.downstream, self.upstream), (self.upstream, self.downstream))
+        ):
             self.close()
         else:
             self.update()

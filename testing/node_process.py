@@ -1,48 +1,47 @@
-"""The process of one node of a test cluster. It ends with the process that started it."""
+"""Entry point of a `ProcessNode`. Reports readiness on stdout, and exits when the parent closes stdin or dies."""
 
 import ast
 import os
 import signal
 import sys
 import threading
-from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import NoReturn
 
 from ..actors.node import Node, NodeConfig
 from ..transport.ports import AddressInUse
 
 
-def main(settings: str) -> int:
-    """Run a node with these settings of `NodeConfig`, until SIGTERM."""
-    threading.Thread(target=_end_with_stdin, name="lessor-parent", daemon=True).start()
+def main(config_literal: str) -> int:
+    """Run a node until SIGTERM. `config_literal` is the repr of a dict of `NodeConfig` fields."""
+    threading.Thread(target=_exit_on_eof, name="lessor-parent", daemon=True).start()
     signal.signal(signal.SIGINT, signal.SIG_IGN)
-    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})  # in every thread, because the main thread waits for it
-    node, endpoints, data, keys, *rest = ast.literal_eval(settings)
+    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})  # inherited by the node's threads, for `sigwait`
+    fields = ast.literal_eval(config_literal)
+    config = NodeConfig(**fields | {"data": Path(fields["data"]), "keys": fields["keys"] and Path(fields["keys"])})
     try:
-        config = replace(NodeConfig(node, endpoints, Path(data), *rest), keys=Path(keys) if keys else None)
-        with Node(config, on_fatal=_end) as running:
-            running.start()
-            _report("ready")
+        with Node(config, on_fatal=_exit_on_failure) as node:
+            node.start()
+            _notify_parent("ready")
             signal.sigwait({signal.SIGTERM})
     except AddressInUse:
-        _report("address in use")
+        _notify_parent("address in use")
         return 1
     return 0
 
 
-def _report(what: str) -> None:
-    sys.stdout.write(f"{what}\n")
+def _notify_parent(status: str) -> None:
+    sys.stdout.write(f"{status}\n")
     sys.stdout.flush()
 
 
-def _end_with_stdin() -> None:
+def _exit_on_eof() -> None:
     while os.read(0, 1024):
         pass
     os._exit(0)
 
 
-def _end(role: str, error: BaseException) -> Any:
+def _exit_on_failure(role: str, error: BaseException) -> NoReturn:
     sys.stderr.write(f"{role}: {error}\n")
     sys.stderr.flush()
     os._exit(1)

@@ -1,4 +1,4 @@
-"""The pytest fixtures of the test kit. pytest finds them wherever lessor is installed."""
+"""The test kit's pytest fixtures, which pytest discovers through an entry point."""
 
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
@@ -10,17 +10,16 @@ if TYPE_CHECKING:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Register the marker."""
     config.addinivalue_line(
         "markers",
-        "lessor(nodes=3, processes=False, secure=False): the number of nodes of the fixture lessor_cluster, whether "
+        "lessor(nodes=3, processes=False, secure=False): the number of nodes in the lessor_cluster fixture, whether "
         "each node runs in its own process, and whether all connections are encrypted",
     )
 
 
 @pytest.fixture
 def lessor_cluster(request: pytest.FixtureRequest) -> "Iterator[Cluster]":
-    """A cluster of three nodes with a leader. `@pytest.mark.lessor(nodes=5, processes=True)` changes it."""
+    """A three-node cluster with a leader. Configure it with `@pytest.mark.lessor(nodes=5, processes=True)`."""
     from . import Cluster  # noqa: PLC0415 - loaded only by tests that use it
 
     marker = request.node.get_closest_marker("lessor")
@@ -30,7 +29,7 @@ def lessor_cluster(request: pytest.FixtureRequest) -> "Iterator[Cluster]":
 
 @pytest.fixture
 def lessor_node() -> "Iterator[Cluster]":
-    """A cluster of a single node. It starts faster, and killing the node is a whole outage."""
+    """A single-node cluster. It starts faster, and killing its node simulates a total outage."""
     from . import Cluster  # noqa: PLC0415 - loaded only by tests that use it
 
     with Cluster(1) as cluster:

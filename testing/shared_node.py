@@ -1,4 +1,4 @@
-"""One node for all processes of a test run with pytest-xdist, which end in order when the run gets SIGTERM."""
+"""Shares one node between the workers of a pytest-xdist run, and shuts the workers down cleanly on SIGTERM."""
 
 import os
 import signal
@@ -16,52 +16,52 @@ KEY: Final = "LESSOR_KEY"
 
 
 def share_node(config: pytest.Config) -> None:
-    """Start a node for this test run, which `lessor.connect()` reaches from all its processes.
+    """Start a node for this test run, which `lessor.connect()` finds in every worker.
 
-    Call this in `pytest_configure` of a conftest.py. If LESSOR_ENDPOINTS is set, no node is started: then the tests use
-    that service, and share their locks with other runs.
+    Call this from `pytest_configure` in a conftest.py. If LESSOR_ENDPOINTS is already set, no node is started: the
+    tests use that service, and share their locks with other runs.
 
-    From now on SIGTERM ends the run as Ctrl-C does: in each process the fixtures are left, which releases their locks.
+    SIGTERM then interrupts the run like Ctrl-C: every process tears down its fixtures, which releases their locks.
     """
-    run = _Run()
-    config.pluginmanager.register(run, "lessor-shared-node")
+    handler = _SigtermHandler()
+    config.pluginmanager.register(handler, "lessor-shared-node")
     if threading.current_thread() is threading.main_thread():
-        config.add_cleanup(partial(_handle, signal.signal(signal.SIGTERM, run.stop)))
+        previous = signal.signal(signal.SIGTERM, handler.interrupt)
+        config.add_cleanup(partial(_restore_handler, previous))
     if not os.environ.get(ENDPOINTS):  # the workers inherit it
         node = Embedded()
         os.environ.pop(KEY, None)  # this node uses no keys
         os.environ[ENDPOINTS] = node.endpoints
-        config.add_cleanup(partial(_end, node))
+        config.add_cleanup(partial(_stop_node, node))
 
 
-def _handle(before: Any) -> None:
-    signal.signal(signal.SIGTERM, before)
+def _restore_handler(handler: Any) -> None:
+    signal.signal(signal.SIGTERM, handler)
 
 
-def _end(node: Embedded) -> None:
+def _stop_node(node: Embedded) -> None:
     del os.environ[ENDPOINTS]
     node.stop()
 
 
-class _Run:
-    """Ends this process and the workers of pytest-xdist that it has started."""
+class _SigtermHandler:
+    """Forwards SIGTERM to local pytest-xdist workers, and turns it into KeyboardInterrupt in this process."""
 
     def __init__(self) -> None:
-        self._workers: list[int] = []
+        self._worker_pids: list[int] = []
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_xdist_newgateway(self, gateway: Any) -> None:
-        if gateway.spec.popen:  # others are on other machines
-            self._workers.append(gateway._rinfo().pid)  # noqa: SLF001 - xdist itself asks in this way
+        if gateway.spec.popen:  # the rest are remote
+            self._worker_pids.append(gateway._rinfo().pid)  # noqa: SLF001 - xdist does the same
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_sessionfinish(self) -> None:
-        self._workers.clear()  # from now on xdist ends them, and their numbers may be given to other processes
+        self._worker_pids.clear()  # xdist stops them from here on, and their PIDs may be reused
 
-    def stop(self, *_: object) -> None:
-        """Handle SIGTERM."""
-        signal.signal(signal.SIGTERM, signal.SIG_IGN)  # another one must not interrupt the end of the fixtures
-        for worker in self._workers:
+    def interrupt(self, *_: object) -> None:
+        signal.signal(signal.SIGTERM, signal.SIG_IGN)  # a second signal must not interrupt fixture teardown
+        for pid in self._worker_pids:
             with suppress(ProcessLookupError):
-                os.kill(worker, signal.SIGTERM)
+                os.kill(pid, signal.SIGTERM)
         raise KeyboardInterrupt

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 import lessor
-from lessor.testing.local_cluster import ClusterFailed, LocalCluster
+from lessor.testing.launcher import ClusterFailed
+from lessor.testing.local_cluster import LocalCluster
 
 from ..support.processes import gone
 from ..support.waiting import until
@@ -23,24 +24,26 @@ def test_nodes_can_be_killed_stopped_paused_and_restarted(tmp_path: Path) -> Non
         cluster.kill(leader)
         assert leader not in cluster.running
         assert cluster.wait_for_leader(other_than=leader) != leader
-        cluster.restart(leader)
+        cluster.start(leader)
         cluster.wait_until_caught_up(leader)
         cluster.pause(leader)
         until(lambda: len(cluster.status().answers) == 2, "the others to answer")
         assert cluster.wait_for_leader() != leader
         cluster.resume(leader)
         cluster.wait_until_caught_up(leader)
-        assert cluster.stop(leader) == 0
-        pids = [cluster.pid_of(node) for node in cluster.running]
+        process = cluster.handles[leader].process
+        cluster.stop(leader)
+        assert process.returncode == 0
+        pids = [cluster.pid(node) for node in cluster.running]
     assert all(gone(pid) for pid in pids)
-    assert cluster.log_of(leader).exists()
+    assert cluster.log_path(leader).exists()
 
 
 @pytest.mark.system
 def test_a_failed_start_is_reported_with_the_last_log_lines(tmp_path: Path) -> None:
     with LocalCluster(1, tmp_path) as cluster:
         cluster.start(options=("--log-level", "nonsense"))
-        with pytest.raises(ClusterFailed, match="node 1 ended while waiting for a leader") as failed:
+        with pytest.raises(ClusterFailed, match=r"node 1 ended: .* code 2 \(while waiting for a leader") as failed:
             cluster.wait_for_leader()
     assert "debug, info, warning, error" in str(failed.value)
 

@@ -62,7 +62,7 @@ def test_answered_grants_survive_the_kill_of_any_node(cluster: LocalCluster, cha
             cluster.wait_until(one.has_at_least(len(one.answered) + chance.randrange(1, 20)), "grants")
             cluster.kill(node)
             cluster.wait_for_leader()
-            cluster.restart(node)
+            cluster.start(node)
             cluster.wait_until_caught_up(node)
     assert one.errors + two.errors == []
     answered = one.answered | two.answered
@@ -110,7 +110,7 @@ def test_one_of_three_nodes_grants_nothing_and_reports_it_in_time(cluster: Local
             other.acquire("y", ttl=30, timeout=2)
         assert time.monotonic() - begun < 30, "it waited longer than its timeout"
     assert lease.held, "without a majority the lease clock stands still"
-    cluster.restart(cluster.nodes[1])
+    cluster.start(cluster.nodes[1])
     cluster.wait_for_leader()
     assert client.describe("x")[0].token == lease.token
 
@@ -123,7 +123,7 @@ def test_a_follower_catches_up_after_the_journal_was_truncated(cluster: LocalClu
     for number in range(400):  # 24 MB, more than a journal keeps
         client.acquire(f"big-{number % 3}", ttl=60, data=data).release()
     kept = client.acquire("kept", ttl=600)
-    cluster.restart(follower)
+    cluster.start(follower)
     cluster.wait_until_caught_up(follower)
     leader = cluster.wait_for_leader()
     third = next(node for node in cluster.nodes if node not in (leader, follower))

@@ -19,7 +19,7 @@ def test_leases_are_granted_while_the_disk_of_the_leader_hangs(tmp_path: Path) -
     path = os.pathsep.join([str(HANGING_DISK), environment()["PYTHONPATH"]])
     with LocalCluster(3) as cluster:
         for node in cluster.nodes:
-            cluster.start(node, environment={"PYTHONPATH": path, "DISK_HANGS_WHILE": str(tmp_path / str(node))})
+            cluster.start(node, env={"PYTHONPATH": path, "DISK_HANGS_WHILE": str(tmp_path / str(node))})
         with lessor.connect(cluster.endpoints, request_timeout=60, session_timeout=60) as client:
             for round_ in range(3):
                 leader = cluster.wait_for_leader()
@@ -30,6 +30,6 @@ def test_leases_are_granted_while_the_disk_of_the_leader_hangs(tmp_path: Path) -
                 client.acquire(f"meanwhile{round_}", ttl=600).release()
                 print(f"the disk of node {leader} hangs: a lease was granted after {time.monotonic() - began:.2f} s")
                 assert cluster.wait_for_leader(other_than=leader) != leader
-                assert f"node {leader} steps down: no command was decided for" in cluster.log_of(leader).read_text()
+                assert f"node {leader} steps down: no command was decided for" in cluster.log_path(leader).read_text()
                 hangs.unlink()
                 cluster.wait_until_caught_up(leader)

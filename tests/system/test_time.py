@@ -38,7 +38,7 @@ def test_jumps_of_the_wall_clock_have_no_effect(tmp_path_factory: pytest.TempPat
                 "FAKETIME_DONT_FAKE_MONOTONIC": "1",
                 "DONT_FAKE_MONOTONIC": "1",
             }
-            cluster.start(node, environment=environment)
+            cluster.start(node, env=environment)
         cluster.wait_for_leader()
         with lessor.connect(cluster.endpoints, request_timeout=60, session_timeout=60) as client:
             kept = client.acquire("kept", ttl=30)
@@ -97,7 +97,7 @@ def test_an_unrenewed_lease_ends_in_time_although_leaders_are_killed(cluster: Lo
             leader = cluster.wait_for_leader()
             cluster.kill(leader)
             cluster.wait_for_leader()
-            cluster.restart(leader)
+            cluster.start(leader)
             cluster.wait_until_caught_up(leader)
         following = client.acquire("x", ttl=3, timeout=60)
         assert not lease.held

@@ -23,6 +23,7 @@ from lessor.core.paxos.acceptor import Acceptor
 from lessor.core.wire.messages import Accept
 from lessor.testing import Cluster, ClusterFailed
 from lessor.testing.nodes import ProcessNode, ThreadNode
+from lessor.transport.ports import free_base_port
 
 from ..support.processes import state_of
 from ..support.waiting import until
@@ -95,7 +96,7 @@ def test_only_a_restart_in_order_lets_the_node_finish(alone: Cluster, monkeypatc
 
 
 def test_a_node_killed_during_a_step_writes_and_sends_nothing(alone: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    [node] = alone._members.values()
+    [node] = alone._launcher.handles.values()
     assert isinstance(node, ThreadNode)
     state, step = node._node.state, Acceptor.step
     written: list[Any] = []
@@ -176,8 +177,8 @@ def test_a_leader_that_is_cut_off_in_one_direction_is_replaced(three: Cluster, *
     leader = three.wait_for_leader()
     other = leader % 3 + 1
     three.partition(leader, hears=hears, heard=not hears)
-    assert three._network.passes(other, leader) is hears
-    assert three._network.passes(leader, other) is not hears
+    assert three._network.is_reachable(other, leader) is hears
+    assert three._network.is_reachable(leader, other) is not hears
     assert three.wait_for_leader() != leader
     three.heal()
     # A node that was only heard may be elected again: the votes that it asked for reach it now.
@@ -188,7 +189,7 @@ def test_partitions_from_peers_and_clients_add_up() -> None:
     with Cluster(2) as two:
 
         def cut() -> set[tuple[int, int]]:
-            return {(a, b) for a in range(3) for b in range(3) if not two._network.passes(a, b)}
+            return {(a, b) for a in range(3) for b in range(3) if not two._network.is_reachable(a, b)}
 
         from_peer, from_clients = {(1, 2), (2, 1)}, {(1, 0), (0, 1)}
         two.partition(1, clients=False)
@@ -320,7 +321,7 @@ def test_impossible_faults_are_refused(alone: Cluster) -> None:
             what()
     alone.kill(1)
     for fault in (alone.kill, alone.pause, alone.resume):
-        with pytest.raises(ValueError, match="node 1 does not run"):
+        with pytest.raises(ValueError, match="node 1 is not running"):
             fault(1)
     with pytest.raises(ClusterFailed, match=r"timed out after 0.1 s waiting for a leader that a majority follows"):
         alone.wait_for_leader(0.1)
@@ -341,7 +342,7 @@ def test_a_node_that_ends_by_itself_is_reported(monkeypatch: pytest.MonkeyPatch)
                 return False
 
             with pytest.raises(ClusterFailed, match=f"{message}.* .while waiting for its end"):
-                cluster._wait_for(ask, "its end", 60)
+                cluster._launcher.wait_until(ask, "its end", 60)
             client.close()
 
     message = "node 1 ended: its acceptor failed: the disk is gone"
@@ -378,6 +379,7 @@ def test_a_node_in_a_process_gets_real_signals() -> None:
         cluster.restart(1)
         process = process_of(cluster, 1)
         cluster.pause(1)
+        cluster.pause(1)  # must not wait for a second stop
         assert state_of(process.pid) == "T"
         cluster.resume(1)
         lease.renew()
@@ -386,15 +388,15 @@ def test_a_node_in_a_process_gets_real_signals() -> None:
         lease.renew()
         client.close()
         process_of(cluster, 1).send_signal(signal.SIGABRT)
-        with pytest.raises(ClusterFailed, match="node 1 ended: its process ended with -6"):
-            cluster._wait_for(lambda: False, "its end", 60)
+        with pytest.raises(ClusterFailed, match="node 1 ended: its process exited with code -6"):
+            cluster._launcher.wait_until(lambda: False, "its end", 60)
         cluster.kill(1)  # so that it is not reported again
 
 
 def process_of(cluster: Cluster, node: int) -> "subprocess.Popen[bytes]":
-    member = cluster._members[node]
+    member = cluster._launcher.handles[node]
     assert isinstance(member, ProcessNode)
-    return member._process
+    return member.process
 
 
 # --- clean-up --------------------------------------------------------------------------------------------------------
@@ -442,6 +444,18 @@ def test_a_failing_test_leaves_no_thread_file_or_directory() -> None:
 
 
 @pytest.mark.usefixtures("nothing_left")
+@pytest.mark.parametrize("processes", [False, True])
+def test_a_node_whose_port_was_taken_moves_to_another(monkeypatch: pytest.MonkeyPatch, *, processes: bool) -> None:
+    with socket.create_server(("127.0.0.1", free_base_port())) as taken:
+        ports = [taken.getsockname()[1]]
+        monkeypatch.setattr(
+            "lessor.testing.cluster.free_base_port", lambda _: ports.pop() if ports else free_base_port()
+        )
+        with Cluster(1, processes=processes) as cluster:
+            assert (ports, cluster.wait_for_leader()) == ([], 1)
+
+
+@pytest.mark.usefixtures("nothing_left")
 def test_a_cluster_that_cannot_start_leaves_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     start = ThreadNode.start
 
@@ -458,7 +472,8 @@ def test_a_cluster_that_cannot_start_leaves_nothing(monkeypatch: pytest.MonkeyPa
 def test_node_processes_end_with_the_process_that_started_them() -> None:
     program = (
         "import os; from lessor.testing import Cluster; cluster = Cluster(2, processes=True); cluster.pause(1)\n"
-        "print(*[node._process.pid for node in cluster._members.values()], cluster._directory, flush=True)\n"
+        "launcher = cluster._launcher\n"
+        "print(*[node.process.pid for node in launcher.handles.values()], launcher.directory, flush=True)\n"
         "os.kill(os.getpid(), 9)"
     )
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)

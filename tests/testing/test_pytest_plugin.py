@@ -87,7 +87,7 @@ def test_of_a_node_that_fails(lessor_node, monkeypatch):
         with pytest.raises(ConnectionError):
             client.try_acquire("job")
     with pytest.raises(Exception, match="node 1 ended"):
-        lessor_node._wait_for(ask, "it", 60)
+        lessor_node._launcher.wait_until(ask, "it", 60)
 """
     )
     assert counts == {"passed": 3, "failed": 2, "errors": 2}, output

@@ -1,4 +1,4 @@
-"""Ends a session by its number, which the public client cannot do."""
+"""Ends another client's session by ID, an operation that the public client does not offer."""
 
 import time
 from contextlib import ExitStack
@@ -9,11 +9,11 @@ from ..core.wire.requests import Answer, Request
 from ..transport import sockets
 from ..transport.packets import decode_packet, encode_packet
 
-POLL_MS = 5
+POLL_INTERVAL_MS = 5
 
 
 def end_session(endpoint: str, session: int, timeout: float, key: str = "") -> bool:
-    """Ask the node at `endpoint` to end the session; return whether it has certainly ended."""
+    """Send `EndSession` to the node at `endpoint`, and return whether the node confirmed it."""
     with ExitStack() as stack:
         context = sockets.make_context(credentials=credentials_of(key))
         stack.callback(context.destroy, linger=0)
@@ -25,9 +25,9 @@ def end_session(endpoint: str, session: int, timeout: float, key: str = "") -> b
         while time.monotonic() < deadline:
             socket.learn(monitor)
             sent = sent or sockets.send(socket, [request])
-            if socket.poll(POLL_MS):
-                answers = [message for frames in sockets.receive(socket) for message in decode_packet(frames[-1])]
-                # Any Answer means that the session has ended, even if it did not exist. After other messages, such as
-                # a redirect to another leader, the caller has to try again.
-                return any(isinstance(answer, Answer) for answer in answers)
+            if socket.poll(POLL_INTERVAL_MS):
+                responses = [message for frames in sockets.receive(socket) for message in decode_packet(frames[-1])]
+                # Any result confirms that the session is gone, even if it never existed. After anything else, such as
+                # a redirect to another leader, the caller must retry.
+                return any(isinstance(response, Answer) for response in responses)
         return False
