@@ -1,1 +1,1 @@
-"""`lessor chaos`: clients use a cluster during faults and record everything, and checkers search the records."""
+"""The engine of `lessor chaos`: runs clients while injecting faults, records their history, and checks it."""

@@ -1,4 +1,4 @@
-"""The processes of a run: clients, and observers of the event feed."""
+"""Starts, pauses and stops the client and observer processes of a chaos run."""
 
 import errno
 import json
@@ -9,95 +9,87 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final
 
-from ...cli.exit_codes import NOT_WRITTEN
-from ...client.interpreter import environment, python
-from .client_process import ANSWERS_S
+from ...client.interpreter import python
+from ..launcher import spawn
+from .client_process import DRAIN_TIMEOUT_S
+from .config import CLIENT_PREFIX, OBSERVER_PREFIX, PAUSE_CLIENT, TTL_S, ProcessConfig
 from .history import Ended, Recorder
-from .names import CLIENT, OBSERVER, PAUSE, TTL_S, Place
-from .nemesis import Kind, Whom
-from .observer_process import CATCH_UP_S
+from .nemesis import FaultType, Victim
+from .observer_process import CATCH_UP_TIMEOUT_S
 
-OBSERVERS: Final = 2
-MORE_S: Final = 15.0
-"""How long a process may take to start and to end, in addition to its own timeouts."""
+OBSERVER_COUNT: Final = 2
+GRACE_S: Final = 15.0
+"""Time allowed for a process to start up and exit, on top of its own timeouts."""
 
-
-Started = tuple[str, "subprocess.Popen[bytes]"]
-"""A process with its name."""
+Processes = dict[str, subprocess.Popen[bytes]]
+"""Child processes by name."""
 
 
-class Clients:
-    """The processes of a run. They end with this process."""
+class ClientProcesses:
+    """The clients and observers of a run. They exit with this process."""
 
-    def __init__(self, place: Place, recorder: Recorder) -> None:
-        """Start none yet."""
-        self._place, self._recorder = place, recorder
-        self._workers: list[Started] = []
-        self._observers: list[Started] = []
+    def __init__(self, config: ProcessConfig, recorder: Recorder) -> None:
+        self._config, self._recorder = config, recorder
+        self._clients: Processes = {}
+        self._observers: Processes = {}
 
-    def start(self, count: int) -> None:
-        """Start `count` clients, and the observers."""
-        for number in range(1, count + 1):
-            self._workers.append(self._start("client_process", f"{CLIENT}{number}"))
-        for number in range(1, OBSERVERS + 1):
-            self._observers.append(self._start("observer_process", f"{OBSERVER}{number}"))
+    def start(self, client_count: int) -> None:
+        for number in range(1, client_count + 1):
+            self._spawn(self._clients, "client_process", f"{CLIENT_PREFIX}{number}")
+        for number in range(1, OBSERVER_COUNT + 1):
+            self._spawn(self._observers, "observer_process", f"{OBSERVER_PREFIX}{number}")
 
-    def kinds(self) -> list[Kind]:
-        """Return the faults of clients."""
-        # Longer than the ttl, so that the client returns as an old holder.
-        return [Kind(PAUSE, Whom.CLIENT, self._pause, self._resume, (TTL_S + 0.5, TTL_S + 2.0))]
+    def fault_types(self) -> list[FaultType]:
+        # The pause outlasts the ttl, so the client wakes up as a stale holder.
+        return [FaultType(PAUSE_CLIENT, Victim.CLIENT, self._pause, self._resume, (TTL_S + 0.5, TTL_S + 2.0))]
 
-    def finish(self) -> None:
-        """End the clients in order, and wait for them.
+    def stop_clients(self) -> None:
+        """Shut the clients down gracefully and wait for them.
 
         Raises:
             OSError: a client could not write its history.
         """
-        self._end(self._workers, "", ANSWERS_S + MORE_S)
+        self._stop(self._clients, "", DRAIN_TIMEOUT_S + GRACE_S)
 
-    def observe_up_to(self, revision: int) -> None:
-        """Let the observers receive the last events, and wait for them."""
-        self._end(self._observers, f"{revision}\n", CATCH_UP_S + MORE_S)
+    def stop_observers(self, final_revision: int) -> None:
+        """Wait for the observers to reach `final_revision` and exit."""
+        self._stop(self._observers, f"{final_revision}\n", CATCH_UP_TIMEOUT_S + GRACE_S)
 
     def kill(self) -> None:
-        """Kill the processes that still run."""
-        for _, process in self._workers + self._observers:
+        """Kill any processes that are still running."""
+        for process in (self._clients | self._observers).values():
             process.kill()
             process.wait()
             if process.stdin is not None:
                 process.stdin.close()
 
-    def _start(self, module: str, name: str) -> Started:
-        place = replace(self._place, name=name)
-        command = python(f"lessor.testing.chaos.{module}", json.dumps(asdict(place)))
-        with Path(place.directory, f"{name}.log").open("wb") as log:
-            process = subprocess.Popen(  # noqa: S603 - our own command
-                command, stdin=subprocess.PIPE, stdout=log, stderr=log, env=environment(), process_group=0
-            )
-        return name, process
+    def _spawn(self, processes: Processes, module: str, name: str) -> None:
+        config = replace(self._config, name=name)
+        command = python(f"lessor.testing.chaos.{module}", json.dumps(asdict(config)))
+        processes[name] = spawn(command, Path(config.directory, f"{name}.log"))
 
-    def _end(self, processes: list[Started], last_words: str, patience: float) -> None:
-        for _, process in processes:
+    def _stop(self, processes: Processes, final_input: str, timeout: float) -> None:
+        for process in processes.values():
             assert process.stdin is not None
             try:
-                process.stdin.write(last_words.encode())
+                process.stdin.write(final_input.encode())
                 process.stdin.close()
             except BrokenPipeError:
-                pass  # it has ended, which is checked below
-        for name, process in processes:
+                pass  # already exited; its exit code is checked below
+        for name, process in processes.items():
             try:
-                code = process.wait(patience)
+                code = process.wait(timeout)
             except subprocess.TimeoutExpired:
-                self._recorder.add(Ended(name, f"it did not end in {patience:g} s"))
+                self._recorder.add(Ended(name, f"did not exit within {timeout:g} s"))
             else:
-                if code == NOT_WRITTEN:
-                    path = Path(self._place.directory, f"{name}.jsonl")
-                    raise OSError(errno.EIO, "its process could not do it. Is the disk full?", str(path))
+                if code == os.EX_IOERR:
+                    path = replace(self._config, name=name).history_path
+                    raise OSError(errno.EIO, "the write failed in a child process. Is the disk full?", str(path))
                 if code:
-                    self._recorder.add(Ended(name, f"it failed with exit code {code}; see {name}.log"))
+                    self._recorder.add(Ended(name, f"failed with exit code {code}; see {name}.log"))
 
     def _pause(self, number: int) -> None:
-        os.kill(self._workers[number - 1][1].pid, signal.SIGSTOP)
+        os.kill(self._clients[f"{CLIENT_PREFIX}{number}"].pid, signal.SIGSTOP)
 
     def _resume(self, number: int) -> None:
-        os.kill(self._workers[number - 1][1].pid, signal.SIGCONT)
+        os.kill(self._clients[f"{CLIENT_PREFIX}{number}"].pid, signal.SIGCONT)

@@ -1,9 +1,11 @@
-"""The history of a run: all requests, answers and states of the clients, with times. One JSON object a line.
+"""The history of a chaos run: timestamped records of every operation, event and fault.
 
-All times are seconds of one clock of the machine, which its processes share. Each process writes its own file.
+Each process writes its own file of JSON lines. The class and field names below appear in those files, so renaming them
+changes the format. Timestamps are in seconds, on a clock that all processes on the machine share.
 """
 
 import json
+import os
 import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator
@@ -12,14 +14,13 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final, NoReturn, TypeVar
 
-from ...cli.exit_codes import NOT_WRITTEN
 from ...transport.clock import passed_ns
 
 OK: Final = "ok"
 REFUSED: Final = "refused"
-"""It definitely had no effect."""
+"""The request definitely had no effect."""
 UNKNOWN: Final = "unknown"
-"""It may have had an effect."""
+"""The request may or may not have taken effect."""
 
 READ: Final = "read"
 WRITE: Final = "write"
@@ -28,7 +29,7 @@ UNITS: Final = "units"
 
 @dataclass(frozen=True, slots=True)
 class Claimed:
-    """One resource of a claim; `count` and `limit` are those of a semaphore."""
+    """One resource of a claim. `count` and `limit` apply only to semaphores."""
 
     path: tuple[str, ...]
     mode: str = WRITE
@@ -38,7 +39,7 @@ class Claimed:
 
 @dataclass(frozen=True, slots=True)
 class Acquire:
-    """A client asked for a lease. `token` is 0 if it was not granted."""
+    """An acquire request for the resources in `wanted`. `token` is 0 if the lease was not granted."""
 
     client: str
     wanted: tuple[Claimed, ...]
@@ -52,7 +53,7 @@ class Acquire:
 
 @dataclass(frozen=True, slots=True)
 class Renew:
-    """A client renewed a lease for `ttl` seconds."""
+    """A request to renew a lease for `ttl` seconds."""
 
     client: str
     token: int
@@ -64,7 +65,7 @@ class Renew:
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """A client released a lease; `held` is the answer of the service."""
+    """A release request. `held` is whether the service still considered the lease held."""
 
     client: str
     token: int
@@ -76,7 +77,7 @@ class Release:
 
 @dataclass(frozen=True, slots=True)
 class Believed:
-    """The client library reported the lease as held at both times, and so for all the time between."""
+    """An interval in which a client considered a lease held. It was checked at both ends, and a loss is final."""
 
     client: str
     token: int
@@ -86,7 +87,7 @@ class Believed:
 
 @dataclass(frozen=True, slots=True)
 class Lost:
-    """The client library had reported the lease as lost by `noticed`."""
+    """A lease loss, which the client library reported at or before the time `noticed`."""
 
     client: str
     token: int
@@ -96,7 +97,7 @@ class Lost:
 
 @dataclass(frozen=True, slots=True)
 class StoreWrite:
-    """A client wrote `value` into the protected store under a token; `value` is unique."""
+    """An attempt to write a unique `value` to the fenced store."""
 
     client: str
     name: str
@@ -109,7 +110,7 @@ class StoreWrite:
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """A write that the protected store has accepted, in the order of `place`."""
+    """A write that the fenced store accepted. `place` is its position in commit order."""
 
     place: int
     name: str
@@ -119,7 +120,7 @@ class Stored:
 
 @dataclass(frozen=True, slots=True)
 class Put:
-    """A client wrote a fenced register of the service; `data` is unique, `version` that of the answer."""
+    """An attempt to write unique `data` to a fenced register. `version` comes from the response."""
 
     client: str
     name: str
@@ -133,7 +134,7 @@ class Put:
 
 @dataclass(frozen=True, slots=True)
 class Got:
-    """A client read a fenced register of the service; version 0: it was empty."""
+    """A successful read of a fenced register. Version 0 means that it was empty."""
 
     client: str
     name: str
@@ -145,7 +146,7 @@ class Got:
 
 @dataclass(frozen=True, slots=True)
 class Told:
-    """An observer received an event."""
+    """A feed event, as received by one observer."""
 
     observer: str
     revision: int
@@ -158,7 +159,7 @@ class Told:
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """An observer missed the events from `first` to `last`."""
+    """A range of revisions, from `first` to `last`, that an observer missed."""
 
     observer: str
     first: int
@@ -167,7 +168,7 @@ class Gap:
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """A fault. `node` names the node or client."""
+    """An injected fault. `what` is its name, and `node` identifies the affected nodes or client."""
 
     what: str
     node: str
@@ -177,14 +178,14 @@ class Fault:
 
 @dataclass(frozen=True, slots=True)
 class Healed:
-    """All faults have ended, and the service grants again."""
+    """The moment when all faults were healed and the service was granting leases again."""
 
     at: float
 
 
 @dataclass(frozen=True, slots=True)
 class Ended:
-    """A process ended in order; `missing` names requests without an answer."""
+    """The exit of a process. `missing` describes any failures, such as requests that never completed."""
 
     process: str
     missing: str = ""
@@ -192,7 +193,7 @@ class Ended:
 
 @dataclass(frozen=True, slots=True)
 class NodeState:
-    """The digest of a node's state at the end, after all faults have ended."""
+    """A digest of a node's final state."""
 
     node: str
     digest: str
@@ -215,35 +216,33 @@ Record = (
     | Ended
     | NodeState
 )
-KINDS: Final[dict[str, type[Any]]] = {kind.__name__: kind for kind in Record.__args__}
+RECORD_TYPES: Final[dict[str, type[Any]]] = {cls.__name__: cls for cls in Record.__args__}
 
 T = TypeVar("T")
 
 
 class Recorder:
-    """Appends records to a file, from any thread."""
+    """Writes records to a new history file. Thread-safe."""
 
     def __init__(self, path: Path) -> None:
-        """Create the file."""
         self._path, self._file = path, path.open("w", encoding="utf-8")
         self._lock = threading.Lock()
 
     def add(self, record: Record) -> None:
-        """Append a record at once, because the process can be killed at any moment."""
+        """Append a record and flush it, because the process may be killed at any moment."""
         line = json.dumps({"kind": type(record).__name__} | asdict(record), separators=(",", ":"))
-        with self._lock, naming(self._path):
+        with self._lock, filename_in_errors(self._path):
             self._file.write(line + "\n")
             self._file.flush()
 
     def close(self) -> None:
-        """Close the file."""
-        with naming(self._path):
+        with filename_in_errors(self._path):
             self._file.close()
 
 
 @contextmanager
-def naming(path: Path) -> Iterator[None]:
-    """Name the file in an error of writing it, as a full disk: Python does so only when it opens the file."""
+def filename_in_errors(path: Path) -> Iterator[None]:
+    """Attach `path` to write errors such as a full disk. Python sets the filename only on errors from `open`."""
     try:
         yield
     except OSError as error:
@@ -251,48 +250,48 @@ def naming(path: Path) -> Iterator[None]:
         raise
 
 
-def end_with(main: Callable[[list[str]], int]) -> NoReturn:
-    """Run the main function of a process, and end it; the exit code tells if its history could not be written."""
+def run_main(main: Callable[[list[str]], int]) -> NoReturn:
+    """Run a child process's main function and exit. The exit code is EX_IOERR if its history could not be written."""
     try:
         code = main(sys.argv[1:])
     except OSError as error:
         if error.filename is None:
             raise
-        code = NOT_WRITTEN
+        code = os.EX_IOERR
     sys.exit(code)
 
 
 def now() -> float:
-    """Return the time in seconds, by the clock that clients measure their leases with."""
+    """Return the time in seconds on the clock that clients use for lease deadlines."""
     return passed_ns() / 1e9
 
 
-def read(paths: Iterable[Path]) -> list[Record]:
-    """Return the records in these files, without an incomplete last line."""
-    return [record for path in paths for record in _read(path)]
+def read_history(paths: Iterable[Path]) -> list[Record]:
+    """Return the records in these files, ignoring a truncated last line."""
+    return [record for path in paths for record in _read_file(path)]
 
 
-def of_kind(history: Iterable[Record], kind: type[T]) -> list[T]:
-    """Return the records of one kind.
+def select(history: Iterable[Record], record_type: type[T]) -> list[T]:
+    """Return the records of one type.
 
-    >>> of_kind([Gap("a", 1, 2), Ended("b")], Ended)
+    >>> select([Gap("a", 1, 2), Ended("b")], Ended)
     [Ended(process='b', missing='')]
     """
-    return [record for record in history if isinstance(record, kind)]
+    return [record for record in history if isinstance(record, record_type)]
 
 
-def _read(path: Path) -> Iterator[Record]:
+def _read_file(path: Path) -> Iterator[Record]:
     with path.open(encoding="utf-8") as file:
         for line in file:
             if line.endswith("\n"):
                 fields = json.loads(line)
-                yield _record(fields.pop("kind"), fields)
+                yield _decode_record(fields.pop("kind"), fields)
 
 
-def _record(kind: str, fields: dict[str, Any]) -> Record:
+def _decode_record(kind: str, fields: dict[str, Any]) -> Record:
     if "path" in fields:
         fields["path"] = tuple(fields["path"])
     if "wanted" in fields:
-        fields["wanted"] = tuple(Claimed(**one | {"path": tuple(one["path"])}) for one in fields["wanted"])
-    record: Record = KINDS[kind](**fields)
+        fields["wanted"] = tuple(Claimed(**item | {"path": tuple(item["path"])}) for item in fields["wanted"])
+    record: Record = RECORD_TYPES[kind](**fields)
     return record

@@ -1,4 +1,4 @@
-"""Causes faults: each kind in turn, alone or two at once, in an order that the seed decides."""
+"""The nemesis: injects faults, singly or in overlapping pairs, in an order determined by the seed."""
 
 import enum
 import time
@@ -11,18 +11,19 @@ from typing import Final
 from ...client.status import ask_status
 from ...core.ballot import quorum
 from ...core.errors import BadRequest
+from ..launcher import find_leader
 from .history import Fault, Recorder, now
 
-LOOK_S: Final = 0.02
-ASK_S: Final = 0.3
-CALM_S: Final = (0.5, 1.5)
-HEAL_S: Final = 60.0
-MIXED: Final = 0.3
-"""How often a second fault begins during the first one, half of the time just after a new leader was elected."""
+POLL_INTERVAL_S: Final = 0.02
+STATUS_TIMEOUT_S: Final = 0.3
+RECOVERY_TIMEOUT_S: Final = 60.0
+QUIET_PERIOD_S: Final = (0.5, 1.5)
+OVERLAP_PROBABILITY: Final = 0.3
+"""The chance that a second fault overlaps the first. Half of those wait for a new leader to be elected."""
 
 
-class Whom(enum.Enum):
-    """Which node or client a fault affects."""
+class Victim(enum.Enum):
+    """The node or client that a fault targets."""
 
     LEADER = "leader"
     FOLLOWER = "follower"
@@ -31,158 +32,157 @@ class Whom(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Kind:
-    """A kind of fault: how it begins and ends for a node, or for a client, by its number.
+class FaultType:
+    """A fault that the nemesis can inject. `inject` and `heal` take the number of a node or client."""
 
-    `alone`: it never overlaps with another fault, because ending it needs the other nodes.
-    """
-
-    what: str
-    whom: Whom
-    begin: Callable[[int], object]
-    end: Callable[[int], object]
-    lasts: tuple[float, float] = (1.0, 3.0)
-    alone: bool = False
+    name: str
+    victim: Victim
+    inject: Callable[[int], object]
+    heal: Callable[[int], object]
+    duration_range: tuple[float, float] = (1.0, 3.0)
+    exclusive: bool = False
+    """Never overlap with another fault, because healing this one requires the other nodes."""
 
 
-def choose(kinds: list[Kind], text: str, nodes: int, clients: int) -> list[Kind]:
-    """Return the faults whose name contains a text, and that are possible with so many nodes and clients.
+def select_faults(fault_types: list[FaultType], pattern: str, nodes: int, clients: int) -> list[FaultType]:
+    """Return the faults whose name contains `pattern` and that are possible with this many nodes and clients.
 
     Raises:
-        BadRequest: a text is given, and there are none.
+        BadRequest: a non-empty pattern leaves no faults.
     """
-    named = [kind for kind in kinds if text in kind.what]
-    if text and not named:
-        names = ", ".join(repr(kind.what) for kind in kinds)
-        raise BadRequest(f"no fault has {text!r} in its name; there are {names}")
-    needs = {Whom.FOLLOWER: ("--nodes", nodes), Whom.CLIENT: ("--clients", clients)}
-    possible = [kind for kind in named if kind.whom not in needs or needs[kind.whom][1] > 1]
-    if text and not possible:
-        option, count = needs[named[0].whom]
-        raise BadRequest(f"{option} must be at least 2 for the fault {named[0].what!r}, got {count}")
+    matches = [fault for fault in fault_types if pattern in fault.name]
+    if pattern and not matches:
+        names = ", ".join(repr(fault.name) for fault in fault_types)
+        raise BadRequest(f"no fault has {pattern!r} in its name; choose from {names}")
+    counts = {Victim.FOLLOWER: ("--nodes", nodes), Victim.CLIENT: ("--clients", clients)}
+    possible = [fault for fault in matches if fault.victim not in counts or counts[fault.victim][1] > 1]
+    if pattern and not possible:
+        option, count = counts[matches[0].victim]
+        raise BadRequest(f"{option} must be at least 2 for the fault {matches[0].name!r}, got {count}")
     return possible
 
 
 @dataclass(slots=True)
 class _ActiveFault:
-    """A fault that has not ended yet."""
+    type: FaultType
+    targets: list[int]
+    started: float = field(default_factory=now)
 
-    kind: Kind
-    affected: list[int]
-    began: float = field(default_factory=now)
+    def format_targets(self) -> str:
+        return ", ".join(map(str, self.targets))
 
 
-class Faults:
-    """Begins and ends faults."""
+class Nemesis:
+    """Injects and heals faults.
+
+    Args:
+        fault_types: the faults to choose from. If empty, the clients run undisturbed.
+        endpoint_of: the client endpoint of each node that faults may target.
+        client_count: the number of client processes.
+        rng: the source of all random choices.
+        recorder: receives a record when a fault is healed.
+        report: receives a progress message when a fault is injected.
+    """
 
     def __init__(
         self,
-        kinds: list[Kind],
+        fault_types: list[FaultType],
         endpoint_of: Mapping[int, str],
-        clients: int,
-        random: Random,
+        client_count: int,
+        rng: Random,
         recorder: Recorder,
-        tell: Callable[[str], None],
+        report: Callable[[str], None],
     ) -> None:
-        """Start without an active fault.
+        self._fault_types, self._endpoint_of, self._client_count = fault_types, endpoint_of, client_count
+        self._rng, self._recorder, self._report = rng, recorder, report
+        self._active: list[_ActiveFault] = []
 
-        Args:
-                kinds: the kinds of faults; without any, the clients only work.
-                endpoint_of: the client endpoint of each node that can have faults.
-                clients: their number.
-                random: chooses the faults.
-                recorder: records each fault when it ends.
-                tell: reports each fault when it starts.
-        """
-        self._kinds, self._endpoint_of, self._clients = kinds, endpoint_of, clients
-        self._random, self._recorder, self._tell = random, recorder, tell
-        self._on: list[_ActiveFault] = []
-
-    def cause_until(self, end: float) -> None:
-        """Cause faults until this time. Every kind comes once before any is repeated, and each ends before the next."""
-        try:
-            self._cause_until(end)
-        finally:
-            for on in reversed(self._on):  # only after an error or Ctrl-C
-                for number in on.affected:
-                    with suppress(Exception):  # a fault that has only half begun may fail to end
-                        on.kind.end(number)
-
-    def _cause_until(self, end: float) -> None:
-        waiting: list[Kind] = []
-        while now() < end:
-            if not self._kinds:
-                time.sleep(max(0.0, end - now()))
-                return
-            waiting = waiting or self._random.sample(self._kinds, len(self._kinds))
-            kind = waiting.pop()
-            second = self._random.choice(self._kinds) if self._random.random() < MIXED else None
-            successor = self._random.random() < 0.5
-            lasts = self._random.uniform(*kind.lasts)
-            self._start(kind)
-            over = now() + lasts
-            if second is not None and not (kind.alone or second.alone):
-                if successor and kind.whom is Whom.LEADER:
-                    self._wait_for_leader(over)  # the second fault begins at this moment
-                else:
-                    time.sleep(lasts / 2)
-                self._start(second)
-            time.sleep(max(0.0, over - now()))
-            self._heal()
-            # Until all nodes follow, another fault could take away the majority.
-            self._wait_for_leader(now() + HEAL_S, followers=len(self._endpoint_of))
-            time.sleep(self._random.uniform(*CALM_S))
-
-    def _heal(self) -> None:
-        """End all faults."""
-        while self._on:
-            on = self._on[-1]
-            for number in on.affected:
-                on.kind.end(number)
-            self._on.pop()
-            who = ", ".join(str(number) for number in on.affected)
-            self._recorder.add(Fault(on.kind.what, who, on.began, now()))
-
-    def _wait_for_leader(self, until: float, followers: int = 0) -> int:
-        """Wait for a leader with so many followers, including itself, and return it; 0 if there is none in time."""
-        while self._endpoint_of:
-            leader = self._leader(followers)
-            if leader or now() > until:
-                return leader
-            time.sleep(LOOK_S)
-        return 0
-
-    def _start(self, kind: Kind) -> None:
-        affected = {number for on in self._on if on.kind.whom is not Whom.CLIENT for number in on.affected}
-        well = [node for node in self._endpoint_of if node not in affected]
-        if kind.whom is Whom.CLIENT:
-            busy = {number for on in self._on if on.kind.whom is Whom.CLIENT for number in on.affected}
-            working = [number for number in range(1, self._clients + 1) if number not in busy]
-            chosen = working if len(working) > 1 else []  # somebody must go on asking for leases
-        elif kind.whom is Whom.ALL:
-            chosen = well
-        else:
-            # without another fault, a leader that is not known has only answered too late
-            leader = self._leader() if self._on else self._wait_for_leader(now() + HEAL_S)
-            chosen = [leader] if kind.whom is Whom.LEADER and leader in well else [n for n in well if n != leader]
-        if not chosen:
+    def run_until(self, deadline: float) -> None:
+        """Inject faults until `deadline`, using every type once before repeating any."""
+        if not self._fault_types:
+            time.sleep(max(0.0, deadline - now()))
             return
-        on = _ActiveFault(kind, chosen if kind.whom is Whom.ALL else [self._random.choice(chosen)])
-        who = "client" if kind.whom is Whom.CLIENT else "node"
-        self._tell(f"{kind.what}: {who} {', '.join(str(number) for number in on.affected)}")
-        self._on.append(on)
-        for number in on.affected:
-            kind.begin(number)
+        queue: list[FaultType] = []
+        try:
+            while now() < deadline:
+                queue = queue or self._rng.sample(self._fault_types, len(self._fault_types))
+                self._run_round(queue.pop())
+        finally:
+            for fault in reversed(self._active):  # non-empty only after an error or Ctrl-C
+                for target in fault.targets:
+                    with suppress(Exception):  # a partially injected fault may fail to heal
+                        fault.type.heal(target)
 
-    def _leader(self, least: int = 0) -> int:
-        """Return the leader if a majority and at least so many nodes follow it, else 0."""
-        affected = {number for on in self._on if on.kind.whom is not Whom.CLIENT for number in on.affected}
-        well = [endpoint for node, endpoint in self._endpoint_of.items() if node not in affected]
-        if not well:
-            return 0
-        answers = ask_status(well, ASK_S).answers
-        for answer in answers:
-            followers = sum((other.leader, other.ballot) == (answer.node, answer.ballot) for other in answers)
-            if answer.role == "leader" and followers >= max(least, quorum(len(self._endpoint_of))):
-                return answer.node
+    def _run_round(self, first: FaultType) -> None:
+        """Inject one fault and possibly a second, heal them, and let the cluster recover."""
+        second = self._rng.choice(self._fault_types) if self._rng.random() < OVERLAP_PROBABILITY else None
+        after_election = self._rng.random() < 0.5
+        duration = self._rng.uniform(*first.duration_range)
+        self._inject(first)
+        heal_at = now() + duration
+        if second is not None and not (first.exclusive or second.exclusive):
+            if after_election and first.victim is Victim.LEADER:
+                self._wait_for_leader(heal_at)
+            else:
+                time.sleep(duration / 2)
+            self._inject(second)
+        time.sleep(max(0.0, heal_at - now()))
+        self._heal_all()
+        # Until every node follows the leader again, another fault could cost the cluster its majority.
+        self._wait_for_leader(now() + RECOVERY_TIMEOUT_S, min_followers=len(self._endpoint_of))
+        time.sleep(self._rng.uniform(*QUIET_PERIOD_S))
+
+    def _inject(self, fault_type: FaultType) -> None:
+        candidates = self._find_candidates(fault_type.victim)
+        if not candidates:
+            return
+        targets = candidates if fault_type.victim is Victim.ALL else [self._rng.choice(candidates)]
+        fault = _ActiveFault(fault_type, targets)
+        noun = "client" if fault_type.victim is Victim.CLIENT else "node"
+        self._report(f"{fault_type.name}: {noun} {fault.format_targets()}")
+        self._active.append(fault)
+        for target in targets:
+            fault_type.inject(target)
+
+    def _heal_all(self) -> None:
+        while self._active:
+            fault = self._active[-1]
+            for target in fault.targets:
+                fault.type.heal(target)
+            self._active.pop()
+            self._recorder.add(Fault(fault.type.name, fault.format_targets(), fault.started, now()))
+
+    def _find_candidates(self, victim: Victim) -> list[int]:
+        if victim is Victim.CLIENT:
+            paused = {target for fault in self._active if fault.type.victim is victim for target in fault.targets}
+            running = [number for number in range(1, self._client_count + 1) if number not in paused]
+            return running if len(running) > 1 else []  # at least one client must keep requesting leases
+        healthy = self._healthy_nodes()
+        if victim is Victim.ALL:
+            return healthy
+        # With no fault active there must be a leader, so if none is found, its response was merely late.
+        leader = self._find_leader() if self._active else self._wait_for_leader(now() + RECOVERY_TIMEOUT_S)
+        if victim is Victim.LEADER and leader in healthy:
+            return [leader]
+        return [node for node in healthy if node != leader]
+
+    def _healthy_nodes(self) -> list[int]:
+        faulty = {node for fault in self._active if fault.type.victim is not Victim.CLIENT for node in fault.targets}
+        return [node for node in self._endpoint_of if node not in faulty]
+
+    def _wait_for_leader(self, deadline: float, min_followers: int = 0) -> int:
+        """Poll `_find_leader` until it succeeds. Return 0 on timeout."""
+        while self._endpoint_of:
+            leader = self._find_leader(min_followers)
+            if leader or now() > deadline:
+                return leader
+            time.sleep(POLL_INTERVAL_S)
         return 0
+
+    def _find_leader(self, min_followers: int = 0) -> int:
+        """Return the leader if a majority, and at least `min_followers` nodes, follow it. Otherwise return 0."""
+        endpoints = [self._endpoint_of[node] for node in self._healthy_nodes()]
+        if not endpoints:
+            return 0
+        statuses = ask_status(endpoints, STATUS_TIMEOUT_S).answers
+        return find_leader(statuses, max(min_followers, quorum(len(self._endpoint_of))))

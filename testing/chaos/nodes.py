@@ -1,4 +1,4 @@
-"""The nodes that a run tests: a running cluster without faults, or new nodes on this machine."""
+"""The cluster under test: either an existing one, which is left undisturbed, or local nodes that faults can target."""
 
 import hashlib
 import sqlite3
@@ -11,138 +11,135 @@ from typing import Final, Protocol
 
 from ...client.status import ask_status
 from ...core.wire.requests import StatusAnswer
-from ..local_cluster import ClusterFailed, LocalCluster
+from ..launcher import ClusterFailed
+from ..local_cluster import LocalCluster
 from .history import NodeState, now
-from .nemesis import Kind, Whom
+from .nemesis import FaultType, Victim
 
-STEADY_S: Final = 30.0
-LOOK_S: Final = 0.25
-STOPS: Final = 5
-STEADY_LOOKS: Final = 4
-"""How often in a row all nodes must report the same position."""
+CONVERGENCE_TIMEOUT_S: Final = 30.0
+POLL_INTERVAL_S: Final = 0.25
+STABLE_POLLS: Final = 4
+"""The number of consecutive polls in which all nodes must report the same slot."""
+STOP_ATTEMPTS: Final = 5
 
 TABLES: Final = ("sessions", "claims", "lapses", "semaphores", "pins", "registers", "namespaces")
-HEADER: Final = (
+HEADER_COLUMNS: Final = (
     "applied_upto, clock_ms, base_ms, term_counter, term_node, last_token, last_claim, last_session, revision"
 )
 
 
 class Nodes(Protocol):
-    """What a run needs from the nodes."""
+    """The runner's view of the cluster under test."""
 
     endpoint_of: Mapping[int, str]
-    """The endpoint of each node that can have faults."""
+    """The endpoint of each node that faults may target."""
 
-    def kinds(self) -> list[Kind]:
-        """Return the possible kinds of faults."""
+    def fault_types(self) -> list[FaultType]:
+        """Return the faults that can be injected into these nodes."""
 
-    def states(self) -> list[NodeState]:
-        """Return the state of each node after all clients have ended. This can stop the nodes."""
+    def final_states(self) -> list[NodeState]:
+        """Return each node's state after the clients have exited. May stop the nodes."""
 
 
-class NamedNodes:
-    """A running cluster. The run causes no faults in it."""
+class ExternalNodes:
+    """An existing cluster, into which the run injects no faults."""
 
     endpoint_of: Mapping[int, str] = {}
 
     def __init__(self, endpoints: Sequence[str]) -> None:
-        """Remember the endpoints."""
         self._endpoints = endpoints
 
-    def kinds(self) -> list[Kind]:
-        """Return none."""
+    def fault_types(self) -> list[FaultType]:
         return []
 
-    def states(self) -> list[NodeState]:
-        """Return the state that each node reports; nothing if other clients use the cluster all the time."""
-        return [NodeState(str(answer.node), _summary(answer)) for answer in steady(self._endpoints)]
+    def final_states(self) -> list[NodeState]:
+        """Return the state that each node reports, or nothing if other clients keep the cluster busy."""
+        return [NodeState(str(status.node), _summarize(status)) for status in _wait_for_convergence(self._endpoints)]
 
 
 class LocalNodes:
-    """Nodes that the run has started. They can be killed, stopped and paused."""
+    """The nodes of a running `LocalCluster`, which can be killed, stopped and paused."""
 
     def __init__(self, cluster: LocalCluster) -> None:
-        """Use this running cluster."""
         self._cluster = cluster
         self.endpoint_of: Mapping[int, str] = cluster.endpoint_of
 
-    def kinds(self) -> list[Kind]:
-        """Return the faults that signals can cause."""
+    def fault_types(self) -> list[FaultType]:
         cluster = self._cluster
         return [
-            Kind("kill the leader", Whom.LEADER, cluster.kill, cluster.restart),
-            Kind("kill a follower", Whom.FOLLOWER, cluster.kill, cluster.restart),
-            Kind("stop the leader", Whom.LEADER, cluster.stop, cluster.restart),
-            Kind("pause the leader", Whom.LEADER, cluster.pause, cluster.resume),
-            Kind("pause a follower", Whom.FOLLOWER, cluster.pause, cluster.resume),
-            Kind("restart all nodes", Whom.ALL, cluster.kill, cluster.restart, (0.0, 0.5)),
+            FaultType("kill the leader", Victim.LEADER, cluster.kill, cluster.start),
+            FaultType("kill a follower", Victim.FOLLOWER, cluster.kill, cluster.start),
+            FaultType("stop the leader", Victim.LEADER, cluster.stop, cluster.start),
+            FaultType("pause the leader", Victim.LEADER, cluster.pause, cluster.resume),
+            FaultType("pause a follower", Victim.FOLLOWER, cluster.pause, cluster.resume),
+            FaultType("restart all nodes", Victim.ALL, cluster.kill, cluster.start, (0.0, 0.5)),
         ]
 
-    def states(self) -> list[NodeState]:
-        """Stop the nodes, and return digests of their databases."""
-        return stopped_states(self.endpoint_of, self._stop, self._cluster.start, self._database)
+    def final_states(self) -> list[NodeState]:
+        return stop_and_digest(self.endpoint_of, self._stop_all, self._cluster.start, self._database_path)
 
-    def _stop(self) -> None:
-        with ThreadPoolExecutor() as threads:
-            list(threads.map(self._cluster.stop, self.endpoint_of))
+    def _stop_all(self) -> None:
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(self._cluster.stop, self.endpoint_of))
 
-    def _database(self, node: int) -> Path:
-        return self._cluster.data_of(node) / "leases.db"
+    def _database_path(self, node: int) -> Path:
+        return self._cluster.data_dir(node) / "leases.db"
 
 
-def stopped_states(
+def stop_and_digest(
     endpoint_of: Mapping[int, str],
-    stop: Callable[[], object],
-    start: Callable[[], object],
-    database: Callable[[int], Path],
+    stop_all: Callable[[], object],
+    start_all: Callable[[], object],
+    database_path: Callable[[int], Path],
 ) -> list[NodeState]:
-    """Wait until all nodes have the same position, stop them at once, and return digests of their databases.
+    """Wait for the nodes to converge, stop them together, and return a digest of each database.
 
-    The log may grow by an entry of the service's own while they stop. Then they are started again for another try.
+    The service may append an internal log entry during shutdown, which leaves the nodes at different slots. In that
+    case they are restarted for another attempt.
 
     Raises:
-        ClusterFailed: some are still behind after half a minute.
+        ClusterFailed: the nodes did not converge in time.
     """
     states: dict[int, tuple[int, str]] = {}
-    for attempt in range(STOPS):
+    for attempt in range(STOP_ATTEMPTS):
         if attempt:
-            start()
-        if not steady(list(endpoint_of.values())):
-            raise ClusterFailed(f"the nodes differed in position {STEADY_S:g} s after everything had healed")
-        stop()
-        states = {node: digest(database(node)) for node in endpoint_of}
+            start_all()
+        if not _wait_for_convergence(list(endpoint_of.values())):
+            raise ClusterFailed(f"the nodes had not converged {CONVERGENCE_TIMEOUT_S:g} s after all faults were healed")
+        stop_all()
+        states = {node: _digest_database(database_path(node)) for node in endpoint_of}
         if len({slot for slot, _ in states.values()}) == 1:
             break
-    return [NodeState(str(node), f"slot {slot}, {text}") for node, (slot, text) in states.items()]
+    return [NodeState(str(node), f"slot {slot}, {digest}") for node, (slot, digest) in states.items()]
 
 
-def steady(endpoints: Sequence[str]) -> list[StatusAnswer]:
-    """Return the status of all nodes once they had the same position for a second; nothing if that does not happen."""
-    until, looks, before = now() + STEADY_S, 0, -1
-    while now() < until:
-        answers = ask_status(endpoints).answers
-        places = {answer.applied_upto for answer in answers}
-        same = len(answers) == len(endpoints) and places == {before}
-        looks = looks + 1 if same else 0
-        if looks == STEADY_LOOKS:
-            return answers
-        before = max(places, default=-1)
-        time.sleep(LOOK_S)
+def _wait_for_convergence(endpoints: Sequence[str]) -> list[StatusAnswer]:
+    """Return every node's status once all have stayed at the same slot for a second, or an empty list on timeout."""
+    deadline, stable_polls, previous_slot = now() + CONVERGENCE_TIMEOUT_S, 0, -1
+    while now() < deadline:
+        statuses = ask_status(endpoints).answers
+        slots = {status.applied_upto for status in statuses}
+        is_stable = len(statuses) == len(endpoints) and slots == {previous_slot}
+        stable_polls = stable_polls + 1 if is_stable else 0
+        if stable_polls == STABLE_POLLS:
+            return statuses
+        previous_slot = max(slots, default=-1)
+        time.sleep(POLL_INTERVAL_S)
     return []
 
 
-def digest(database: Path) -> tuple[int, str]:
-    """Return the slot and a digest of the lease state in a database."""
-    found = hashlib.sha256()
-    with closing(sqlite3.connect(database)) as connection:
-        header = connection.execute(f"SELECT {HEADER} FROM header").fetchone()  # noqa: S608 - our own words
-        found.update(repr(header).encode())
+def _digest_database(path: Path) -> tuple[int, str]:
+    """Return the last applied slot and a digest of the lease state."""
+    digest = hashlib.sha256()
+    with closing(sqlite3.connect(path)) as connection:
+        header = connection.execute(f"SELECT {HEADER_COLUMNS} FROM header").fetchone()  # noqa: S608 - constant
+        digest.update(repr(header).encode())
         for table in TABLES:
-            for row in connection.execute(f"SELECT * FROM {table} ORDER BY 1"):  # noqa: S608 - our own words
-                found.update(repr(row).encode())
-    return header[0], found.hexdigest()[:16]
+            for row in connection.execute(f"SELECT * FROM {table} ORDER BY 1"):  # noqa: S608 - constant
+                digest.update(repr(row).encode())
+    return header[0], digest.hexdigest()[:16]
 
 
-def _summary(answer: StatusAnswer) -> str:
-    counts = (answer.revision, answer.sessions, answer.held, answer.waiting, answer.registers, answer.pins)
-    return f"slot {answer.applied_upto}, " + "/".join(str(count) for count in counts)
+def _summarize(status: StatusAnswer) -> str:
+    counts = (status.revision, status.sessions, status.held, status.waiting, status.registers, status.pins)
+    return f"slot {status.applied_upto}, " + "/".join(map(str, counts))

@@ -1,5 +1,6 @@
-"""The longest times without a grant, for each kind of fault and in the whole run, and the times that requests took."""
+"""Derives outages (gaps between consecutive grants) and request latencies from the history of a chaos run."""
 
+import math
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable
@@ -7,101 +8,97 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final
 
-from .history import Acquire, Fault, Record, Release, of_kind
-from .names import CLIENT, PAUSE, is_probe
-from .runner import Outcome
+from .config import CLIENT_PREFIX, PAUSE_CLIENT, is_probe
+from .history import Acquire, Fault, Record, Release, select
+from .runner import RunResult
 
-MIXED: Final = "several at once"
-LONGEST: Final = 5
-"""How many times without a grant are shown of a run that caused no fault in a node."""
+OVERLAPPING: Final = "several at once"
+"""The name under which overlapping faults are reported."""
+LONGEST_OUTAGES_COUNT: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
-class Outage:
-    """The longest times without a grant, in seconds, of one kind of fault."""
+class FaultOutages:
+    """The longest outage, in seconds, for each occurrence of one type of fault."""
 
     fault: str
-    times: tuple[float, ...]
+    durations: tuple[float, ...]
 
     @property
     def median(self) -> float:
-        """The median."""
-        return percentile(self.times, 0.5)
+        return percentile(self.durations, 0.5)
 
     @property
     def longest(self) -> float:
-        """The longest time."""
-        return max(self.times)
+        return max(self.durations)
 
 
-def percentile(values: tuple[float, ...], share: float) -> float:
-    """Return the smallest value that this share of the values does not exceed.
+def percentile(values: tuple[float, ...], fraction: float) -> float:
+    """Return the nearest-rank percentile, or 0 if there are no values.
 
     >>> percentile((3.0, 1.0, 2.0), 0.5), percentile((3.0, 1.0, 2.0), 0.99)
     (2.0, 3.0)
     """
-    return sorted(values)[max(0, -int(-len(values) * share // 1) - 1)] if values else 0.0
+    return sorted(values)[max(0, math.ceil(len(values) * fraction) - 1)] if values else 0.0
 
 
-def outages(history: list[Record]) -> list[Outage]:
-    """Return the longest time without a grant in each fault, by the kind of fault.
+def outages_by_fault(history: list[Record]) -> list[FaultOutages]:
+    """Return the longest outage during each fault, grouped by type of fault.
 
-    There are none if the run caused no fault in a node: what its user has done to them is not known.
+    The list is empty if the run injected no node faults, because any outages then have causes unknown to it.
     """
-    faults = sorted(of_kind(history, Fault), key=lambda fault: fault.began)
-    if all(fault.what == PAUSE for fault in faults):
+    faults = sorted(select(history, Fault), key=lambda fault: fault.began)
+    if all(fault.what == PAUSE_CLIENT for fault in faults):
         return []
-    grants, spans = _grants(history), _spans(faults)
-    found: dict[str, list[float]] = defaultdict(list)
-    # the next fault starts only when all nodes follow a leader again
-    next_starts = [began for _, began, _ in spans[1:]] + [grants[-1] if grants else 0.0]
-    for (what, began, ended), next_began in zip(spans, next_starts, strict=False):
-        longest, _ = max(_times_between(grants, began, max(next_began, ended)))
-        found[what].append(longest)
-    return [Outage(what, tuple(times)) for what, times in sorted(found.items())]
+    grant_times, spans = _grant_times(history), _merge_overlapping(faults)
+    durations: dict[str, list[float]] = defaultdict(list)
+    # Measure up to the start of the next fault, which waits for full recovery from this one.
+    next_starts = [start for _, start, _ in spans[1:]] + [grant_times[-1] if grant_times else 0.0]
+    for (name, start, end), next_start in zip(spans, next_starts, strict=False):
+        longest, _ = max(_find_gaps(grant_times, start, max(next_start, end)))
+        durations[name].append(longest)
+    return [FaultOutages(name, tuple(values)) for name, values in sorted(durations.items())]
 
 
-def longest_times(outcome: Outcome) -> list[tuple[float, float]]:
-    """Return the longest times without a grant, in order: after how many seconds each began, and how long it was."""
-    times = _times_between(_grants(outcome.history), outcome.began, outcome.healed)
-    return sorted((since - outcome.began, seconds) for seconds, since in sorted(times)[-LONGEST:])
+def longest_outages(result: RunResult) -> list[tuple[float, float]]:
+    """Return the longest outages in chronological order, as (seconds into the run, duration) pairs."""
+    gaps = _find_gaps(_grant_times(result.history), result.started_at, result.healed_at)
+    return sorted((start - result.started_at, duration) for duration, start in sorted(gaps)[-LONGEST_OUTAGES_COUNT:])
 
 
-def _grants(history: list[Record]) -> list[float]:
-    """Return when leases were granted, in order."""
-    return sorted(acquire.returned for acquire in of_kind(history, Acquire) if acquire.token)
+def _grant_times(history: list[Record]) -> list[float]:
+    return sorted(acquire.returned for acquire in select(history, Acquire) if acquire.token)
 
 
-def _spans(faults: list[Fault]) -> list[tuple[str, float, float]]:
-    """Return the faults with their times. Overlapping faults count as one."""
+def _merge_overlapping(faults: list[Fault]) -> list[tuple[str, float, float]]:
+    """Return the (name, start, end) of each fault, with overlapping faults merged into one."""
     spans: list[tuple[str, float, float]] = []
     for fault in faults:
         if spans and fault.began < spans[-1][2]:
-            spans[-1] = (MIXED, spans[-1][1], max(spans[-1][2], fault.ended))
+            spans[-1] = (OVERLAPPING, spans[-1][1], max(spans[-1][2], fault.ended))
         else:
             spans.append((fault.what, fault.began, fault.ended))
     return spans
 
 
-def _times_between(grants: list[float], began: float, ended: float) -> list[tuple[float, float]]:
-    """Return each time between two grants in this span, in seconds, and when it began."""
-    inside = grants[bisect_left(grants, began) : bisect_right(grants, ended)]
-    return [(later - earlier, earlier) for earlier, later in pairwise([began, *inside, max(ended, began)])]
+def _find_gaps(grant_times: list[float], start: float, end: float) -> list[tuple[float, float]]:
+    """Return the (duration, start) of every gap between grants within an interval."""
+    inside = grant_times[bisect_left(grant_times, start) : bisect_right(grant_times, end)]
+    return [(later - earlier, earlier) for earlier, later in pairwise([start, *inside, max(end, start)])]
 
 
-def latencies(history: list[Record]) -> dict[str, tuple[float, ...]]:
-    """Return the times of answered requests in seconds, by the kind of request. Paused clients do not count."""
+def latencies_by_request(history: list[Record]) -> dict[str, tuple[float, ...]]:
+    """Return latencies in seconds by type of request, excluding requests during which the client was paused."""
     pauses = defaultdict(list)
-    for fault in of_kind(history, Fault):
-        if fault.what == PAUSE:
-            pauses[CLIENT + fault.node].append(fault)
+    for fault in select(history, Fault):
+        if fault.what == PAUSE_CLIENT:
+            pauses[CLIENT_PREFIX + fault.node].append(fault)
 
-    def times(requests: Iterable[Acquire | Release]) -> tuple[float, ...]:
-        return tuple(
-            each.returned - each.called
-            for each in requests
-            if not any(pause.began < each.returned and each.called < pause.ended for pause in pauses[each.client])
-        )
+    def was_paused(request: Acquire | Release) -> bool:
+        return any(pause.began < request.returned and request.called < pause.ended for pause in pauses[request.client])
 
-    free = [each for each in of_kind(history, Acquire) if each.token and is_probe(each.wanted[0].path)]
-    return {"acquire a free lease": times(free), "release a lease": times(of_kind(history, Release))}
+    def latencies(requests: Iterable[Acquire | Release]) -> tuple[float, ...]:
+        return tuple(request.returned - request.called for request in requests if not was_paused(request))
+
+    probes = [acquire for acquire in select(history, Acquire) if acquire.token and is_probe(acquire.wanted[0].path)]
+    return {"acquire a free lease": latencies(probes), "release a lease": latencies(select(history, Release))}

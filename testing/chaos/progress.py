@@ -1,23 +1,21 @@
-"""Prints the progress of a run, with the times that its results name."""
+"""Progress output for a chaos run, timestamped on the same clock as its results."""
 
 from .history import now
 
 
-class Teller:
-    """Prints progress. Once the clients work, each line begins with the time since then."""
+class ProgressPrinter:
+    """Prints progress lines. After `start_clock`, each is prefixed with the elapsed time."""
 
-    def __init__(self, *, silent: bool) -> None:
-        """Print lines without a time at first."""
-        self._silent = silent
-        self._began: float | None = None
+    def __init__(self, *, quiet: bool) -> None:
+        self._quiet = quiet
+        self._started: float | None = None
 
     def start_clock(self) -> float:
-        """Count the time from now on, and return the present one."""
-        self._began = now()
-        return self._began
+        """Start timestamping lines, and return the start time."""
+        self._started = now()
+        return self._started
 
-    def __call__(self, text: str) -> None:
-        """Print one line."""
-        if not self._silent:
-            time = "" if self._began is None else f"{now() - self._began:6.1f} s"
-            print(f"{time:8}  {text}", flush=True)
+    def __call__(self, message: str) -> None:
+        if not self._quiet:
+            elapsed = "" if self._started is None else f"{now() - self._started:6.1f} s"
+            print(f"{elapsed:8}  {message}", flush=True)

@@ -1,4 +1,4 @@
-"""The report of a chaos run: a single HTML page without scripts and other files."""
+"""Renders the result of a chaos run as a self-contained HTML page without scripts."""
 
 import datetime as dt
 import os
@@ -8,14 +8,14 @@ from html import escape
 from pathlib import Path
 from typing import Final
 
-from ...cli.output import short
 from .checkers.verdict import Verdict
-from .history import naming
-from .outages import latencies, longest_times, outages, percentile
-from .runner import Outcome
-from .timeline import Timeline, clients_of, colour
+from .history import filename_in_errors
+from .outages import latencies_by_request, longest_outages, outages_by_fault, percentile
+from .runner import RunResult
+from .timeline import Timeline, assign_colours
 
-SHOWN: Final = 50
+VIOLATIONS_MAX: Final = 50
+LABELS_WIDTH: Final = 130
 STYLE: Final = """
 :root { color-scheme: light dark; --line: light-dark(#ccc, #555); --bad: light-dark(#b00020, #ff8090); }
 body { font: 15px/1.5 system-ui, sans-serif; max-width: 75rem; margin: 2rem auto; padding: 0 1rem; }
@@ -32,28 +32,24 @@ code { font-family: ui-monospace, monospace; overflow-wrap: anywhere; }
 rect.fault { fill: #e6a0001f; stroke: #c77700; } path.violation { stroke: var(--bad); stroke-width: 2; }
 .key span { display: inline-block; width: .9em; height: .9em; margin: 0 .3em 0 1em; vertical-align: -.1em; }
 """
-LABELS_WIDTH: Final = 130
 
 
-def write_report(path: Path, outcome: Outcome, command: str) -> None:
-    """Write the page; `command` repeats the run."""
-    with naming(path):
-        path.write_text(page(outcome, command), encoding="utf-8")
+def write_report(path: Path, result: RunResult, repeat_command: str) -> None:
+    with filename_in_errors(path):
+        path.write_text(render_report(result, repeat_command), encoding="utf-8")
 
 
-def page(outcome: Outcome, command: str) -> str:
-    """Return the page."""
-    violations = sum(len(verdict.violations) for verdict in outcome.verdicts)
-    result = f'<span class="bad">{violations} violations</span>' if violations else "no violation"
-    when = dt.datetime.now(dt.UTC).strftime("%Y-%m-%d %H:%M UTC")
-    load = ", ".join(f"{each:.1f}" for each in os.getloadavg())
-    facts = [
-        ("repeat", f"<code>{escape(command)}</code>"),
-        ("ended", when),
+def render_report(result: RunResult, repeat_command: str) -> str:
+    violations = result.violation_count
+    summary = f'<span class="bad">{violations} violations</span>' if violations else "no violations"
+    load = ", ".join(f"{average:.1f}" for average in os.getloadavg())
+    details = [
+        ("repeat", f"<code>{escape(repeat_command)}</code>"),
+        ("ended", dt.datetime.now(dt.UTC).strftime("%Y-%m-%d %H:%M UTC")),
         ("machine", escape(f"{os.cpu_count()} cores, {platform.system()} {platform.machine()}, load {load}")),
         ("Python", escape(platform.python_version())),
     ]
-    # Names on the page can come from other users, so the browser must not load or run anything.
+    # The page may contain names chosen by other users, so the policy forbids loading or running anything.
     return f"""<!doctype html>
 <html lang="en">
 <meta charset="utf-8">
@@ -61,71 +57,80 @@ def page(outcome: Outcome, command: str) -> str:
 <meta name="viewport" content="width=device-width">
 <title>lessor chaos: {violations} violations</title>
 <style>{STYLE}</style>
-<h1>lessor chaos: {outcome.grants} leases granted, {result}</h1>
-<table>{"".join(f"<tr><th>{name}</th><td>{value}</td></tr>" for name, value in facts)}</table>
+<h1>lessor chaos: {result.grant_count} leases granted, {summary}</h1>
+<table>{"".join(f"<tr><th>{name}</th><td>{value}</td></tr>" for name, value in details)}</table>
 <h2>Verdicts</h2>
-{_table(("rule", "checked", "result"), [_verdict(verdict) for verdict in outcome.verdicts])}
-{_violations(outcome)}
+{_render_table(("rule", "checked", "result"), [_verdict_row(verdict) for verdict in result.verdicts])}
+{_render_violations(result)}
 <h2>Timeline</h2>
-{_timeline(outcome)}
+{_render_timeline(result)}
 <h2>Time without a grant</h2>
-<p>The longest times in which no client was granted any lease.</p>
-{_outages(outcome)}
+<p>The longest intervals in which no client was granted a lease.</p>
+{_render_outages(result)}
 <h2>Latency</h2>
-{_table(("request", "count", "median", "99th percentile", "longest"), _latencies(outcome))}
+{_render_latencies(result)}
 </html>
 """
 
 
-def _table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    """Return a table whose first column is text; the cells are HTML."""
-    kinds = ["", *[' class="number"'] * (len(header) - 1)]
-    head = "".join(f"<th{kind}>{name}</th>" for name, kind in zip(header, kinds, strict=True))
-    body = ["".join(f"<td{kind}>{cell}</td>" for cell, kind in zip(row, kinds, strict=True)) for row in rows]
-    return f"<table><tr>{head}</tr>{''.join(f'<tr>{row}</tr>' for row in body)}</table>"
+def _render_table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    """Render a table in which all columns but the first are numeric. The cells must already be escaped."""
+    attributes = ["", *[' class="number"'] * (len(header) - 1)]
+
+    def render_row(tag: str, cells: Sequence[str]) -> str:
+        pairs = zip(attributes, cells, strict=True)
+        return f"<tr>{''.join(f'<{tag}{attribute}>{cell}</{tag}>' for attribute, cell in pairs)}</tr>"
+
+    return f"<table>{render_row('th', header)}{''.join(render_row('td', row) for row in rows)}</table>"
 
 
-def _verdict(verdict: Verdict) -> tuple[str, str, str]:
-    result = "ok" if verdict.kept else f'<span class="bad">{len(verdict.violations)} violations</span>'
-    return escape(verdict.rule), str(verdict.checked), result if verdict.checked else "nothing to check"
+def _verdict_row(verdict: Verdict) -> tuple[str, str, str]:
+    status = "ok" if verdict.passed else f'<span class="bad">{len(verdict.violations)} violations</span>'
+    return escape(verdict.rule), str(verdict.checked), status if verdict.checked else "nothing to check"
 
 
-def _violations(outcome: Outcome) -> str:
-    found = [(verdict.rule, violation) for verdict in outcome.verdicts for violation in verdict.violations]
-    if not found:
+def _render_violations(result: RunResult) -> str:
+    violations = [(verdict.rule, violation) for verdict in result.verdicts for violation in verdict.violations]
+    if not violations:
         return ""
     items = []
-    for rule, violation in found[:SHOWN]:
-        at = f"at {violation.at - outcome.began:.1f} s: " if violation.at else ""
-        items.append(f"<li>{escape(f'{at}{violation.what}')} <small>({escape(rule)})</small></li>")
-    more = f"<p>and {len(found) - SHOWN} more</p>" if len(found) > SHOWN else ""
-    return f'<ul class="bad">{"".join(items)}</ul>{more}'
+    for rule, violation in violations[:VIOLATIONS_MAX]:
+        timestamp = f"at {violation.at - result.started_at:.1f} s: " if violation.at else ""
+        items.append(f"<li>{escape(timestamp + violation.message)} <small>({escape(rule)})</small></li>")
+    overflow = f"<p>and {len(violations) - VIOLATIONS_MAX} more</p>" if len(violations) > VIOLATIONS_MAX else ""
+    return f'<ul class="bad">{"".join(items)}</ul>{overflow}'
 
 
-def _timeline(outcome: Outcome) -> str:
-    timeline = Timeline(outcome)
+def _render_timeline(result: RunResult) -> str:
+    timeline = Timeline(result)
     labels = "".join(f'<text x="4" y="{y + 4}">{escape(label)}</text>' for y, label in timeline.labels)
-    beside = f'<svg width="{LABELS_WIDTH}" height="{timeline.height}" style="flex: none">{labels}</svg>'
-    clients = clients_of(outcome.history)
-    key = "".join(f'<span style="background:{colour(clients, name)}"></span>{escape(name)}' for name in clients)
+    sidebar = f'<svg width="{LABELS_WIDTH}" height="{timeline.height}" style="flex: none">{labels}</svg>'
+    colours = assign_colours(result.history)
+    legend = "".join(f'<span style="background:{colour}"></span>{escape(name)}' for name, colour in colours.items())
     return (
-        f'<p>Who held what, as the clients saw it. <span class="key">{key}</span></p>'
-        f'<div class="timeline">{beside}<div class="scroll">{timeline}</div></div>'
+        f'<p>Who held what, as the clients saw it. <span class="key">{legend}</span></p>'
+        f'<div class="timeline">{sidebar}<div class="scroll">{timeline}</div></div>'
     )
 
 
-def _outages(outcome: Outcome) -> str:
-    """Return a table of the kinds of faults, or of single times if the run caused no fault in a node."""
-    if by_fault := outages(outcome.history):
-        rows = [(escape(each.fault), *_times(each.times)) for each in by_fault]
-        return _table(("fault", "times", "median", "99th percentile", "longest"), rows)
-    return _table(("time", "at"), [(short(seconds), f"{at:.1f} s") for at, seconds in longest_times(outcome)])
+def _render_outages(result: RunResult) -> str:
+    """Render outages by type of fault, or the longest individual outages if no node faults were injected."""
+    if by_fault := outages_by_fault(result.history):
+        rows = [_statistics_row(outages.fault, outages.durations) for outages in by_fault]
+        return _render_table(("fault", "times", "median", "99th percentile", "longest"), rows)
+    longest = [(_format_seconds(duration), f"{start:.1f} s") for start, duration in longest_outages(result)]
+    return _render_table(("time", "at"), longest)
 
 
-def _latencies(outcome: Outcome) -> list[Sequence[str]]:
-    return [(escape(what), *_times(times)) for what, times in latencies(outcome.history).items()]
+def _render_latencies(result: RunResult) -> str:
+    rows = [_statistics_row(request, latencies) for request, latencies in latencies_by_request(result.history).items()]
+    return _render_table(("request", "count", "median", "99th percentile", "longest"), rows)
 
 
-def _times(times: tuple[float, ...]) -> tuple[str, str, str, str]:
-    p50, p99, most = (short(percentile(times, share)) for share in (0.5, 0.99, 1.0))
-    return str(len(times)), p50, p99, most
+def _statistics_row(label: str, durations: tuple[float, ...]) -> list[str]:
+    percentiles = [_format_seconds(percentile(durations, fraction)) for fraction in (0.5, 0.99, 1.0)]
+    return [escape(label), str(len(durations)), *percentiles]
+
+
+def _format_seconds(seconds: float) -> str:
+    return f"{seconds * 1000:.0f}ms" if seconds < 1 else f"{seconds:.1f}s"

@@ -1,4 +1,4 @@
-"""A chaos run: clients work during faults, all faults end, and checkers search the history."""
+"""Orchestrates a chaos run: run the clients under faults, heal the cluster, then check the history."""
 
 import os
 import secrets
@@ -12,152 +12,155 @@ from typing import Final
 
 from ...client.sync.client import Client, connect
 from ...core.errors import LessorError
-from . import history
-from .checkers.suite import judge
+from .checkers.suite import check_history
 from .checkers.verdict import Verdict
-from .clients import Clients
-from .history import Acquire, Ended, Fault, Healed, Record, Recorder, now
-from .names import REGISTERS, TTL_S, Place
-from .nemesis import Faults, choose
+from .clients import ClientProcesses
+from .config import CLIENT_PREFIX, REGISTER_COUNT, TTL_S, ProcessConfig
+from .history import Acquire, Ended, Fault, Healed, Record, Recorder, now, read_history
+from .nemesis import Nemesis, select_faults
 from .nodes import Nodes
-from .progress import Teller
-from .store import Store
+from .progress import ProgressPrinter
+from .store import FencedStore
 
-ANSWER_S: Final = 10.0
-PATIENCE_S: Final = 60.0
-CALM_S: Final = 3.0
-"""How long the clients work after all faults have ended. Each of them must be granted a lease."""
+REQUEST_TIMEOUT_S: Final = 10.0
+READY_TIMEOUT_S: Final = 60.0
+COOLDOWN_S: Final = 3.0
+"""How long the clients keep running after all faults are healed. Each must be granted a lease in that time."""
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
-    """The settings of a run."""
-
+class RunConfig:
     endpoints: list[str]
     namespace: str
     seconds: float
     clients: int
     seed: int
     directory: Path
-    faults: str = ""
-    """Only faults whose name contains this text are caused."""
+    fault_pattern: str = ""
+    """Inject only faults whose name contains this text."""
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
-    """The result of a run."""
-
-    began: float
-    ended: float
-    healed: float
+class RunResult:
+    started_at: float
+    finished_at: float
+    healed_at: float
     history: list[Record]
     verdicts: list[Verdict]
 
     @property
-    def kept(self) -> bool:
-        """Whether no promise was broken, and at least one lease was granted."""
-        return self.grants > 0 and all(verdict.kept for verdict in self.verdicts)
+    def passed(self) -> bool:
+        """Whether at least one lease was granted and no guarantee was violated."""
+        return self.grant_count > 0 and all(verdict.passed for verdict in self.verdicts)
 
     @property
-    def grants(self) -> int:
-        """The number of granted leases."""
-        return sum(1 for each in self.history if isinstance(each, Acquire) and each.token)
+    def grant_count(self) -> int:
+        return sum(1 for record in self.history if isinstance(record, Acquire) and record.token)
 
     @property
-    def faults(self) -> int:
-        """The number of faults that the run caused."""
-        return sum(isinstance(each, Fault) for each in self.history)
+    def fault_count(self) -> int:
+        return sum(isinstance(record, Fault) for record in self.history)
+
+    @property
+    def violation_count(self) -> int:
+        return sum(len(verdict.violations) for verdict in self.verdicts)
 
 
-def run(plan: Plan, nodes: Nodes, tell: Teller) -> Outcome:
-    """Run the plan, and tell what happens.
+def run_chaos(config: RunConfig, nodes: Nodes, progress: ProgressPrinter) -> RunResult:
+    """Run a chaos test and check its history.
 
     Raises:
-        BadRequest: no fault that is possible in this run has such a name.
-        LessorError: the service grants nothing at the start.
-        OSError: a history cannot be written.
+        BadRequest: the fault pattern matches no fault that is possible in this run.
+        LessorError: the service does not grant a lease at the start.
+        OSError: a history file cannot be written.
     """
-    with closing(Recorder(plan.directory / "run.jsonl")) as recorder:
-        began, healed, ended = _run(plan, nodes, tell, recorder)
-    tell("judging the history")
-    records = history.read(sorted(plan.directory.glob("*.jsonl")))
-    return Outcome(began, ended, healed, records, judge(records))
+    with closing(Recorder(config.directory / "run.jsonl")) as recorder:
+        started_at, healed_at = _run_workload(config, nodes, progress, recorder)
+        finished_at = now()
+        progress("clients finished; comparing the nodes")
+        _record_final_state(config, nodes, recorder)
+    progress("checking the history")
+    history = read_history(sorted(config.directory.glob("*.jsonl")))
+    return RunResult(started_at, finished_at, healed_at, history, check_history(history))
 
 
-def _run(plan: Plan, nodes: Nodes, tell: Teller, recorder: Recorder) -> tuple[float, float, float]:
-    """Return when the faults began, when all had healed, and when the clients had ended."""
-    prefix = f"chaos-{secrets.token_hex(4)}"
-    with connect(plan.endpoints, plan.namespace, holder="chaos", request_timeout=ANSWER_S) as client:
-        place = Place(
+def _run_workload(
+    config: RunConfig, nodes: Nodes, progress: ProgressPrinter, recorder: Recorder
+) -> tuple[float, float]:
+    """Run the clients and the nemesis. Return when fault injection started and when all faults were healed."""
+    with connect(config.endpoints, config.namespace, holder="chaos", request_timeout=REQUEST_TIMEOUT_S) as client:
+        template = ProcessConfig(
             name="",
-            endpoints=plan.endpoints,
-            namespace=plan.namespace,
-            prefix=prefix,
-            seed=plan.seed,
-            directory=str(plan.directory),
-            parent=os.getpid(),
-            since=client.revision(),
+            endpoints=config.endpoints,
+            namespace=config.namespace,
+            prefix=f"chaos-{secrets.token_hex(4)}",
+            seed=config.seed,
+            directory=str(config.directory),
+            parent_pid=os.getpid(),
+            start_revision=client.revision(),
         )
-        client.acquire(place.probe("first"), TTL_S, timeout=ANSWER_S).release()
-        Store(plan.directory / "store.db").close()
-        clients = Clients(place, recorder)
-        kinds = choose(nodes.kinds() + clients.kinds(), plan.faults, len(nodes.endpoint_of), plan.clients)
+        client.acquire(template.probe_path("first"), TTL_S, timeout=REQUEST_TIMEOUT_S).release()
+        FencedStore(config.directory).close()
+        processes = ClientProcesses(template, recorder)
+        fault_types = nodes.fault_types() + processes.fault_types()
+        fault_types = select_faults(fault_types, config.fault_pattern, len(nodes.endpoint_of), config.clients)
         try:
-            clients.start(plan.clients)
-            _wait_for_grants(plan)
-            began = tell.start_clock()
-            tell(f"{plan.clients} clients work")
-            faults = Faults(kinds, nodes.endpoint_of, plan.clients, Random(plan.seed), recorder, tell)  # noqa: S311 - it has to repeat
-            faults.cause_until(began + plan.seconds)
-            with _recording_failure(recorder, "the service"):
-                client.acquire(place.probe("healed"), TTL_S, timeout=PATIENCE_S).release()
-            healed = now()
-            recorder.add(Healed(healed))
-            tell("everything has healed")
-            time.sleep(CALM_S)
-            clients.finish()
-            last = 0
-            with _recording_failure(recorder, "the service"):
-                last = client.revision()
-            clients.observe_up_to(last)
+            processes.start(config.clients)
+            _wait_for_clients(config)
+            started_at = progress.start_clock()
+            progress(f"{config.clients} clients running")
+            rng = Random(config.seed)  # noqa: S311 - must be reproducible
+            nemesis = Nemesis(fault_types, nodes.endpoint_of, config.clients, rng, recorder, progress)
+            nemesis.run_until(started_at + config.seconds)
+            with _record_failure(recorder, "the service"):
+                client.acquire(template.probe_path("healed"), TTL_S, timeout=READY_TIMEOUT_S).release()
+            healed_at = now()
+            recorder.add(Healed(healed_at))
+            progress("all faults healed")
+            time.sleep(COOLDOWN_S)
+            processes.stop_clients()
+            final_revision = 0
+            with _record_failure(recorder, "the service"):
+                final_revision = client.revision()
+            processes.stop_observers(final_revision)
         finally:
-            clients.kill()
-            _erase_registers(client, place)
-    ended = now()
-    tell("the clients have ended; comparing the nodes")
-    with _recording_failure(recorder, "the nodes"):
-        for state in nodes.states():
+            processes.kill()
+            _erase_registers(client, template)
+    return started_at, healed_at
+
+
+def _record_final_state(config: RunConfig, nodes: Nodes, recorder: Recorder) -> None:
+    with _record_failure(recorder, "the nodes"):
+        for state in nodes.final_states():
             recorder.add(state)
-    store = Store(plan.directory / "store.db")
-    for row in store.content():
-        recorder.add(row)
-    store.close()
-    return began, healed, ended
+    with closing(FencedStore(config.directory)) as store:
+        for row in store.accepted_writes():
+            recorder.add(row)
 
 
 @contextmanager
-def _recording_failure(recorder: Recorder, who: str) -> Iterator[None]:
-    """Record that a request was not answered after all faults had ended, and continue: the checkers report it."""
+def _record_failure(recorder: Recorder, component: str) -> Iterator[None]:
+    """Record and suppress an error that occurs after healing, so that the checkers report it as a violation."""
     try:
         yield
     except LessorError as error:
-        recorder.add(Ended(who, f"{type(error).__name__}: {error}"))
+        recorder.add(Ended(component, f"{type(error).__name__}: {error}"))
 
 
-def _wait_for_grants(plan: Plan) -> None:
-    """Wait until every client works, or has failed to start."""
-    until = now() + PATIENCE_S
-    files = [plan.directory / f"client-{number}.jsonl" for number in range(1, plan.clients + 1)]
-    while now() < until and not all(file.exists() and file.stat().st_size for file in files):
+def _wait_for_clients(config: RunConfig) -> None:
+    """Wait until every client has written its first record. A client that never does is reported at the end."""
+    deadline = now() + READY_TIMEOUT_S
+    paths = [config.directory / f"{CLIENT_PREFIX}{number}.jsonl" for number in range(1, config.clients + 1)]
+    while now() < deadline and not all(path.exists() and path.stat().st_size for path in paths):
         time.sleep(0.05)
 
 
-def _erase_registers(client: Client, place: Place) -> None:
-    """Remove everything that the run has created in the cluster."""
-    for number in range(REGISTERS):
-        path = place.path("register", str(number))
+def _erase_registers(client: Client, config: ProcessConfig) -> None:
+    """Erase the run's registers, the only data that would otherwise remain in the cluster."""
+    for number in range(REGISTER_COUNT):
+        path = config.path("register", str(number))
         try:
-            with client.lock(path, TTL_S, timeout=ANSWER_S) as lease:
+            with client.lock(path, TTL_S, timeout=REQUEST_TIMEOUT_S) as lease:
                 client.erase_register(path, lease.token)
         except LessorError:
-            pass  # the checkers, or what ended the run, tell what is wrong
+            pass  # the checkers, or the error that aborted the run, will report the cause

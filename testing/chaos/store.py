@@ -1,4 +1,4 @@
-"""The protected store: an SQLite database that many processes write to, and that refuses old fencing tokens."""
+"""The resource that the locks protect: a SQLite database, shared by all clients, that rejects stale fencing tokens."""
 
 import sqlite3
 from pathlib import Path
@@ -7,26 +7,24 @@ from typing import Final
 from ...fencing import SqlGuard, StaleToken
 from .history import Stored
 
-WAIT_S: Final = 60.0
+BUSY_TIMEOUT_S: Final = 60.0
 
 
-class Store:
-    """A connection to the store, for one thread."""
+class FencedStore:
+    """A connection to the store in `directory`, which is created if necessary. Not thread-safe."""
 
-    def __init__(self, path: Path) -> None:
-        """Open the store, and create it if it does not exist."""
-        self._connection = sqlite3.connect(path, timeout=WAIT_S)
+    def __init__(self, directory: Path) -> None:
+        self._connection = sqlite3.connect(directory / "store.db", timeout=BUSY_TIMEOUT_S)
         self._guard = SqlGuard.sqlite()
-        self._connection.execute(
-            "PRAGMA synchronous = OFF"
-        )  # it must survive a kill of processes, but not of the machine
+        # The data has to survive process crashes, but not a power failure.
+        self._connection.execute("PRAGMA synchronous = OFF")
         self._connection.execute(
             "CREATE TABLE IF NOT EXISTS writes (place INTEGER PRIMARY KEY, name TEXT, token INTEGER, value TEXT)"
         )
         self._guard.create_table(self._connection)
 
     def write(self, name: str, token: int, value: str) -> bool:
-        """Write a value under a token; return False if the store has a newer token."""
+        """Write a value under a fencing token. Return False if the token is stale."""
         try:
             with self._guard.transaction(self._connection, name, token) as cursor:
                 cursor.execute("INSERT INTO writes (name, token, value) VALUES (?, ?, ?)", (name, token, value))
@@ -34,11 +32,10 @@ class Store:
             return False
         return True
 
-    def content(self) -> list[Stored]:
-        """Return every write that was accepted, in order."""
+    def accepted_writes(self) -> list[Stored]:
+        """Return all accepted writes in commit order."""
         rows = self._connection.execute("SELECT place, name, token, value FROM writes ORDER BY place")
         return [Stored(*row) for row in rows]
 
     def close(self) -> None:
-        """Close the connection."""
         self._connection.close()

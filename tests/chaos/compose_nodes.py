@@ -15,8 +15,8 @@ import pytest
 
 from lessor.client.status import ask_status
 from lessor.testing.chaos.history import NodeState
-from lessor.testing.chaos.nemesis import Kind, Whom
-from lessor.testing.chaos.nodes import stopped_states
+from lessor.testing.chaos.nemesis import FaultType, Victim
+from lessor.testing.chaos.nodes import stop_and_digest
 
 from ..support.waiting import until
 from .compose import IMAGE, ROOT, compose_command, port_prefix, run
@@ -119,34 +119,34 @@ class ComposeNodes:
         self._compose("down", "--volumes", "--remove-orphans", "--timeout", "2", timeout=120)
         self._disks.close()
 
-    def kinds(self) -> list[Kind]:
+    def fault_types(self) -> list[FaultType]:
         """Return all faults; none for nodes with a bug, which may refuse their own state after a restart."""
         if self._bug:
             return []
-        leader, follower = Whom.LEADER, Whom.FOLLOWER
+        leader, follower = Victim.LEADER, Victim.FOLLOWER
         return [
-            Kind("set the leader's wall clock", leader, self._set_clock, self._ask_for),
-            Kind("the leader's disk hangs", leader, self._freeze, self._thaw, (2.0, 4.0)),
-            Kind("the leader's disk is full", leader, self._fill, self._empty, (2.0, 4.0)),
-            Kind("the leader's volume is lost", leader, self._lose_volume, self._find_volume, (6.0, 9.0)),
-            Kind("the leader's volume is replaced", leader, self._erase_volume, self._replace, alone=True),
-            Kind("kill the leader", leader, self._docker("kill"), self._docker("start")),
-            Kind("kill the leader during a grant", leader, self._kill_during_grant, self._start_after_grant),
-            Kind("kill a follower", follower, self._docker("kill"), self._docker("start")),
-            Kind("stop the leader", leader, self._docker("stop"), self._docker("start")),
-            Kind("pause the leader", leader, self._signal(signal.SIGSTOP), self._signal(signal.SIGCONT)),
-            Kind("disconnect the leader", leader, self._disconnect, self._connect),
-            Kind("the leader does not hear its peers", leader, self._cut("INPUT"), self._mend),
-            Kind("the peers do not hear the leader", leader, self._cut("OUTPUT"), self._mend),
-            Kind("partition the leader from its peers", leader, self._cut("INPUT", "OUTPUT"), self._mend),
-            Kind("lose a fifth of the leader's packets", leader, self._lose, self._mend),
-            Kind("starve the leader of CPU", leader, self._docker("update", *STARVED), self._feed),
-            Kind("restart all nodes", Whom.ALL, self._docker("kill"), self._docker("start"), (0.0, 0.5)),
+            FaultType("set the leader's wall clock", leader, self._set_clock, self._ask_for),
+            FaultType("the leader's disk hangs", leader, self._freeze, self._thaw, (2.0, 4.0)),
+            FaultType("the leader's disk is full", leader, self._fill, self._empty, (2.0, 4.0)),
+            FaultType("the leader's volume is lost", leader, self._lose_volume, self._find_volume, (6.0, 9.0)),
+            FaultType("the leader's volume is replaced", leader, self._erase_volume, self._replace, exclusive=True),
+            FaultType("kill the leader", leader, self._docker("kill"), self._docker("start")),
+            FaultType("kill the leader during a grant", leader, self._kill_during_grant, self._start_after_grant),
+            FaultType("kill a follower", follower, self._docker("kill"), self._docker("start")),
+            FaultType("stop the leader", leader, self._docker("stop"), self._docker("start")),
+            FaultType("pause the leader", leader, self._signal(signal.SIGSTOP), self._signal(signal.SIGCONT)),
+            FaultType("disconnect the leader", leader, self._disconnect, self._connect),
+            FaultType("the leader does not hear its peers", leader, self._cut("INPUT"), self._mend),
+            FaultType("the peers do not hear the leader", leader, self._cut("OUTPUT"), self._mend),
+            FaultType("partition the leader from its peers", leader, self._cut("INPUT", "OUTPUT"), self._mend),
+            FaultType("lose a fifth of the leader's packets", leader, self._lose, self._mend),
+            FaultType("starve the leader of CPU", leader, self._docker("update", *STARVED), self._feed),
+            FaultType("restart all nodes", Victim.ALL, self._docker("kill"), self._docker("start"), (0.0, 0.5)),
         ]
 
-    def states(self) -> list[NodeState]:
+    def final_states(self) -> list[NodeState]:
         """Stop all nodes and return digests of their databases."""
-        return stopped_states(self.endpoint_of, self._stop_all, self._start_all, self._database)
+        return stop_and_digest(self.endpoint_of, self._stop_all, self._start_all, self._database)
 
     # --- implementation ----------------------------------------------------------------------------------------------
 

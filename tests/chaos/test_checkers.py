@@ -31,7 +31,7 @@ from lessor.testing.chaos.history import (
     Stored,
     StoreWrite,
     Told,
-    read,
+    read_history,
 )
 
 DOOR = Claimed(("run", "door"))
@@ -62,9 +62,9 @@ def saw(data: str, version: int, at: float) -> Got:
 HANDED_OVER = [got("a", 1, 0.0), Release("a", 1, 2.0, 2.1, OK), got("b", 2, 0.5), Believed("a", 1, 0.1, 2.0)]
 
 GOOD: dict[str, tuple[Checker, list[Record]]] = {
-    "one after the other": (leases.exclusion, [*HANDED_OVER, Believed("b", 2, 2.1, 3.0)]),
+    "one after the other": (leases.check_mutual_exclusion, [*HANDED_OVER, Believed("b", 2, 2.1, 3.0)]),
     "two readers": (
-        leases.exclusion,
+        leases.check_mutual_exclusion,
         [
             got("a", 1, 0.0, Claimed(("run", "x"), READ)),
             got("b", 2, 0.0, Claimed(("run", "x", "y"), READ)),
@@ -73,29 +73,32 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
         ],
     ),
     "granted after a release": (
-        feed.exclusion,
+        feed.check_mutual_exclusion,
         [*HANDED_OVER, told(1, "granted", 1), told(2, "released", 1), told(3, "granted", 2)],
     ),
     "release event missed": (
-        feed.exclusion,
+        feed.check_mutual_exclusion,
         [*HANDED_OVER, told(1, "granted", 1), Gap("o1", 2, 2), told(3, "granted", 2)],
     ),
-    "lost at its end": (leases.full_duration, [got("a", 1, 0.0), Lost("a", 1, "expired", 5.0), got("b", 2, 5.0)]),
+    "lost at its end": (
+        leases.check_lease_duration,
+        [got("a", 1, 0.0), Lost("a", 1, "expired", 5.0), got("b", 2, 5.0)],
+    ),
     "given back early": (
-        leases.full_duration,
+        leases.check_lease_duration,
         [got("a", 1, 0.0), Release("a", 1, 1.0, 1.1, OK), got("b", 2, 1.0)],
     ),
     "ended by an operator": (
-        leases.full_duration,
+        leases.check_lease_duration,
         [got("a", 1, 0.0), Lost("a", 1, Loss.BROKEN.value, 1.5), got("b", 2, 1.0)],
     ),
     "over before its release": (
-        leases.full_duration,
+        leases.check_lease_duration,
         [got("a", 1, 0.0), Release("a", 1, 5.0, 5.1, OK, held=False), got("b", 2, 4.9)],
     ),
-    "tokens of simultaneous requests": (leases.growing_tokens, [got("a", 2, 0.0), got("b", 1, 0.05)]),
+    "tokens of simultaneous requests": (leases.check_token_order, [got("a", 2, 0.0), got("b", 1, 0.05)]),
     "in queue order": (
-        feed.fairness,
+        feed.check_fairness,
         [
             *HANDED_OVER,
             got("c", 3, 0.6),
@@ -104,15 +107,15 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
         ],
     ),
     "queue event missed": (
-        feed.fairness,
+        feed.check_fairness,
         [*HANDED_OVER, got("c", 3, 0.6), Gap("o1", 1, 2), told(3, "queued", 0, 3), told(4, "granted", 2)],
     ),
     "a grant whose answer was lost": (
-        feed.one_effect,
+        feed.check_at_most_once,
         [got("a", 1, 0.0), not_got("a", UNKNOWN), told(1, "granted", 1), told(2, "granted", 2)],
     ),
     "granted again since the first grant had expired before the answer": (
-        feed.one_effect,
+        feed.check_at_most_once,
         [
             Acquire("a", (DOOR,), 5.0, 0.0, 6.0, OK, 2),
             told(1, "granted", 1),
@@ -121,7 +124,7 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
         ],
     ),
     "an old token is refused": (
-        writes.fenced_store,
+        writes.check_fenced_store,
         [
             StoreWrite("a", "s", 1, "v1", 0.0, 0.1, OK),
             StoreWrite("b", "s", 2, "v2", 1.0, 1.1, OK),
@@ -130,28 +133,28 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
         ],
     ),
     "a write without an answer is read": (
-        writes.registers,
+        writes.check_registers,
         [put("x", 1, 0.0), put("y", 0, 1.0, UNKNOWN), saw("x", 1, 1.05), saw("y", 4, 2.0), put("z", 5, 3.0)],
     ),
     "what was missed is reported": (
-        feed.complete,
+        feed.check_completeness,
         [told(1, "granted", 1), told(2, "released", 1), told(2, "released", 1, observer="o2"), Gap("o2", 1, 1)],
     ),
     "all ended": (
-        suite.answered,
+        suite.check_liveness,
         [got("a", 1, 0.0), not_got("a", UNKNOWN), Healed(5.0), got("a", 2, 6.0), Ended("a")],
     ),
-    "equal nodes": (suite.equal_states, [NodeState("1", "x"), NodeState("2", "x")]),
+    "equal nodes": (suite.check_convergence, [NodeState("1", "x"), NodeState("2", "x")]),
 }
 
 BAD: dict[str, tuple[Checker, list[Record], str]] = {
     "two clients hold it": (
-        leases.exclusion,
+        leases.check_mutual_exclusion,
         [*HANDED_OVER, Believed("b", 2, 1.9, 3.0)],
         "a (token 1) and b (token 2) both held door",
     ),
     "a path and one below it": (
-        leases.exclusion,
+        leases.check_mutual_exclusion,
         [
             got("a", 1, 0.0, Claimed(("run", "x"), READ)),
             got("b", 2, 0.0, Claimed(("run", "x", "y"))),
@@ -161,54 +164,54 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
         "both held x",
     ),
     "too many units": (
-        leases.exclusion,
+        leases.check_mutual_exclusion,
         [got("a", 1, 0.0, POOL), got("b", 2, 0.0, POOL), Believed("a", 1, 0.1, 2.0), Believed("b", 2, 0.1, 2.0)],
         "2 units of pool were held, more than 1",
     ),
     "granted while it is held": (
-        feed.exclusion,
+        feed.check_mutual_exclusion,
         [*HANDED_OVER, told(1, "granted", 1), told(2, "granted", 2)],
         "door was granted under token 2 while 1 held it",
     ),
     "granted while it is held, after a gap": (
-        feed.exclusion,
+        feed.check_mutual_exclusion,
         [*HANDED_OVER, Gap("o1", 1, 5), told(6, "granted", 1), told(7, "granted", 2)],
         "door was granted under token 2 while 1 held it",
     ),
     "granted while it is held by one who was not told": (
-        feed.exclusion,
+        feed.check_mutual_exclusion,
         [not_got("a", UNKNOWN), got("b", 2, 0.0), told(1, "granted", 1), told(2, "granted", 2, holder="b")],
         "door was granted under token 2 while 1 held it",
     ),
     "too many units by tokens": (
-        feed.exclusion,
+        feed.check_mutual_exclusion,
         [got("a", 1, 0.0, POOL), got("b", 2, 0.0, POOL), told(1, "granted", 1), told(2, "granted", 2)],
         "token 2 got units of pool beyond its limit of 1",
     ),
     "lost too early": (
-        leases.full_duration,
+        leases.check_lease_duration,
         [got("a", 1, 0.0), Renew("a", 1, 5.0, 2.0, 2.1, OK), Lost("a", 1, "expired", 6.0)],
         "a lost token 1 (expired) 0.985 s too early",
     ),
     "lost too early, as its release shows": (
-        leases.full_duration,
+        leases.check_lease_duration,
         [got("a", 1, 0.0), Release("a", 1, 0.9, 1.0, OK, held=False)],
-        "a lost token 1 (noticed at its release) 3.985 s too early",
+        "a lost token 1 (noticed on release) 3.985 s too early",
     ),
     "granted too early": (
-        leases.full_duration,
+        leases.check_lease_duration,
         [got("a", 1, 0.0), got("b", 2, 3.9)],
-        "door was granted to b (token 2) 1.000 s before the lease of a (token 1) was over",
+        "door was granted to b (token 2) 1.000 s before the lease of a (token 1) expired",
     ),
-    "a smaller token": (leases.growing_tokens, [got("a", 2, 0.0), got("b", 1, 1.0)], "b got token 1 after a had"),
+    "a smaller token": (leases.check_token_order, [got("a", 2, 0.0), got("b", 1, 1.0)], "b got token 1 after a had"),
     "a smaller token for the next in the queue": (
-        leases.growing_tokens,
+        leases.check_token_order,
         [got("a", 2, 0.0), got("b", 1, 0.0), told(1, "granted", 2), told(2, "released", 2), told(3, "granted", 1)],
         "token 1 was granted after token 2",
     ),
-    "the same token": (leases.growing_tokens, [got("a", 2, 0.0), got("b", 2, 0.0)], "a and b both got token 2"),
+    "the same token": (leases.check_token_order, [got("a", 2, 0.0), got("b", 2, 0.0)], "a and b both got token 2"),
     "overtaken": (
-        feed.fairness,
+        feed.check_fairness,
         [
             *HANDED_OVER,
             got("c", 3, 0.6),
@@ -218,7 +221,7 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
         "claim 3 of a overtook claim 2 for door",
     ),
     "overtaken until it gave up": (
-        feed.fairness,
+        feed.check_fairness,
         [
             *[*HANDED_OVER, not_got("c", REFUSED)],
             *[told(1, "granted", 1), told(2, "queued", 0, 2, holder="c"), told(3, "queued", 0, 3, holder="b")],
@@ -227,7 +230,7 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
         "claim 3 of b overtook claim 2 for door",
     ),
     "granted twice": (
-        feed.one_effect,
+        feed.check_at_most_once,
         [
             *[got("a", 1, 0.0), not_got("b", UNKNOWN), not_got("a", UNKNOWN, POOL)],
             *[told(1, "granted", 1), told(2, "granted", 2)],
@@ -235,12 +238,12 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
         "door was granted to a more often than requested: 1",
     ),
     "written twice": (
-        feed.one_effect,
+        feed.check_at_most_once,
         [Put("a", "door", 1, "x", 1.0, 1.1, OK, 2), told(2, "written", 1), told(3, "written", 1)],
         "2 writes of register door took effect, but only 1 were requested",
     ),
     "an old token is accepted": (
-        writes.fenced_store,
+        writes.check_fenced_store,
         [
             StoreWrite("b", "s", 2, "v2", 1.0, 1.1, OK),
             StoreWrite("a", "s", 1, "v3", 2.0, 2.1, OK),
@@ -249,82 +252,82 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
         "s accepted a write with token 1 after one with token 2",
     ),
     "the newest token is refused": (
-        writes.fenced_store,
+        writes.check_fenced_store,
         [
             StoreWrite("a", "s", 2, "v2", 1.0, 1.1, OK),
             StoreWrite("a", "s", 2, "v3", 2.0, 2.1, REFUSED),
             Stored(1, "s", 2, "v2"),
         ],
-        "s refused a write with token 2, and has no newer one",
+        "s refused a write with token 2, but has seen no newer token",
     ),
     "a write is lost": (
-        writes.fenced_store,
+        writes.check_fenced_store,
         [StoreWrite("b", "s", 2, "v2", 1.0, 1.1, OK)],
-        "b was told 'ok', but the store has its write v2 0 times",
+        "b got 'ok' for v2, but it is in the store 0 times",
     ),
     "an old version is read": (
-        writes.registers,
+        writes.check_registers,
         [put("x", 1, 0.0), put("y", 2, 1.0), saw("x", 1, 2.0)],
         "b read version 1 of r after a wrote version 2",
     ),
     "a refused write is read": (
-        writes.registers,
+        writes.check_registers,
         [put("x", 0, 0.0, REFUSED), saw("x", 1, 1.0)],
         "b read 'x' as version 1 of r, but no write explains that",
     ),
     "a write without an answer takes effect twice": (
-        writes.registers,
+        writes.check_registers,
         [put("x", 0, 0.0, UNKNOWN), saw("x", 1, 1.0), put("y", 2, 2.0), saw("x", 3, 3.0)],
         "b read 'x' as version 3 of r, but no write explains that",
     ),
     "a register accepts an old token": (
-        writes.registers,
+        writes.check_registers,
         [put("x", 1, 0.0, token=2), put("y", 2, 1.0, token=1)],
         "r accepted a write with token 1 after one with token 2",
     ),
     "a register accepts a token after its release": (
-        writes.registers,
+        writes.check_registers,
         [Release("a", 1, 0.0, 0.1, OK), put("x", 1, 1.0)],
         "r accepted a write with token 1 after its release",
     ),
     "an event is missing": (
-        feed.complete,
+        feed.check_completeness,
         [told(1, "granted", 1), told(2, "released", 1), told(2, "released", 1, observer="o2")],
         "o2 never received revision 1 (granted)",
     ),
     "an event comes twice": (
-        feed.complete,
+        feed.check_completeness,
         [told(1, "granted", 1), told(1, "granted", 1)],
         "o1 received revision 1 after 1",
     ),
     "an observer was told nothing": (
-        feed.complete,
+        feed.check_completeness,
         [told(1, "granted", 1), Ended("observer-1")],
         "observer-1 never received revision 1 (granted)",
     ),
     "a write without an event": (
-        feed.complete,
+        feed.check_completeness,
         [told(1, "granted", 1), put("x", 2, 0.0)],
         "no observer received revision 2, a write of r",
     ),
     "a grant without an event": (
-        feed.complete,
+        feed.check_completeness,
         [told(1, "granted", 1), got("a", 2, 0.0)],
         "no observer received the grant of token 2 to a",
     ),
-    "no answer": (suite.answered, [Ended("a", "it has not ended")], "a: it has not ended"),
+    "no answer": (suite.check_liveness, [Ended("a", "it has not ended")], "a: it has not ended"),
     "no lease after the last fault": (
-        suite.answered,
+        suite.check_liveness,
         [got("a", 1, 0.0), Healed(1.0), Ended("a")],
-        "a got no lease after everything had healed",
+        "a got no lease after all faults were healed",
     ),
     "a free name is not granted after the last fault": (
-        suite.answered,
+        suite.check_liveness,
         [Healed(1.0), got("a", 1, 2.0), Acquire("a", (POOL,), 5.0, 2.0, 17.0, REFUSED), Ended("a")],
-        "a did not get pool, though all had healed",
+        "a failed to acquire pool after all faults were healed",
     ),
     "unequal nodes": (
-        suite.equal_states,
+        suite.check_convergence,
         [NodeState("1", "x"), NodeState("2", "y")],
         "node 2 has a different state from node 1",
     ),
@@ -335,14 +338,14 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
 def test_a_good_history_passes(name: str) -> None:
     check, history = GOOD[name]
     verdict = check(history)
-    assert verdict.kept, verdict.violations
+    assert verdict.passed, verdict.violations
     assert verdict.checked
 
 
 @pytest.mark.parametrize("name", BAD)
 def test_a_violation_is_found(name: str) -> None:
     check, history, expected = BAD[name]
-    found = [violation.what for violation in check(history).violations]
+    found = [violation.message for violation in check(history).violations]
     assert len(found) == 1, found
     assert expected in found[0]
 
@@ -360,7 +363,7 @@ def test_a_history_is_read_back_as_written(tmp_path: Path) -> None:
     recorder.close()
     with (tmp_path / "history.jsonl").open("a", encoding="utf-8") as file:
         file.write('{"kind": "Ended", "pro')  # as after a kill
-    assert read([tmp_path / "history.jsonl"]) == written
+    assert read_history([tmp_path / "history.jsonl"]) == written
 
 
 def test_a_history_that_cannot_be_written_is_named() -> None:

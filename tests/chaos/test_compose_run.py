@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from lessor.cli.commands.chaos import as_text
-from lessor.testing.chaos.history import Acquire, Fault, of_kind
+from lessor.cli.commands.chaos import format_result
+from lessor.testing.chaos.history import Acquire, Fault, select
 
 from ..support.waiting import until
 from .compose_run import chaos, main
@@ -22,25 +22,25 @@ def test_the_next_leader_answers_with_the_grant_that_the_dead_one_made(
 
     def answered_later() -> set[int]:
         directory = tmp_path_factory.mktemp("chaos")
-        outcome = chaos(seconds=10, seed=1, size=3, clients=2, directory=directory, faults="during a grant")
-        assert outcome.kept, as_text(outcome)
+        result = chaos(seconds=10, seed=1, size=3, clients=2, directory=directory, faults="during a grant")
+        assert result.passed, format_result(result)
         unanswered = re.findall(r"killed before answering with token (\d+)", (directory / "nodes.log").read_text())
-        return set(map(int, unanswered)) & {each.token for each in of_kind(outcome.history, Acquire)}
+        return set(map(int, unanswered)) & {each.token for each in select(result.history, Acquire)}
 
     until(answered_later, "a client gets a token that a dead leader has granted")
 
 
 @pytest.mark.deep
 def test_no_promise_is_broken_when_the_leader_loses_its_volume_and_is_replaced(tmp_path: Path) -> None:
-    outcome = chaos(seconds=5, seed=1, size=3, clients=2, directory=tmp_path, faults="volume is replaced")
-    assert outcome.kept, as_text(outcome)
-    assert of_kind(outcome.history, Fault)
+    result = chaos(seconds=5, seed=1, size=3, clients=2, directory=tmp_path, faults="volume is replaced")
+    assert result.passed, format_result(result)
+    assert select(result.history, Fault)
 
 
 @pytest.mark.mutants
 def test_a_known_bug_in_the_nodes_is_reported(tmp_path: Path) -> None:
-    outcome = chaos(seconds=5, seed=1, size=3, clients=3, directory=tmp_path, bug="two_holders")
-    assert "one holder, by the tokens that were granted" in {each.rule for each in outcome.verdicts if not each.kept}
+    result = chaos(seconds=5, seed=1, size=3, clients=3, directory=tmp_path, bug="two_holders")
+    assert "one holder, by the tokens that were granted" in {each.rule for each in result.verdicts if not each.passed}
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Which nodes and clients a chaos run strikes."""
+"""Which nodes and clients a chaos run targets."""
 
 from contextlib import closing
 from pathlib import Path
@@ -8,9 +8,9 @@ import pytest
 
 from lessor.core.errors import BadRequest
 from lessor.testing.chaos import nemesis
-from lessor.testing.chaos.history import Fault, Recorder, read
-from lessor.testing.chaos.names import PAUSE
-from lessor.testing.chaos.nemesis import Faults, Kind, Whom, choose
+from lessor.testing.chaos.config import PAUSE_CLIENT
+from lessor.testing.chaos.history import Fault, Recorder, read_history
+from lessor.testing.chaos.nemesis import FaultType, Nemesis, Victim, select_faults
 
 from ..support.machine import Machine
 
@@ -27,12 +27,12 @@ def test_one_client_always_goes_on(
     monkeypatch.setattr(nemesis, "time", machine)
     recorder = Recorder(tmp_path / "run.jsonl")
     paused: set[int] = set()
-    kind = Kind(PAUSE, Whom.CLIENT, paused.add, paused.remove, lasts=(0.0, 0.0))
-    Faults([kind], {}, clients, Random(TWO_FAULTS), recorder, lambda _: None).cause_until(machine.truth + 0.1)
+    kind = FaultType(PAUSE_CLIENT, Victim.CLIENT, paused.add, paused.remove, duration_range=(0.0, 0.0))
+    Nemesis([kind], {}, clients, Random(TWO_FAULTS), recorder, lambda _: None).run_until(machine.truth + 0.1)
     recorder.close()
-    struck = read([tmp_path / "run.jsonl"])
-    assert (len(struck), paused) == (expected, set())
-    assert all(isinstance(fault, Fault) for fault in struck)
+    records = read_history([tmp_path / "run.jsonl"])
+    assert (len(records), paused) == (expected, set())
+    assert all(isinstance(fault, Fault) for fault in records)
 
 
 @pytest.mark.parametrize("seed", range(4))
@@ -45,16 +45,16 @@ def test_a_fault_that_needs_the_others_never_overlaps(
     active: list[str] = []
     together: set[tuple[str, ...]] = set()
 
-    def kind(name: str, *, alone: bool) -> Kind:
+    def kind(name: str, *, exclusive: bool) -> FaultType:
         def begin(_: int) -> None:
             active.append(name)
             together.add(tuple(active))
 
-        return Kind(name, Whom.CLIENT, begin, lambda _: active.remove(name), alone=alone)
+        return FaultType(name, Victim.CLIENT, begin, lambda _: active.remove(name), exclusive=exclusive)
 
-    kinds = [kind("replace", alone=True), kind("pause", alone=False)]
+    kinds = [kind("replace", exclusive=True), kind("pause", exclusive=False)]
     with closing(Recorder(tmp_path / "run.jsonl")) as recorder:
-        Faults(kinds, {}, 3, Random(seed), recorder, lambda _: None).cause_until(machine.truth + 600)
+        Nemesis(kinds, {}, 3, Random(seed), recorder, lambda _: None).run_until(machine.truth + 600)
     assert together == {("replace",), ("pause",), ("pause", "pause")}
 
 
@@ -71,22 +71,25 @@ def test_an_interruption_ends_all_faults_even_if_one_has_only_half_begun(
             raise KeyboardInterrupt
         paused.add(client)
 
-    kind = Kind(PAUSE, Whom.CLIENT, pause, paused.remove, lasts=(0.0, 0.0))
+    kind = FaultType(PAUSE_CLIENT, Victim.CLIENT, pause, paused.remove, duration_range=(0.0, 0.0))
     with closing(Recorder(tmp_path / "run.jsonl")) as recorder, pytest.raises(KeyboardInterrupt):
-        Faults([kind], {}, 3, Random(TWO_FAULTS), recorder, lambda _: None).cause_until(machine.truth + 0.1)
+        Nemesis([kind], {}, 3, Random(TWO_FAULTS), recorder, lambda _: None).run_until(machine.truth + 0.1)
     assert not paused
 
 
-KINDS = [Kind(f"pause a {whom.value}", whom, print, print) for whom in (Whom.LEADER, Whom.FOLLOWER, Whom.CLIENT)]
+KINDS = [
+    FaultType(f"pause a {victim.value}", victim, print, print)
+    for victim in (Victim.LEADER, Victim.FOLLOWER, Victim.CLIENT)
+]
 
 
 @pytest.mark.parametrize("text", ["", "pause"])
 def test_only_possible_faults_are_chosen(text: str) -> None:
-    assert choose(KINDS, text, nodes=2, clients=2) == KINDS
-    assert choose(KINDS, text, nodes=1, clients=1) == KINDS[:1]
+    assert select_faults(KINDS, text, nodes=2, clients=2) == KINDS
+    assert select_faults(KINDS, text, nodes=1, clients=1) == KINDS[:1]
 
 
 @pytest.mark.parametrize(("text", "option"), [("follower", "--nodes"), ("client", "--clients")])
 def test_a_fault_that_could_never_occur_is_refused(text: str, option: str) -> None:
     with pytest.raises(BadRequest, match=f"^{option} must be at least 2 for the fault 'pause a {text}', got 1$"):
-        choose(KINDS, text, nodes=1, clients=1)
+        select_faults(KINDS, text, nodes=1, clients=1)

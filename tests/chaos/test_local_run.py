@@ -76,7 +76,7 @@ def test_faults_can_be_selected_by_name(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "lessor", "chaos", "--local", "--seconds", "1", "--faults", "flood"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 2
-    assert "no fault has 'flood' in its name; there are 'kill the leader', " in done.stderr
+    assert "no fault has 'flood' in its name; choose from 'kill the leader', " in done.stderr
 
 
 @pytest.mark.parametrize(
@@ -89,7 +89,7 @@ def test_faults_can_be_selected_by_name(tmp_path: Path) -> None:
         (["--report", "missing/report.html"], "--report: there is no directory"),
         (["--report", "tests"], "--report: tests is a directory"),
         (["--history", "."], "--history: . is not an empty directory"),
-        (["--history", "Makefile/new"], "--history: cannot make the directory Makefile/new"),
+        (["--history", "Makefile/new"], "--history: cannot create the directory Makefile/new"),
     ],
 )
 def test_invalid_arguments_are_refused_before_anything_starts(arguments: list[str], expected: str) -> None:

@@ -1,200 +1,204 @@
-"""Checks of the event feed, as several observers received it. Events are in the order of the log."""
+"""Checks based on the event feed, as recorded by the observers. Events are in log order."""
 
 from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import Final
 
-from ..history import OK, READ, UNITS, UNKNOWN, Acquire, Claimed, Ended, Gap, Put, Record, Told, of_kind
-from ..names import OBSERVER, is_probe
-from .verdict import Verdict, Violation, by_token, conflict, shown
+from ..config import OBSERVER_PREFIX, is_probe
+from ..history import OK, READ, UNITS, UNKNOWN, Acquire, Claimed, Ended, Gap, Put, Record, Told, select
+from .verdict import Verdict, Violation, count_units, find_conflict, format_path, index_by_token
 
-ENDS: Final = frozenset({"released", "expired", "broken"})
-LEAVES: Final = frozenset({"cancelled", "timed_out"}) | ENDS
+LEASE_END_EVENTS: Final = frozenset({"released", "expired", "broken"})
+CLAIM_END_EVENTS: Final = frozenset({"cancelled", "timed_out"}) | LEASE_END_EVENTS
 
 
-class _Claims:
-    """What the clients claimed. An event names only one path, and a client may not know the token."""
+class _ClaimIndex:
+    """Maps events back to client requests: an event names only one path, and the client may never learn the token."""
 
     def __init__(self, history: list[Record]) -> None:
-        acquires = of_kind(history, Acquire)
-        self._granted = by_token(acquires)
-        self._least: dict[tuple[str, tuple[str, ...]], Claimed] = {}
+        acquires = select(history, Acquire)
+        self._grants = index_by_token(acquires)
+        self._weakest: dict[tuple[str, tuple[str, ...]], Claimed] = {}
         for acquire in acquires:
-            for each in acquire.wanted:
-                least = self._least.get((acquire.client, each.path), each)
-                self._least[acquire.client, each.path] = min(least, each, key=lambda one: (one.mode != READ, one.count))
+            for resource in acquire.wanted:
+                key = (acquire.client, resource.path)
+                weakest = self._weakest.get(key, resource)
+                self._weakest[key] = min(weakest, resource, key=lambda claimed: (claimed.mode != READ, claimed.count))
 
-    def of(self, told: Told) -> tuple[Claimed, ...]:
-        """Return the resources of a claim; without an answer, the least that its client ever claimed there."""
-        if told.token in self._granted:
-            return self._granted[told.token].wanted
-        least = self._least.get((told.holder, told.path))
-        return () if least is None else (least,)
+    def resources(self, event: Told) -> tuple[Claimed, ...]:
+        """Return the resources behind an event. For an unknown token, assume the holder's weakest claim on the path."""
+        if event.token in self._grants:
+            return self._grants[event.token].wanted
+        weakest = self._weakest.get((event.holder, event.path))
+        return () if weakest is None else (weakest,)
 
-    def answered(self, token: int) -> float:
-        """Return when the client was told of its grant, 0 if it was not."""
-        return self._granted[token].returned if token in self._granted else 0.0
+    def granted_at(self, token: int) -> float:
+        """Return when the client learned of a grant, or 0 if it never did."""
+        return self._grants[token].returned if token in self._grants else 0.0
 
 
-def exclusion(history: list[Record]) -> Verdict:
-    """Find a grant during a conflicting one, by the order of events alone, without any clock."""
-    claims = _Claims(history)
-    found: list[Violation] = []
+def check_mutual_exclusion(history: list[Record]) -> Verdict:
+    """Check that no lease is granted while a conflicting one is held. Relies on event order alone, not on clocks."""
+    index = _ClaimIndex(history)
+    violations: list[Violation] = []
     checked = 0
-    for told in _unbroken(history):
+    for segment in _gapless_segments(history):
         held: dict[int, tuple[Claimed, ...]] = {}
-        for each in told:
-            if each.event in ENDS:
-                held.pop(each.token, None)
-            wanted = claims.of(each)
-            if each.event != "granted" or not wanted:
+        for event in segment:
+            if event.event in LEASE_END_EVENTS:
+                held.pop(event.token, None)
+            resources = index.resources(event)
+            if event.event != "granted" or not resources:
                 continue
             checked += 1
-            at = claims.answered(each.token)
-            for token, theirs in held.items():
-                both = conflict(wanted, theirs)
-                if both:
-                    text = f"{shown(both[0].path)} was granted under token {each.token} while {token} held it"
-                    found.append(Violation(at, text))
-            held[each.token] = wanted
-            found += [
-                Violation(at, f"token {each.token} got units of {shown(mine.path)} beyond its limit of {mine.limit}")
-                for mine in wanted
-                if mine.mode == UNITS and _units(mine.path, held.values()) > mine.limit
-            ]
-    return Verdict("one holder, by the tokens that were granted", checked, tuple(found))
+            at = index.granted_at(event.token)
+            for token, other in held.items():
+                if conflict := find_conflict(resources, other):
+                    message = (
+                        f"{format_path(conflict.path)} was granted under token {event.token} while {token} held it"
+                    )
+                    violations.append(Violation(at, message))
+            held[event.token] = resources
+            for resource in resources:
+                if resource.mode == UNITS and count_units(resource.path, held.values()) > resource.limit:
+                    path = format_path(resource.path)
+                    message = f"token {event.token} got units of {path} beyond its limit of {resource.limit}"
+                    violations.append(Violation(at, message))
+    return Verdict("one holder, by the tokens that were granted", checked, tuple(violations))
 
 
-def _units(path: tuple[str, ...], held: Iterable[tuple[Claimed, ...]]) -> int:
-    return sum(each.count for wanted in held for each in wanted if each.mode == UNITS and each.path == path)
-
-
-def fairness(history: list[Record]) -> Verdict:
-    """Find a claim that was granted before a conflicting claim that was queued earlier."""
-    claims = _Claims(history)
-    found: list[Violation] = []
+def check_fairness(history: list[Record]) -> Verdict:
+    """Check that no claim overtakes a competing claim that was queued earlier."""
+    index = _ClaimIndex(history)
+    violations: list[Violation] = []
     checked = 0
-    for told in _unbroken(history):
-        wanted = {each.claim: claims.of(each) for each in told if each.event in {"queued", "granted"}}
+    for segment in _gapless_segments(history):
+        resources = {event.claim: index.resources(event) for event in segment if event.event in {"queued", "granted"}}
         queue: dict[int, tuple[Claimed, ...]] = {}
-        for each in told:
-            if each.event in LEAVES:
-                queue.pop(each.claim, None)
-            elif each.event == "queued":
-                queue[each.claim] = wanted[each.claim]
-            elif each.event == "granted":
+        for event in segment:
+            if event.event in CLAIM_END_EVENTS:
+                queue.pop(event.claim, None)
+            elif event.event == "queued":
+                queue[event.claim] = resources[event.claim]
+            elif event.event == "granted":
                 checked += 1
-                for earlier, theirs in queue.items():
-                    # claims are numbered in log order; the event of its queueing may be missing
-                    if earlier < each.claim and _ordered(wanted[each.claim], theirs):
-                        text = f"claim {each.claim} of {each.holder} overtook claim {earlier} for {shown(each.path)}"
-                        found.append(Violation(claims.answered(each.token), text))
-                queue.pop(each.claim, None)
-    return Verdict("first come, first served", checked, tuple(found))
+                for waiter, other in queue.items():
+                    # Compare claim IDs, which follow log order, because the "queued" event may have been missed.
+                    if waiter < event.claim and _are_competing(resources[event.claim], other):
+                        path = format_path(event.path)
+                        message = f"claim {event.claim} of {event.holder} overtook claim {waiter} for {path}"
+                        violations.append(Violation(index.granted_at(event.token), message))
+                queue.pop(event.claim, None)
+    return Verdict("first come, first served", checked, tuple(violations))
 
 
-def _ordered(one: tuple[Claimed, ...], other: tuple[Claimed, ...]) -> bool:
-    units = {each.path for each in one if each.mode == UNITS} & {each.path for each in other if each.mode == UNITS}
-    return bool(units) or conflict(one, other) is not None
+def _are_competing(first: tuple[Claimed, ...], second: tuple[Claimed, ...]) -> bool:
+    semaphores = {resource.path for resource in first if resource.mode == UNITS}
+    share_semaphore = any(resource.mode == UNITS and resource.path in semaphores for resource in second)
+    return share_semaphore or find_conflict(first, second) is not None
 
 
-def one_effect(history: list[Record]) -> Verdict:
-    """Find a request that took effect twice: more grants or writes than requests."""
-    acquires, puts = of_kind(history, Acquire), of_kind(history, Put)
-    found: list[Violation] = []
-    told = [each for piece in _unbroken(history) for each in piece]
-    if told:
-        grants = Counter(each.token for each in told if each.event == "granted")
-        found += [
-            Violation(0.0, f"token {token} was granted {times} times") for token, times in grants.items() if times > 1
-        ]
-        found += _unexplained(told, acquires)
-        written = Counter(shown(each.path) for each in told if each.event == "written")
-        requested = Counter(put.name for put in puts if put.outcome in {OK, UNKNOWN})
-        found += [
-            Violation(0.0, f"{times} writes of register {name} took effect, but only {requested[name]} were requested")
-            for name, times in written.items()
-            if times > requested[name]
-        ]
-    return Verdict("each request takes effect once", len(acquires) + len(puts), tuple(dict.fromkeys(found)))
+def check_at_most_once(history: list[Record]) -> Verdict:
+    """Check that no request takes effect twice, which would show up as more grants or writes than requests."""
+    acquires, puts = select(history, Acquire), select(history, Put)
+    events = [event for segment in _gapless_segments(history) for event in segment]
+    grants = Counter(event.token for event in events if event.event == "granted")
+    violations = [
+        Violation(0.0, f"token {token} was granted {count} times") for token, count in grants.items() if count > 1
+    ]
+    violations += _find_unexplained_grants(events, acquires)
+    writes = Counter(format_path(event.path) for event in events if event.event == "written")
+    requests = Counter(put.name for put in puts if put.outcome in {OK, UNKNOWN})
+    violations += [
+        Violation(0.0, f"{count} writes of register {name} took effect, but only {requests[name]} were requested")
+        for name, count in writes.items()
+        if count > requests[name]
+    ]
+    return Verdict("each request takes effect once", len(acquires) + len(puts), tuple(dict.fromkeys(violations)))
 
 
-def _unexplained(told: list[Told], acquires: list[Acquire]) -> Iterator[Violation]:
-    """Find grants that no client knows, and no request explains.
+def _find_unexplained_grants(events: list[Told], acquires: list[Acquire]) -> Iterator[Violation]:
+    """Find grants that no client learned of and that no request accounts for.
 
-    A request may have a grant that its answer does not name: if it failed, or if that grant had expired before the
-    client heard of it, so that the client asked again.
+    A request can cause grants that its response does not mention: one if it failed, and one for each time a grant
+    expired before the client learned of it, which makes the client retry.
     """
-    known = by_token(acquires)
-    explained: Counter[tuple[str, tuple[str, ...]]] = Counter()
+    known_tokens = index_by_token(acquires)
+    allowance: Counter[tuple[str, tuple[str, ...]]] = Counter()
     for acquire in acquires:
-        times = int((acquire.returned - acquire.called) / acquire.ttl) + (acquire.outcome != OK)
-        explained.update({(acquire.client, each.path): times for each in acquire.wanted})
-    unknown = Counter((each.holder, each.path) for each in told if each.event == "granted" and each.token not in known)
-    for (client, path), times in unknown.items():
-        if times > explained[client, path]:
-            text = f"{shown(path)} was granted to {client} more often than requested: {times - explained[client, path]}"
-            yield Violation(0.0, text)
+        count = int((acquire.returned - acquire.called) / acquire.ttl) + (acquire.outcome != OK)
+        allowance.update({(acquire.client, resource.path): count for resource in acquire.wanted})
+    unknown = Counter(
+        (event.holder, event.path) for event in events if event.event == "granted" and event.token not in known_tokens
+    )
+    for (client, path), excess in (unknown - allowance).items():
+        yield Violation(0.0, f"{format_path(path)} was granted to {client} more often than requested: {excess}")
 
 
-def complete(history: list[Record]) -> Verdict:
-    """Find events that an observer missed, received twice or out of order, or differently from another observer."""
-    told: dict[str, list[Told]] = defaultdict(list)
-    told.update({each.process: [] for each in of_kind(history, Ended) if each.process.startswith(OBSERVER)})
-    for each in of_kind(history, Told):
-        told[each.observer].append(each)
+def check_completeness(history: list[Record]) -> Verdict:
+    """Check that all observers receive the same events, once and in order, apart from gaps reported to them."""
+    events_by_observer: dict[str, list[Told]] = {
+        record.process: [] for record in select(history, Ended) if record.process.startswith(OBSERVER_PREFIX)
+    }
+    events_by_observer |= _group_by_observer(history)
     gaps: dict[str, list[Gap]] = defaultdict(list)
-    for gap in of_kind(history, Gap):
+    for gap in select(history, Gap):
         gaps[gap.observer].append(gap)
-    found: list[Violation] = []
-    every: dict[int, Told] = {}
-    for observer, events in told.items():
-        last = 0
-        for each in events:
-            if each.revision <= last:
-                found.append(Violation(0.0, f"{observer} received revision {each.revision} after {last}"))
-            last = each.revision
-            first = every.setdefault(each.revision, each)
-            if _content(first) != _content(each):
-                text = f"{observer} received a different revision {each.revision} than {first.observer}"
-                found.append(Violation(0.0, text))
-    for observer, events in told.items():
-        seen = {each.revision for each in events}
-        found += [
-            Violation(0.0, f"{observer} never received revision {revision} ({every[revision].event})")
-            for revision in every.keys() - seen
+    violations: list[Violation] = []
+    by_revision: dict[int, Told] = {}
+    for observer, events in events_by_observer.items():
+        previous = 0
+        for event in events:
+            if event.revision <= previous:
+                violations.append(Violation(0.0, f"{observer} received revision {event.revision} after {previous}"))
+            previous = event.revision
+            first = by_revision.setdefault(event.revision, event)
+            if _payload(first) != _payload(event):
+                message = f"{observer} and {first.observer} received different events for revision {event.revision}"
+                violations.append(Violation(0.0, message))
+    for observer, events in events_by_observer.items():
+        violations += [
+            Violation(0.0, f"{observer} never received revision {revision} ({by_revision[revision].event})")
+            for revision in by_revision.keys() - {event.revision for event in events}
             if not any(gap.first <= revision <= gap.last for gap in gaps[observer])
         ]
-    if any(not gaps[observer] for observer in told):
-        granted = {each.token for each in every.values() if each.event == "granted"}
-        found += [
-            Violation(each.returned, f"no observer received the grant of token {each.token} to {each.client}")
-            for each in of_kind(history, Acquire)
-            if each.token and each.token not in granted and not is_probe(each.wanted[0].path)
-        ]
-        found += [
-            Violation(each.returned, f"no observer received revision {each.version}, a write of {each.name}")
-            for each in of_kind(history, Put)
-            if each.outcome == OK and each.version not in every
-        ]
-    return Verdict("the event feed is complete", sum(len(events) for events in told.values()), tuple(found))
+    if any(not gaps[observer] for observer in events_by_observer):
+        violations += _find_unpublished(history, by_revision)
+    return Verdict("the event feed is complete", sum(map(len, events_by_observer.values())), tuple(violations))
 
 
-def _content(told: Told) -> tuple[object, ...]:
-    return told.event, told.path, told.token, told.claim, told.holder
+def _find_unpublished(history: list[Record], by_revision: dict[int, Told]) -> Iterator[Violation]:
+    """Find successful requests that have no event."""
+    tokens = {event.token for event in by_revision.values() if event.event == "granted"}
+    for acquire in select(history, Acquire):
+        if acquire.token and acquire.token not in tokens and not is_probe(acquire.wanted[0].path):
+            message = f"no observer received the grant of token {acquire.token} to {acquire.client}"
+            yield Violation(acquire.returned, message)
+    for put in select(history, Put):
+        if put.outcome == OK and put.version not in by_revision:
+            yield Violation(put.returned, f"no observer received revision {put.version}, a write of {put.name}")
 
 
-def _unbroken(history: list[Record]) -> list[list[Told]]:
-    """Return the events of the observer that received most, split where it missed some."""
-    told: dict[str, list[Told]] = defaultdict(list)
-    for each in of_kind(history, Told):
-        told[each.observer].append(each)
-    if not told:
+def _payload(event: Told) -> tuple[object, ...]:
+    return event.event, event.path, event.token, event.claim, event.holder
+
+
+def _group_by_observer(history: list[Record]) -> dict[str, list[Told]]:
+    groups: dict[str, list[Told]] = defaultdict(list)
+    for event in select(history, Told):
+        groups[event.observer].append(event)
+    return groups
+
+
+def _gapless_segments(history: list[Record]) -> list[list[Told]]:
+    """Return the events of the observer that received the most, split at its gaps."""
+    events_by_observer = _group_by_observer(history)
+    if not events_by_observer:
         return []
-    observer = max(told, key=lambda name: len(told[name]))
-    cuts = sorted(gap.last for gap in of_kind(history, Gap) if gap.observer == observer)
-    pieces: list[list[Told]] = [[] for _ in range(len(cuts) + 1)]
-    for each in told[observer]:
-        pieces[bisect_left(cuts, each.revision)].append(each)
-    return pieces
+    observer = max(events_by_observer, key=lambda name: len(events_by_observer[name]))
+    gap_ends = sorted(gap.last for gap in select(history, Gap) if gap.observer == observer)
+    segments: list[list[Told]] = [[] for _ in range(len(gap_ends) + 1)]
+    for event in events_by_observer[observer]:
+        segments[bisect_left(gap_ends, event.revision)].append(event)
+    return segments

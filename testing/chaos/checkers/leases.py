@@ -1,4 +1,4 @@
-"""Checks of leases: which clients counted them as held, how long they lasted, and the order of their tokens."""
+"""Checks of leases from the clients' point of view: mutual exclusion, duration and token order."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
@@ -6,141 +6,126 @@ from itertools import pairwise
 from typing import Final
 
 from ....client.states import Loss
-from ..history import OK, UNITS, Acquire, Believed, Claimed, Lost, Record, Release, Renew, Told, of_kind
-from .verdict import Verdict, Violation, by_token, conflict, shown
+from ..history import OK, UNITS, Acquire, Believed, Lost, Record, Release, Renew, Told, select
+from .verdict import Verdict, Violation, count_units, find_conflict, format_path, index_by_token
 
-OPERATORS: Final = frozenset(loss.value for loss in (Loss.BROKEN, Loss.TAKEN_OVER, Loss.STOLEN, Loss.MAX_HOLD))
-"""Losses on request. Such a lease may end early."""
+DELIBERATE_LOSSES: Final = frozenset(loss.value for loss in (Loss.BROKEN, Loss.TAKEN_OVER, Loss.STOLEN, Loss.MAX_HOLD))
+"""Losses that someone requested, and that may therefore end a lease early."""
 
-DRIFT: Final = 0.002
-SLACK_S: Final = 0.005
-"""A client counts a lease as lost a little early, because of clock drift and rounding."""
-ROUNDING_S: Final = 0.001
-"""Nodes count whole milliseconds."""
+# A client considers its lease lost slightly early, to allow for clock drift and rounding.
+DRIFT_RATE: Final = 0.002
+MARGIN_S: Final = 0.005
+
+NODE_CLOCK_RESOLUTION_S: Final = 0.001
 
 
-def exclusion(history: list[Record]) -> Verdict:
-    """Find conflicting leases that two clients counted as held at the same time, and semaphores above their limit."""
-    acquires = by_token(of_kind(history, Acquire))
-    spans = sorted((each for each in of_kind(history, Believed) if each.token in acquires), key=lambda each: each.since)
-    found: list[Violation] = []
+def check_mutual_exclusion(history: list[Record]) -> Verdict:
+    """Check that clients never consider conflicting leases held at the same time, or exceed a semaphore's limit."""
+    claims = {token: acquire.wanted for token, acquire in index_by_token(select(history, Acquire)).items()}
+    spans = sorted((span for span in select(history, Believed) if span.token in claims), key=lambda span: span.since)
+    violations: list[Violation] = []
     active: list[Believed] = []
     for span in spans:
-        active = [each for each in active if each.until > span.since]
-        mine = acquires[span.token].wanted
+        active = [other for other in active if other.until > span.since]
         for other in active:
-            both = other.token != span.token and conflict(mine, acquires[other.token].wanted)
-            if both:
-                text = f"{_holder(other)} and {_holder(span)} both held {shown(both[0].path)} at the same time"
-                found.append(Violation(span.since, text))
+            if other.token != span.token and (conflict := find_conflict(claims[span.token], claims[other.token])):
+                holders = f"{other.client} (token {other.token}) and {span.client} (token {span.token})"
+                message = f"{holders} both held {format_path(conflict.path)} at the same time"
+                violations.append(Violation(span.since, message))
         active.append(span)
-        found += _too_many(span, {each.token: acquires[each.token].wanted for each in active})
-    return Verdict("one holder, as the clients saw it", len(spans), tuple(found))
+        held = [claims[token] for token in {other.token for other in active}]
+        for resource in claims[span.token]:
+            if resource.mode == UNITS and (units := count_units(resource.path, held)) > resource.limit:
+                message = f"{units} units of {format_path(resource.path)} were held, more than {resource.limit}"
+                violations.append(Violation(span.since, message))
+    return Verdict("one holder, as the clients saw it", len(spans), tuple(violations))
 
 
-def _too_many(span: Believed, held: dict[int, tuple[Claimed, ...]]) -> Iterator[Violation]:
-    for mine in held[span.token]:
-        if mine.mode == UNITS:
-            same = [
-                each for wanted in held.values() for each in wanted if each.mode == UNITS and each.path == mine.path
-            ]
-            units = sum(each.count for each in same)
-            if units > mine.limit:
-                yield Violation(span.since, f"{units} units of {shown(mine.path)} were held, more than {mine.limit}")
+def check_lease_duration(history: list[Record]) -> Verdict:
+    """Check that no lease is lost, or granted to another client, before its deadline."""
+    acquires = index_by_token(select(history, Acquire))
+    deadlines = {token: acquire.called + acquire.ttl for token, acquire in acquires.items()}
+    renewals: dict[int, list[Renew]] = defaultdict(list)
+    for renew in select(history, Renew):
+        if renew.outcome == OK and renew.token in deadlines:
+            renewals[renew.token].append(renew)
+            deadlines[renew.token] = max(deadlines[renew.token], renew.called + renew.ttl)
+    released_at = {release.token: release.called for release in select(history, Release)}
+    # A client notices a deliberate loss only after the fact, so such a lease may have ended at any time.
+    revoked_at = {lost.token: 0.0 for lost in select(history, Lost) if lost.loss in DELIBERATE_LOSSES}
+    violations = list(_find_early_losses(_unexpected_losses(history, released_at), acquires, renewals))
+    violations += _find_early_grants(acquires, deadlines, released_at | revoked_at)
+    return Verdict("a lease lasts as long as promised", len(acquires), tuple(violations))
 
 
-def _holder(span: Believed) -> str:
-    return f"{span.client} (token {span.token})"
-
-
-def full_duration(history: list[Record]) -> Verdict:
-    """Find leases that were lost, or granted to another client, before their deadline."""
-    acquires = by_token(of_kind(history, Acquire))
-    promised: dict[int, float] = {token: each.called + each.ttl for token, each in acquires.items()}
-    extended: dict[int, list[Renew]] = defaultdict(list)
-    for renew in of_kind(history, Renew):
-        if renew.outcome == OK and renew.token in promised:
-            extended[renew.token].append(renew)
-            promised[renew.token] = max(promised[renew.token], renew.called + renew.ttl)
-    released = {release.token: release.called for release in of_kind(history, Release)}
-    taken = {lost.token: 0.0 for lost in of_kind(history, Lost) if lost.loss in OPERATORS}  # the client notices it late
-    found = list(_lost_early(_losses(history, released), acquires, extended))
-    found += _granted_early(acquires, promised, released | taken)
-    return Verdict("a lease lasts as long as promised", len(acquires), tuple(found))
-
-
-def _losses(history: list[Record], released: dict[int, float]) -> Iterator[Lost]:
-    """Yield the losses that nobody asked for, whether the client noticed them before its release or by the answer."""
-    noticed = set()
-    for lost in of_kind(history, Lost):
-        noticed.add(lost.token)
-        if lost.loss not in OPERATORS and lost.noticed <= released.get(lost.token, lost.noticed):
+def _unexpected_losses(history: list[Record], released_at: dict[int, float]) -> Iterator[Lost]:
+    """Yield the losses that nobody requested, whether noticed before the release or revealed by its response."""
+    lost_tokens = set()
+    for lost in select(history, Lost):
+        lost_tokens.add(lost.token)
+        if lost.loss not in DELIBERATE_LOSSES and lost.noticed <= released_at.get(lost.token, lost.noticed):
             yield lost
-    for release in of_kind(history, Release):
-        if release.outcome == OK and not release.held and release.token not in noticed:
-            yield Lost(release.client, release.token, "noticed at its release", release.returned)
+    for release in select(history, Release):
+        if release.outcome == OK and not release.held and release.token not in lost_tokens:
+            yield Lost(release.client, release.token, "noticed on release", release.returned)
 
 
-def _lost_early(
-    losses: Iterable[Lost], acquires: dict[int, Acquire], extended: dict[int, list[Renew]]
+def _find_early_losses(
+    losses: Iterable[Lost], acquires: dict[int, Acquire], renewals: dict[int, list[Renew]]
 ) -> Iterator[Violation]:
     for lost in losses:
         acquire = acquires.get(lost.token)
         if acquire is None:
             continue
-        promises = [(acquire.called, acquire.ttl)]
-        promises += [(each.called, each.ttl) for each in extended[lost.token] if each.returned <= lost.noticed]
-        until = max(called + ttl * (1 - DRIFT) - SLACK_S for called, ttl in promises)
-        if lost.noticed < until:
-            text = f"{lost.client} lost token {lost.token} ({lost.loss}) {until - lost.noticed:.3f} s too early"
-            yield Violation(lost.noticed, text)
+        terms = [(acquire.called, acquire.ttl)]
+        terms += [(renew.called, renew.ttl) for renew in renewals[lost.token] if renew.returned <= lost.noticed]
+        deadline = max(called + ttl * (1 - DRIFT_RATE) - MARGIN_S for called, ttl in terms)
+        if lost.noticed < deadline:
+            message = f"{lost.client} lost token {lost.token} ({lost.loss}) {deadline - lost.noticed:.3f} s too early"
+            yield Violation(lost.noticed, message)
 
 
-def _granted_early(
-    acquires: dict[int, Acquire], promised: dict[int, float], given_back: dict[int, float]
+def _find_early_grants(
+    acquires: dict[int, Acquire], deadlines: dict[int, float], ended_at: dict[int, float]
 ) -> Iterator[Violation]:
     active: list[Acquire] = []
-    for acquire in sorted(acquires.values(), key=lambda each: each.returned):
-        at = acquire.returned + ROUNDING_S
-        active = [each for each in active if min(promised[each.token], given_back.get(each.token, at + 1)) > at]
+    for acquire in sorted(acquires.values(), key=lambda acquire: acquire.returned):
+        at = acquire.returned + NODE_CLOCK_RESOLUTION_S
+        active = [other for other in active if min(deadlines[other.token], ended_at.get(other.token, at + 1)) > at]
         for earlier in active:
-            both = earlier.token < acquire.token and conflict(earlier.wanted, acquire.wanted)
-            if both:
-                early = promised[earlier.token] - acquire.returned
-                text = (
-                    f"{shown(both[0].path)} was granted to {acquire.client} (token {acquire.token}) {early:.3f} s "
-                    f"before the lease of {earlier.client} (token {earlier.token}) was over"
+            if earlier.token < acquire.token and (conflict := find_conflict(earlier.wanted, acquire.wanted)):
+                overlap = deadlines[earlier.token] - acquire.returned
+                message = (
+                    f"{format_path(conflict.path)} was granted to {acquire.client} (token {acquire.token}) "
+                    f"{overlap:.3f} s before the lease of {earlier.client} (token {earlier.token}) expired"
                 )
-                yield Violation(acquire.returned, text)
+                yield Violation(acquire.returned, message)
         active.append(acquire)
 
 
-def growing_tokens(history: list[Record]) -> Verdict:
-    """Find a grant whose token is not larger than that of an earlier grant.
-
-    It was earlier if it was answered before the other was requested, or by the order of events.
-    """
-    granted = [each for each in of_kind(history, Acquire) if each.token]
-    found: list[Violation] = []
-    answered = sorted(granted, key=lambda each: each.returned)
-    newest, place = None, 0
-    for acquire in sorted(granted, key=lambda each: each.called):
-        while answered[place].returned < acquire.called:
-            newest = max(newest or answered[place], answered[place], key=lambda each: each.token)
-            place += 1
-        if newest is not None and newest.token >= acquire.token:
-            text = f"{acquire.client} got token {acquire.token} after {newest.client} had got {newest.token}"
-            found.append(Violation(acquire.returned, text))
-    seen: dict[int, Acquire] = {}
-    for acquire in answered:
-        first = seen.setdefault(acquire.token, acquire)
-        if first is not acquire:
-            text = f"{first.client} and {acquire.client} both got token {acquire.token}"
-            found.append(Violation(acquire.returned, text))
-    events = sorted({each.revision: each.token for each in of_kind(history, Told) if each.event == "granted"}.items())
-    found += [
+def check_token_order(history: list[Record]) -> Verdict:
+    """Check that tokens are unique, and increase both in real-time order and in the order of the event feed."""
+    grants = [acquire for acquire in select(history, Acquire) if acquire.token]
+    violations: list[Violation] = []
+    completed = sorted(grants, key=lambda grant: grant.returned)
+    highest, index = None, 0
+    for grant in sorted(grants, key=lambda grant: grant.called):
+        while completed[index].returned < grant.called:
+            highest = max(highest or completed[index], completed[index], key=lambda grant: grant.token)
+            index += 1
+        if highest is not None and highest.token >= grant.token:
+            message = f"{grant.client} got token {grant.token} after {highest.client} had received {highest.token}"
+            violations.append(Violation(grant.returned, message))
+    first_by_token: dict[int, Acquire] = {}
+    for grant in completed:
+        first = first_by_token.setdefault(grant.token, grant)
+        if first is not grant:
+            message = f"{first.client} and {grant.client} both got token {grant.token}"
+            violations.append(Violation(grant.returned, message))
+    token_by_revision = {event.revision: event.token for event in select(history, Told) if event.event == "granted"}
+    violations += [
         Violation(0.0, f"token {token} was granted after token {earlier}")
-        for (_, earlier), (_, token) in pairwise(events)
+        for (_, earlier), (_, token) in pairwise(sorted(token_by_revision.items()))
         if token <= earlier
     ]
-    return Verdict("tokens grow", len(granted), tuple(found))
+    return Verdict("tokens grow", len(grants), tuple(violations))

@@ -1,55 +1,55 @@
-"""All checkers, including the two that check the end of a run."""
+"""The list of all checkers, and the two that examine the end of a run."""
 
 from typing import Final
 
-from ..history import Acquire, Ended, Healed, NodeState, Record, of_kind
+from ..history import Acquire, Ended, Healed, NodeState, Record, select
 from . import feed, leases, writes
-from .verdict import Checker, Verdict, Violation, shown
+from .verdict import Checker, Verdict, Violation, format_path
 
 
-def answered(history: list[Record]) -> Verdict:
-    """Find requests without an answer, and clients without a grant, after everything has healed."""
-    ended = of_kind(history, Ended)
-    found = [Violation(0.0, f"{each.process}: {each.missing}") for each in ended if each.missing]
-    acquires = of_kind(history, Acquire)
-    for healed in of_kind(history, Healed):
-        late = [each for each in acquires if each.called > healed.at]
-        missed = sorted({each.client for each in acquires} - {each.client for each in late if each.token})
-        found += [Violation(healed.at, f"{client} got no lease after everything had healed") for client in missed]
-        found += [
-            Violation(each.returned, f"{each.client} did not get {shown(each.wanted[0].path)}, though all had healed")
-            for each in late
-            if not each.token
-        ]
-    return Verdict("everything was answered in the end", len(ended), tuple(found))
+def check_liveness(history: list[Record]) -> Verdict:
+    """Check that after healing every request completes and every client is granted a lease."""
+    exits = select(history, Ended)
+    violations = [Violation(0.0, f"{record.process}: {record.missing}") for record in exits if record.missing]
+    acquires = select(history, Acquire)
+    clients = {acquire.client for acquire in acquires}
+    for healed in select(history, Healed):
+        late = [acquire for acquire in acquires if acquire.called > healed.at]
+        starved = sorted(clients - {acquire.client for acquire in late if acquire.token})
+        violations += [Violation(healed.at, f"{name} got no lease after all faults were healed") for name in starved]
+        for acquire in late:
+            if not acquire.token:
+                path = format_path(acquire.wanted[0].path)
+                message = f"{acquire.client} failed to acquire {path} after all faults were healed"
+                violations.append(Violation(acquire.returned, message))
+    return Verdict("everything was answered in the end", len(exits), tuple(violations))
 
 
-def equal_states(history: list[Record]) -> Verdict:
-    """Find nodes whose state differs from that of the first node after all faults have ended."""
-    states = of_kind(history, NodeState)
-    found = [
-        Violation(0.0, f"node {each.node} has a different state from node {states[0].node}: {each.digest}")
-        for each in states
-        if each.digest != states[0].digest
+def check_convergence(history: list[Record]) -> Verdict:
+    """Check that all nodes end up in the same state."""
+    states = select(history, NodeState)
+    violations = [
+        Violation(0.0, f"node {state.node} has a different state from node {states[0].node}: {state.digest}")
+        for state in states
+        if state.digest != states[0].digest
     ]
-    return Verdict("all nodes hold the same state", len(states), tuple(found))
+    return Verdict("all nodes hold the same state", len(states), tuple(violations))
 
 
 CHECKERS: Final[tuple[Checker, ...]] = (
-    leases.exclusion,
-    feed.exclusion,
-    leases.full_duration,
-    leases.growing_tokens,
-    feed.fairness,
-    feed.one_effect,
-    writes.fenced_store,
-    writes.registers,
-    feed.complete,
-    answered,
-    equal_states,
+    leases.check_mutual_exclusion,
+    feed.check_mutual_exclusion,
+    leases.check_lease_duration,
+    leases.check_token_order,
+    feed.check_fairness,
+    feed.check_at_most_once,
+    writes.check_fenced_store,
+    writes.check_registers,
+    feed.check_completeness,
+    check_liveness,
+    check_convergence,
 )
 
 
-def judge(history: list[Record]) -> list[Verdict]:
-    """Return the results of all checkers for a history."""
+def check_history(history: list[Record]) -> list[Verdict]:
     return [check(history) for check in CHECKERS]

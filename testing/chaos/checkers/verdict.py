@@ -1,4 +1,4 @@
-"""The result of a checker: how much it has checked, and each broken promise."""
+"""The result type of the checkers, and the helpers that they share."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -8,60 +8,65 @@ from ..history import READ, UNITS, Acquire, Claimed, Record
 
 @dataclass(frozen=True, slots=True)
 class Violation:
-    """A broken promise, with its time in the history (0: at the end)."""
+    """A violated guarantee. `at` is its time in the history, or 0 if it has no particular time."""
 
     at: float
-    what: str
+    message: str
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The result of one checker. A checker that had nothing to check has shown nothing."""
+    """The result of one checker. `checked` counts the items examined; if it is 0, the verdict proves nothing."""
 
     rule: str
     checked: int
     violations: tuple[Violation, ...]
 
     @property
-    def kept(self) -> bool:
-        """Whether no violation was found."""
+    def passed(self) -> bool:
         return not self.violations
 
 
 Checker = Callable[[list[Record]], Verdict]
 
 
-def conflict(one: Iterable[Claimed], other: Iterable[Claimed]) -> tuple[Claimed, Claimed] | None:
-    """Return two resources that must not be held at the same time, None if there are none.
+def find_conflict(first: Iterable[Claimed], second: Iterable[Claimed]) -> Claimed | None:
+    """Return a resource of the first claim that cannot be held together with the second claim, if there is one.
 
-    Units of one semaphore are not among them: they are counted.
+    Units of the same semaphore never conflict here. Use `count_units` to check them against the limit.
 
-    >>> conflict([Claimed(("a",))], [Claimed(("a", "b"), READ)]) is None
-    False
-    >>> conflict([Claimed(("a",), READ)], [Claimed(("a", "b"), READ)]) is None
+    >>> find_conflict([Claimed(("a",))], [Claimed(("a", "b"), READ)]).path
+    ('a',)
+    >>> find_conflict([Claimed(("a",), READ)], [Claimed(("a", "b"), READ)]) is None
     True
     """
-    others = list(other)
-    for mine in one:
-        for theirs in others:
-            length = min(len(mine.path), len(theirs.path))
-            shared = mine.mode == theirs.mode and (
-                mine.mode == READ or (mine.mode == UNITS and mine.path == theirs.path)
+    others = list(second)
+    for resource in first:
+        for other in others:
+            length = min(len(resource.path), len(other.path))
+            is_shared = resource.mode == other.mode and (
+                resource.mode == READ or (resource.mode == UNITS and resource.path == other.path)
             )
-            if mine.path[:length] == theirs.path[:length] and not shared:
-                return mine, theirs
+            if resource.path[:length] == other.path[:length] and not is_shared:
+                return resource
     return None
 
 
-def by_token(acquires: Iterable[Acquire]) -> dict[int, Acquire]:
-    """Return the acquisitions that succeeded, by their tokens."""
+def count_units(path: tuple[str, ...], claims: Iterable[tuple[Claimed, ...]]) -> int:
+    """Return the total number of units of a semaphore in these claims."""
+    resources = (resource for claim in claims for resource in claim)
+    return sum(resource.count for resource in resources if resource.mode == UNITS and resource.path == path)
+
+
+def index_by_token(acquires: Iterable[Acquire]) -> dict[int, Acquire]:
+    """Return the successful acquisitions, keyed by token."""
     return {acquire.token: acquire for acquire in acquires if acquire.token}
 
 
-def shown(path: tuple[str, ...]) -> str:
-    """Return a path for people, without the prefix of the run.
+def format_path(path: tuple[str, ...]) -> str:
+    """Format a path without the run's prefix.
 
-    >>> shown(("chaos-1", "lock", "0"))
+    >>> format_path(("chaos-1", "lock", "0"))
     'lock/0'
     """
     return "/".join(path[1:]) or "/".join(path)
