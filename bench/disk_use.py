@@ -1,11 +1,11 @@
-"""Shows how large a data directory gets under endless load: millions of commands through one node's core and storage.
+"""Measures how large a data directory grows when millions of commands pass through one node's core and storage.
 
     python bench/disk_use.py [--commands 10000000] [--held 20000] [--bytes 50] [--directory DIR]
 
-The journal and the lease tables are those of a node, on a real disk. There are no sockets, threads or other nodes, so
-this is as fast as one processor applies commands. Every command acquires or releases a lease with a name and --bytes of
-data of its own, and --held leases are held at any time. The program prints the size of the directory as it goes on, and
-fails if that exceeds the bound in docs/operations.md.
+It uses a node's real journal and lease tables on a real disk, but no sockets, threads or peers, so it runs as fast as
+one core can apply commands. Every command acquires or releases a lease with a unique name and --bytes of data, and
+--held leases are held at any time. The program reports the directory size as it runs, and fails if the size exceeds the
+bound in docs/operations.md.
 """
 
 import argparse
@@ -39,32 +39,31 @@ MB = 1_000_000
 TERM = Ballot(1, 1)
 KEY = b"k" * 16
 SLOT_MS = 100
-"""Time between two slots, for the core: about 5,000 commands a second."""
+"""Simulated time between slots, which amounts to about 5,000 commands per second."""
 
 FIXED_BYTES = 400 * MB
-TIMES_STATE = 3
-"""The bound in docs/operations.md: so much, and so many times the size of all records."""
+STATE_FACTOR = 3
+"""The bound in docs/operations.md: FIXED_BYTES plus this multiple of the total size of all records."""
 
 
-class OneNode:
-    """The acceptor and the learner of a cluster of one node, with their files."""
+class SingleNode:
+    """The acceptor and the learner of a single-node cluster, with their files."""
 
     def __init__(self, path: Path) -> None:
-        """Open a new directory."""
         self.path = path
         self.directory = DataDirectory(path, Identity("lessor", 1, (1,)))
         self.journal, self.tables = self.directory.open_journal(), self.directory.open_lease_tables()
         self.acceptor = Acceptor(1, (1,))
         self.learner = Learner(1, (1,), self.tables.load())
         self.slot = self.now_ms = 0
-        self.largest = 0
+        self.peak_size = 0
 
     def choose(self, entry: Lead | Batch) -> None:
         """Propose the next entry. A single node chooses it by accepting it."""
         self.slot += 1
         self._accept(self.acceptor.step(Accept(TERM, self.slot, encode(entry), self.slot - 1)))
         end_ms = self.now_ms + SLOT_MS
-        while self.now_ms < end_ms:  # as a node does, it writes its state to disk in the meantime
+        while self.now_ms < end_ms:  # like a real node, save state between slots
             self._learn(self.learner.step(Tick(self.now_ms)))
             self.now_ms = max(self.now_ms + 1, min(self.learner.wake_at_ms or end_ms, end_ms))
 
@@ -88,30 +87,29 @@ class OneNode:
                 self._accept(self.acceptor.step(send.message))
 
     def size(self) -> int:
-        """Return the size of the directory now, and remember the largest."""
-        now = sum(file.stat().st_size for file in self.path.iterdir())
-        self.largest = max(self.largest, now)
-        return now
+        """Return the current directory size, and track its peak."""
+        size = sum(file.stat().st_size for file in self.path.iterdir())
+        self.peak_size = max(self.peak_size, size)
+        return size
 
     def bound(self) -> int:
-        """Return how large the directory may be, with the records that there are."""
-        return FIXED_BYTES + TIMES_STATE * self.learner.state.context.size.total_bytes
+        """Return the maximum directory size allowed for the current records."""
+        return FIXED_BYTES + STATE_FACTOR * self.learner.state.context.size.total_bytes
 
 
-class Commands:
-    """Endless commands of one session: each acquires a new name, or releases the oldest lease."""
+class CommandStream:
+    """An endless stream of commands that acquire a new name or release the oldest lease, keeping `held` leases held."""
 
     def __init__(self, held: int, data: bytes) -> None:
-        """Start with nothing held; `held` leases with this data are held later on."""
         self.held = held
         self.data = data
         self.number = self.granted = self.released = 0
 
-    def batch(self, most: int) -> tuple[bytes, ...]:
-        """Return the next commands, up to `most` of them, as many as fit into a slot."""
+    def next_batch(self, limit: int) -> tuple[bytes, ...]:
+        """Return the next commands, as many as fit into a slot and at most `limit`."""
         commands: list[bytes] = []
         size = 0
-        while len(commands) < most and size < limits.BATCH_BYTES_MAX // 2:
+        while len(commands) < limit and size < limits.BATCH_BYTES_MAX // 2:
             commands.append(self._next())
             size += len(commands[-1])
         return tuple(commands)
@@ -129,15 +127,15 @@ class Commands:
         return encode(Command(0, 1, self.number, self.number, operation, proof=proof_of(KEY)))
 
 
-def measure(path: Path, commands: int, held: int, data: bytes, report_every: int) -> OneNode:
-    """Run so many commands, and print the size of the directory."""
-    node, load = OneNode(path), Commands(held, data)
+def measure(path: Path, commands: int, held: int, data: bytes, report_every: int) -> SingleNode:
+    """Apply `commands` commands, periodically printing the directory size."""
+    node, load = SingleNode(path), CommandStream(held, data)
     node.choose(Lead(TERM))
     node.choose(Batch(TERM, SLOT_MS, (encode(Command(0, 0, 0, 0, Upgrade(versions.LATEST, 1))),)))
     node.choose(Batch(TERM, 2 * SLOT_MS, (encode(Command(0, 0, 0, 0, OpenSession(KEY, 1_800_000, ""))),)))
-    began = time.monotonic()
+    started = time.monotonic()
     while load.number < commands:
-        batch = load.batch(min(limits.BATCH_COMMANDS_MAX, commands - load.number))
+        batch = load.next_batch(min(limits.BATCH_COMMANDS_MAX, commands - load.number))
         node.choose(Batch(TERM, node.slot * SLOT_MS, batch, 1_800_000_000_000))
         size = node.size()
         if size > node.bound():
@@ -147,8 +145,8 @@ def measure(path: Path, commands: int, held: int, data: bytes, report_every: int
         if load.number // report_every != (load.number - len(batch)) // report_every:
             state_mb = node.learner.state.context.size.total_bytes / MB
             print(
-                f"{load.number:,} commands in {time.monotonic() - began:.0f} s: {size / MB:.0f} MB, at most "
-                f"{node.largest / MB:.0f} MB; {state_mb:.0f} MB of records",
+                f"{load.number:,} commands in {time.monotonic() - started:.0f} s: {size / MB:.0f} MB, at most "
+                f"{node.peak_size / MB:.0f} MB; {state_mb:.0f} MB of records",
                 flush=True,
             )
     assert node.learner.state.held == load.granted - load.released
@@ -156,7 +154,6 @@ def measure(path: Path, commands: int, held: int, data: bytes, report_every: int
 
 
 def main() -> None:
-    """Measure with the given options."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--commands", type=int, default=10_000_000)
     parser.add_argument("--held", type=int, default=20_000)

@@ -1,11 +1,11 @@
-"""Measures how long others wait while an empty node fetches a large state as a snapshot.
+"""Measures how long clients stall while an empty node fetches a large snapshot.
 
     python bench/large_state.py [--claims 60000] [--seconds 300]
 
-First it measures the learner alone: its longest step while it sends the snapshot and applies commands, and its longest
-write at a time after all claims have changed at once. Then it starts a cluster. Two nodes begin with the claims, and a
-client acquires and releases leases. A third node starts with an empty directory. The program prints how long the client
-waited at most, before the third node starts and while it catches up.
+First it measures a learner in isolation: its longest step while it serves the snapshot and applies commands, and its
+longest single write after all claims change at once. Then it starts two nodes that already have the claims, runs a
+client against them, and adds a third node with an empty directory. It prints the client's worst latency before the
+third node starts and while that node catches up.
 """
 
 import argparse
@@ -28,37 +28,38 @@ from lessor.core.wire.entries import Batch, NoOp
 from lessor.core.wire.messages import Chosen, FetchSnapshot, SaveSome, SnapshotChunk, Tick, Vote
 from lessor.core.wire.resources import Resource
 from lessor.storage.directory import DataDirectory, Identity
-from lessor.testing.local_cluster import ClusterFailed, LocalCluster
+from lessor.testing.launcher import ClusterFailed
+from lessor.testing.local_cluster import LocalCluster
 
 TERM = Ballot(1, 1)
 SLOT = 100_000
 HOUR_MS = 3600 * 1000
-CLAIMS_OF_A_SESSION = 100
+CLAIMS_PER_SESSION = 100
 QUIET_S = 5.0
 
 
-def state_of(claims: int) -> LeaseState:
+def make_state(claims: int) -> LeaseState:
     """Return a state in which `claims` names are held."""
-    sessions = -(-claims // CLAIMS_OF_A_SESSION)
+    sessions = -(-claims // CLAIMS_PER_SESSION)
     header = StateHeader(SLOT, 1, 0, TERM, claims, claims, sessions)
     return LeaseState.from_records(
         header,
-        [SessionRecord(one, one.to_bytes(16, "big"), HOUR_MS, "", HOUR_MS, 0, 0, ()) for one in range(1, sessions + 1)],
+        [SessionRecord(n, n.to_bytes(16, "big"), HOUR_MS, "", HOUR_MS, 0, 0, ()) for n in range(1, sessions + 1)],
         [
             ClaimRecord(
-                claim=one,
+                claim=n,
                 namespace="default",
-                resources=(Resource(("jobs", f"name-{one}")),),
-                holder=f"host-{one % 1000}:1234:worker",
+                resources=(Resource(("jobs", f"name-{n}")),),
+                holder=f"host-{n % 1000}:1234:worker",
                 data=b"",
-                session=1 + one % sessions,
+                session=1 + n % sessions,
                 detached=False,
                 ttl_ms=HOUR_MS,
                 since_ms=1,
-                token=one,
+                token=n,
                 ends_at_ms=HOUR_MS,
             )
-            for one in range(1, claims + 1)
+            for n in range(1, claims + 1)
         ],
     )
 
@@ -84,7 +85,7 @@ def longest_step_s(state: LeaseState) -> float:
 
 
 def longest_write_s(state: LeaseState, directory: Path) -> tuple[float, float]:
-    """Return a learner's longest write at a time after all claims have changed, and the time of all its writes."""
+    """Return a learner's longest single write after all claims have changed, and its total write time."""
     with DataDirectory(directory, Identity("bench", 1, (1,))) as data, data.open_lease_tables() as tables:
         tables.replace(state)
         learner = Learner(1, (1,), state)
@@ -98,17 +99,16 @@ def longest_write_s(state: LeaseState, directory: Path) -> tuple[float, float]:
                     tables.save_some(state, write.count)
                 else:
                     tables.save(state)
-            took = time.perf_counter() - started
-            longest, total = max(longest, took), total + took
+            elapsed = time.perf_counter() - started
+            longest, total = max(longest, elapsed), total + elapsed
             now_ms += limits.SAVE_SLICE_EVERY_MS
     return longest, total
 
 
 class BusyClient:
-    """A client that acquires and releases without a pause, and measures its longest wait."""
+    """A client that acquires and releases in a tight loop, and tracks its worst latency."""
 
     def __init__(self, endpoints: str) -> None:
-        """Start the client."""
         self._endpoints = endpoints
         self._running = True
         self._longest = 0.0
@@ -131,18 +131,17 @@ class BusyClient:
         longest, count, self._longest, self._count = self._longest, self._count, 0.0, 0
         return f"{count} requests, the longest wait {longest * 1000:.0f} ms"
 
-    def end(self) -> None:
-        """Stop."""
+    def stop(self) -> None:
         self._running = False
         self._thread.join()
 
 
 def measure_cluster(state: LeaseState, directory: Path, seconds: float) -> None:
-    """Start an empty node beside two nodes with this state."""
+    """Start an empty node alongside two nodes that have this state."""
     with LocalCluster(3, directory) as cluster:
         for node in (1, 2):
             identity = Identity(cluster.name, node, (1, 2, 3))
-            with DataDirectory(cluster.data_of(node), identity) as data, data.open_lease_tables() as tables:
+            with DataDirectory(cluster.data_dir(node), identity) as data, data.open_lease_tables() as tables:
                 tables.replace(state)
         cluster.start(1, 2)
         cluster.wait_for_leader(seconds)
@@ -155,7 +154,7 @@ def measure_cluster(state: LeaseState, directory: Path, seconds: float) -> None:
             cluster.wait_until_caught_up(3, seconds)
             print(f"the third node caught up in {time.monotonic() - started:.1f} s: {client.report()}", flush=True)
         finally:
-            client.end()
+            client.stop()
 
 
 def main() -> int:
@@ -164,7 +163,7 @@ def main() -> int:
     parser.add_argument("--claims", type=int, default=60_000, help="the number of claims (default: 60000)")
     parser.add_argument("--seconds", type=float, default=300, help="how long to wait for the cluster (default: 300)")
     options = parser.parse_args()
-    state = state_of(options.claims)
+    state = make_state(options.claims)
     gc.freeze()  # like a node after its start; otherwise this measures the cycle collector
     longest = longest_step_s(state) * 1000
     print(f"{options.claims} claims: the learner's longest step took {longest:.1f} ms", flush=True)

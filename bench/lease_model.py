@@ -31,8 +31,8 @@ SLICE_S = 0.5
 """Pings are sent in groups this far apart, since each group waits for its responses."""
 
 
-def claim(name: str, ttl_ms: int = WEEK_MS) -> Claim:
-    """Return a claim on a plain name that does not wait."""
+def make_claim(name: str, ttl_ms: int = WEEK_MS) -> Claim:
+    """Return a non-blocking claim on a plain name."""
     return Claim("default", (Resource((name,)),), "bench", b"", ttl_ms, 0, detached=False)
 
 
@@ -40,18 +40,21 @@ def measure_claims(cluster: LocalCluster, claims: int, sessions: int) -> None:
     """Acquire many names, and measure memory, files and a restart."""
     cluster.wait_for_leader()
     client = RawClient(list(cluster.endpoint_of.values()))
-    before = {node: memory_bytes(cluster.pid_of(node)) for node in cluster.nodes}
-    numbers = client.open_sessions(sessions, 30 * 60 * 1000)
+    before = {node: memory_bytes(cluster.pid(node)) for node in cluster.nodes}
+    session_ids = client.open_sessions(sessions, 30 * 60 * 1000)
     started = time.monotonic()
-    answers = client.ask((numbers[index % sessions], claim(f"name-{index}")) for index in range(claims))
-    took = time.monotonic() - started
-    assert all(isinstance(answer.result, ClaimStatus) and answer.result.token for answer in answers)
-    rate = f"{claims / took:.0f} a second"
-    print(f"{claims} claims of {sessions} sessions were granted in {took:.1f} s ({rate}); {leader_changes(client)}")
+    responses = client.execute((session_ids[index % sessions], make_claim(f"name-{index}")) for index in range(claims))
+    elapsed = time.monotonic() - started
+    assert all(isinstance(response.result, ClaimStatus) and response.result.token for response in responses)
+    rate = f"{claims / elapsed:.0f} a second"
+    print(
+        f"{claims} claims of {sessions} sessions were granted in {elapsed:.1f} s ({rate}); "
+        f"{format_leader_changes(client)}"
+    )
     time.sleep(2)  # nodes write their lease tables twice a second
     for node in cluster.nodes:
-        grown = memory_bytes(cluster.pid_of(node)) - before[node]
-        print(f"node {node}: {grown / claims:.0f} bytes of memory for each claim; {file_sizes(cluster, node)}")
+        growth = memory_bytes(cluster.pid(node)) - before[node]
+        print(f"node {node}: {growth / claims:.0f} bytes of memory for each claim; {format_file_sizes(cluster, node)}")
     leader = cluster.wait_for_leader()
     follower = next(node for node in cluster.nodes if node != leader)
     started = time.monotonic()
@@ -65,79 +68,81 @@ def measure_claims(cluster: LocalCluster, claims: int, sessions: int) -> None:
     cluster.start(follower)
     cluster.wait_until_caught_up(follower)
     print(f"after a kill, it caught up in {time.monotonic() - started:.2f} s")
-    ping_round(cluster, client, numbers)
+    measure_ping_round(cluster, client, session_ids)
     client.close()
 
 
-def ping_round(cluster: LocalCluster, client: RawClient, sessions: list[int]) -> None:
-    """Measure one ping of each session, as fast as possible."""
+def measure_ping_round(cluster: LocalCluster, client: RawClient, sessions: list[int]) -> None:
+    """Ping every session once, as fast as possible."""
 
     def measure(leader: int) -> str:
-        process = cluster.pid_of(leader)
+        process = cluster.pid(leader)
         cpu, size = cpu_s(process), written_bytes(process)
         started = time.monotonic()
-        client.ask((session, Ping(())) for session in sessions)
-        took = time.monotonic() - started
+        client.execute((session, Ping(())) for session in sessions)
+        elapsed = time.monotonic() - started
         cpu, size = cpu_s(process) - cpu, written_bytes(process) - size
         count = len(sessions)
         return (
-            f"a ping of each of {count} sessions: {took:.2f} s; the leader used {cpu * 1e6 / count:.0f} us of CPU "
+            f"a ping of each of {count} sessions: {elapsed:.2f} s; the leader used {cpu * 1e6 / count:.0f} us of CPU "
             f"and wrote {size / count:.0f} bytes to disk for each"
         )
 
-    print(with_one_leader(cluster, client, measure))
+    print(measure_on_stable_leader(cluster, client, measure))
 
 
 def measure_pings(cluster: LocalCluster, sessions: int, timeout_s: float, seconds: float) -> None:
-    """Measure sessions that ping as often as their timeout needs."""
+    """Measure sessions that ping as often as their timeout requires."""
     cluster.wait_for_leader()
     client = RawClient(list(cluster.endpoint_of.values()), window=8_000, burst=8_000)
-    numbers = client.open_sessions(sessions, int(timeout_s * 1000))
-    every = timeout_s / 3
-    rounds = max(1, int(seconds / every))
-    slices = max(1, round(every / SLICE_S))
+    session_ids = client.open_sessions(sessions, int(timeout_s * 1000))
+    interval = timeout_s / 3
+    rounds = max(1, int(seconds / interval))
+    slices = max(1, round(interval / SLICE_S))
 
     def measure(leader: int) -> str:
-        process = cluster.pid_of(leader)
+        process = cluster.pid(leader)
         expired: set[int] = set()
-        cpu = {node: cpu_s(cluster.pid_of(node)) for node in cluster.nodes}
+        cpu = {node: cpu_s(cluster.pid(node)) for node in cluster.nodes}
         size, started = written_bytes(process), time.monotonic()
-        for turn in range(rounds):
+        for round_index in range(rounds):
             for part in range(slices):
-                due = started + turn * every + part * every / slices
+                due = started + round_index * interval + part * interval / slices
                 time.sleep(max(0.0, due - time.monotonic()))
-                some = numbers[part * sessions // slices : (part + 1) * sessions // slices]  # the oldest first
-                answers = client.ask((session, Ping(())) for session in some)
+                group = session_ids[part * sessions // slices : (part + 1) * sessions // slices]  # the oldest first
+                responses = client.execute((session, Ping(())) for session in group)
                 expired.update(
-                    one for one, answer in zip(some, answers, strict=True) if type(answer.result) is not Pong
+                    session
+                    for session, response in zip(group, responses, strict=True)
+                    if type(response.result) is not Pong
                 )
-        took = time.monotonic() - started
+        elapsed = time.monotonic() - started
         size = written_bytes(process) - size
-        shares = {node: (cpu_s(cluster.pid_of(node)) - cpu[node]) / took for node in cluster.nodes}
+        shares = {node: (cpu_s(cluster.pid(node)) - cpu[node]) / elapsed for node in cluster.nodes}
         return (
-            f"{sessions} sessions with a timeout of {timeout_s:g} s, a ping every {every:.2f} s, for {took:.1f} s:\n"
-            f"  {sessions * rounds / took:.0f} pings a second of {sessions / every:.0f} planned; "
-            f"the leader wrote {size / took / 1000:.1f} kB to disk a second\n"
+            f"{sessions} sessions with a {timeout_s:g} s timeout, a ping every {interval:.2f} s, for {elapsed:.1f} s:\n"
+            f"  {sessions * rounds / elapsed:.0f} pings a second of {sessions / interval:.0f} planned; "
+            f"the leader wrote {size / elapsed / 1000:.1f} kB to disk a second\n"
             f"  CPU: leader {shares[leader]:.0%} of a core, all nodes {sum(shares.values()):.0%}; {len(expired)} "
             "expired"
         )
 
-    print(with_one_leader(cluster, client, measure))
+    print(measure_on_stable_leader(cluster, client, measure))
     client.close()
 
 
-def with_one_leader(cluster: LocalCluster, client: RawClient, measure: Callable[[int], str]) -> str:
-    """Return the result of a measurement at the leader. If the leader changes meanwhile, measure the new one."""
+def measure_on_stable_leader(cluster: LocalCluster, client: RawClient, measure: Callable[[int], str]) -> str:
+    """Run a measurement on the leader, and repeat it if the leader changes in the meantime."""
     while True:
         leader, changes = cluster.wait_for_leader(), client.leader_changes
         result = measure(leader)
         if client.leader_changes == changes and cluster.wait_for_leader() == leader:
             return result
-        print("the leader has changed during the measurement: measuring the new leader")
+        print("the leader changed during the measurement; measuring the new leader")
 
 
-def leader_changes(client: RawClient) -> str:
-    """Return how often the leader changed. Each change takes time, and makes results worse."""
+def format_leader_changes(client: RawClient) -> str:
+    """Report the number of leader changes, each of which makes the results worse."""
     return f"the leader changed {client.leader_changes} times meanwhile"
 
 
@@ -151,17 +156,19 @@ def measure_churn(cluster: LocalCluster, names: int) -> None:
     sizes: dict[int, list[int]] = {node: [] for node in cluster.nodes}
     journals: dict[int, list[int]] = {node: [] for node in cluster.nodes}
     for first in range(0, names, step):
-        taken = client.ask((session, claim(f"name-{index}")) for index in range(first, min(first + step, names)))
-        refused = [answer.result for answer in taken if not isinstance(answer.result, ClaimStatus)]
+        grants = client.execute(
+            (session, make_claim(f"name-{index}")) for index in range(first, min(first + step, names))
+        )
+        refused = [response.result for response in grants if not isinstance(response.result, ClaimStatus)]
         assert not refused, f"after {first} names {len(refused)} claims failed: {refused[:3]}"
-        client.ask((session, Release(answer.result.token)) for answer in taken)
+        client.execute((session, Release(response.result.token)) for response in grants)
         for node in cluster.nodes:
-            sizes[node].append((cluster.data_of(node) / "leases.db").stat().st_size)
-            journals[node].append((cluster.data_of(node) / "journal.db").stat().st_size)
-    took = time.monotonic() - started
-    pairs = f"{names / took:.0f} pairs a second"
-    print(f"{names} names were acquired and released in {took:.0f} s ({pairs}); {leader_changes(client)}")
-    client.ask([(session, Ping(()))])  # acknowledges the last answers, which nodes store until then
+            sizes[node].append((cluster.data_dir(node) / "leases.db").stat().st_size)
+            journals[node].append((cluster.data_dir(node) / "journal.db").stat().st_size)
+    elapsed = time.monotonic() - started
+    pairs = f"{names / elapsed:.0f} pairs a second"
+    print(f"{names} names were acquired and released in {elapsed:.0f} s ({pairs}); {format_leader_changes(client)}")
+    client.execute([(session, Ping(()))])  # acknowledges the last responses, which nodes store until then
     time.sleep(2)
     for node in cluster.nodes:
         fifth = min(len(sizes[node]) - 1, 4)
@@ -169,7 +176,7 @@ def measure_churn(cluster: LocalCluster, names: int) -> None:
         cluster.stop(node)
         print(
             f"node {node}: leases.db had {early} bytes after {min(names, 5 * step)} names, {sizes[node][-1]} after "
-            f"{names}; {used_bytes(cluster.data_of(node) / 'leases.db')} of them are in use; "
+            f"{names}; {used_bytes(cluster.data_dir(node) / 'leases.db')} of them are in use; "
             f"journal.db {journals[node][fifth]} and {journals[node][-1]}"
         )
     client.close()
@@ -179,43 +186,45 @@ def measure_cost() -> None:
     """Measure the CPU time of a claim and its release among other claims, without a cluster."""
     for others in (10, 1_000, 100_000):
         for kind in ("plain names", "paths of three segments, some read", "one queue of waiters"):
-            state, slot = _state_with(others, kind)
+            state, slot = _make_state(others, kind)
             commands = []
             number = state.header.last_claim * 4 + 10
             rounds = 2_000
             token = state.header.last_token
             for index in range(rounds):
                 number += 2
-                resources = _resources(kind, others + index)
+                resources = _make_resources(kind, others + index)
                 if kind == "one queue of waiters":
                     resources = (Resource(("elsewhere", str(index))),)
-                commands.append(_command(1, number, Claim("default", resources, "h", b"", WEEK_MS, 0, detached=False)))
-                commands.append(_command(1, number + 1, Release(token + index + 1)))
+                commands.append(
+                    _encode_command(1, number, Claim("default", resources, "h", b"", WEEK_MS, 0, detached=False))
+                )
+                commands.append(_encode_command(1, number + 1, Release(token + index + 1)))
             started = time.process_time()
             for first in range(0, len(commands), 100):
                 slot += 1
                 state.apply(slot, Batch(TERM, slot, tuple(commands[first : first + 100])))
-            each = (time.process_time() - started) / rounds
-            print(f"{others:>7} claims, {kind}: {each * 1e6:.0f} us for a claim and its release, decoding included")
+            per_pair = (time.process_time() - started) / rounds
+            print(f"{others:>7} claims, {kind}: {per_pair * 1e6:.0f} us for a claim and its release, decoding included")
 
 
-def _state_with(others: int, kind: str) -> tuple[LeaseState, int]:
+def _make_state(others: int, kind: str) -> tuple[LeaseState, int]:
     state = LeaseState()
     state.apply(1, Lead(TERM))
-    state.apply(2, Batch(TERM, 2, (_command(0, 1, OpenSession(bytes(16), 30 * 60 * 1000, "")),)))
+    state.apply(2, Batch(TERM, 2, (_encode_command(0, 1, OpenSession(bytes(16), 30 * 60 * 1000, "")),)))
     slot = 2
     for first in range(0, others, 1000):
         slot += 1
         commands = []
         for index in range(first, min(first + 1000, others)):
             wait_ms = 24 * 3600 * 1000 if kind == "one queue of waiters" else 0
-            asked = Claim("default", _resources(kind, index), "h", b"", WEEK_MS, wait_ms, detached=False)
-            commands.append(_command(1, index + 2, asked))
+            claim = Claim("default", _make_resources(kind, index), "h", b"", WEEK_MS, wait_ms, detached=False)
+            commands.append(_encode_command(1, index + 2, claim))
         state.apply(slot, Batch(TERM, slot, tuple(commands)))
     return state, slot
 
 
-def _resources(kind: str, index: int) -> tuple[Resource, ...]:
+def _make_resources(kind: str, index: int) -> tuple[Resource, ...]:
     if kind == "plain names":
         return (Resource((f"name-{index}",)),)
     if kind == "one queue of waiters":
@@ -224,27 +233,26 @@ def _resources(kind: str, index: int) -> tuple[Resource, ...]:
     return (Resource(path, Mode.READ if index % 2 else Mode.WRITE),)
 
 
-def _command(session: int, number: int, operation: object) -> bytes:
+def _encode_command(session: int, number: int, operation: object) -> bytes:
     return encode(Command(number, session, number, number, operation))  # type: ignore[arg-type]
 
 
 def used_bytes(database: Path) -> int:
-    """Return the size of a database without its free pages. No process must have it open."""
+    """Return the size of a database without its free pages. It must not be open elsewhere."""
     with closing(sqlite3.connect(database)) as connection:  # closing it writes the file
         connection.execute("VACUUM")
     return database.stat().st_size
 
 
-def file_sizes(cluster: LocalCluster, node: int) -> str:
-    """Return the sizes of a node's files, for people."""
-    found = {path.name: path.stat().st_size for path in sorted(cluster.data_of(node).glob("*.db"))}
-    return ", ".join(f"{name} {size / 1e6:.1f} MB" for name, size in found.items())
+def format_file_sizes(cluster: LocalCluster, node: int) -> str:
+    """Format the sizes of a node's database files."""
+    sizes = {path.name: path.stat().st_size for path in sorted(cluster.data_dir(node).glob("*.db"))}
+    return ", ".join(f"{name} {size / 1e6:.1f} MB" for name, size in sizes.items())
 
 
 def main() -> None:
-    """Run the chosen measurement."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("what", choices=("claims", "pings", "churn", "cost"))
+    parser.add_argument("benchmark", choices=("claims", "pings", "churn", "cost"))
     parser.add_argument(
         "--directory", type=Path, help="an empty or new directory for the data of the nodes (default: a temporary one)"
     )
@@ -252,9 +260,9 @@ def main() -> None:
     parser.add_argument("--sessions", type=int, default=0)
     parser.add_argument("--names", type=int, default=1_000_000)
     parser.add_argument("--seconds", type=float, default=10.0)
-    parser.add_argument("--timeout", type=float, default=10.0, help="of the sessions that ping, in seconds")
+    parser.add_argument("--timeout", type=float, default=10.0, help="the session timeout for `pings`, in seconds")
     options = parser.parse_args()
-    if options.what == "cost":
+    if options.benchmark == "cost":
         measure_cost()
         return
     if options.directory:
@@ -266,9 +274,9 @@ def main() -> None:
         cluster.wait_for_leader()
         for node in cluster.nodes:
             cluster.wait_until_caught_up(node)  # a node that starts late has no files yet
-        if options.what == "claims":
+        if options.benchmark == "claims":
             measure_claims(cluster, options.claims, options.sessions or 1_000)
-        elif options.what == "pings":
+        elif options.benchmark == "pings":
             measure_pings(cluster, options.sessions or 10_000, options.timeout, options.seconds)
         else:
             measure_churn(cluster, options.names)

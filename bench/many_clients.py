@@ -1,4 +1,4 @@
-"""Measures what clients cost a node: 5,000 clients hold a lock each.
+"""Measures a node's per-client overhead while 5,000 clients hold one lock each.
 
     python bench/many_clients.py [--clients 5000] [--processes 5] [--seconds 30]
 
@@ -14,7 +14,6 @@ import os
 import signal
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -22,51 +21,47 @@ from contextlib import contextmanager
 from processes import cpu_s, memory_bytes, open_files
 
 import lessor
+from lessor.testing.local_cluster import LocalCluster
 from lessor.transport.fd_limits import raise_limit
-from lessor.transport.ports import free_base_port
 
-AT_ONCE = 20
-"""Clients of one process that connect at the same time."""
+CONCURRENT_CONNECTS = 20
+"""How many clients in one process may connect concurrently."""
 
-LONGEST_S = 600
+TIMEOUT_S = 600
 
 
 async def hold(endpoints: str, name: str, count: int) -> None:
     """Hold `count` locks, each with its own client. After the next line on stdin, print how many are still held."""
-    turns = asyncio.Semaphore(AT_ONCE)
+    semaphore = asyncio.Semaphore(CONCURRENT_CONNECTS)
 
-    async def one(number: int) -> lessor.aio.Lease:
-        async with turns:
-            client = lessor.aio.connect(endpoints, request_timeout=LONGEST_S)
+    async def acquire(number: int) -> lessor.aio.Lease:
+        async with semaphore:
+            client = lessor.aio.connect(endpoints, request_timeout=TIMEOUT_S)
             clients.append(client)
             return await client.acquire(f"{name} {number}", ttl=60)
 
     clients: list[lessor.aio.Client] = []
-    leases = await asyncio.gather(*[one(number) for number in range(count)])
+    leases = await asyncio.gather(*[acquire(number) for number in range(count)])
     print("all are held", flush=True)
     await asyncio.get_running_loop().run_in_executor(None, sys.stdin.readline)
     print(sum(lease.held for lease in leases), flush=True)
-    os._exit(0)  # the node ends, too, so closing a thousand clients would only take time
+    os._exit(0)  # the node is about to be killed, so skip closing a thousand clients
 
 
 @contextmanager
-def node(directory: str) -> Iterator[tuple[int, str]]:
-    """Run a node, and yield its process number and its endpoint."""
-    endpoint = f"tcp://127.0.0.1:{free_base_port()}"
-    serve = ["serve", "--node-id", "1", "--cluster", f"1={endpoint}", "--data", directory]
-    with subprocess.Popen([sys.executable, "-m", "lessor", *serve]) as process:
-        try:
-            with lessor.connect(endpoint, request_timeout=60) as client:
-                client.describe("x")
-                yield process.pid, endpoint  # this client stays connected, so that it changes no measurement
-        finally:
-            process.kill()
+def run_node() -> Iterator[tuple[int, str]]:
+    """Run a node, and yield its PID and endpoint."""
+    with LocalCluster(1) as cluster:
+        cluster.start()
+        with lessor.connect(cluster.endpoints, request_timeout=60) as client:
+            client.describe("x")
+            yield cluster.pid(1), cluster.endpoints  # this client stays connected, so that the baseline is stable
 
 
 @contextmanager
-def workers(endpoint: str, clients: int, processes: int) -> Iterator[list["subprocess.Popen[str]"]]:
-    """Run the processes of the clients."""
-    each = [clients // processes + (number < clients % processes) for number in range(processes)]
+def run_workers(endpoint: str, clients: int, processes: int) -> Iterator[list["subprocess.Popen[str]"]]:
+    """Spread the clients over several processes, and yield those."""
+    shares = [clients // processes + (number < clients % processes) for number in range(processes)]
     running = [
         subprocess.Popen(
             [sys.executable, __file__, "--hold", endpoint, "--clients", str(count), "--name", str(number)],
@@ -74,7 +69,7 @@ def workers(endpoint: str, clients: int, processes: int) -> Iterator[list["subpr
             stdout=subprocess.PIPE,
             text=True,
         )
-        for number, count in enumerate(each)
+        for number, count in enumerate(shares)
     ]
     try:
         yield running
@@ -84,35 +79,33 @@ def workers(endpoint: str, clients: int, processes: int) -> Iterator[list["subpr
             process.communicate()
 
 
-def next_line(process: "subprocess.Popen[str]") -> str:
-    """Return the next line that a process prints."""
+def read_line(process: "subprocess.Popen[str]") -> str:
     assert process.stdout is not None
     line = process.stdout.readline().strip()
-    assert line, "a client process has ended"
+    assert line, "a client process has exited"
     return line
 
 
 def measure(clients: int, processes: int, seconds: float) -> None:
-    """Measure the node, and print the results."""
-    with tempfile.TemporaryDirectory() as directory, node(directory) as (server, endpoint):
+    with run_node() as (server, endpoint):
         memory, files = memory_bytes(server), open_files(server)
-        began = time.monotonic()
-        with workers(endpoint, clients, processes) as running:
+        started = time.monotonic()
+        with run_workers(endpoint, clients, processes) as running:
             for process in running:
-                next_line(process)
-            print(f"{clients} clients hold a lock each after {time.monotonic() - began:.0f} s", flush=True)
-            since, used_before = time.monotonic(), cpu_s(server)
+                read_line(process)
+            print(f"{clients} clients hold a lock each after {time.monotonic() - started:.0f} s", flush=True)
+            since, cpu_before = time.monotonic(), cpu_s(server)
             time.sleep(seconds)
-            busy = (cpu_s(server) - used_before) / (time.monotonic() - since)
+            cores = (cpu_s(server) - cpu_before) / (time.monotonic() - since)
             print(
                 f"each client costs the node {(memory_bytes(server) - memory) / 1024 / clients:.1f} kB of memory and "
-                f"{(open_files(server) - files) / clients:.2f} file descriptors; all together {busy:.0%} of a core"
+                f"{(open_files(server) - files) / clients:.2f} file descriptors; all together {cores:.0%} of a core"
             )
             for process in running:
                 assert process.stdin is not None
                 process.stdin.write("\n")
                 process.stdin.flush()
-            held = sum(int(next_line(process)) for process in running)
+            held = sum(int(read_line(process)) for process in running)
             assert held == clients, f"only {held} locks are held at the end"
             print(f"all locks are still held after {time.monotonic() - since:.0f} s")
 
@@ -126,12 +119,11 @@ def main() -> None:
     parser.add_argument("--hold", help=argparse.SUPPRESS)
     parser.add_argument("--name", help=argparse.SUPPRESS)
     options = parser.parse_args()
-    signal.alarm(LONGEST_S)
+    signal.alarm(TIMEOUT_S)
     if options.hold:
         raise_limit()
-        logging.getLogger("lessor").setLevel(
-            logging.ERROR
-        )  # thousands of clients start at once, and would log that they wait
+        # Thousands of clients start at once, and each would log that it is waiting.
+        logging.getLogger("lessor").setLevel(logging.ERROR)
         asyncio.run(hold(options.hold, options.name, options.clients))
     else:
         measure(options.clients, options.processes, options.seconds)

@@ -1,4 +1,4 @@
-"""What a process uses, as Linux reports it: memory, CPU time, open files, writes to disk."""
+"""Reads the resource usage of a process on Linux: memory, CPU time, open files and disk writes."""
 
 import os
 import time
@@ -6,18 +6,18 @@ from pathlib import Path
 
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
-_ALL_THREADS = 2
-"""With the inverted process number, this makes the number of the clock that counts the CPU time of a whole process."""
+_CPUCLOCK_SCHED = 2
+"""Combined with the inverted PID, this forms the ID of a process's CPU clock, as in clock_getcpuclockid(3)."""
 
 
 def memory_bytes(process: int | str = "self") -> int:
-    """Return the memory that a process uses."""
+    """Return the resident set size of a process."""
     return int(_read(process, "statm").split()[1]) * PAGE_BYTES
 
 
 def cpu_s(process: int | str = "self") -> float:
-    """Return the CPU time that a process has used, in seconds, to the nanosecond."""
-    return time.process_time() if process == "self" else time.clock_gettime(~int(process) << 3 | _ALL_THREADS)
+    """Return the CPU time that a process has used, in seconds with nanosecond resolution."""
+    return time.process_time() if process == "self" else time.clock_gettime(~int(process) << 3 | _CPUCLOCK_SCHED)
 
 
 def open_files(process: int | str = "self") -> int:

@@ -2,7 +2,7 @@
 
     python bench/renewals.py [--leases 100] [--rounds 20]
 
-The node runs in a separate process. Both ways take turns, and the program prints their medians.
+The node runs in a separate process. The two methods alternate, and the program prints their median times.
 """
 
 import argparse
@@ -10,40 +10,38 @@ import statistics
 import time
 from collections.abc import Callable
 
-from many_waiters import node
+from many_waiters import run_node
 
 import lessor
 
 
-def seconds(work: Callable[[], object]) -> float:
-    """Return how long something takes."""
-    began = time.perf_counter()
-    work()
-    return time.perf_counter() - began
+def time_call(function: Callable[[], object]) -> float:
+    started = time.perf_counter()
+    function()
+    return time.perf_counter() - started
 
 
 def measure(endpoints: str, leases: int, rounds: int) -> tuple[float, float]:
-    """Return the median times: of one request, and of single renewals."""
+    """Return the median time of a batched renewal and of individual renewals."""
     with lessor.connect(endpoints, request_timeout=300, session_timeout=60) as client:
         held = [client.acquire(f"name {number}", ttl=600, auto_renew=False) for number in range(leases)]
-        together, single = [], []
+        batched, individual = [], []
         for _ in range(rounds):
-            together.append(seconds(lambda: client.renew_all(held)))
-            single.append(seconds(lambda: [lease.renew() for lease in held]))
-    return statistics.median(together), statistics.median(single)
+            batched.append(time_call(lambda: client.renew_all(held)))
+            individual.append(time_call(lambda: [lease.renew() for lease in held]))
+    return statistics.median(batched), statistics.median(individual)
 
 
 def main() -> None:
-    """Measure, and print the result."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--leases", type=int, default=100)
     parser.add_argument("--rounds", type=int, default=20)
-    wanted = parser.parse_args()
-    with node() as endpoints:
-        together, single = measure(endpoints, wanted.leases, wanted.rounds)
+    options = parser.parse_args()
+    with run_node() as endpoints:
+        batched, individual = measure(endpoints, options.leases, options.rounds)
     print(
-        f"{wanted.leases} leases: {together * 1000:.1f} ms in one request, {single * 1000:.1f} ms one after the other, "
-        f"{single / together:.0f} times as long"
+        f"{options.leases} leases: {batched * 1000:.1f} ms in one request, "
+        f"{individual * 1000:.1f} ms one after the other, {individual / batched:.0f} times as long"
     )
 
 

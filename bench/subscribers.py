@@ -1,13 +1,12 @@
-"""Measures what subscribers of the event feed cost: the same load with ten of them and without any, in turns.
+"""Measures the cost of event feed subscribers by alternating the same load with and without them.
 
     python bench/subscribers.py [--subscribers 10] [--threads 64] [--turns 200]
 
-Three nodes run on this machine. The threads of one client acquire and release a lease each, without a pause. In each
-turn, this is measured for half a second while the subscribers get all events of the leader, and for half a second while
-nobody is connected to its feed. What comes first changes from turn to turn. ZeroMQ receives the events meanwhile, and
-the subscribers read them only afterwards. The program prints the medians, and the median of the differences within a
-turn with its standard error. Only the leader publishes to these subscribers, so its CPU time shows best what that
-costs: other work on the machine changes it least.
+Three nodes run on this machine, and each thread of one client acquires and releases a lease in a tight loop. Every turn
+measures half a second with the subscribers connected to the leader's feed and half a second without, in alternating
+order. ZeroMQ buffers the events during the measurement, and the subscribers read them afterwards. The program prints
+the medians, and the median difference within a turn with its standard error. Only the leader publishes to these
+subscribers, so its CPU time is the best indicator, and the one least affected by other load on the machine.
 """
 
 import argparse
@@ -31,22 +30,24 @@ from lessor.testing.local_cluster import LocalCluster
 from lessor.transport import sockets
 from lessor.transport.subscriptions import Subscriptions
 
-MEASURED_S = 0.5
-SETTLED_S = 0.1
-"""After this time the node has noticed who has connected or left."""
+SAMPLE_S = 0.5
+SETTLE_S = 0.1
+"""Time for the node to notice that subscribers have connected or left."""
 
-CONNECT_S = 30
+CONNECT_TIMEOUT_S = 30
 
 
 def subscribe(endpoint: str, subscribers: int) -> None:
-    """At each line on stdin, connect, or read what has arrived and disconnect; then print how many events it was."""
+    """On each line of stdin, alternately connect, or drain and disconnect. Print the number of events received."""
     context = sockets.make_context()
     for _ in sys.stdin:
         feeds = [sockets.subscriber(context) for _ in range(subscribers)]
         for feed in feeds:
-            feed.setsockopt(zmq.RCVHWM, 0)  # keep whatever comes
+            feed.setsockopt(zmq.RCVHWM, 0)  # buffer without limit
         connections = [Subscriptions(feed, (endpoint,)) for feed in feeds]
-        assert all(each.wait_connected(CONNECT_S * 1000) for each in connections), "the feed does not answer"
+        assert all(connection.wait_connected(CONNECT_TIMEOUT_S * 1000) for connection in connections), (
+            "cannot reach the feed"
+        )
         print(0, flush=True)
         sys.stdin.readline()
         count = sum(len(sockets.receive(feed, sys.maxsize)) for feed in feeds)
@@ -57,109 +58,108 @@ def subscribe(endpoint: str, subscribers: int) -> None:
 
 
 @contextmanager
-def subscribers_of(endpoint: str, subscribers: int) -> Iterator[Callable[[], int]]:
-    """Run the subscribers in another process. Yield a function that connects them, or disconnects them again.
+def run_subscribers(endpoint: str, subscribers: int) -> Iterator[Callable[[], int]]:
+    """Run the subscribers in another process. Yield a function that alternately connects and disconnects them.
 
-    It returns how many events they got.
+    It returns the number of events that they received.
     """
     command = [sys.executable, __file__, "--feed", endpoint, "--subscribers", str(subscribers)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdin is not None
         assert process.stdout is not None
-        commands, answers = process.stdin, process.stdout
+        commands, responses = process.stdin, process.stdout
 
-        def switch() -> int:
+        def toggle() -> int:
             print(file=commands, flush=True)
-            return int(answers.readline())
+            return int(responses.readline())
 
         try:
-            yield switch
+            yield toggle
         finally:
             process.kill()
 
 
-class Measured(NamedTuple):
-    """What half a second has shown. A pair is an acquisition with its release."""
+class Sample(NamedTuple):
+    """One measurement interval. A pair is an acquire and its release."""
 
     pairs: int
     pairs_per_s: float
     leader_us: float
-    """CPU time of the leader for a pair."""
+    """CPU time of the leader per pair."""
     all_us: float
-    """CPU time of all nodes and the client for a pair."""
+    """CPU time of all nodes and the client per pair."""
 
 
 class Load:
     """Threads of one client that acquire and release a lease each, as fast as they can."""
 
     def __init__(self, cluster: LocalCluster, leader: int, threads: int) -> None:
-        """Begin."""
-        self._leader = cluster.pid_of(leader)
-        self._others = ["self", *[cluster.pid_of(node) for node in cluster.nodes if node != leader]]
+        self._leader = cluster.pid(leader)
+        self._others = ["self", *[cluster.pid(node) for node in cluster.nodes if node != leader]]
         self._client = lessor.connect(cluster.endpoints, request_timeout=60)
         self._pairs = [0] * threads
-        self._ends = False
+        self._stopping = False
         self._pool = ThreadPoolExecutor(threads)
-        self._work = [self._pool.submit(self._repeat, number) for number in range(threads)]
+        self._futures = [self._pool.submit(self._run_worker, number) for number in range(threads)]
 
-    def measure(self) -> Measured:
+    def measure(self) -> Sample:
         """Measure the next half second."""
-        before = self._read()
-        time.sleep(MEASURED_S)
-        took, pairs, leader, others = (now - then for now, then in zip(self._read(), before, strict=True))
+        before = self._read_counters()
+        time.sleep(SAMPLE_S)
+        elapsed, pairs, leader, others = (now - then for now, then in zip(self._read_counters(), before, strict=True))
         assert pairs, "no lease was granted for half a second"
-        return Measured(int(pairs), pairs / took, leader / pairs * 1e6, (leader + others) / pairs * 1e6)
+        return Sample(int(pairs), pairs / elapsed, leader / pairs * 1e6, (leader + others) / pairs * 1e6)
 
-    def _read(self) -> tuple[float, ...]:
+    def _read_counters(self) -> tuple[float, ...]:
         return time.perf_counter(), sum(self._pairs), cpu_s(self._leader), sum(map(cpu_s, self._others))
 
-    def _repeat(self, number: int) -> None:
-        while not self._ends:
+    def _run_worker(self, number: int) -> None:
+        while not self._stopping:
             self._client.acquire(f"name {number}", ttl=60).release()
             self._pairs[number] += 1
 
     def close(self) -> None:
-        """End, and report if a thread has failed."""
-        self._ends = True
-        for each in self._work:
-            each.result()
+        """Stop the threads, and re-raise any error from them."""
+        self._stopping = True
+        for future in self._futures:
+            future.result()
         self._pool.shutdown()
         self._client.close()
 
 
 def measure(subscribers: int, threads: int, turns: int) -> None:
     """Measure all turns, and print the results."""
-    quiet: list[Measured] = []
-    busy: list[Measured] = []
+    quiet: list[Sample] = []
+    busy: list[Sample] = []
     with LocalCluster(3) as cluster:
         cluster.start()
         leader = cluster.wait_for_leader()
         feed = of_role(cluster.endpoint_of[leader], Role.FEED)
-        with subscribers_of(feed, subscribers) as switch, closing(Load(cluster, leader, threads)) as load:
+        with run_subscribers(feed, subscribers) as toggle, closing(Load(cluster, leader, threads)) as load:
             load.measure()  # the first pairs are slower
             for turn in range(turns):
                 for subscribed in (turn % 2 == 0, turn % 2 == 1):
                     if subscribed:
-                        switch()
-                    time.sleep(SETTLED_S)
-                    measured = load.measure()
-                    (busy if subscribed else quiet).append(measured)
+                        toggle()
+                    time.sleep(SETTLE_S)
+                    sample = load.measure()
+                    (busy if subscribed else quiet).append(sample)
                     if subscribed:
-                        count = switch()
-                        assert count >= measured.pairs * subscribers, f"only {count} events have arrived"
-    for what, runs in (("no subscriber", quiet), (f"{subscribers} subscribers", busy)):
+                        count = toggle()
+                        assert count >= sample.pairs * subscribers, f"only {count} events have arrived"
+    for label, runs in (("no subscriber", quiet), (f"{subscribers} subscribers", busy)):
         _, pairs_per_s, leader_us, all_us = (statistics.median(values) for values in zip(*runs, strict=True))
-        print(f"{what}: {pairs_per_s:.0f} pairs a second, {all_us:.0f} us of CPU each, {leader_us:.0f} of the leader")
-    turned = list(zip(busy, quiet, strict=True))
-    show("pairs a second", [new.pairs_per_s / old.pairs_per_s - 1 for new, old in turned])
-    show("CPU time of nodes and client", [new.all_us / old.all_us - 1 for new, old in turned])
-    show("the leader's part in that", [(new.leader_us - old.leader_us) / old.all_us for new, old in turned])
+        print(f"{label}: {pairs_per_s:.0f} pairs a second, {all_us:.0f} us of CPU each, {leader_us:.0f} of the leader")
+    paired = list(zip(busy, quiet, strict=True))
+    print_change("pairs a second", [new.pairs_per_s / old.pairs_per_s - 1 for new, old in paired])
+    print_change("CPU time of nodes and client", [new.all_us / old.all_us - 1 for new, old in paired])
+    print_change("the leader's part in that", [(new.leader_us - old.leader_us) / old.all_us for new, old in paired])
 
 
-def show(what: str, changes: list[float]) -> None:
+def print_change(label: str, changes: list[float]) -> None:
     """Print the median of the changes, with the standard error of a median."""
     error = 1.25 * statistics.stdev(changes) / math.sqrt(len(changes))
-    print(f"{what} with subscribers: {statistics.median(changes):+.1%} (±{error:.1%})")
+    print(f"{label} with subscribers: {statistics.median(changes):+.1%} (±{error:.1%})")
 
 
 def main() -> None:

@@ -1,1 +1,1 @@
-"""Compares lessor with etcd and Redis on this machine: `make bench`."""
+"""Compares lessor with etcd, Redis and PostgreSQL on this machine: `make bench`."""

@@ -1,7 +1,6 @@
 """A client for the lock service of etcd (v3lockpb) and its leases, over gRPC.
 
-The few messages that it needs are encoded here, so no generated code is necessary, and the client costs as little time
-as it can.
+The few messages that it needs are encoded by hand, which avoids generated code and keeps client overhead minimal.
 """
 
 import queue
@@ -14,8 +13,7 @@ STATUS = "/etcdserverpb.Maintenance/Status"
 VARINT, BYTES = 0, 2
 
 
-def varint(value: int) -> bytes:
-    """Encode a number."""
+def encode_varint(value: int) -> bytes:
     out = bytearray()
     while value > 0x7F:
         out.append(value & 0x7F | 0x80)
@@ -24,49 +22,48 @@ def varint(value: int) -> bytes:
     return bytes(out)
 
 
-def message(*fields: tuple[int, int | bytes]) -> bytes:
-    """Encode a message from the numbers and values of its fields."""
+def encode_message(*fields: tuple[int, int | bytes]) -> bytes:
+    """Encode a protobuf message from (field number, value) pairs."""
     out = b""
     for number, value in fields:
         if isinstance(value, int):
-            out += varint(number << 3 | VARINT) + varint(value)
+            out += encode_varint(number << 3 | VARINT) + encode_varint(value)
         else:
-            out += varint(number << 3 | BYTES) + varint(len(value)) + value
+            out += encode_varint(number << 3 | BYTES) + encode_varint(len(value)) + value
     return out
 
 
-def fields(data: bytes) -> dict[int, int | bytes]:
-    """Decode a message into its fields; of a repeated one, the last counts."""
-    found: dict[int, int | bytes] = {}
-    at = 0
+def decode_message(data: bytes) -> dict[int, int | bytes]:
+    """Decode a protobuf message into its fields. For a repeated field, the last value wins."""
+    fields: dict[int, int | bytes] = {}
+    offset = 0
 
-    def number() -> int:
-        nonlocal at
+    def read_varint() -> int:
+        nonlocal offset
         value = shift = 0
         while True:
-            byte = data[at]
-            at += 1
+            byte = data[offset]
+            offset += 1
             value |= (byte & 0x7F) << shift
             if byte < 0x80:
                 return value
             shift += 7
 
-    while at < len(data):
-        key = number()
-        value = number()
+    while offset < len(data):
+        key = read_varint()
+        value = read_varint()
         if key & 7 == BYTES:
-            found[key >> 3] = data[at : at + value]
-            at += value
+            fields[key >> 3] = data[offset : offset + value]
+            offset += value
         else:
-            found[key >> 3] = value
-    return found
+            fields[key >> 3] = value
+    return fields
 
 
-class Etcd:
-    """A connection to one member."""
+class EtcdMember:
+    """A connection to the member at `host:port`."""
 
     def __init__(self, endpoint: str) -> None:
-        """Connect to `host:port`."""
         import grpc
 
         self._channel = grpc.insecure_channel(endpoint)
@@ -75,33 +72,30 @@ class Etcd:
         self._grant = self._channel.unary_unary(GRANT)
         self._status = self._channel.unary_unary(STATUS)
 
-    def leads(self) -> bool:
-        """Return whether this member is the leader."""
-        answer = fields(self._status(b"", timeout=1))
-        header = answer[1]
+    def is_leader(self) -> bool:
+        response = decode_message(self._status(b"", timeout=1))
+        header = response[1]
         assert isinstance(header, bytes)
-        return fields(header).get(2) == answer.get(4)
+        return decode_message(header).get(2) == response.get(4)
 
     def grant(self, ttl_s: int, timeout_s: float = 10) -> int:
         """Return a new lease."""
-        lease = fields(self._grant(message((1, ttl_s)), timeout=timeout_s))[2]
+        lease = decode_message(self._grant(encode_message((1, ttl_s)), timeout=timeout_s))[2]
         assert isinstance(lease, int)
         return lease
 
     def lock(self, name: str, lease: int, timeout_s: float = 60) -> bytes:
-        """Wait for a lock, and return the key by which it is released."""
-        key = fields(self._lock(message((1, name.encode()), (2, lease)), timeout=timeout_s))[2]
+        """Wait for a lock, and return the key that releases it."""
+        key = decode_message(self._lock(encode_message((1, name.encode()), (2, lease)), timeout=timeout_s))[2]
         assert isinstance(key, bytes)
         return key
 
     def unlock(self, key: bytes, timeout_s: float = 10) -> None:
-        """Release a lock."""
-        self._unlock(message((1, key)), timeout=timeout_s)
+        self._unlock(encode_message((1, key)), timeout=timeout_s)
 
     def keep_alive(self, requests: "queue.SimpleQueue[bytes | None]") -> Iterator[bytes]:
-        """Renew leases, each named by a message in `requests`, until None comes."""
+        """Stream keep-alive messages from `requests` until it yields None."""
         return self._channel.stream_stream(KEEP_ALIVE)(iter(requests.get, None))  # type: ignore[no-any-return]
 
     def close(self) -> None:
-        """Disconnect."""
         self._channel.close()

@@ -1,10 +1,10 @@
-"""Runs a program that ends together with the process that started it: `python -m bench.compare.launch PROGRAM …`."""
+"""Execs a program so that it dies with its parent process: `python -m bench.compare.launch PROGRAM …`."""
 
 import os
 import sys
 
-from lessor.cli.linux import ask_to_die_with_parent
+from lessor.transport.prctl import set_parent_death_signal
 
 if __name__ == "__main__":
-    ask_to_die_with_parent()
+    set_parent_death_signal()
     os.execvp(sys.argv[1], sys.argv[1:])

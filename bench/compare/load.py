@@ -9,66 +9,65 @@ import threading
 import time
 from itertools import pairwise
 
-from lessor.cli.linux import end_with_parent
+from lessor.transport.prctl import exit_with_parent
 
 from .lockers import SERVICES, Locker, Service
 
-QUEUES = 2
-"""The locks for which workers compete while the leader is killed."""
+QUEUED_LOCKS = 2
+"""The number of contended locks in the failover workload."""
 
-PAUSE_S = 0.002
-"""How long a worker waits after a failure, before it tries again."""
+RETRY_DELAY_S = 0.002
+"""How long a worker waits before retrying after an error."""
 
 
 class Worker(threading.Thread):
     """Acquires and releases one lock, as fast as it can."""
 
     def __init__(self, locker: Locker, errors: tuple[type[Exception], ...], start: threading.Event) -> None:
-        """Prepare the worker."""
         super().__init__(daemon=True)
-        self._locker, self._errors, self._go = locker, errors, start
-        self.until = 0.0
-        self.warm = threading.Event()
+        self._locker, self._errors, self._start_signal = locker, errors, start
+        self.deadline = 0.0
+        self.warmed_up = threading.Event()
         self.failed = 0
         self.granted_at: list[float] = []
 
     def run(self) -> None:
-        """Work until `until`; the first pair opens connections and is not counted."""
+        """Loop until `deadline`. The first pair opens connections and is not counted."""
         locker, clock = self._locker, time.perf_counter
         locker.acquire()
         locker.release()
-        self.warm.set()
-        self._go.wait()
-        while clock() < self.until:
+        self.warmed_up.set()
+        self._start_signal.wait()
+        while clock() < self.deadline:
             try:
                 locker.acquire()
                 self.granted_at.append(clock())
                 locker.release()
             except self._errors:
                 self.failed += 1
-                time.sleep(PAUSE_S)
+                time.sleep(RETRY_DELAY_S)
 
 
-def work(service: Service, names: list[str], seconds: float) -> dict[str, float]:
-    """Let a worker for each name work at the same time, and return what they did."""
+def run_workers(service: Service, names: list[str], seconds: float) -> dict[str, float]:
+    """Run one worker per name concurrently, and return their combined results."""
     start = threading.Event()
     workers = [Worker(service.locker(name), service.errors, start) for name in names]
     for worker in workers:
         worker.start()
     for worker in workers:
-        worker.warm.wait()
+        worker.warmed_up.wait()
     print("ready", flush=True)
     sys.stdin.readline()
-    began = time.perf_counter()
-    until = began + seconds
+    started = time.perf_counter()
+    deadline = started + seconds
     for worker in workers:
-        worker.until = until
+        worker.deadline = deadline
     start.set()
     for worker in workers:
         worker.join()
-    grants: dict[str, list[float]] = {name: [began, until] for name in names}
+    grants: dict[str, list[float]] = {name: [started, deadline] for name in names}
     for name, worker in zip(names, workers, strict=True):
-        grants[name] += [at for at in worker.granted_at if at < until]
+        grants[name] += [at for at in worker.granted_at if at < deadline]
     return {
         "pairs": sum(len(times) - 2 for times in grants.values()),
         "failed": sum(worker.failed for worker in workers),
@@ -77,19 +76,18 @@ def work(service: Service, names: list[str], seconds: float) -> dict[str, float]
 
 
 def main(arguments: list[str]) -> None:
-    """Do one piece of the comparison."""
-    parent, name, endpoints, workload, count, seconds = arguments
-    end_with_parent(int(parent))
+    parent_pid, name, endpoints, workload, count, seconds = arguments
+    exit_with_parent(int(parent_pid))
     service = SERVICES[name](endpoints.split(","))
     result: dict[str, float] = {}
     if workload == "kept":
-        service.keep(int(count), int(seconds))
+        service.keep_alive(int(count), int(seconds))
         print("ready", flush=True)
         sys.stdin.readline()
     else:
-        locks = {"contended": 1, "queued": QUEUES}.get(workload, int(count))
+        locks = {"contended": 1, "queued": QUEUED_LOCKS}.get(workload, int(count))
         names = [f"{workload}-{number % locks}" for number in range(int(count))]
-        result = work(service, names, float(seconds))
+        result = run_workers(service, names, float(seconds))
     print(json.dumps(result), flush=True)
     service.close()
 

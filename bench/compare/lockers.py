@@ -1,4 +1,4 @@
-"""The services as a worker sees them: acquire a lock, release it, keep many leases alive."""
+"""A common interface to the compared services: acquire a lock, release it, and keep many leases alive."""
 
 import queue
 import threading
@@ -12,25 +12,25 @@ from typing import Any, Protocol
 import lessor
 
 TTL_S = 30
-WAIT_S = 60.0
-POLL_S = 0.01
-"""How often a client of Redis asks again for a lock that is held: Redis has no queue for it."""
+TIMEOUT_S = 60.0
+REDIS_POLL_INTERVAL_S = 0.01
+"""How often a Redis client retries a held lock, since Redis has no wait queue."""
 
-AT_ONCE = 64
-"""Threads that take the leases to keep."""
+ACQUIRE_THREADS = 64
+"""The number of threads that acquire the leases to keep alive."""
 
 CONNECTIONS_MAX = 1_024
-"""A client of Redis needs one for each worker."""
+"""A Redis client needs one connection per worker."""
 
 
 class Locker(Protocol):
-    """One worker's access to a lock."""
+    """One worker's handle on a lock."""
 
     def acquire(self) -> None:
         """Wait until the lock is held."""
 
     def release(self) -> None:
-        """Give it back."""
+        """Release the lock."""
 
 
 class Service(Protocol):
@@ -38,13 +38,13 @@ class Service(Protocol):
 
     @property
     def errors(self) -> tuple[type[Exception], ...]:
-        """What a request may raise."""
+        """The exceptions that a request may raise."""
 
     def locker(self, name: str) -> Locker:
-        """Return access to the lock of this name, for one worker."""
+        """Return a handle on the named lock, for use by one worker."""
 
-    def keep(self, count: int, ttl_s: int) -> None:
-        """Take this many leases, and have them renewed from now on."""
+    def keep_alive(self, count: int, ttl_s: int) -> None:
+        """Acquire `count` leases and keep renewing them."""
 
     def close(self) -> None:
         """Disconnect."""
@@ -56,7 +56,7 @@ class _LessorLocker:
         self._lease: Any = None
 
     def acquire(self) -> None:
-        self._lease = self._client.acquire(self._name, TTL_S, timeout=WAIT_S)
+        self._lease = self._client.acquire(self._name, TTL_S, timeout=TIMEOUT_S)
 
     def release(self) -> None:
         self._lease.release(wait=self._wait)
@@ -68,28 +68,24 @@ class Lessor:
     errors = (lessor.LessorError,)
 
     def __init__(self, endpoints: list[str]) -> None:
-        """Connect to the cluster."""
         self._client = lessor.connect(endpoints, "bench")
 
     def locker(self, name: str) -> Locker:
-        """Return access to the lock of this name."""
         return _LessorLocker(self._client, name)
 
-    def keep(self, count: int, ttl_s: int) -> None:
-        """Take leases; the client renews them by itself."""
-        with ThreadPoolExecutor(AT_ONCE) as pool:
+    def keep_alive(self, count: int, ttl_s: int) -> None:
+        """Acquire leases, which the client renews automatically."""
+        with ThreadPoolExecutor(ACQUIRE_THREADS) as pool:
             self._leases = list(pool.map(lambda number: self._client.acquire(f"kept-{number}", ttl_s), range(count)))
 
     def close(self) -> None:
-        """Disconnect."""
         self._client.close()
 
 
 class LessorWithoutWaiting(Lessor):
-    """The same, with releases that do not wait for their response. Those of the other services do."""
+    """Releases without waiting for the response, unlike all the other clients."""
 
     def locker(self, name: str) -> Locker:
-        """Return access to the lock of this name."""
         return _LessorLocker(self._client, name, wait=False)
 
 
@@ -100,68 +96,66 @@ class _EtcdLocker:
         self._key = b""
 
     def acquire(self) -> None:
-        self._key = self._service.ask(lambda member: member.lock(self._name, self._lease))
+        self._key = self._service.call(lambda member: member.lock(self._name, self._lease))
 
     def release(self) -> None:
-        self._service.ask(lambda member: member.unlock(self._key))
+        self._service.call(lambda member: member.unlock(self._key))
 
 
 class Etcd:
-    """etcd's lock service, asked at its leader, which answers fastest."""
+    """etcd's lock service. Requests go to the leader, which responds fastest."""
 
     def __init__(self, endpoints: list[str]) -> None:
-        """Look for the leader."""
         import grpc
 
-        from .etcd_client import Etcd as Member
+        from .etcd_client import EtcdMember
 
         self.errors = (grpc.RpcError,)
-        self._members = [Member(endpoint) for endpoint in endpoints]
-        self.member = self._leader()
+        self._members = [EtcdMember(endpoint) for endpoint in endpoints]
+        self.member = self._find_leader()
 
-    def _leader(self) -> Any:
-        until = time.monotonic() + WAIT_S
-        while time.monotonic() < until:
+    def _find_leader(self) -> Any:
+        deadline = time.monotonic() + TIMEOUT_S
+        while time.monotonic() < deadline:
             for member in self._members:
                 try:
-                    if member.leads():
+                    if member.is_leader():
                         return member
                 except self.errors:
                     continue
-        raise TimeoutError(f"no member of etcd leads after {WAIT_S:g} s")
+        raise TimeoutError(f"etcd has no leader after {TIMEOUT_S:g} s")
 
-    def ask(self, what: Callable[[Any], Any]) -> Any:
-        """Ask the leader; if it has died, look for the new one."""
+    def call(self, request: Callable[[Any], Any]) -> Any:
+        """Send a request to the leader. On failure, find the new leader and re-raise."""
         try:
-            return what(self.member)
+            return request(self.member)
         except self.errors:
-            self.member = self._leader()
+            self.member = self._find_leader()
             raise
 
     def locker(self, name: str) -> Locker:
-        """Return access to the lock of this name, with a lease of its own."""
+        """Return a handle with its own lease."""
         return _EtcdLocker(self, name)
 
-    def keep(self, count: int, ttl_s: int) -> None:
-        """Take leases, and renew each one three times in its life, as etcd's own clients do."""
-        from .etcd_client import message
+    def keep_alive(self, count: int, ttl_s: int) -> None:
+        """Grant leases and renew each three times per ttl, as etcd's own clients do."""
+        from .etcd_client import encode_message
 
-        with ThreadPoolExecutor(AT_ONCE) as pool:
+        with ThreadPoolExecutor(ACQUIRE_THREADS) as pool:
             leases = list(pool.map(lambda _: self.member.grant(ttl_s), range(count)))
         requests: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
-        answers = self.member.keep_alive(requests)
-        threading.Thread(target=lambda: [None for _ in answers], daemon=True).start()
+        responses = self.member.keep_alive(requests)
+        threading.Thread(target=lambda: [None for _ in responses], daemon=True).start()
 
         def renew() -> None:
             while True:
                 for lease in leases:
-                    requests.put(message((1, lease)))
+                    requests.put(encode_message((1, lease)))
                 time.sleep(ttl_s / 3)
 
         threading.Thread(target=renew, daemon=True).start()
 
     def close(self) -> None:
-        """Disconnect."""
         for member in self._members:
             member.close()
 
@@ -171,18 +165,17 @@ class _RedisLocker:
         self._lock = lock
 
     def acquire(self) -> None:
-        if not self._lock.acquire(blocking_timeout=WAIT_S):
-            raise TimeoutError(f"not acquired within {WAIT_S:g} s")
+        if not self._lock.acquire(blocking_timeout=TIMEOUT_S):
+            raise TimeoutError(f"not acquired within {TIMEOUT_S:g} s")
 
     def release(self) -> None:
         self._lock.release()
 
 
 class Redis:
-    """The lock of redis-py, on one Redis: there is no quorum, and no fencing token."""
+    """redis-py's lock on a single server, with no quorum and no fencing token."""
 
     def __init__(self, endpoints: list[str]) -> None:
-        """Connect."""
         import redis
 
         self.errors = (redis.RedisError, TimeoutError)
@@ -190,11 +183,10 @@ class Redis:
         self._client = redis.Redis(host, int(port), max_connections=CONNECTIONS_MAX)
 
     def locker(self, name: str) -> Locker:
-        """Return access to the lock of this name."""
-        return _RedisLocker(self._client.lock(name, timeout=TTL_S, sleep=POLL_S, thread_local=False))
+        return _RedisLocker(self._client.lock(name, timeout=TTL_S, sleep=REDIS_POLL_INTERVAL_S, thread_local=False))
 
-    def keep(self, count: int, ttl_s: int) -> None:
-        """Set keys that expire, and extend them three times in their life."""
+    def keep_alive(self, count: int, ttl_s: int) -> None:
+        """Set keys that expire, and extend them three times per ttl."""
         names = [f"kept-{number}" for number in range(count)]
         with self._client.pipeline(transaction=False) as pipeline:
             for name in names:
@@ -212,7 +204,6 @@ class Redis:
         threading.Thread(target=renew, daemon=True).start()
 
     def close(self) -> None:
-        """Disconnect."""
         self._client.close()
 
 
@@ -228,10 +219,9 @@ class _PostgresqlLocker:
 
 
 class Postgresql:
-    """Advisory locks of one PostgreSQL server. They are in its memory only, and each worker needs a connection."""
+    """Advisory locks of one PostgreSQL server. They live only in memory, and each worker needs a connection."""
 
     def __init__(self, endpoints: list[str]) -> None:
-        """Start without a connection."""
         import psycopg
 
         self.errors = (psycopg.Error,)
@@ -239,17 +229,16 @@ class Postgresql:
         self._connections: list[Any] = []
 
     def locker(self, name: str) -> Locker:
-        """Return access to the lock of this name, over a connection of its own."""
+        """Return a handle with its own connection."""
         self._connections.append(self._connect())
         return _PostgresqlLocker(self._connections[-1], name)
 
-    def keep(self, count: int, ttl_s: int) -> None:
-        """Take locks, which need no renewal."""
+    def keep_alive(self, count: int, ttl_s: int) -> None:
+        """Acquire locks, which need no renewal."""
         self._connections.append(self._connect())
         self._connections[-1].execute("SELECT pg_advisory_lock(key) FROM generate_series(1, %s) AS key", (count,))
 
     def close(self) -> None:
-        """Disconnect."""
         for connection in self._connections:
             connection.close()
 

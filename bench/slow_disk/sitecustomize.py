@@ -1,4 +1,4 @@
-"""Python runs this when a node of `bench/slow_follower.py` starts: a file can slow the commits of its journal down."""
+"""Loaded by the nodes of `bench/slow_follower.py`: delays each journal commit by the time given in a file."""
 
 import os
 import time
@@ -14,7 +14,7 @@ commit = Journal.commit
 
 
 def commit_slowly(journal: Journal, writes: Any) -> None:
-    """Commit after as many milliseconds as the file says."""
+    """Sleep for the number of milliseconds in the delay file, then commit."""
     with suppress(FileNotFoundError, ValueError):
         time.sleep(float(DELAY.read_text(encoding="ascii")) / 1000)
     commit(journal, writes)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.compare.etcd_client import fields, message
+from bench.compare.etcd_client import decode_message, encode_message
 from lessor.client.interpreter import environment
 
 from ..support.project import ROOT
@@ -45,6 +45,6 @@ def test_a_wrong_option_is_refused_before_anything_starts(tmp_path: Path) -> Non
 
 def test_messages_for_etcd_are_read_as_they_were_written() -> None:
     """The bytes are those of protobuf's documentation: field 1 is 150, field 2 is "testing"."""
-    packed = message((1, 150), (2, b"testing"))
+    packed = encode_message((1, 150), (2, b"testing"))
     assert packed == bytes.fromhex("089601120774657374696e67")
-    assert fields(packed) == {1: 150, 2: b"testing"}
+    assert decode_message(packed) == {1: 150, 2: b"testing"}

@@ -18,7 +18,7 @@ def test_the_journal_and_the_lease_tables_reuse_their_space(
     commands, data = 8_000, b"x" * 20_000
     node = program("disk_use").measure(tmp_path / "data", commands, 100, data, 10**9)
     assert node.learner.state.held == 100
-    assert node.largest < commands // 2 * len(data) / 4, "everything that was written would need four times as much"
+    assert node.peak_size < commands // 2 * len(data) / 4, "everything that was written would need four times as much"
 
 
 def test_a_lagging_save_cannot_fill_the_journal(

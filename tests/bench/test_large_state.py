@@ -35,5 +35,5 @@ def test_a_cluster_that_does_not_start_in_time_is_reported() -> None:
 
 def test_the_measured_state_has_the_requested_number_of_claims(program: Program) -> None:
     for claims in (1, 99, 100, 101):
-        state = program("large_state").state_of(claims)
+        state = program("large_state").make_state(claims)
         assert (state.held, state.waiting, state.sessions) == (claims, 0, -(-claims // 100))

@@ -38,13 +38,13 @@ def test_requests_continue_at_a_new_leader_and_take_effect_once(program: Program
             for index in range(4_000):
                 if index == 2_000:
                     cluster.kill(leader)
-                yield session, model.claim(f"name-{index}")
+                yield session, model.make_claim(f"name-{index}")
 
-        granted = [answer.result for answer in client.ask(claims())]
+        granted = [answer.result for answer in client.execute(claims())]
         assert {(type(one), one.phase) for one in granted} == {(ClaimStatus, ClaimPhase.HELD)}
         assert len({one.token for one in granted}) == 4_000
         assert client.leader_changes >= 1
-        ended = client.ask((session, Release(one.token)) for one in granted)
+        ended = client.execute((session, Release(one.token)) for one in granted)
         assert {type(answer.result) for answer in ended} == {Released}
         client.close()
 

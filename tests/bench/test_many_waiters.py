@@ -14,11 +14,11 @@ pytestmark = [pytest.mark.system, pytest.mark.deep, pytest.mark.timeout(900)]
 
 def test_500_threads_get_one_lock_in_order(program: Program) -> None:
     many = program("many_waiters")
-    with many.node() as endpoints:
-        many.with_threads(endpoints, 500, contended=True, session_timeout=SESSION_TIMEOUT_S)
+    with many.run_node() as endpoints:
+        many.measure_threads(endpoints, 500, contended=True, session_timeout=SESSION_TIMEOUT_S)
 
 
 def test_5000_tasks_get_one_lock_in_order(program: Program) -> None:
     many = program("many_waiters")
-    with many.node() as endpoints:
-        asyncio.run(many.with_tasks(endpoints, 5_000, contended=True, session_timeout=SESSION_TIMEOUT_S))
+    with many.run_node() as endpoints:
+        asyncio.run(many.measure_tasks(endpoints, 5_000, contended=True, session_timeout=SESSION_TIMEOUT_S))

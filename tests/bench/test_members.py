@@ -29,9 +29,9 @@ def working_cluster(program: Program) -> Iterator[tuple[LocalCluster, Any]]:
 def lose_disk(cluster: LocalCluster, node: int) -> None:
     """Kill a node, delete its data, and start it so that it waits to be admitted."""
     cluster.kill(node)
-    shutil.rmtree(cluster.data_of(node))
+    shutil.rmtree(cluster.data_dir(node))
     cluster.start(node, options=("--join",))
-    until(lambda: cluster.status(nodes=[node]).answers, "the new node answers")
+    until(lambda: cluster.status(node).answers, "the new node answers")
 
 
 @pytest.mark.timeout(900)
@@ -44,7 +44,7 @@ def test_no_lease_is_lost_or_granted_twice_while_each_node_is_replaced(program: 
             assert done.json["epoch"] == epoch
             granted = len(load.granted_at)
             until(lambda granted=granted: len(load.granted_at) > granted, "another grant")  # type: ignore[misc]
-    assert load.wrong == []
+    assert load.violations == []
 
 
 @pytest.mark.timeout(900)
@@ -58,10 +58,10 @@ def test_nodes_killed_while_the_members_change_lose_nothing(program: Program, ch
             until(lambda epoch=epoch: any(a.epoch == epoch for a in cluster.status().answers), "the change")  # type: ignore[misc]
             victim = chance.choice(cluster.nodes)
             cluster.kill(victim)
-            cluster.restart(victim)
+            cluster.start(victim)
             done = finish(command)
             assert (done.code, done.err) == (0, "")
             assert done.json["epoch"] == epoch
             # Losing the next disk before the victim knows the change would be the loss of two nodes at once.
             until(lambda epoch=epoch: [a.epoch for a in cluster.status().answers] == 3 * [epoch], "all know the change")
-    assert load.wrong == []
+    assert load.violations == []

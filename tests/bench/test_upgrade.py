@@ -22,7 +22,7 @@ def test_no_lease_is_lost_or_ends_early_while_each_node_is_upgraded(program: Pro
         pytest.skip("this checkout does not contain the first release")
     old = upgrade.unpack(upgrade.FIRST_RELEASE, tmp_path / "old")
     with LocalCluster(3, tmp_path) as cluster:
-        cluster.start(environment=old)
+        cluster.start(env=old)
         cluster.wait_for_leader()
         load = upgrade.Load(cluster.endpoints, ttl=60, session_timeout=120)  # longer than a machine stalls
         with load.running(workers=2):
@@ -32,10 +32,10 @@ def test_no_lease_is_lost_or_ends_early_while_each_node_is_upgraded(program: Pro
             cluster.wait_until(lambda: set(upgrade.state_versions(cluster)) == {versions.LATEST}, "the newest version")
             granted = len(load.granted_at)
             cluster.wait_until(lambda: len(load.granted_at) > granted, "another grant")
-        assert load.wrong == []
+        assert load.violations == []
 
         cluster.stop(1)
-        cluster.start(1, environment=old)
+        cluster.start(1, env=old)
         until(lambda: 1 not in cluster.running, "the older release refuses the directory")
-        assert cluster._running[1].returncode == exit_codes.NODE_UNUSABLE
-        assert "it was written by a newer one" in cluster.ends_of_logs(1)
+        assert cluster.handles[1].process.returncode == exit_codes.NODE_UNUSABLE
+        assert "it was written by a newer one" in cluster.log_tail(1)

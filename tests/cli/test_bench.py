@@ -6,8 +6,7 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.cli.commands.bench.command import Run as BenchRun
-from lessor.cli.commands.bench.command import _mean_batch, _quantile_ms
+from lessor.cli.commands.bench.command import BenchResult, _mean_batch, _quantile_ms
 
 from ..support.waiting import until
 from .commands import NOBODY, Done, Run, run_process
@@ -40,7 +39,7 @@ def test_bench_starts_and_measures_a_cluster() -> None:
     assert (done.json["endpoints"], done.json["nodes"], done.json["seconds"]) == (None, 1, 0.5)
     assert done.json["filesystem"]
     one, three = done.json["runs"]
-    assert set(one) == set(BenchRun.__dataclass_fields__)
+    assert set(one) == set(BenchResult.__dataclass_fields__)
     assert (one["workers"], three["workers"]) == (1, 3)
     assert set(one["cpu"]) == {"node1", "client1"}
     assert set(three["cpu"]) == {"node1", "client1", "client2"}
@@ -73,7 +72,7 @@ def test_bench_ignores_the_endpoints_in_the_environment(
         assert client.acquire("y", ttl=5).token == before + 1, "there was no other grant"
     first = done.out.splitlines()[0]
     assert first.startswith("measuring a new cluster of 1 node(s) on this machine, data on ")
-    assert f"not the service of LESSOR_ENDPOINTS (for that, use --endpoints {service})" in first
+    assert f"not the service in LESSOR_ENDPOINTS (for that, use --endpoints {service})" in first
 
 
 def test_bench_reports_a_service_that_does_not_answer(run: Run) -> None:

@@ -12,8 +12,8 @@ import pytest
 
 from lessor.cli import exit_codes
 from lessor.cli.commands.demo.command import Summary
-from lessor.cli.commands.demo.ledger import Ledger, LedgerReader, Record, Verdict, judge
-from lessor.cli.commands.demo.narrator import Story
+from lessor.cli.commands.demo.ledger import Audit, Ledger, LedgerReader, Record, audit_ledger
+from lessor.cli.commands.demo.narrator import Narrator
 
 from ..support.waiting import until
 from .commands import finish, lessor_process, of_this_machine
@@ -35,9 +35,9 @@ GOOD = (("enter", 1, 0), ("leave", 1, 10), ("enter", 2, 20), ("leave", 2, 30), (
 
 
 def test_consecutive_holds_do_not_overlap() -> None:
-    verdict = judge(records(*GOOD))
-    assert (verdict.acquisitions, verdict.overlaps, verdict.tokens_increasing) == (3, 0, True)
-    assert verdict.spans[2] == (20 * MS, 30 * MS, "A")
+    audit = audit_ledger(records(*GOOD))
+    assert (audit.acquisitions, audit.overlaps, audit.tokens_increasing) == (3, 0, True)
+    assert audit.spans[2] == (20 * MS, 30 * MS, "A")
 
 
 @pytest.mark.parametrize(
@@ -52,7 +52,7 @@ def test_consecutive_holds_do_not_overlap() -> None:
     ],
 )
 def test_each_kind_of_overlap_is_counted(lines: tuple[tuple[object, ...], ...], overlaps: int) -> None:
-    assert judge(records(*lines)).overlaps == overlaps
+    assert audit_ledger(records(*lines)).overlaps == overlaps
 
 
 @pytest.mark.parametrize(
@@ -64,33 +64,33 @@ def test_each_kind_of_overlap_is_counted(lines: tuple[tuple[object, ...], ...], 
     ],
 )
 def test_tokens_that_do_not_increase_are_found(lines: tuple[tuple[object, ...], ...]) -> None:
-    assert not judge(records(*lines)).tokens_increasing
+    assert not audit_ledger(records(*lines)).tokens_increasing
 
 
 def test_the_token_held_during_the_kill_is_found() -> None:
-    verdict = judge(records(*GOOD))
-    assert verdict.held_at(22 * MS, 24 * MS) == 2
-    assert verdict.held_at(29 * MS, 31 * MS) == 0
-    assert verdict.held_at(32 * MS, 33 * MS) == 0
+    audit = audit_ledger(records(*GOOD))
+    assert audit.token_held_during(22 * MS, 24 * MS) == 2
+    assert audit.token_held_during(29 * MS, 31 * MS) == 0
+    assert audit.token_held_during(32 * MS, 33 * MS) == 0
 
 
 def test_releases_losses_and_failures_are_recorded() -> None:
     released = (("released", 1, 11, "held"), ("released", 2, 31, "not held"), ("lost", 5, 49, "it expired"))
-    verdict = judge(records(*GOOD, *released, ("failed", 0, 60, "no answer")))
-    assert verdict.released == {1: True, 2: False}
-    assert verdict.lost == 1
-    assert verdict.failures == ["A: no answer"]
+    audit = audit_ledger(records(*GOOD, *released, ("failed", 0, 60, "no answer")))
+    assert audit.released == {1: True, 2: False}
+    assert audit.lost == 1
+    assert audit.failures == ["A: no answer"]
 
 
 def test_the_outage_is_the_longest_time_without_a_grant_after_the_kill() -> None:
-    verdict = Verdict(entered_ns=[at * MS for at in (0, 500, 510, 520, 820, 830)])
-    assert verdict.longest_gap_ns(525 * MS, 850 * MS) == 300 * MS, "the long one at the beginning was before the kill"
-    assert verdict.longest_gap_ns(525 * MS, 2_830 * MS) == 2_000 * MS, "a service that did not come back"
-    assert Verdict().longest_gap_ns(0, 10) == 0
+    audit = Audit(grant_times_ns=[at * MS for at in (0, 500, 510, 520, 820, 830)])
+    assert audit.longest_gap_ns(525 * MS, 850 * MS) == 300 * MS, "the long one at the beginning was before the kill"
+    assert audit.longest_gap_ns(525 * MS, 2_830 * MS) == 2_000 * MS, "a service that did not come back"
+    assert Audit().longest_gap_ns(0, 10) == 0
 
 
-def contend(directory: Path, lock: AbstractContextManager[object], work: Callable[[], object]) -> Verdict:
-    """Let four threads use the ledger under this lock, and return the verdict."""
+def contend(directory: Path, lock: AbstractContextManager[object], work: Callable[[], object]) -> Audit:
+    """Let four threads use the ledger under this lock, and return the audit."""
     tokens = iter(range(1, 1_000_000))
     draw = threading.Lock()
     barrier = threading.Barrier(4)
@@ -114,19 +114,19 @@ def contend(directory: Path, lock: AbstractContextManager[object], work: Callabl
         thread.join()
     reader = LedgerReader(directory)
     reader.read()
-    return judge(reader.records)
+    return audit_ledger(reader.records)
 
 
 def test_the_check_finds_overlaps_without_a_lock(tmp_path: Path) -> None:
     """Without this test, a check that never finds anything would pass all others."""
-    verdict = contend(tmp_path, nullcontext(), threading.Barrier(4).wait)  # each time all four are there at once
-    assert verdict.acquisitions == 400
-    assert verdict.overlaps > 0
+    audit = contend(tmp_path, nullcontext(), threading.Barrier(4).wait)  # each time all four are there at once
+    assert audit.acquisitions == 400
+    assert audit.overlaps > 0
 
 
 def test_the_check_finds_no_overlap_with_a_lock(tmp_path: Path) -> None:
-    verdict = contend(tmp_path, threading.Lock(), os.sched_yield)
-    assert (verdict.acquisitions, verdict.overlaps, verdict.tokens_increasing) == (400, 0, True)
+    audit = contend(tmp_path, threading.Lock(), os.sched_yield)
+    assert (audit.acquisitions, audit.overlaps, audit.tokens_increasing) == (400, 0, True)
 
 
 def test_a_client_records_traces_of_another_client(tmp_path: Path) -> None:
@@ -139,7 +139,7 @@ def test_a_client_records_traces_of_another_client(tmp_path: Path) -> None:
     found = [(record.client, record.detail) for record in reader.read() if record.kind == "overlap"]
     assert found == [
         ("B", "another client's marker exists"),
-        ("A", "token 2 was written meanwhile"),
+        ("A", "token 2 was written concurrently"),
         ("B", "another client removed the marker"),
     ]
     assert reader.read() == []
@@ -157,7 +157,7 @@ def test_the_reader_waits_for_whole_lines(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("summary", "kept"),
+    ("summary", "passed"),
     [
         (Summary(10, 0, tokens_increasing=True, lease_survived=True, outage_ms=9_999), True),
         (Summary(0, 0, tokens_increasing=True, lease_survived=True, outage_ms=0), False),
@@ -166,26 +166,26 @@ def test_the_reader_waits_for_whole_lines(tmp_path: Path) -> None:
         (Summary(10, 0, tokens_increasing=True, lease_survived=False, outage_ms=0), False),
     ],
 )
-def test_any_broken_promise_fails_the_demo(summary: Summary, *, kept: bool) -> None:
-    assert summary.kept is kept
+def test_any_broken_promise_fails_the_demo(summary: Summary, *, passed: bool) -> None:
+    assert summary.passed is passed
 
 
-def test_the_story_has_no_colours_without_a_terminal() -> None:
+def test_the_output_has_no_colours_without_a_terminal() -> None:
     stream = io.StringIO()
-    story = Story(stream)
-    story.progress("alive", [1, 2])
-    story.say("turn", "of the story")
+    narrator = Narrator(stream)
+    narrator.update_progress("alive", [1, 2])
+    narrator.print_step("turn", "of the story")
     assert stream.getvalue() == "  turn       of the story\n"
     silent = io.StringIO()
-    Story(silent, silent=True).say("turn", "of the story")
+    Narrator(silent, quiet=True).print_step("turn", "of the story")
     assert silent.getvalue() == ""
 
 
 def test_only_zero_has_no_bar() -> None:
-    story = Story(io.TextIOWrapper(io.BytesIO(), encoding="utf-8"))
-    assert story.bars([0, 1, 50, 100]) == " ▁▄█"
-    assert story.bars([0, 0]) == "  "
-    assert Story(io.TextIOWrapper(io.BytesIO(), encoding="ascii")).bars([0, 1, 100]) == " .@"
+    narrator = Narrator(io.TextIOWrapper(io.BytesIO(), encoding="utf-8"))
+    assert narrator.sparkline([0, 1, 50, 100]) == " ▁▄█"
+    assert narrator.sparkline([0, 0]) == "  "
+    assert Narrator(io.TextIOWrapper(io.BytesIO(), encoding="ascii")).sparkline([0, 1, 100]) == " .@"
 
 
 # The demo.

@@ -1,4 +1,4 @@
-"""`lessor bench`: measures how fast leases are acquired and released."""
+"""`lessor bench`: measures the throughput and latency of acquiring and releasing leases."""
 
 import argparse
 import json
@@ -25,16 +25,16 @@ from ...tempdir import temporary_directory
 
 SUMMARY = "Measure how fast leases are acquired and released. Each worker uses its own lease."
 NOTES = """
-The command starts a cluster on this machine, measures it, and removes it with its data. To measure a running service,
-use --endpoints. It loads that service with leases in the namespace `bench`. LESSOR_ENDPOINTS is ignored, so that you
-load no service by accident.
+By default the command starts a cluster on this machine, measures it, and removes it along with its data. To measure an
+existing service, use --endpoints; the load goes to the namespace `bench`. LESSOR_ENDPOINTS is ignored, so that you
+cannot put load on a live service by accident.
 
-The workers are threads that share one client. With --processes each process has its own client. Each acquire and each
-release waits until a majority has written it to disk, so the speed of the disks matters. Do not measure on a tmpfs.
+Workers are threads that share one client. With --processes, each process has its own client. Every acquire and release
+waits for a majority to write it to disk, so disk speed matters. Do not benchmark on a tmpfs.
 
-  PAIRS/S           acquisitions and releases a second
-  P50 ms, P99 ms    median and 99th percentile of the time that an acquire takes
-  BATCH             mean number of commands that the leader puts into one log entry
+  PAIRS/S           acquire/release pairs per second
+  P50 ms, P99 ms    median and 99th percentile of the acquire latency
+  BATCH             mean number of commands per log entry
   CPU               100% is one core; * marks the leader
 
 """
@@ -44,8 +44,8 @@ lessor bench --workers 1,16,64,256 --processes 2 --directory /var/tmp
 lessor bench --endpoints tcp://h1:7411,tcp://h2:7411,tcp://h3:7411 --json
 """
 
-TICKS: Final = os.sysconf("SC_CLK_TCK")
-SLACK_S: Final = 30.0
+TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")
+EXIT_TIMEOUT_S: Final = 30.0
 
 
 class BenchFailed(LessorError):
@@ -53,8 +53,8 @@ class BenchFailed(LessorError):
 
 
 @dataclass(slots=True)
-class Run:
-    """The result for one number of workers. CPU is in cores: 1.0 is one core all the time."""
+class BenchResult:
+    """The result for one worker count, as printed by `--json`. A `cpu` value of 1.0 is one fully used core."""
 
     workers: int
     pairs_per_s: float
@@ -67,10 +67,9 @@ class Run:
 
 
 def register(commands: "Commands[Parser]") -> None:
-    """Add the command to the command line."""
     parser = commands.add_parser(
         "bench",
-        help="measure the speed",
+        help="measure throughput and latency",
         summary=SUMMARY,
         notes=NOTES,
         examples=EXAMPLES,
@@ -83,19 +82,19 @@ def register(commands: "Commands[Parser]") -> None:
         read=positives,
         default=[1, 16, 64],
         shown="1,16,64",
-        help="numbers of workers, with one run for each",
+        help="worker counts to measure, one run each",
     )
-    parser.option("--seconds", metavar="TIME", read=some_time, default=5.0, shown="5s", help="the length of each run")
+    parser.option("--seconds", metavar="TIME", read=some_time, default=5.0, shown="5s", help="the duration of each run")
     parser.option(
-        "--processes", metavar="N", read=positive, default=1, help="the number of client processes for the workers"
+        "--processes", metavar="N", read=positive, default=1, help="spread the workers over N client processes"
     )
-    parser.option("--nodes", metavar="N", read=_nodes, default=3, help="the size of the cluster that is started")
+    parser.option("--nodes", metavar="N", read=_parse_node_count, default=3, help="the size of the local cluster")
     parser.option(
         "--directory",
         metavar="DIR",
-        read=_directory,
+        read=_parse_directory,
         shown="the system's temporary directory",
-        help="an existing directory for the data of the nodes that are started",
+        help="an existing directory for the local cluster's data",
     )
     parser.option(
         "--endpoints",
@@ -104,49 +103,47 @@ def register(commands: "Commands[Parser]") -> None:
         variable="",
         help="measure this service instead of starting a cluster",
     )
-    parser.switch("--secure", help="encrypt the connections of the cluster that is started")
+    parser.switch("--secure", help="encrypt the local cluster's connections")
     add_json(parser)
     parser.set_defaults(run=run, parser=parser)
 
 
 def run(options: argparse.Namespace) -> int:
-    """Measure, and print the results."""
-    with _service(options) as (service, pids, directory):
-        filesystem = _filesystem(directory) if directory else None
+    with _open_service(options) as (service, node_pids, directory):
+        filesystem = _filesystem_type(directory) if directory else None
         if not options.json:
             print(
-                f"measuring {_what(options, service, filesystem)}; "
-                f"{options.processes} client process(es), {options.seconds:g} s for each line",
+                f"measuring {_describe_service(options, filesystem)}; "
+                f"{options.processes} client process(es), {options.seconds:g} s per line",
                 flush=True,
             )
-        runs = []
+        results = []
         for workers in options.workers:
-            runs.append(_measure(service, pids, workers, min(workers, options.processes), options.seconds))
+            results.append(_measure(service, node_pids, workers, min(workers, options.processes), options.seconds))
             if not options.json:
-                _print_run(runs[-1], first=len(runs) == 1)
+                _print_result(results[-1], with_header=len(results) == 1)
     if options.json:
-        nodes = options.nodes if directory else None
         print_json(
             {
                 "endpoints": options.endpoints,
-                "nodes": nodes,
+                "nodes": options.nodes if directory else None,
                 "filesystem": filesystem,
                 "processes": options.processes,
                 "seconds": options.seconds,
-                "runs": [asdict(each) for each in runs],
+                "runs": [asdict(result) for result in results],
             }
         )
-    return exit_codes.FAILED if any(each.errors for each in runs) else exit_codes.OK
+    return exit_codes.FAILED if any(result.errors for result in results) else exit_codes.OK
 
 
-def _nodes(text: str) -> int:
+def _parse_node_count(text: str) -> int:
     count = positive(text)
     if count > limits.NODES_MAX:
         raise argparse.ArgumentTypeError(f"must be between 1 and {limits.NODES_MAX}, got {count}")
     return count
 
 
-def _directory(text: str) -> Path:
+def _parse_directory(text: str) -> Path:
     path = Path(text)
     if not path.is_dir():
         raise argparse.ArgumentTypeError(
@@ -157,18 +154,18 @@ def _directory(text: str) -> Path:
     return path
 
 
-def _what(options: argparse.Namespace, service: list[str], filesystem: str | None) -> str:
+def _describe_service(options: argparse.Namespace, filesystem: str | None) -> str:
     if options.endpoints:
-        return f"the service at {','.join(service)}"
+        return f"the service at {','.join(options.endpoints)}"
     ignored = os.environ.get(variable_of("--endpoints"))
-    hint = f", not the service of LESSOR_ENDPOINTS (for that, use --endpoints {ignored})" if ignored else ""
-    encrypted = ", encrypted" if options.secure else ""
-    return f"a new cluster of {options.nodes} node(s) on this machine, data on {filesystem}{encrypted}{hint}"
+    hint = f", not the service in LESSOR_ENDPOINTS (for that, use --endpoints {ignored})" if ignored else ""
+    encryption = ", encrypted" if options.secure else ""
+    return f"a new cluster of {options.nodes} node(s) on this machine, data on {filesystem}{encryption}{hint}"
 
 
 @contextmanager
-def _service(options: argparse.Namespace) -> Iterator[tuple[list[str], dict[str, int], Path | None]]:
-    """Find the service or start it. Yield its endpoints, the processes of its nodes, and their data directory."""
+def _open_service(options: argparse.Namespace) -> Iterator[tuple[list[str], dict[str, int], Path | None]]:
+    """Yield the endpoints to measure and, if a local cluster was started, its PIDs and data directory."""
     if options.endpoints:
         if not ask_status(options.endpoints).answers:
             raise Unavailable(f"no node answers at {','.join(options.endpoints)}", indefinite=False)
@@ -176,55 +173,57 @@ def _service(options: argparse.Namespace) -> Iterator[tuple[list[str], dict[str,
         return
     require_server("lessor bench")
     with (
-        temporary_directory("lessor-bench-", options.directory) as made,
-        LocalCluster(options.nodes, made.path, secure=options.secure) as cluster,
+        temporary_directory("lessor-bench-", options.directory) as temporary,
+        LocalCluster(options.nodes, temporary.path, secure=options.secure) as cluster,
     ):
         cluster.start()
         cluster.wait_for_leader()
-        pids = {f"node{node}": cluster.pid_of(node) for node in cluster.nodes}
-        yield list(cluster.endpoint_of.values()), pids, made.path
+        pids = {f"node{node}": cluster.pid(node) for node in cluster.nodes}
+        yield list(cluster.endpoint_of.values()), pids, temporary.path
 
 
-def _measure(service: list[str], pids: dict[str, int], workers: int, processes: int, seconds: float) -> Run:
-    shares = [workers // processes + (number < workers % processes) for number in range(processes)]
-    clients = {
-        f"client{number}": _start_client(service, share, seconds, number) for number, share in enumerate(shares, 1)
-    }
+def _measure(
+    service: list[str], node_pids: dict[str, int], workers: int, processes: int, seconds: float
+) -> BenchResult:
+    shares = [workers // processes + (index < workers % processes) for index in range(processes)]
+    clients = [_spawn_client(service, share, seconds, number) for number, share in enumerate(shares, 1)]
+    pids = node_pids | {f"client{number}": client.pid for number, client in enumerate(clients, 1)}
     try:
-        for client in clients.values():
+        for client in clients:
             assert client.stdout is not None
             if client.stdout.readline() != "ready\n":
-                raise BenchFailed(f"a client process did not start: {client.communicate()[1].strip()}")
-        before, cpu_before = _counters(service), _cpu(pids, clients)
-        for client in clients.values():
+                raise BenchFailed(f"a client process failed to start: {client.communicate()[1].strip()}")
+        _, counters_before = _query_leader_counters(service)
+        cpu_before = {name: _cpu_seconds(pid) for name, pid in pids.items()}
+        for client in clients:
             assert client.stdin is not None
             client.stdin.write("go\n")
             client.stdin.flush()
-        found = [json.loads(_result_of(client, seconds)) for client in clients.values()]
-        cpu_after, after = _cpu(pids, clients), _counters(service)
-        for client in clients.values():
-            client.communicate(timeout=SLACK_S)
+        reports = [_read_report(client, seconds) for client in clients]
+        cpu_after = {name: _cpu_seconds(pid) for name, pid in pids.items()}
+        leader, counters_after = _query_leader_counters(service)
+        for client in clients:
+            client.communicate(timeout=EXIT_TIMEOUT_S)
     finally:
-        for client in clients.values():
+        for client in clients:
             client.kill()
             client.wait()
-    took = sorted(sample for each in found for sample in each["acquire_us"])
-    leader, counts = after
-    return Run(
+    latencies_us = sorted(sample for report in reports for sample in report["acquire_us"])
+    return BenchResult(
         workers=workers,
-        pairs_per_s=round(len(took) / seconds, 1),
-        acquire_p50_ms=_quantile_ms(took, 0.50),
-        acquire_p99_ms=_quantile_ms(took, 0.99),
-        errors=sum(each["errors"] for each in found),
+        pairs_per_s=round(len(latencies_us) / seconds, 1),
+        acquire_p50_ms=_quantile_ms(latencies_us, 0.50),
+        acquire_p99_ms=_quantile_ms(latencies_us, 0.99),
+        errors=sum(report["errors"] for report in reports),
         leader=leader,
-        mean_batch=_mean_batch(before[1], counts),
-        cpu={name: round((cpu_after[name] - cpu_before[name]) / seconds, 2) for name in cpu_before},
+        mean_batch=_mean_batch(counters_before, counters_after),
+        cpu={name: round((cpu_after[name] - cpu_before[name]) / seconds, 2) for name in pids},
     )
 
 
-def _start_client(service: list[str], workers: int, seconds: float, number: int) -> "subprocess.Popen[str]":
+def _spawn_client(service: list[str], workers: int, seconds: float, number: int) -> "subprocess.Popen[str]":
     arguments = [",".join(service), str(workers), str(seconds), f"lock-{os.getpid()}-{number}", str(os.getpid())]
-    return subprocess.Popen(  # noqa: S603 - our own command
+    return subprocess.Popen(  # noqa: S603 - trusted command
         python("lessor.cli.commands.bench.worker", *arguments),
         env=environment(),
         stdin=subprocess.PIPE,
@@ -235,78 +234,70 @@ def _start_client(service: list[str], workers: int, seconds: float, number: int)
     )
 
 
-def _result_of(client: "subprocess.Popen[str]", seconds: float) -> str:
-    """Return the result that a client prints. Its process still runs then, so that its CPU time can be read."""
+def _read_report(client: "subprocess.Popen[str]", timeout: float) -> Any:
+    """Read a client's JSON report without reaping the process, so that its CPU time is still available."""
     assert client.stdout is not None
     line = client.stdout.readline()
     if not line:
-        raise BenchFailed(f"a client process failed: {client.communicate(timeout=seconds)[1].strip()}")
-    return line
+        raise BenchFailed(f"a client process failed: {client.communicate(timeout=timeout)[1].strip()}")
+    return json.loads(line)
 
 
-def _counters(service: list[str]) -> tuple[int, dict[str, int]]:
-    """Return the leader, and the counters of its node."""
+def _query_leader_counters(service: list[str]) -> tuple[int, dict[str, int]]:
+    """Return the leader's node ID and its counters."""
     cluster = ask_status(service)
-    answer = next((answer for answer in cluster.answers if answer.node == cluster.leader), None)
-    return cluster.leader, {counter.name: counter.value for counter in answer.counters} if answer else {}
+    status = next((status for status in cluster.answers if status.node == cluster.leader), None)
+    return cluster.leader, {counter.name: counter.value for counter in status.counters} if status else {}
 
 
 def _mean_batch(before: dict[str, int], after: dict[str, int]) -> float | None:
-    """Return the mean number of commands in one slot, None if the leader does not count them."""
+    """Return the mean number of commands per log entry, or None if the leader reports no batches."""
     batches = after.get("batches", 0) - before.get("batches", 0)
     commands = after.get("batched_commands", 0) - before.get("batched_commands", 0)
     return round(commands / batches, 1) if batches > 0 else None
 
 
-def _cpu(pids: dict[str, int], clients: "dict[str, subprocess.Popen[str]]") -> dict[str, float]:
-    """Return the CPU time of each process, in seconds."""
-    every = pids | {name: client.pid for name, client in clients.items()}
-    return {name: _cpu_seconds(pid) for name, pid in every.items()}
-
-
 def _cpu_seconds(pid: int) -> float:
     try:
-        words = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()
-    except FileNotFoundError:  # macOS, whose `ps` prints MINUTES:SECONDS.HUNDREDTHS
+        fields = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()
+    except FileNotFoundError:  # macOS, where `ps` prints MINUTES:SECONDS.HUNDREDTHS
         text = subprocess.check_output(["/bin/ps", "-o", "time=", "-p", str(pid)], text=True)  # noqa: S603
         return sum(float(part) * 60.0**power for power, part in enumerate(reversed(text.split(":"))))
-    return (int(words[11]) + int(words[12])) / TICKS  # in user mode and in the kernel
+    return (int(fields[11]) + int(fields[12])) / TICKS_PER_S  # utime + stime
 
 
-def _quantile_ms(ordered: list[int], share: float) -> float:
-    return round(ordered[min(len(ordered) - 1, int(len(ordered) * share))] / 1000, 2) if ordered else 0.0
+def _quantile_ms(sorted_us: list[int], fraction: float) -> float:
+    if not sorted_us:
+        return 0.0
+    return round(sorted_us[min(len(sorted_us) - 1, int(len(sorted_us) * fraction))] / 1000, 2)
 
 
-def _filesystem(directory: Path) -> str:
-    """Return the type of the file system of a directory."""
+def _filesystem_type(directory: Path) -> str:
     path = str(directory.resolve())
-    best, kind = "", "an unknown file system"
+    longest_match, filesystem = "", "an unknown file system"
     try:
         mounts = Path("/proc/mounts").read_text(encoding="utf-8")
     except FileNotFoundError:  # macOS
-        return kind
+        return filesystem
     for line in mounts.splitlines():
-        _, mount, found = line.split()[:3]
-        inside = path == mount or path.startswith(mount.rstrip("/") + "/")
-        if inside and len(mount) >= len(best):
-            best, kind = mount, found
-    return kind
+        _, mount_point, mount_type = line.split()[:3]
+        is_inside = path == mount_point or path.startswith(mount_point.rstrip("/") + "/")
+        if is_inside and len(mount_point) >= len(longest_match):
+            longest_match, filesystem = mount_point, mount_type
+    return filesystem
 
 
-def _print_run(found: Run, *, first: bool) -> None:
-    header = ["WORKERS", "PAIRS/S", "P50 ms", "P99 ms", "BATCH", "ERRORS"]
-    row: list[Any] = [
-        found.workers,
-        f"{found.pairs_per_s:.0f}",
-        f"{found.acquire_p50_ms:.2f}",
-        f"{found.acquire_p99_ms:.2f}",
-        "-" if found.mean_batch is None else f"{found.mean_batch:.1f}",
-        found.errors,
-    ]
-    for name, cores in found.cpu.items():
-        header.append(f"CPU {name}")
-        row.append(f"{'*' if name == f'node{found.leader}' else ''}{cores * 100:.0f}%")
-    lines = table(
-        header, [[f"{cell:>{len(title)}}" for cell, title in zip(row, header, strict=True)]], header
-    ).splitlines()
-    print("\n".join(lines if first else lines[1:]), flush=True)
+def _print_result(result: BenchResult, *, with_header: bool) -> None:
+    cells: dict[str, object] = {
+        "WORKERS": result.workers,
+        "PAIRS/S": f"{result.pairs_per_s:.0f}",
+        "P50 ms": f"{result.acquire_p50_ms:.2f}",
+        "P99 ms": f"{result.acquire_p99_ms:.2f}",
+        "BATCH": "-" if result.mean_batch is None else f"{result.mean_batch:.1f}",
+        "ERRORS": result.errors,
+    }
+    for name, cores in result.cpu.items():
+        cells[f"CPU {name}"] = f"{'*' if name == f'node{result.leader}' else ''}{cores * 100:.0f}%"
+    row = [f"{cell:>{len(title)}}" for title, cell in cells.items()]
+    lines = table(list(cells), [row], cells).splitlines()
+    print("\n".join(lines if with_header else lines[1:]), flush=True)

@@ -1,1 +1,1 @@
-"""`lessor demo`: three servers and four clients, while the leader is killed and comes back."""
+"""`lessor demo`: four clients compete for a lock while the leader of three servers is killed and restarted."""

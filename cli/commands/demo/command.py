@@ -5,14 +5,15 @@ import os
 import signal
 import subprocess
 import time
+from contextlib import closing
 from dataclasses import asdict, dataclass
-from types import TracebackType
-from typing import Any, Final, NoReturn, Self
+from typing import Any, Final, NoReturn
 
-from ....client.interpreter import environment, python
+from ....client.interpreter import python
 from ....client.sync.client import Client, Lease, connect
 from ....core.errors import LessorError
-from ....testing.local_cluster import ClusterFailed, LocalCluster
+from ....testing.launcher import ClusterFailed, spawn
+from ....testing.local_cluster import LocalCluster
 from ... import exit_codes
 from ...errors import require_server
 from ...options import add_json, duration
@@ -20,20 +21,20 @@ from ...output import complain, print_json
 from ...parser import Commands, Parser
 from ...tempdir import Made, temporary_directory
 from .contender import NAMESPACE
-from .ledger import ENTER, LedgerReader, Verdict, judge
-from .narrator import Story
+from .ledger import ENTER, Audit, LedgerReader, audit_ledger
+from .narrator import Narrator
 
 SUMMARY = "See lessor work in 15 seconds: the leader of three servers is killed while a client holds a lock."
 NOTES = """
-The demo starts three servers on free ports of this machine, and four clients that compete for one lock. The holder of
-the lock writes to a shared file. The demo kills the leader while the lock is held, and restarts it later. At the end it
-checks the file for two holders at the same time, and removes everything that it made.
+The demo starts three servers on free local ports, and four clients that compete for one lock. Whoever holds the lock
+writes to a shared file. The demo kills the leader while the lock is held, and later restarts it. Finally it checks the
+file for overlapping holders and cleans up after itself.
 
 --json prints one object:
-  acquisitions        how often a client acquired the lock
-  overlaps            how often two clients held it at the same time
+  acquisitions        how many times the lock was acquired
+  overlaps            how many times two clients held it at once
   tokens_increasing   whether each token was larger than all earlier ones
-  lease_survived      whether the leases that were held during the kill kept their tokens
+  lease_survived      whether the leases held during the kill kept their tokens
   outage_ms           the longest time without a grant after the kill
 """
 EXAMPLES = """
@@ -42,30 +43,32 @@ lessor demo --seconds 30
 lessor demo --json | jq .outage_ms
 """
 
-CONTENDERS: Final = "ABCD"
-KEEPER: Final = "the-primary"
-KEEPER_TTL_MAX_S: Final = 10.0
-"""Longer than a busy machine stalls. In a short demo it is half of the demo's length. Two thirds of the demo remain
-after the kill, so the lease lasts until the end only if the new leader renews it."""
+CONTENDER_NAMES: Final = "ABCD"
+PRIMARY_LEASE: Final = "the-primary"
+"""A lease that the demo itself holds from start to finish."""
+PRIMARY_TTL_MAX_S: Final = 10.0
+"""Long enough to survive stalls on a busy machine. In short runs the ttl is half the run time. Two thirds of the run
+remain after the kill, so the lease survives only if the new leader renews it."""
 SECONDS_MIN: Final = 4.0
 SECONDS_MAX: Final = 40.0
-SECONDS: Final = 12.0
-END_AFTER_S: Final = 18
-"""Time for starting and stopping, in addition to the longest demo. Then the demo gives up, in all within a minute."""
-
-BAR_S: Final = 0.05
-BARS_ALIVE_S: Final = 3.0
-BARS_BEFORE_S: Final = 1.3
-BARS_AFTER_S: Final = 1.8
-FIRST_GRANT_S: Final = 20
+DEFAULT_SECONDS: Final = 12.0
+OVERALL_TIMEOUT_S: Final = int(SECONDS_MAX) + 18
+"""The longest run plus time for startup and shutdown, so that the demo always exits within a minute."""
+FIRST_GRANT_TIMEOUT_S: Final = 20
 """The clients are new processes, which take seconds to start on a busy machine."""
-FRESH_NS: Final = 4_000_000
-"""A hold that began less than this ago lasts until the signal has reached the leader: the work takes twice as long."""
+FRESH_HOLD_NS: Final = 4_000_000
+"""A hold younger than this is still open when the signal reaches the leader: the work takes at least twice as long."""
+
+# The sparklines of grants: the width of one bar, and the time spans shown live and around the kill.
+BAR_NS: Final = 50_000_000
+LIVE_WINDOW_NS: Final = 3_000_000_000
+BEFORE_KILL_NS: Final = 1_300_000_000
+AFTER_KILL_NS: Final = 1_800_000_000
 
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    """What `--json` prints."""
+    """The result of the demo, as printed by `--json`."""
 
     acquisitions: int
     overlaps: int
@@ -74,26 +77,24 @@ class Summary:
     outage_ms: int
 
     @property
-    def kept(self) -> bool:
-        """Whether every promise was kept."""
+    def passed(self) -> bool:
         return self.acquisitions > 0 and self.overlaps == 0 and self.tokens_increasing and self.lease_survived
 
 
 def register(commands: "Commands[Parser]") -> None:
-    """Add the command to the command line."""
     parser = commands.add_parser(
         "demo",
         help="see it work on this machine",
         summary=SUMMARY,
         notes=NOTES,
         examples=EXAMPLES,
-        failure="a promise was broken, or the demo could not run",
+        failure="a guarantee was violated, or the demo could not run",
     )
     parser.option(
         "--seconds",
         metavar="TIME",
         read=duration,
-        default=SECONDS,
+        default=DEFAULT_SECONDS,
         shown="12s",
         help=f"how long the clients compete, {SECONDS_MIN:g}s to {SECONDS_MAX:g}s",
     )
@@ -103,17 +104,15 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Run the demo and return its exit code."""
     if not SECONDS_MIN <= options.seconds <= SECONDS_MAX:
-        limits = f"{SECONDS_MIN:g} and {SECONDS_MAX:g}"
-        options.parser.error(f"--seconds must be between {limits}, got {options.seconds:g}")
+        options.parser.error(f"--seconds must be between {SECONDS_MIN:g} and {SECONDS_MAX:g}, got {options.seconds:g}")
     require_server("lessor demo")
-    story = Story(silent=options.json)
-    signal.signal(signal.SIGALRM, _time_out)
-    signal.alarm(END_AFTER_S + int(SECONDS_MAX))
+    narrator = Narrator(quiet=options.json)
+    signal.signal(signal.SIGALRM, _raise_timeout)
+    signal.alarm(OVERALL_TIMEOUT_S)
     try:
-        with temporary_directory("lessor-demo-") as made:
-            summary = _run(made, story, options.seconds, secure=options.secure)
+        with temporary_directory("lessor-demo-") as directory:
+            summary = _run_demo(directory, narrator, options.seconds, secure=options.secure)
     except KeyboardInterrupt as interrupt:
         complain("demo", "interrupted; all processes have ended")
         return exit_codes.of_interrupt(interrupt)
@@ -124,240 +123,225 @@ def run(options: argparse.Namespace) -> int:
         signal.alarm(0)
     if options.json:
         print_json(asdict(summary))
-    return exit_codes.OK if summary.kept else exit_codes.FAILED
+    return exit_codes.OK if summary.passed else exit_codes.FAILED
 
 
-def _run(made: Made, story: Story, seconds: float, *, secure: bool) -> "Summary":
-    """Run the demo in a directory. Keep it if a promise was broken, or if the demo failed."""
+def _run_demo(directory: Made, narrator: Narrator, seconds: float, *, secure: bool) -> Summary:
+    """Run the demo in `directory`, which is kept for inspection if anything goes wrong."""
     try:
-        with LocalCluster(3, made.path, name="demo", secure=secure) as cluster, Contenders(cluster) as contenders:
-            summary = Demo(cluster, contenders, story, seconds).run()
-        made.keep = not summary.kept
+        with (
+            LocalCluster(3, directory.path, name="demo", secure=secure) as cluster,
+            closing(Contenders(cluster)) as contenders,
+        ):
+            summary = Demo(cluster, contenders, narrator, seconds).run()
+        directory.keep = not summary.passed
     except Exception:
-        made.keep = True
+        directory.keep = True
         raise
     finally:
-        story.end()
-        if made.keep:
-            complain("demo", f"logs and data are kept in {made.path}")
+        narrator.clear_progress()
+        if directory.keep:
+            complain("demo", f"logs and data are kept in {directory.path}")
     return summary
 
 
 class Contenders:
-    """The client processes."""
+    """The client processes that compete for the lock."""
 
     def __init__(self, cluster: LocalCluster) -> None:
-        """Start no process yet."""
         self._cluster = cluster
-        self._processes: list[subprocess.Popen[bytes]] = []
+        self._processes: dict[str, subprocess.Popen[bytes]] = {}
 
     def start(self) -> None:
-        """Start all clients."""
-        for name in CONTENDERS:
-            command = python("lessor.cli.commands.demo.contender", name, self._cluster.endpoints)
-            with (self._cluster.directory / f"client{name}.log").open("wb") as log:
-                self._processes.append(
-                    subprocess.Popen(  # noqa: S603 - our own command
-                        [*command, str(self._cluster.directory), str(os.getpid())],
-                        stdin=subprocess.PIPE,
-                        stdout=log,
-                        stderr=log,
-                        env=environment(),
-                        process_group=0,
-                    )
-                )
+        directory = self._cluster.directory
+        for name in CONTENDER_NAMES:
+            arguments = (name, self._cluster.endpoints, str(directory), str(os.getpid()))
+            command = python("lessor.cli.commands.demo.contender", *arguments)
+            self._processes[name] = spawn(command, directory / f"client{name}.log")
 
     def stop(self) -> None:
-        """Let each client finish its current hold, and wait until it ends."""
-        for process in self._processes:
+        """Let each client finish its current hold, and wait for it to exit."""
+        for process in self._processes.values():
             assert process.stdin is not None
             process.stdin.close()
-        for name, process in zip(CONTENDERS, self._processes, strict=True):
+        for name, process in self._processes.items():
             try:
                 code = process.wait(10)
             except subprocess.TimeoutExpired:
-                raise ClusterFailed(f"client {name} did not end within 10 s") from None
+                raise ClusterFailed(f"client {name} did not exit within 10 s") from None
             if code:
                 raise ClusterFailed(f"client {name} failed with exit code {code}")
 
-    def __enter__(self) -> Self:
-        """Return the contenders."""
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        """Kill all clients that still run."""
-        for process in self._processes:
+    def close(self) -> None:
+        """Kill any clients that are still running."""
+        for process in self._processes.values():
             process.kill()
-        for process in self._processes:
+        for process in self._processes.values():
             process.wait()
 
 
 class Demo:
-    """The steps of the demo."""
+    """Drives the demo from startup to the final report."""
 
-    def __init__(self, cluster: LocalCluster, contenders: Contenders, story: Story, seconds: float) -> None:
-        """Prepare the demo."""
+    def __init__(self, cluster: LocalCluster, contenders: Contenders, narrator: Narrator, seconds: float) -> None:
         self.cluster = cluster
         self.contenders = contenders
-        self.story = story
+        self.narrator = narrator
         self.seconds = seconds
         self.ledger = LedgerReader(cluster.directory)
-        self.leader = 0
-        self.began = 0.0
-        self.killed_ns = (0, 0)  # before and after the signal was sent
+        self.started_at = 0.0
+        self.kill_interval_ns = (0, 0)  # just before and just after the signal was sent
 
     def run(self) -> Summary:
-        """Run all steps, and return the result."""
-        story, cluster = self.story, self.cluster
-        story.title("lessor demo: three servers, four clients, one lock, and the leader is killed")
-        begin = time.monotonic()
+        cluster, print_step = self.cluster, self.narrator.print_step
+        self.narrator.print_title("lessor demo: three servers, four clients, one lock, and the leader is killed")
+        launched_at = time.monotonic()
         cluster.start()
-        story.say("start", f"three nodes, each with its own process and data directory, at {cluster.endpoints}")
-        self.leader = cluster.wait_for_leader()
-        story.say("elect", f"node {self.leader} leads, {time.monotonic() - begin:.1f} s after the start")
+        print_step("start", f"three nodes, each with its own process and data directory, at {cluster.endpoints}")
+        leader = cluster.wait_for_leader()
+        print_step("elect", f"node {leader} leads, {time.monotonic() - launched_at:.1f} s after the start")
         with connect(cluster.endpoints, NAMESPACE, holder="the demo", session_timeout=5) as client:
-            ttl_s = min(KEEPER_TTL_MAX_S, self.seconds / 2)
-            keeper = client.acquire(KEEPER, ttl_s, timeout=10)
-            story.say("hold", f"the demo holds {KEEPER!r} with a ttl of {ttl_s:g} s: token {keeper.token}")
+            ttl_s = min(PRIMARY_TTL_MAX_S, self.seconds / 2)
+            primary = client.acquire(PRIMARY_LEASE, ttl_s, timeout=10)
+            print_step("hold", f"the demo holds {PRIMARY_LEASE!r} with a ttl of {ttl_s:g} s: token {primary.token}")
             self.contenders.start()
-            story.say("compete", f"clients {', '.join(CONTENDERS)} want one lock; its holder writes to a shared file")
+            names = ", ".join(CONTENDER_NAMES)
+            print_step("compete", f"clients {names} want one lock; its holder writes to a shared file")
             self._wait_for_first_grant()
-            self.began = time.monotonic()
-            self._watch_until(self.seconds / 3)
-            self._kill()
-            self._watch_until(self.seconds * 2 / 3)
-            self._restart()
-            self._watch_until(self.seconds)
+            self.started_at = time.monotonic()
+            self._show_progress_until(self.seconds / 3)
+            victim = self._kill_leader()
+            self._show_progress_until(self.seconds * 2 / 3)
+            self._restart(victim)
+            self._show_progress_until(self.seconds)
             self.contenders.stop()
-            ended_ns = time.monotonic_ns()
+            finished_ns = time.monotonic_ns()
             self.ledger.read()
-            return self._sum_up(client, keeper, ended_ns)
+            return self._report(client, primary, finished_ns)
 
     def _wait_for_first_grant(self) -> None:
-        deadline = time.monotonic() + FIRST_GRANT_S
+        deadline = time.monotonic() + FIRST_GRANT_TIMEOUT_S
         while not any(record.kind == ENTER for record in self.ledger.read()):
             if time.monotonic() > deadline:
-                raise ClusterFailed(f"no client gets the lock{self.cluster.ends_of_logs(*self.cluster.nodes)}")
+                raise ClusterFailed(f"no client acquired the lock{self.cluster.log_tail(*self.cluster.nodes)}")
             time.sleep(0.01)
 
-    def _watch_until(self, seconds: float) -> None:
-        while (passed := time.monotonic() - self.began) < seconds:
-            self._show_progress(passed)
+    def _show_progress_until(self, seconds: float) -> None:
+        while (elapsed := time.monotonic() - self.started_at) < seconds:
+            self._update_progress(elapsed)
             time.sleep(0.05)
 
-    def _show_progress(self, passed: float) -> None:
+    def _update_progress(self, elapsed: float) -> None:
         self.ledger.read()
-        entered = [record for record in self.ledger.records if record.kind == ENTER]
-        if not entered:
+        grants = [record for record in self.ledger.records if record.kind == ENTER]
+        if not grants:
             return
-        shares = "  ".join(f"{name} {sum(record.client == name for record in entered):>3}" for name in CONTENDERS)
+        tally = "  ".join(f"{name} {sum(grant.client == name for grant in grants):>3}" for name in CONTENDER_NAMES)
         now = time.monotonic_ns()
-        counts = _per_bar([record.at_ns for record in entered], now - int(BARS_ALIVE_S * 1e9), now)[:-1]
-        self.story.progress(f"{passed:4.1f} s  token {entered[-1].token:>4}   {shares}", counts)
+        counts = _histogram([grant.at_ns for grant in grants], now - LIVE_WINDOW_NS, now)[:-1]
+        self.narrator.update_progress(f"{elapsed:4.1f} s  token {grants[-1].token:>4}   {tally}", counts)
 
     # --- killing and restarting the leader ---------------------------------------------------------------------------
 
-    def _kill(self) -> None:
-        self.leader = self.cluster.wait_for_leader()
-        deadline = time.monotonic() + 2  # a busy machine may never show a hold in time
-        while not (held := self._lock_just_acquired()) and time.monotonic() < deadline:
+    def _kill_leader(self) -> int:
+        """Kill the leader, if possible while the lock is held, and wait for a successor. Return the killed node."""
+        victim = self.cluster.wait_for_leader()
+        deadline = time.monotonic() + 2  # on a busy machine we may never catch a fresh hold
+        while not (is_held := self._was_just_acquired()) and time.monotonic() < deadline:
             time.sleep(0.0005)
-        before = time.monotonic_ns()
-        os.kill(self.cluster.pid_of(self.leader), signal.SIGKILL)
-        self.killed_ns = (before, time.monotonic_ns())
-        self.cluster.kill(self.leader)
+        before_ns = time.monotonic_ns()
+        os.kill(self.cluster.pid(victim), signal.SIGKILL)  # timed separately, because `kill` also waits for the exit
+        self.kill_interval_ns = (before_ns, time.monotonic_ns())
+        self.cluster.kill(victim)
         last = self.ledger.records[-1]
-        moment = f"{last.client} holds token {last.token}" if held else "the clients compete"
-        self.story.say("kill", f"SIGKILL to node {self.leader}, the leader, while {moment}", "red")
-        leader = self.cluster.wait_for_leader(10, other_than=self.leader)
-        passed_ms = (time.monotonic_ns() - before) / 1e6
-        self.story.say(
-            "elect", f"node {leader} leads, {passed_ms:.0f} ms after the kill; two of three nodes are enough"
+        situation = f"{last.client} holds token {last.token}" if is_held else "the clients compete"
+        self.narrator.print_step("kill", f"SIGKILL to node {victim}, the leader, while {situation}", "red")
+        leader = self.cluster.wait_for_leader(10, other_than=victim)
+        elapsed_ms = (time.monotonic_ns() - before_ns) / 1e6
+        self.narrator.print_step(
+            "elect", f"node {leader} leads, {elapsed_ms:.0f} ms after the kill; two of three nodes are enough"
         )
+        return victim
 
-    def _lock_just_acquired(self) -> bool:
-        added = self.ledger.read()
-        return bool(added) and added[-1].kind == ENTER and time.monotonic_ns() - added[-1].at_ns < FRESH_NS
+    def _was_just_acquired(self) -> bool:
+        records = self.ledger.read()
+        return bool(records) and records[-1].kind == ENTER and time.monotonic_ns() - records[-1].at_ns < FRESH_HOLD_NS
 
-    def _restart(self) -> None:
-        begin = time.monotonic()
-        self.cluster.restart(self.leader)
-        self.cluster.wait_until_caught_up(self.leader)
-        passed = time.monotonic() - begin
-        self.story.say(
-            "restart", f"node {self.leader} runs again with its old data, and has caught up after {passed:.1f} s"
-        )
+    def _restart(self, node: int) -> None:
+        restarted_at = time.monotonic()
+        self.cluster.start(node)
+        self.cluster.wait_until_caught_up(node)
+        elapsed = time.monotonic() - restarted_at
+        self.narrator.print_step("restart", f"node {node} is back with its old data, and caught up in {elapsed:.1f} s")
 
-    # --- the result --------------------------------------------------------------------------------------------------
+    # --- the report --------------------------------------------------------------------------------------------------
 
-    def _sum_up(self, client: Client, keeper: Lease, ended_ns: int) -> Summary:
-        verdict = judge(self.ledger.records)
-        held = verdict.held_at(*self.killed_ns)
-        survived = verdict.released.get(held, False) if held else True
-        kept = _is_kept(client, keeper)
-        outage_ms = round(verdict.longest_gap_ns(self.killed_ns[0], ended_ns) / 1e6)
+    def _report(self, client: Client, primary: Lease, finished_ns: int) -> Summary:
+        audit = audit_ledger(self.ledger.records)
+        token = audit.token_held_during(*self.kill_interval_ns)
+        lock_survived = audit.released.get(token, False) if token else True
+        primary_survived = _is_still_held(client, primary)
         summary = Summary(
-            acquisitions=verdict.acquisitions,
-            overlaps=verdict.overlaps,
-            tokens_increasing=verdict.tokens_increasing,
-            lease_survived=kept and survived and not verdict.lost,
-            outage_ms=outage_ms,
+            acquisitions=audit.acquisitions,
+            overlaps=audit.overlaps,
+            tokens_increasing=audit.tokens_increasing,
+            lease_survived=primary_survived and lock_survived and not audit.lost,
+            outage_ms=round(audit.longest_gap_ns(self.kill_interval_ns[0], finished_ns) / 1e6),
         )
-        self._print_result(summary, verdict, held, keeper, survived=survived, kept=kept)
+        self._print_grants(audit)
+        print_check = self.narrator.print_check
+        if token:
+            holder = audit.spans[token][2]
+            print_check(
+                f"the lock outlived the leader: {holder} released token {token} at the new one", passed=lock_survived
+            )
+        print_check(f"{PRIMARY_LEASE!r} was held throughout with token {primary.token}", passed=primary_survived)
+        self._print_conclusion(summary, audit)
         return summary
 
-    def _print_result(
-        self, summary: Summary, verdict: Verdict, held: int, keeper: Lease, *, survived: bool, kept: bool
-    ) -> None:
-        story = self.story
-        story.blank()
-        killed = self.killed_ns[0]
-        before, after = killed - int(BARS_BEFORE_S * 1e9), killed + int(BARS_AFTER_S * 1e9)
-        story.say("grants", story.bars(_per_bar(verdict.entered_ns, before, after)))
-        place = killed // int(BAR_S * 1e9) - before // int(BAR_S * 1e9)
-        story.say("", f"{'':{place}}^ the kill; each bar is {BAR_S * 1000:.0f} ms", "dim")
-        shares = ", ".join(
-            f"{name} {sum(client == name for _, _, client in verdict.spans.values())}" for name in CONTENDERS
+    def _print_grants(self, audit: Audit) -> None:
+        narrator, killed_ns = self.narrator, self.kill_interval_ns[0]
+        start_ns, end_ns = killed_ns - BEFORE_KILL_NS, killed_ns + AFTER_KILL_NS
+        narrator.print_line()
+        narrator.print_step("grants", narrator.sparkline(_histogram(audit.grant_times_ns, start_ns, end_ns)))
+        column = killed_ns // BAR_NS - start_ns // BAR_NS
+        narrator.print_step("", f"{'':{column}}^ the kill; each bar is {BAR_NS / 1e6:.0f} ms", "dim")
+        holders = [holder for _, _, holder in audit.spans.values()]
+        tally = ", ".join(f"{name} {holders.count(name)}" for name in CONTENDER_NAMES)
+        narrator.print_check(f"{audit.acquisitions} acquisitions: {tally}", passed=audit.acquisitions > 0)
+        narrator.print_check(f"{audit.overlaps} overlaps: one holder at a time", passed=audit.overlaps == 0)
+        narrator.print_check(
+            "each token was larger than all earlier ones, even under the new leader", passed=audit.tokens_increasing
         )
-        self._check(summary.acquisitions > 0, f"{summary.acquisitions} acquisitions: {shares}")
-        self._check(summary.overlaps == 0, f"{summary.overlaps} overlaps: one holder at a time")
-        self._check(summary.tokens_increasing, "each token was larger than all earlier ones, also under the new leader")
-        if held:
-            client_name = verdict.spans[held][2]
-            self._check(survived, f"the lock outlived the leader: {client_name} released token {held} at the new one")
-        self._check(kept, f"{KEEPER!r} was held from the start to the end with token {keeper.token}")
-        story.say("outage", f"{summary.outage_ms} ms: the longest time without a grant after the kill", "yellow")
-        for failure in verdict.failures:
-            story.say("note", f"client {failure}", "yellow")
-        story.blank()
-        if summary.kept:
-            story.say("result", "every promise was kept", "green")
+
+    def _print_conclusion(self, summary: Summary, audit: Audit) -> None:
+        print_step = self.narrator.print_step
+        print_step("outage", f"{summary.outage_ms} ms: the longest time without a grant after the kill", "yellow")
+        for failure in audit.failures:
+            print_step("note", f"client {failure}", "yellow")
+        self.narrator.print_line()
+        if summary.passed:
+            print_step("result", "every promise was kept", "green")
         else:
-            story.say("result", "A PROMISE WAS BROKEN", "red")
-
-    def _check(self, good: bool, text: str) -> None:  # noqa: FBT001 - the first word of the line
-        self.story.say("ok" if good else "BROKEN", text, "green" if good else "red")
+            print_step("result", "A PROMISE WAS BROKEN", "red")
 
 
-def _is_kept(client: Client, keeper: Lease) -> bool:
-    """Return whether the demo's own lease is held, both for its client and for the service."""
-    holder = next((view for view in client.describe(KEEPER) if not view.waiting), None)
-    return keeper.held and holder is not None and holder.token == keeper.token
+def _is_still_held(client: Client, primary: Lease) -> bool:
+    """Return whether both the client and the service consider the primary lease held."""
+    holder = next((view for view in client.describe(PRIMARY_LEASE) if not view.waiting), None)
+    return primary.held and holder is not None and holder.token == primary.token
 
 
-def _per_bar(moments_ns: list[int], from_ns: int, to_ns: int) -> list[int]:
-    """Return how many of these times fall into each bar between two times."""
-    bar_ns = int(BAR_S * 1e9)
-    # Bars start at multiples of their length. Otherwise their heights would change while they move.
-    first = from_ns // bar_ns
-    counts = [0] * (to_ns // bar_ns - first + 1)
-    for moment in moments_ns:
-        if first <= moment // bar_ns < first + len(counts):
-            counts[moment // bar_ns - first] += 1
+def _histogram(timestamps_ns: list[int], start_ns: int, end_ns: int) -> list[int]:
+    """Count the timestamps in each bar of an interval."""
+    # Align bars to multiples of their width, so that their heights stay constant as they scroll.
+    first = start_ns // BAR_NS
+    counts = [0] * (end_ns // BAR_NS - first + 1)
+    for timestamp in timestamps_ns:
+        if 0 <= (index := timestamp // BAR_NS - first) < len(counts):
+            counts[index] += 1
     return counts
 
 
-def _time_out(_number: int, _frame: Any) -> NoReturn:
-    raise ClusterFailed(f"the demo has not finished after {END_AFTER_S + SECONDS_MAX:g} s, and was stopped")
+def _raise_timeout(_signum: int, _frame: Any) -> NoReturn:
+    raise ClusterFailed(f"the demo did not finish within {OVERALL_TIMEOUT_S} s and was aborted")

@@ -1,4 +1,4 @@
-"""A client process of the demo: acquires the lock, works for a moment, releases it, and repeats that."""
+"""A client process of the demo. It repeatedly acquires the lock, works briefly and releases it."""
 
 import random
 import sys
@@ -9,29 +9,29 @@ from typing import Final
 
 from ....client.sync.client import connect
 from ....core.errors import LessorError
-from ...linux import end_with_parent
+from ....transport.prctl import exit_with_parent
 from .ledger import FAILED, LOST, RELEASED, Ledger
 
 NAMESPACE: Final = "demo"
-LOCK: Final = "the-guarded-file"
+LOCK_NAME: Final = "the-guarded-file"
 TTL_S: Final = 5.0
 TIMEOUT_S: Final = 20.0
-WORK_S: Final = (0.008, 0.024)
+WORK_RANGE_S: Final = (0.008, 0.024)
 
 
 def main(arguments: list[str]) -> int:
-    """Work until stdin ends."""
-    name, endpoints, directory, parent = arguments
-    end_with_parent(int(parent))
+    """Compete for the lock until stdin is closed."""
+    name, endpoints, directory, parent_pid = arguments
+    exit_with_parent(int(parent_pid))
     stopping = threading.Event()
-    threading.Thread(target=_stop_at_end_of_input, args=(stopping,), daemon=True).start()
+    threading.Thread(target=_stop_on_eof, args=(stopping,), daemon=True).start()
     ledger = Ledger(Path(directory), name)
     with connect(endpoints, NAMESPACE, holder=name) as client:
         while not stopping.is_set():
             try:
-                with client.lock(LOCK, ttl=TTL_S, timeout=TIMEOUT_S) as lease:
+                with client.lock(LOCK_NAME, ttl=TTL_S, timeout=TIMEOUT_S) as lease:
                     ledger.enter(lease.token)
-                    time.sleep(random.uniform(*WORK_S))  # noqa: S311 - work of varying length
+                    time.sleep(random.uniform(*WORK_RANGE_S))  # noqa: S311 - not security-related
                     if not lease.held:
                         ledger.record(LOST, lease.token, lease.lost_reason)
                     ledger.leave(lease.token)
@@ -42,7 +42,7 @@ def main(arguments: list[str]) -> int:
     return 0
 
 
-def _stop_at_end_of_input(stopping: threading.Event) -> None:
+def _stop_on_eof(stopping: threading.Event) -> None:
     sys.stdin.read()
     stopping.set()
 

@@ -1,4 +1,4 @@
-"""The output of the demo: one line for each step, and on a terminal a progress line between them."""
+"""The demo's output: one line per step and, on a terminal, a live progress line."""
 
 import shutil
 import sys
@@ -8,61 +8,59 @@ from typing import Final, TextIO
 from ...output import colourful, paint
 
 LABEL_WIDTH: Final = 11
-LEVELS: Final = " ▁▂▃▄▅▆▇█"
-PLAIN_LEVELS: Final = " .:-=+*#@"
+UNICODE_BARS: Final = " ▁▂▃▄▅▆▇█"
+ASCII_BARS: Final = " .:-=+*#@"
+CLEAR_LINE: Final = "\r\x1b[K"
 
 
-class Story:
-    """Prints the steps of the demo; nothing if it is silent."""
+class Narrator:
+    """Prints the steps of the demo to a stream, stdout by default. Prints nothing if `quiet` is set."""
 
-    def __init__(self, stream: TextIO | None = None, *, silent: bool = False) -> None:
-        """Print to a stream, by default stdout."""
+    def __init__(self, stream: TextIO | None = None, *, quiet: bool = False) -> None:
         self._stream = stream or sys.stdout
-        self._silent = silent
-        self._colours = colourful(self._stream)
-        self._has_progress_line = self._stream.isatty() and not silent
-        self._progress_shown = False
-        self._levels = LEVELS if "utf" in (self._stream.encoding or "").lower() else PLAIN_LEVELS
+        self._quiet = quiet
+        self._use_colour = colourful(self._stream)
+        self._progress_enabled = self._stream.isatty() and not quiet
+        self._progress_visible = False
+        self._bars = UNICODE_BARS if "utf" in (self._stream.encoding or "").lower() else ASCII_BARS
 
-    def say(self, label: str, text: str, colour: str = "cyan") -> None:
-        """Print a step."""
-        shown = f"{label:{LABEL_WIDTH}}"
-        self._write(f"  {paint(shown, 'bold', colour) if self._colours else shown}{text}")
+    def print_title(self, text: str) -> None:
+        self.print_line(f"{self._style(text, 'bold')}\n")
 
-    def title(self, text: str) -> None:
-        """Print the title."""
-        self._write(f"{paint(text, 'bold') if self._colours else text}\n")
+    def print_step(self, label: str, text: str, colour: str = "cyan") -> None:
+        self.print_line(f"  {self._style(label.ljust(LABEL_WIDTH), 'bold', colour)}{text}")
 
-    def blank(self) -> None:
-        """Print an empty line."""
-        self._write("")
+    def print_check(self, text: str, *, passed: bool) -> None:
+        self.print_step("ok" if passed else "BROKEN", text, "green" if passed else "red")
 
-    def progress(self, text: str, counts: Sequence[int]) -> None:
-        """Replace the progress line: a text, and as many of the last bars as fit."""
-        if self._has_progress_line:
+    def print_line(self, line: str = "") -> None:
+        if not self._quiet:
+            self.clear_progress()
+            print(line, file=self._stream, flush=True)
+
+    def update_progress(self, text: str, counts: Sequence[int]) -> None:
+        """Redraw the progress line with `text`, followed by as many of the latest counts as fit."""
+        if self._progress_enabled:
             width = shutil.get_terminal_size().columns - 1
             room = max(0, width - LABEL_WIDTH - len(text) - 5)
-            line = f"  {'':{LABEL_WIDTH}}{text}   {self.bars(counts[-room:] if room else [])}"[:width]
-            self._stream.write(f"\r\x1b[K{paint(line, 'dim') if self._colours else line}")
+            line = f"  {'':{LABEL_WIDTH}}{text}   {self.sparkline(counts[-room:] if room else [])}"[:width]
+            self._stream.write(CLEAR_LINE + self._style(line, "dim"))
             self._stream.flush()
-            self._progress_shown = True
+            self._progress_visible = True
 
-    def bars(self, counts: Sequence[int]) -> str:
-        """Return numbers as a row of bars. Only a zero has no bar."""
-        highest = max(counts, default=0)
-        if not highest:
+    def clear_progress(self) -> None:
+        if self._progress_visible:
+            self._stream.write(CLEAR_LINE)
+            self._stream.flush()
+            self._progress_visible = False
+
+    def sparkline(self, counts: Sequence[int]) -> str:
+        """Render counts as a row of bars. Heights are rounded up, so only zero is blank."""
+        peak = max(counts, default=0)
+        if not peak:
             return " " * len(counts)
-        top = len(self._levels) - 1
-        return "".join(self._levels[-(-count * top // highest)] for count in counts)
+        top = len(self._bars) - 1
+        return "".join(self._bars[-(-count * top // peak)] for count in counts)
 
-    def end(self) -> None:
-        """Remove the progress line."""
-        if self._progress_shown:
-            self._stream.write("\r\x1b[K")
-            self._stream.flush()
-            self._progress_shown = False
-
-    def _write(self, line: str) -> None:
-        if not self._silent:
-            self.end()
-            print(line, file=self._stream, flush=True)
+    def _style(self, text: str, *styles: str) -> str:
+        return paint(text, *styles) if self._use_colour else text
