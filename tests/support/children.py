@@ -1,4 +1,4 @@
-"""Child processes with the signal handling of a terminal, wherever the tests were started."""
+"""Starts child processes with default signal handling, however the test run was launched."""
 
 import signal
 import threading
@@ -8,21 +8,21 @@ from contextlib import contextmanager
 
 @contextmanager
 def as_from_a_terminal() -> Iterator[None]:
-    """Start processes in this block without ignored signals.
+    """Reset ignored signals to their defaults for processes started in this block.
 
-    A shell makes background commands ignore Ctrl-C, and `nohup` makes them ignore hangups. Child processes inherit
-    this: the tests, and every process that they start and then send such a signal.
+    A shell starts background commands with SIGINT ignored, and `nohup` ignores SIGHUP. The test run would inherit that
+    and pass it on to the processes that it later signals.
     """
     assert threading.current_thread() is threading.main_thread(), "signal handlers can be set only there"
     ignored = [
-        number
-        for number in (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2)
-        if signal.getsignal(number) is signal.SIG_IGN
+        signum
+        for signum in (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2)
+        if signal.getsignal(signum) is signal.SIG_IGN
     ]
-    for number in ignored:
-        signal.signal(number, signal.SIG_DFL)
+    for signum in ignored:
+        signal.signal(signum, signal.SIG_DFL)
     try:
         yield
     finally:
-        for number in ignored:
-            signal.signal(number, signal.SIG_IGN)
+        for signum in ignored:
+            signal.signal(signum, signal.SIG_IGN)

@@ -1,4 +1,4 @@
-"""The nodes of a service in virtual time: real gateways, the real lease state, and one log instead of consensus."""
+"""A fake cluster in virtual time: real gateways and a real state machine, with one log instead of consensus."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -18,11 +18,11 @@ from lessor.core.wire.requests import Rejected, Request
 from lessor.transport.packets import BadMessage, decode_packet
 
 IDENTITY = 7
-"""The identity of the cluster."""
+"""The cluster ID."""
 
 
 class Service:
-    """Nodes with their gateways and a single log; the lease clock runs while a node leads."""
+    """One gateway per node and a shared log. The lease clock runs only while there is a leader."""
 
     def __init__(self, nodes: int, rate: float) -> None:
         self.header = StateHeader(version=versions.LATEST, cluster=IDENTITY)  # at the start of the log
@@ -33,14 +33,14 @@ class Service:
         self.leader = 0
         self.ballot = NO_BALLOT
         self.held_up = False
-        self.pending: list[bytes] = []  # proposed while commits are held up
+        self.pending: list[bytes] = []  # proposed but not yet committed
         self.reply: Callable[[int, Request], Any] = lambda node, request: None
-        self.executed: dict[bytes, list[int]] = {}  # the claim numbers of each acquire, by its data
-        self.kinds: list[str] = []  # of the events so far
+        self.executed: dict[bytes, list[int]] = {}  # claim numbers created by each acquire, keyed by its data
+        self.kinds: list[str] = []  # kinds of all events so far
         self.log: list[Entry] = []
         self._elapsed_ms = 0.0
-        self._looked_at = 0.0
-        self._still_until = 0.0
+        self._clock_read_at = 0.0
+        self._paused_until = 0.0
         for node in self.endpoints:
             self.restart(node)
 
@@ -50,27 +50,27 @@ class Service:
             self.believe(node, self.leader)
 
     def believe(self, node: int, leader: int) -> list[Send]:
-        """Tell a node that `leader` leads (0: nobody); its requests in flight are redirected."""
+        """Notify a node that `leader` is the leader (0 for none), which redirects its in-flight requests."""
         role = "leader" if leader == node else "follower"
         return self.gateways[node].step(Leadership(role, self.ballot if leader else NO_BALLOT, leader)).sends
 
     # --- time --------------------------------------------------------------------------------------------------------
 
     def elapsed_ms(self, now: float) -> int:
-        ran = max(0.0, now - max(self._looked_at, min(self._still_until, now)))
+        running_ms = max(0.0, now - max(self._clock_read_at, min(self._paused_until, now)))
         if self.leader:
-            self._elapsed_ms += ran * self.rate
-        self._looked_at = max(self._looked_at, now)
+            self._elapsed_ms += running_ms * self.rate
+        self._clock_read_at = max(self._clock_read_at, now)
         return int(self._elapsed_ms)
 
     def clock_ms(self, now: float) -> int:
-        """Return the lease clock as a batch stamped now would show it."""
+        """Return the lease clock value that a batch stamped now would carry."""
         return self.state.header.base_ms + self.elapsed_ms(now)
 
     def stand_still(self, now: float, ms: float) -> None:
         """Pause the lease clock, as after a leader's stall."""
         self.elapsed_ms(now)
-        self._still_until = now + ms
+        self._paused_until = now + ms
 
     def due_in_ms(self, now: float) -> float | None:
         """Return the minimum time until the next deadline; None if there is none."""
@@ -78,17 +78,17 @@ class Service:
         if not deadline_ms or not self.leader or self.held_up:
             return None
         self.elapsed_ms(now)
-        left_ms = deadline_ms - self.state.header.base_ms - self._elapsed_ms
-        still_ms = max(0.0, self._still_until - now)
-        return still_ms + max(0.0, left_ms / self.rate)
+        remaining_ms = deadline_ms - self.state.header.base_ms - self._elapsed_ms
+        paused_ms = max(0.0, self._paused_until - now)
+        return paused_ms + max(0.0, remaining_ms / self.rate)
 
     def replace(self, clock_ms: int, identity: int) -> None:
-        """Become another cluster that holds nothing and has this lease clock."""
+        """Turn into a different, empty cluster whose lease clock starts at `clock_ms`."""
         self.log, self.header = [], StateHeader(clock_ms=clock_ms, version=versions.LATEST, cluster=identity)
         self.restore(0)
 
     def restore(self, entries: int) -> None:
-        """Restore the disks to the state after this number of log entries."""
+        """Roll all nodes back to the first `entries` log entries."""
         self.log = self.log[:entries]
         self.state = State(replace(self.header))
         for slot, entry in enumerate(self.log, 1):
@@ -100,7 +100,7 @@ class Service:
     # --- the log -----------------------------------------------------------------------------------------------------
 
     def elect(self, node: int, now: float, *, adopt: bool) -> None:
-        """Elect a leader; proposals of the old one that are not chosen yet are adopted or lost."""
+        """Elect `node`. The previous leader's pending proposals are committed if `adopt` is set, and lost otherwise."""
         if adopt and self.pending:
             self._apply(Batch(self.ballot, self.elapsed_ms(now), tuple(self.pending)))
         self.elapsed_ms(now)
@@ -109,16 +109,16 @@ class Service:
         self.leader = node
         self.ballot = Ballot(self.ballot.counter + 1, node)
         self._elapsed_ms = 0.0
-        self._still_until = now
+        self._paused_until = now
         self._apply(Lead(self.ballot))
 
     def depose(self, now: float) -> None:
-        """Remove the leader; the lease clock is paused."""
+        """Depose the leader, which pauses the lease clock."""
         self.elapsed_ms(now)
         self.leader = 0
 
     def commit(self, now: float) -> list[Send]:
-        """Append the proposals and everything due to the log, and answer."""
+        """Commit the pending proposals and anything that is due, and return the responses."""
         batch = Batch(self.ballot, self.elapsed_ms(now), tuple(self.pending))
         self.pending = []
         return self._apply(batch)
@@ -141,7 +141,7 @@ class Service:
     # --- requests ----------------------------------------------------------------------------------------------------
 
     def handle(self, node: int, connection: Connection, frame: bytes, now: float) -> list[Send]:
-        """Process a client's packet like the gateway's shell."""
+        """Process a client's packet as the gateway actor would."""
         gateway = self.gateways[node]
         try:
             messages = decode_packet(frame)
@@ -160,7 +160,7 @@ class Service:
         return sends + self.tick(node, now)
 
     def tick(self, node: int, now: float) -> list[Send]:
-        """Let a gateway do what is due, and choose what it proposes."""
+        """Tick a gateway and commit its proposals."""
         sends: list[Send] = []
         for send in self.gateways[node].step(Tick(int(now))).sends:
             if not isinstance(send.message, Submit):

@@ -1,4 +1,4 @@
-"""A node whose Python prints names differently, as `repr` does for characters that are new in Unicode."""
+"""Simulates a Python version that formats names differently, as `repr` does for newly assigned code points."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -6,15 +6,15 @@ from contextlib import contextmanager
 from lessor.core.wire import reasons
 
 
-def _shown(path: tuple[str, ...]) -> str:
-    return f"<{'/'.join(path)}>"  # for every name, so that a test need not know which characters are new
+def _format_path(path: tuple[str, ...]) -> str:
+    return f"<{'/'.join(path)}>"  # applies to all names, so tests need not know which code points are new
 
 
 @contextmanager
 def another_python() -> Iterator[None]:
-    """Print names as another version of Python would."""
-    before, reasons.shown = reasons.shown, _shown
+    """Format names as a different Python version might."""
+    original, reasons.shown = reasons.shown, _format_path
     try:
         yield
     finally:
-        reasons.shown = before
+        reasons.shown = original

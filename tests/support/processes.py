@@ -1,17 +1,17 @@
-"""The state of a process, which may end at any moment."""
+"""Inspects processes that may exit at any moment."""
 
 from pathlib import Path
 
 
 def state_of(pid: int) -> str:
-    """Return the letter by which `ps` shows the state of a process, X if it does not exist."""
+    """Return the `ps` state code of a process, or X if it does not exist."""
     try:
         stat = Path(f"/proc/{pid}/stat").read_text()
-    except (FileNotFoundError, ProcessLookupError):  # the second if it is reaped while its file is open
+    except (FileNotFoundError, ProcessLookupError):  # the latter if it is reaped while the file is open
         return "X"
     return stat.rpartition(")")[2].split()[0]
 
 
 def gone(pid: int) -> bool:
-    """Return whether a process has ended, or only waits to be reaped."""
+    """Return whether a process has exited, counting zombies."""
     return state_of(pid) in "ZX"

@@ -1,4 +1,4 @@
-"""The messages with which clients and commands report a wait. They come whenever the machine stalls for a second."""
+"""Filters out progress messages, which clients and commands print whenever the machine stalls for a second."""
 
 import re
 
@@ -16,5 +16,5 @@ _OUTAGES = re.compile(
 
 
 def without_progress(stderr: str) -> str:
-    """Return what a process printed on stderr, without the lines that report a wait or an outage."""
+    """Return `stderr` without the lines that report a wait or an outage."""
     return _OUTAGES.sub("", _WAITS.sub("", stderr))

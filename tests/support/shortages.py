@@ -1,12 +1,12 @@
-"""What a program meets when the system refuses memory or threads."""
+"""Simulates running out of memory or threads."""
 
 from typing import NoReturn
 
 
 class Panic(BaseException):
-    """As from a library in Rust that runs out of memory."""
+    """Like the panic that a Rust extension raises when it runs out of memory."""
 
 
 def refuse_thread(*_: object, **__: object) -> NoReturn:
-    """Replace `threading.Thread.start`, or what it calls."""
+    """Stand in for `threading.Thread.start` or the function that it calls."""
     raise RuntimeError("can't start new thread")

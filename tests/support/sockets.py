@@ -1,4 +1,4 @@
-"""Peers for a node's sockets: a client that sends exactly what it is told, and raw TCP with invalid ZMTP."""
+"""Test peers for a node's sockets: a minimal gateway client, and a raw TCP peer that can send invalid ZMTP."""
 
 import secrets
 import socket
@@ -23,15 +23,15 @@ HOST = "127.0.0.1"
 
 @contextmanager
 def make_context() -> Iterator[Context]:
-    """Yield a ZeroMQ context that closes its sockets at its end, whatever is still queued."""
-    kept: list[Any] = []
+    """Yield a ZeroMQ context that closes its sockets on exit, discarding queued messages."""
+    sockets: list[Any] = []
 
-    class Keeping(zmq.Context[Socket]):
+    class TrackingContext(zmq.Context[Socket]):
         def socket(self, *arguments: Any, **options: Any) -> Any:
-            kept.append(super().socket(*arguments, **options))
-            return kept[-1]
+            sockets.append(super().socket(*arguments, **options))
+            return sockets[-1]
 
-    context = Keeping(io_threads=1)
+    context = TrackingContext(io_threads=1)
     try:
         yield context
     finally:
@@ -39,7 +39,7 @@ def make_context() -> Iterator[Context]:
 
 
 def encrypted(socket: Any, endpoint: str) -> Any:
-    """Bind a socket that refuses everybody without a key."""
+    """Bind a socket as a CURVE server, so that it rejects peers without a key."""
     socket.setsockopt(zmq.CURVE_SERVER, 1)
     socket.setsockopt(zmq.CURVE_SECRETKEY, zmq.curve_keypair()[1])
     socket.bind(endpoint)
@@ -50,14 +50,14 @@ _reserved: list[ReservedPorts] = []
 
 
 def free_port() -> int:
-    """Return a free port, followed by those that a node needs; nobody else gets them."""
+    """Reserve a block of ports for one node, and return its base port."""
     return free_ports(1)[0]
 
 
 def free_ports(count: int) -> list[int]:
-    """Return several such ports."""
+    """Reserve port blocks for `count` nodes, and return their base ports."""
     _reserved.append(ReservedPorts(count, HOST))
-    if len(_reserved) > 100:  # no longer needed by then
+    if len(_reserved) > 100:  # the oldest reservation is no longer needed
         _reserved.pop(0).close()
     return _reserved[-1].bases
 
@@ -68,7 +68,7 @@ def free_endpoints(count: int) -> dict[int, str]:
 
 
 def is_free(port: int) -> bool:
-    """Return whether a node could listen there. Like ZeroMQ, it ignores connections that are just ending."""
+    """Return whether a node could bind the port. Like ZeroMQ, ignore connections in TIME_WAIT."""
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
@@ -80,7 +80,7 @@ def is_free(port: int) -> bool:
 
 
 class Asker:
-    """A client of one gateway that sends exactly what it is told."""
+    """A minimal client of one gateway, without sessions or retries."""
 
     def __init__(self, context: Context, endpoint: str) -> None:
         self.socket = dealer(context, endpoint)
@@ -96,39 +96,38 @@ class Asker:
         self.say_frames([encode_packet(messages)])
 
     def say_frames(self, frames: list[bytes]) -> None:
-        """Send as soon as there is a connection."""
+        """Send as soon as the socket is connected."""
         until(lambda: send(self.socket, frames), "the connection to a gateway", every=0.005)
 
-    def hear(self, wanted: Callable[[Any], bool], what: str, timeout: float = 60.0) -> Any:
-        """Wait for a matching message and remove it from the received ones."""
+    def hear(self, predicate: Callable[[Any], bool], description: str, timeout: float = 60.0) -> Any:
+        """Wait for a matching message, remove it from the buffer, and return it."""
 
-        def look() -> Any:
+        def poll() -> Any:
             self.socket.poll(20)
             for frames in receive(self.socket):
                 self.heard += decode_packet(frames[-1])
-            return next((message for message in self.heard if wanted(message)), None)
+            return next((message for message in self.heard if predicate(message)), None)
 
-        found = until(look, what, timeout=timeout, every=0)
-        self.heard.remove(found)
-        return found
+        match = until(poll, description, timeout=timeout, every=0)
+        self.heard.remove(match)
+        return match
 
     def ask(self, message: Any, timeout: float = 60.0) -> Any:
-        """Send a request and return the answer with its number."""
+        """Send a request and return its response."""
         self.say(message)
         return self.hear(
-            lambda answer: getattr(answer, "number", None) == message.number, f"an answer to {message}", timeout
+            lambda response: getattr(response, "number", None) == message.number, f"an answer to {message}", timeout
         )
 
     def status(self) -> StatusAnswer:
-        answer = self.ask(StatusRequest(secrets.randbits(40)))
-        assert isinstance(answer, StatusAnswer)
-        return answer
+        response = self.ask(StatusRequest(secrets.randbits(40)))
+        assert isinstance(response, StatusAnswer)
+        return response
 
 
 def status_of(endpoint: str) -> StatusAnswer:
-    """Return the status of a node."""
-    with make_context() as context, Asker(context, endpoint) as asker:
-        return asker.status()
+    with make_context() as context, Asker(context, endpoint) as client:
+        return client.status()
 
 
 def counter(status: StatusAnswer, name: str) -> int:
@@ -139,7 +138,7 @@ def counter(status: StatusAnswer, name: str) -> int:
 # --- raw ZMTP 3.0 (rfc.zeromq.org/spec/23) ---------------------------------------------------------------------------
 
 GREETING = b"\xff" + bytes(8) + b"\x7f" + b"\x03\x00" + b"NULL".ljust(20, b"\0") + bytes(32)
-"""Signature, version, mechanism, no server, filler."""
+"""Signature, version, mechanism, as-server flag, filler."""
 
 MORE, LONG, COMMAND = 1, 2, 4
 
@@ -163,14 +162,14 @@ def zmtp_ready(kind: bytes) -> bytes:
 
 
 BURST = zmtp_frame(b"x") * 1_500 + zmtp_command(b"PING", bytes(2))
-"""Many messages and a heartbeat, which ZeroMQ reads from the kernel at once."""
+"""Many messages followed by a heartbeat, small enough for ZeroMQ to fetch in one read."""
 
 
 class RawPeer:
     """A TCP connection to one of a node's ports."""
 
     def __init__(self, port: int | socket.socket) -> None:
-        """Connect to a port, or use a connection that was accepted."""
+        """Connect to a port, or wrap an accepted connection."""
         self.socket = socket.create_connection((HOST, port), timeout=60) if isinstance(port, int) else port
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
@@ -184,12 +183,12 @@ class RawPeer:
         self.socket.close()
 
     def break_off(self) -> None:
-        """End the connection like a machine that has lost it."""
+        """Abort the connection with a TCP reset."""
         self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         self.socket.close()
 
     def send(self, data: bytes) -> bool:
-        """Send, unless the node has closed the connection."""
+        """Send `data`; return False if the node has closed the connection."""
         try:
             self.socket.sendall(data)
         except OSError:
@@ -197,7 +196,7 @@ class RawPeer:
         return True
 
     def greet(self, kind: bytes) -> Self:
-        """Do the handshake of a socket of this type."""
+        """Perform the ZMTP handshake as a socket of type `kind`."""
         self.socket.sendall(GREETING)
         self.read(len(GREETING))
         self.socket.sendall(zmtp_ready(kind))
@@ -208,27 +207,27 @@ class RawPeer:
     def read(self, size: int) -> bytes:
         data = b""
         while len(data) < size:
-            piece = self.socket.recv(size - len(data))
-            assert piece, "the node closed the connection"
-            data += piece
+            chunk = self.socket.recv(size - len(data))
+            assert chunk, "the node closed the connection"
+            data += chunk
         return data
 
     def all_read(self, port: int) -> bool:
         """Return whether the process at this port has read everything, or has closed the connection."""
-        name = f"{self.socket.getsockname()[1]:04X}"
+        local_port = f"{self.socket.getsockname()[1]:04X}"
         tables = "".join(Path("/proc/net", table).read_text(encoding="ascii") for table in ("tcp", "tcp6"))
         for line in tables.splitlines():
             _, local, remote, _, queues, *_ = line.split()
-            if local.endswith(f":{port:04X}") and remote.endswith(f":{name}"):
+            if local.endswith(f":{port:04X}") and remote.endswith(f":{local_port}"):
                 return queues.endswith(":00000000")
         return True
 
     def is_closed(self, timeout: float = 60.0) -> bool:
-        """Return whether the node closes the connection in time; data sent before is discarded."""
+        """Return whether the node closes the connection within `timeout`. Incoming data is discarded."""
         deadline = time.monotonic() + timeout
         try:
-            while (left := deadline - time.monotonic()) > 0:
-                self.socket.settimeout(left)
+            while (remaining := deadline - time.monotonic()) > 0:
+                self.socket.settimeout(remaining)
                 if not self.socket.recv(65_536):
                     return True
         except TimeoutError:
