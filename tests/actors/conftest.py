@@ -1,4 +1,4 @@
-"""Fixtures for tests with whole nodes: clusters in this process, whose nodes have their own directories and ports."""
+"""Fixtures for in-process clusters, where each node has its own directory and ports."""
 
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -37,16 +37,16 @@ class Nodes:
 
     def start(self, *nodes: int) -> Node:
         """Start these nodes, or all of them; return the last one."""
-        started = None
+        last = None
         for node in nodes or self.endpoints:
-            started = self.running[node] = Node(self.config(node)).start()
-        assert started is not None
-        return started
+            last = self.running[node] = Node(self.config(node)).start()
+        assert last is not None
+        return last
 
-    def refusal(self, node: int) -> str:
-        """Start a node that must refuse its directory, and return the error, which may come only after the start.
+    def startup_error(self, node: int) -> str:
+        """Start a node that must reject its data directory, and return the error message.
 
-        It comes before the end of the start if a peer reports the problem early.
+        The error is raised during startup if a peer reports the problem early, and afterwards otherwise.
         """
         try:
             failure = self.start(node).wait(60)
@@ -68,26 +68,26 @@ class Nodes:
     def leader(self) -> int:
         """Wait until all running nodes agree on a leader among them, and return it."""
 
-        def agreed() -> int:
+        def agreed_leader() -> int:
             leaders = {status_of(self.endpoints[node]).leader for node in self.running}
-            found = leaders.pop()
-            return found if not leaders and found in self.running else 0
+            candidate = leaders.pop()
+            return candidate if not leaders and candidate in self.running else 0
 
-        return until(agreed, "a leader that all nodes agree on")
+        return until(agreed_leader, "a leader that all nodes agree on")
 
 
 @pytest.fixture
 def nodes(tmp_path: Path) -> Iterator[Callable[[int], Nodes]]:
-    """A function that makes the nodes of a cluster. They are stopped after the test."""
-    made: list[Nodes] = []
+    """A cluster factory. All nodes are stopped after the test."""
+    clusters: list[Nodes] = []
 
     def make(count: int) -> Nodes:
-        made.append(Nodes(count, tmp_path / f"cluster{len(made)}"))
-        return made[-1]
+        clusters.append(Nodes(count, tmp_path / f"cluster{len(clusters)}"))
+        return clusters[-1]
 
     yield make
-    for each in made:
-        each.stop()
+    for cluster in clusters:
+        cluster.stop()
 
 
 @pytest.fixture(scope="module")

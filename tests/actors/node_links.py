@@ -1,4 +1,4 @@
-"""The links of one node without its roles, and what a peer can send to them."""
+"""A node's links without its roles, and sample messages that a peer can send to them."""
 
 from dataclasses import dataclass
 from typing import Any
@@ -43,11 +43,11 @@ from ..support.waiting import until
 
 CLUSTER = 4711
 ME, PEER, OTHER = 1, 2, 3
-KNOWN = {PEER: 22, OTHER: 33}
+INCARNATIONS = {PEER: 22, OTHER: 33}
 BALLOT = Ballot(5, PEER)
 VOTE = Vote(7, BALLOT, b"entry")
 
-OF_PEER: dict[Role, tuple[Any, ...]] = {
+PEER_MESSAGES: dict[Role, tuple[Any, ...]] = {
     Role.PROPOSER: (
         Promise(Ballot(9, ME), PEER, 1, (VOTE,), 0, 0),
         Refuse(Ballot(9, ME), PEER, BALLOT),
@@ -82,7 +82,7 @@ OF_PEER: dict[Role, tuple[Any, ...]] = {
 
 
 class Roster(dict[int, int]):
-    """The founders that node 1 has met, as its data directory keeps them."""
+    """An in-memory version of the founder incarnations that node 1 stores in its data directory."""
 
     def record(self, node: int, incarnation: int) -> None:
         self.setdefault(node, incarnation)
@@ -90,14 +90,16 @@ class Roster(dict[int, int]):
 
 def make_links(context: Context, endpoints: dict[int, str], disowned: list[Any], *, joined: bool = False) -> Links:
     """Return the links of node 1, in a cluster whose state has not recorded the members yet."""
-    roster = Roster({} if joined else KNOWN)
+    roster = Roster({} if joined else INCARNATIONS)
     headers = Headers(Admission(NodeFacts(ME, "test", "0", endpoints, incarnation=11, joined=joined), roster))
-    return Links(Sender(CLUSTER, ME, 11), headers, roster, NodeCounters(), context, {}, lambda *it: disowned.append(it))
+    return Links(
+        Sender(CLUSTER, ME, 11), headers, roster, NodeCounters(), context, {}, lambda *args: disowned.append(args)
+    )
 
 
 @dataclass
 class NodeLinks:
-    """The links of node 1, the ports of its roles, and a function to send to them as a peer."""
+    """Node 1's links and role sockets, with helpers that send to them as a peer."""
 
     context: Context
     links: Links
@@ -119,26 +121,26 @@ class NodeLinks:
 
     def deliver(self, role: Role, *frames: list[bytes]) -> list[Any]:
         """Send these multipart messages to the port of a role; return what the role receives."""
-        far = dealer(self.context, of_role(self.endpoints[ME], role))
-        for each in frames:
-            until(lambda each=each: send(far, each), "the connection", every=0.002)  # type: ignore[misc]
+        sender_socket = dealer(self.context, of_role(self.endpoints[ME], role))
+        for multipart in frames:
+            until(lambda multipart=multipart: send(sender_socket, multipart), "the connection", every=0.002)  # type: ignore[misc]
         batch: list[Any] = []
         read = self.links.reader(self.ports[role], role)
-        done = encode_peer_packet(Sender(CLUSTER, PEER, KNOWN[PEER]), [OF_PEER[role][0]])
+        sentinel = encode_peer_packet(Sender(CLUSTER, PEER, INCARNATIONS[PEER]), [PEER_MESSAGES[role][0]])
         assert send(
-            far, [encode_header(Header(self.links.admission.called_by)), done]
-        )  # when this last message arrives, all others have been read
+            sender_socket, [encode_header(Header(self.links.admission.called_by)), sentinel]
+        )  # once the sentinel arrives, all earlier messages have been read
 
-        def is_over() -> bool:
+        def has_sentinel() -> bool:
             read(batch)
-            return OF_PEER[role][0] in batch[-1:]
+            return PEER_MESSAGES[role][0] in batch[-1:]
 
-        until(is_over, "the last word", every=0.002)
-        far.close()
+        until(has_sentinel, "the last message", every=0.002)
+        sender_socket.close()
         return batch[:-1]
 
     def deliver_packet(self, role: Role, *messages: Any, sender: Sender | None = None) -> list[Any]:
-        return self.deliver(role, [encode_peer_packet(sender or Sender(CLUSTER, PEER, KNOWN[PEER]), messages)])
+        return self.deliver(role, [encode_peer_packet(sender or Sender(CLUSTER, PEER, INCARNATIONS[PEER]), messages)])
 
 
 def listen(node1: NodeLinks, node: int, role: Role) -> Socket:

@@ -1,4 +1,4 @@
-"""An embedded node in a program that forks, and that has its own actors."""
+"""An embedded node in a host program that forks or runs its own actors."""
 
 import subprocess
 import sys
@@ -16,15 +16,15 @@ from ..support.waiting import until
 
 
 def run(program: str, *arguments: str) -> str:
-    ended = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-W", "error", "-c", textwrap.dedent(program), *arguments],
         capture_output=True,
         text=True,
         timeout=90,
         check=False,
     )
-    assert (ended.returncode, ended.stderr) == (0, "")
-    return ended.stdout.strip()
+    assert (result.returncode, result.stderr) == (0, "")
+    return result.stdout.strip()
 
 
 def test_a_forked_child_keeps_neither_the_ports_nor_the_directory_of_its_parents_node(tmp_path: Path) -> None:
@@ -93,28 +93,28 @@ def test_a_forked_child_may_start_its_own_node() -> None:
 
 
 def test_stopping_all_actors_of_the_program_does_not_stop_the_node() -> None:
-    class Own(pykka.ThreadingActor):
-        """An actor of the program around the node."""
+    class HostActor(pykka.ThreadingActor):
+        """An actor that belongs to the host program."""
 
     with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
-        own = Own.start()
+        host_actor = HostActor.start()
         pykka.ActorRegistry.broadcast("a message that no role knows")
         pykka.ActorRegistry.stop_all()
-        assert not own.is_alive()
+        assert not host_actor.is_alive()
         assert client.acquire("x").held
         assert node.failure is None
 
 
-def test_a_role_that_other_code_stops_ends_the_node_with_an_error() -> None:
+def test_node_fails_if_other_code_stops_a_role() -> None:
     node = lessor.embedded()
     node._node._refs[Role.GATEWAY].stop()
-    until(lambda: node.failure, "it is noticed")
+    until(lambda: node.failure, "the node to fail")
     assert "was stopped by something else than its node" in str(node.failure)
     assert node._node.wait(60) == node.failure
     node.stop()
 
 
-def test_only_sockets_with_the_port_as_their_own_are_closed() -> None:
+def test_close_ports_closes_only_tcp_sockets_bound_to_the_port() -> None:
     program = """
         import socket, sys
         from lessor.transport.ingress.inspection import close_ports

@@ -1,4 +1,4 @@
-"""P10, P11: no port of a node stores an endless message, and other connections are not affected by one."""
+"""P10, P11: no port buffers an endless multipart message, and other connections are unaffected by one."""
 
 import sys
 from contextlib import suppress
@@ -27,7 +27,7 @@ from ..support.waiting import until
 
 
 def send_endless_message(target: Target, role: Role, part: bytes) -> None:
-    """Send parts of a message without a last one, until the node closes the connection."""
+    """Send frames with the MORE flag until the node closes the connection."""
     parts = zmtp_frame(part, more=True) * (MB // (len(part) + 9))
     with target.peer(role) as peer:
         for _ in range(4_000):
@@ -36,7 +36,7 @@ def send_endless_message(target: Target, role: Role, part: bytes) -> None:
         assert peer.is_closed(), "it has taken in some gigabytes of one message"
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only the kernel of Linux is asked")
+@pytest.mark.skipif(sys.platform != "linux", reason="needs Linux socket introspection")
 @pytest.mark.parametrize("role", PORTS)
 def test_an_endless_message_is_not_kept_in_memory(target: Target, role: Role) -> None:  # P10, P11
     before = target.memory()
@@ -45,9 +45,9 @@ def test_an_endless_message_is_not_kept_in_memory(target: Target, role: Role) ->
     until(lambda: target.memory() < before + 50 * MB, "the memory to be given back")
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only the kernel of Linux is asked")
+@pytest.mark.skipif(sys.platform != "linux", reason="needs Linux socket introspection")
 def test_an_endless_message_of_empty_parts_is_not_kept_in_memory() -> None:  # P10, P11
-    """Empty parts take thirty times as much memory as on the wire, and the allocator does not return it."""
+    """Empty frames use 30 times their wire size in memory, and the allocator does not release it."""
     with LocalCluster(1) as cluster, make_context() as context:
         cluster.start()
         cluster.wait_for_leader()
@@ -61,8 +61,8 @@ def test_an_endless_message_of_empty_parts_is_not_kept_in_memory() -> None:  # P
         target.worker.close()
 
 
-def test_messages_sent_to_a_paused_node_are_read_when_it_continues(target: Target) -> None:
-    """The messages that waited during the pause are not taken for an endless one."""
+def test_messages_sent_to_a_paused_node_are_read_when_it_resumes(target: Target) -> None:
+    """The backlog from the pause must not be mistaken for an endless message."""
     before = target.status()
     packets = 40
     frame = zmtp_frame(b"\xff" * MB)
@@ -88,21 +88,21 @@ def test_the_largest_packet_over_a_slow_connection_is_accepted(target: Target) -
     before = target.status()
     frame = zmtp_frame(bytes(limits.SOCKET_MESSAGE_BYTES_MAX))
     with target.peer(Role.ACCEPTOR) as peer:
-        for place in range(0, len(frame), 64 * 1024):
-            peer.send(frame[place : place + 64 * 1024])
+        for offset in range(0, len(frame), 64 * 1024):
+            peer.send(frame[offset : offset + 64 * 1024])
             target.read_all(peer, Role.ACCEPTOR)
         until(lambda: counter(target.status(), MALFORMED) == counter(before, MALFORMED) + 1, "the node to have read it")
     assert counter(target.status(), "messages_endless") == counter(before, "messages_endless")
 
 
-def test_a_thousand_connections_that_come_and_go_are_counted_and_leave_none_behind(target: Target) -> None:  # P10
+def test_short_lived_connections_are_counted_and_not_leaked(target: Target) -> None:  # P10
     before = target.status()
-    for turn in range(1_000):
-        (target.peer if turn % 2 else target.raw)(PORTS[turn % 5]).close()
+    for index in range(1_000):
+        (target.peer if index % 2 else target.raw)(PORTS[index % 5]).close()
 
-    def gone() -> bool:
+    def all_counted() -> bool:
         after = target.status()
         ended = counter(after, ENDED) - counter(before, ENDED)
         return ended >= 1_000 and counter(after, "connections_open") <= counter(before, "connections_open") + 1
 
-    until(gone, "the node to have counted them")
+    until(all_counted, "the node to have counted them")

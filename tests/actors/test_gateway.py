@@ -1,4 +1,4 @@
-"""The gateway of a real node: each client gets valid answers, whatever it or others send."""
+"""The gateway of a real node: every client gets valid responses, whatever it or other clients send."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -36,29 +36,31 @@ def context() -> Iterator[Context]:
 
 
 @pytest.fixture
-def asker(context: Context, endpoint: str) -> Asker:
+def raw_client(context: Context, endpoint: str) -> Asker:
     return Asker(context, endpoint)
 
 
-def question(number: int) -> Request:
+def describe_request(number: int) -> Request:
     return Request(0, number, 1, Describe("default", ("job",)))
 
 
-def rejected(asker: Asker, number: int) -> Rejected:
-    found = asker.hear(lambda heard: isinstance(heard, Rejected) and heard.number == number, "the rejection")
-    assert isinstance(found, Rejected)
-    return found
+def receive_rejection(raw_client: Asker, number: int) -> Rejected:
+    rejection = raw_client.hear(
+        lambda message: isinstance(message, Rejected) and message.number == number, "the rejection"
+    )
+    assert isinstance(rejection, Rejected)
+    return rejection
 
 
-def test_a_request_is_answered_under_its_number(asker: Asker) -> None:
-    answer = asker.ask(question(7))
-    assert isinstance(answer, Answer)
-    assert isinstance(answer.result, ClaimPage)
-    assert not answer.result.claims
+def test_response_carries_the_request_number(raw_client: Asker) -> None:
+    response = raw_client.ask(describe_request(7))
+    assert isinstance(response, Answer)
+    assert isinstance(response.result, ClaimPage)
+    assert not response.result.claims
 
 
 @pytest.mark.parametrize(
-    ("packet", "fault"),
+    ("packet", "reason"),
     [
         (b"\xff\xff", "not CBOR"),
         (dumps([VERSION + 1, []]), f"speaks version {VERSION}"),
@@ -66,21 +68,21 @@ def test_a_request_is_answered_under_its_number(asker: Asker) -> None:
     ],
 )
 def test_an_invalid_packet_is_rejected_with_the_reason_and_the_next_one_is_served(
-    asker: Asker, packet: bytes, fault: str
+    raw_client: Asker, packet: bytes, reason: str
 ) -> None:  # P11
-    asker.say_frames([packet])
-    assert fault in rejected(asker, 0).reason
-    assert isinstance(asker.ask(question(8)), Answer)
+    raw_client.say_frames([packet])
+    assert reason in receive_rejection(raw_client, 0).reason
+    assert isinstance(raw_client.ask(describe_request(8)), Answer)
 
 
-def test_an_unreadable_message_is_rejected_and_the_others_of_its_packet_are_answered(asker: Asker) -> None:  # P11
-    bad = to_list(question(2))
+def test_an_unreadable_message_is_rejected_and_the_others_of_its_packet_are_answered(raw_client: Asker) -> None:  # P11
+    bad = to_list(describe_request(2))
     bad[4] = [9999]
-    asker.say_frames([dumps([VERSION, [to_list(question(1)), bad, to_list(question(3))]])])
-    assert "unknown message code" in rejected(asker, 2).reason
-    answers = [asker.hear(lambda heard: isinstance(heard, Answer), "an answer") for _ in range(2)]
-    assert [answer.number for answer in answers] == [1, 3]
-    assert not asker.heard
+    raw_client.say_frames([dumps([VERSION, [to_list(describe_request(1)), bad, to_list(describe_request(3))]])])
+    assert "unknown message code" in receive_rejection(raw_client, 2).reason
+    responses = [raw_client.hear(lambda message: isinstance(message, Answer), "an answer") for _ in range(2)]
+    assert [response.number for response in responses] == [1, 3]
+    assert not raw_client.heard
 
 
 @pytest.mark.parametrize(
@@ -95,24 +97,22 @@ def test_an_unreadable_message_is_rejected_and_the_others_of_its_packet_are_answ
         ([], 0),
     ],
 )
-def test_the_rejection_of_an_unreadable_message_has_its_number_if_that_can_be_read(
-    asker: Asker, raw: object, number: int
-) -> None:
-    asker.say_frames([dumps([VERSION, [raw]])])
-    assert len(rejected(asker, number).reason) > 5
+def test_rejection_carries_the_request_number_if_it_is_readable(raw_client: Asker, raw: object, number: int) -> None:
+    raw_client.say_frames([dumps([VERSION, [raw]])])
+    assert len(receive_rejection(raw_client, number).reason) > 5
 
 
-def test_a_message_other_than_a_request_is_rejected(asker: Asker) -> None:
-    asker.say(Busy(4))
-    assert rejected(asker, 0).reason == "Busy is not a request"
+def test_a_message_other_than_a_request_is_rejected(raw_client: Asker) -> None:
+    raw_client.say(Busy(4))
+    assert receive_rejection(raw_client, 0).reason == "Busy is not a request"
 
 
-def test_an_invalid_request_is_rejected_with_the_reason(asker: Asker) -> None:
-    asker.say(Request(0, 6, 1, ListClaims("", 0, 0)))
-    assert "page size" in rejected(asker, 6).reason
+def test_an_invalid_request_is_rejected_with_the_reason(raw_client: Asker) -> None:
+    raw_client.say(Request(0, 6, 1, ListClaims("", 0, 0)))
+    assert "page size" in receive_rejection(raw_client, 6).reason
 
 
-def test_thousands_of_answers_at_once_all_arrive(asker: Asker) -> None:  # P10: in packets within the limits
+def test_large_burst_of_responses_arrives_in_full(raw_client: Asker) -> None:  # P10: in packets within the limits
     count = 9_000
     numbers = list(range(1, count + 1))
     packets = [
@@ -120,68 +120,68 @@ def test_thousands_of_answers_at_once_all_arrive(asker: Asker) -> None:  # P10: 
         for first in range(0, count, limits.PACKET_MESSAGES_MAX)
     ]
     for packet in packets:  # sent without pauses, so that they are read as one batch
-        asker.say_frames([packet])
-    heard: list[int] = []
-    while len(heard) < count:
-        answer = asker.hear(lambda heard: True, "the next answer")
-        assert isinstance(answer, StatusAnswer)
-        heard.append(answer.number)
-        heard += [answer.number for answer in asker.heard]
-        asker.heard.clear()
-    assert heard == numbers
+        raw_client.say_frames([packet])
+    received: list[int] = []
+    while len(received) < count:
+        response = raw_client.hear(lambda _: True, "the next answer")
+        assert isinstance(response, StatusAnswer)
+        received.append(response.number)
+        received += [response.number for response in raw_client.heard]
+        raw_client.heard.clear()
+    assert received == numbers
 
 
-def test_one_read_returns_no_more_messages_than_one_packet_may_have(
+def test_one_read_returns_at_most_one_packets_worth_of_messages(
     context: Context, monkeypatch: pytest.MonkeyPatch
-) -> None:  # P10: small packets can contain very many requests, and each answer is larger than its request
+) -> None:  # P10: a small packet can hold many requests, and each response is larger than its request
     monkeypatch.setattr(limits, "PACKET_MESSAGES_MAX", 10)
     endpoints = free_endpoints(1)
     port = router(context, endpoints[1])
     links = make_links(context, endpoints, [])
     shell = GatewayShell(Supervisor(lambda *_: None), links, port)
     shell.set_up()
-    asker = Asker(context, endpoints[1])
+    raw_client = Asker(context, endpoints[1])
     for number in range(20):
-        asker.say(*[StatusRequest(number)] * 3, *[Busy(1)] * 3)
-    looks: list[int] = []
+        raw_client.say(*[StatusRequest(number)] * 3, *[Busy(1)] * 3)
+    batch_sizes: list[int] = []
 
-    def all_is_read() -> bool:
+    def has_read_all() -> bool:
         batch: list[Any] = []
         shell._read(batch)
-        looks.append(sum(isinstance(message, FromClient) for message in batch))
-        return sum(looks) == 60
+        batch_sizes.append(sum(isinstance(message, FromClient) for message in batch))
+        return sum(batch_sizes) == 60
 
-    until(all_is_read, "all that was sent", every=0.001)
-    assert max(looks) == 6, "whole packets, until it is enough"
+    until(has_read_all, "all that was sent", every=0.001)
+    assert max(batch_sizes) == 6, "whole packets, until it is enough"
     assert links.counters.counts["messages_malformed"] == 60
     shell.inbox.close()
 
 
-def test_a_client_may_put_an_empty_frame_before_its_packet(asker: Asker) -> None:
+def test_a_client_may_put_an_empty_frame_before_its_packet(raw_client: Asker) -> None:
     """A REQ socket sends one."""
-    asker.say_frames([b"", encode_packet([question(9)])])
-    assert asker.hear(lambda heard: isinstance(heard, Answer) and heard.number == 9, "the answer")
+    raw_client.say_frames([b"", encode_packet([describe_request(9)])])
+    assert raw_client.hear(lambda message: isinstance(message, Answer) and message.number == 9, "the answer")
 
 
-def test_answers_to_a_disconnected_client_are_counted_as_dropped(asker: Asker, endpoint: str) -> None:
-    before = counter(asker.status(), "answers_dropped")
-    ask = zmtp_frame(encode_packet([question(1)]))
+def test_responses_to_a_disconnected_client_are_counted_as_dropped(raw_client: Asker, endpoint: str) -> None:
+    before = counter(raw_client.status(), "answers_dropped")
+    frame = zmtp_frame(encode_packet([describe_request(1)]))
 
-    def disconnect_before_the_answer() -> bool:
-        """The answer may be sent before the node notices the disconnect, so this can need several attempts."""
+    def disconnect_early() -> bool:
+        """The node may respond before it notices the disconnect, so this can take several attempts."""
         with RawPeer(int(endpoint.rpartition(":")[2])) as peer:
-            peer.greet(b"DEALER").send(ask * 100)
-        return counter(asker.status(), "answers_dropped") > before
+            peer.greet(b"DEALER").send(frame * 100)
+        return counter(raw_client.status(), "answers_dropped") > before
 
-    until(disconnect_before_the_answer, "the loss to be counted", every=0)
+    until(disconnect_early, "the loss to be counted", every=0)
 
 
-def test_the_counters_of_a_node_fit_into_its_status(asker: Asker) -> None:
-    before = asker.status()
+def test_the_counters_of_a_node_fit_into_its_status(raw_client: Asker) -> None:
+    before = raw_client.status()
     for _ in range(3):
-        asker.say_frames([b"\xff"])
-        rejected(asker, 0)
-    after = asker.status()
+        raw_client.say_frames([b"\xff"])
+        receive_rejection(raw_client, 0)
+    after = raw_client.status()
     assert counter(after, "packets_malformed") == counter(before, "packets_malformed") + 3
     names = [counter.name for counter in after.counters]
     assert len(names) == len(set(names)) <= 64

@@ -1,4 +1,4 @@
-"""P11: whatever is sent to any port of a node, it continues to serve, and its state and memory are unaffected."""
+"""P11: a node keeps serving whatever is sent to its ports, and its state and memory use are unaffected."""
 
 import random
 import struct
@@ -53,19 +53,19 @@ from ..support.wire_values import CLASSES, array, bignum, head, number, octets, 
 # --- bytes that are not ZeroMQ ---------------------------------------------------------------------------------------
 
 
-def garbage(chance: random.Random) -> bytes:
-    return chance.choice(
+def garbage(rng: random.Random) -> bytes:
+    return rng.choice(
         (
-            chance.randbytes(chance.choice((1, 10, 100, 1000, 10_000))),
-            b"\xff" + chance.randbytes(300),
-            bytes(chance.choice((1, 64, 1000))),
+            rng.randbytes(rng.choice((1, 10, 100, 1000, 10_000))),
+            b"\xff" + rng.randbytes(300),
+            bytes(rng.choice((1, 64, 1000))),
             b"\xff" * 1000,
             b"GET / HTTP/1.1\r\nHost: lessor\r\n\r\n",
-            b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + chance.randbytes(200),
-            GREETING[: chance.randrange(len(GREETING))],
+            b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + rng.randbytes(200),
+            GREETING[: rng.randrange(len(GREETING))],
             GREETING.replace(b"NULL\0", b"PLAIN"),
-            GREETING + chance.randbytes(300),
-            GREETING + zmtp_command(b"READY", chance.randbytes(50)),
+            GREETING + rng.randbytes(300),
+            GREETING + zmtp_command(b"READY", rng.randbytes(50)),
             GREETING + zmtp_command(b"ERROR", b"\x05hello"),
             GREETING + zmtp_ready(b"NOTHING"),
             GREETING + zmtp_ready(b"PUB"),
@@ -74,37 +74,37 @@ def garbage(chance: random.Random) -> bytes:
 
 
 def test_random_bytes_on_every_port_are_counted_and_do_no_harm(target: Target) -> None:
-    def carry_out(target: Target, chance: random.Random) -> None:
+    def send_traffic(target: Target, rng: random.Random) -> None:
         for _ in range(30):
             for role in PORTS:
                 with target.raw(role) as peer:
-                    peer.send(garbage(chance))
+                    peer.send(garbage(rng))
 
-    attack(target, "raw_garbage", carry_out, HANDSHAKE)
+    attack(target, "raw_garbage", send_traffic, HANDSHAKE)
 
 
 def test_hundreds_of_half_open_connections_do_not_block_others(target: Target) -> None:
-    def carry_out(target: Target, chance: random.Random) -> ExitStack:
-        held = ExitStack()
-        for turn in range(300):
-            peer = held.enter_context(target.raw(chance.choice(PORTS)))
-            peer.send(GREETING[: chance.randrange(len(GREETING))] if turn % 2 else b"")
-        return held
+    def send_traffic(target: Target, rng: random.Random) -> ExitStack:
+        connections = ExitStack()
+        for index in range(300):
+            peer = connections.enter_context(target.raw(rng.choice(PORTS)))
+            peer.send(GREETING[: rng.randrange(len(GREETING))] if index % 2 else b"")
+        return connections
 
-    attack(target, "half_open", carry_out, HANDSHAKE)
+    attack(target, "half_open", send_traffic, HANDSHAKE)
 
 
 def test_short_connections_do_not_block_others(target: Target) -> None:
-    def carry_out(target: Target, chance: random.Random) -> None:
-        for turn in range(300):
-            role = chance.choice(PORTS)
-            (target.peer if turn % 3 else target.raw)(role).close()
+    def send_traffic(target: Target, rng: random.Random) -> None:
+        for index in range(300):
+            role = rng.choice(PORTS)
+            (target.peer if index % 3 else target.raw)(role).close()
 
-    attack(target, "come_and_go", carry_out)
+    attack(target, "come_and_go", send_traffic)
 
 
-def test_a_connection_that_breaks_the_rules_after_its_handshake_is_ended(target: Target) -> None:
-    def carry_out(target: Target, chance: random.Random) -> None:
+def test_protocol_violation_after_the_handshake_closes_the_connection(target: Target) -> None:
+    def send_traffic(target: Target, rng: random.Random) -> None:
         for role in PORTS:
             for broken in (
                 b"\xff" * 100,
@@ -116,67 +116,67 @@ def test_a_connection_that_breaks_the_rules_after_its_handshake_is_ended(target:
                     peer.send(broken)
                     assert peer.is_closed(), f"{broken[:9]!r} at the port of the {role.name}"
 
-    attack(target, "breaks_the_rules", carry_out)
+    attack(target, "breaks_the_rules", send_traffic)
 
 
 # --- messages that are not packets -----------------------------------------------------------------------------------
 
 
 def test_random_bytes_in_good_frames_are_counted_and_dropped(target: Target) -> None:
-    def carry_out(target: Target, chance: random.Random) -> None:
+    def send_traffic(target: Target, rng: random.Random) -> None:
         for role in PORTS:
-            sizes = [chance.choice((0, 1, 5, 100, 1000)) for _ in range(300)]
-            target.say(role, *[chance.randbytes(size) for size in sizes])
+            sizes = [rng.choice((0, 1, 5, 100, 1000)) for _ in range(300)]
+            target.say(role, *[rng.randbytes(size) for size in sizes])
             with target.peer(role) as peer:
-                for word in (b"PING", b"PONG", b"SUBSCRIBE", b"CANCEL", b"ERROR", b"READY", b"WHAT"):
-                    peer.send(zmtp_command(word, chance.randbytes(20)))
-        target.say(Role.GATEWAY, chance.randbytes(100))
+                for command in (b"PING", b"PONG", b"SUBSCRIBE", b"CANCEL", b"ERROR", b"READY", b"WHAT"):
+                    peer.send(zmtp_command(command, rng.randbytes(20)))
+        target.say(Role.GATEWAY, rng.randbytes(100))
 
-    attack(target, "random_bytes", carry_out, MALFORMED)
-
-
-def some_request(chance: random.Random) -> Request:
-    claim = Claim("default", (Resource(("stolen",)),), "thief", chance.randbytes(50), 60_000, 0, detached=True)
-    return Request(chance.randrange(1, 5), chance.randrange(1, 100), 1, claim)
+    attack(target, "random_bytes", send_traffic, MALFORMED)
 
 
-def test_packets_cut_off_anywhere_are_counted_and_dropped(target: Target) -> None:
-    def carry_out(target: Target, chance: random.Random) -> None:
+def random_request(rng: random.Random) -> Request:
+    claim = Claim("default", (Resource(("stolen",)),), "thief", rng.randbytes(50), 60_000, 0, detached=True)
+    return Request(rng.randrange(1, 5), rng.randrange(1, 100), 1, claim)
+
+
+def test_truncated_packets_are_counted_and_dropped(target: Target) -> None:
+    def send_traffic(target: Target, rng: random.Random) -> None:
         packets = [
-            encode_packet([some_request(chance), StatusRequest(1)]),
+            encode_packet([random_request(rng), StatusRequest(1)]),
             encode_peer_packet(Sender(CLUSTER, 2, 3), [Accept(Ballot(9, 2), 1, b"entry", 0)]),
         ]
         for role in ROUTERS:
             target.say(role, *[packet[:size] for packet in packets for size in range(len(packet))])
 
-    attack(target, "cut_off", carry_out, MALFORMED)
+    attack(target, "cut_off", send_traffic, MALFORMED)
 
 
 def test_packets_of_other_versions_are_counted_and_dropped(target: Target) -> None:
-    def carry_out(target: Target, chance: random.Random) -> None:
-        request = to_list(some_request(chance))
+    def send_traffic(target: Target, rng: random.Random) -> None:
+        request = to_list(random_request(rng))
         others: list[Any] = [0, VERSION + 1, -1, True, 1.0, "1", b"1", None, INT_MAX, [VERSION]]
         target.say(Role.GATEWAY, *[dumps([version, [request]]) for version in others])
         for role in ROUTERS[1:]:
             target.say(role, *[dumps([version, CLUSTER, 1, 1, [request]]) for version in others])
 
-    attack(target, "other_versions", carry_out, MALFORMED)
+    attack(target, "other_versions", send_traffic, MALFORMED)
 
 
 def test_messages_of_unknown_kinds_and_wrong_fields_are_counted_and_dropped(target: Target) -> None:
-    def carry_out(target: Target, chance: random.Random) -> None:
-        good = to_list(some_request(chance))
+    def send_traffic(target: Target, rng: random.Random) -> None:
+        good = to_list(random_request(rng))
         bad: list[Any] = [[9999], [0, 1], [], 5, "x", None, [-1], [True], [110], [110, 1, 2, 3], [*good, 1]]
         wrong: list[Any] = [-1, INT_MAX + 1, 1.5, None, True, "x", b"x", [], [[]], [44, 1], {"a": 1}]
-        places = range(1, len(good))
-        bad += [[*good[:place], each, *good[place + 1 :]] for place in places for each in wrong]
-        target.say(Role.GATEWAY, *[dumps([VERSION, [each]]) for each in bad], dumps([VERSION, bad]))
+        indexes = range(1, len(good))
+        bad += [[*good[:index], value, *good[index + 1 :]] for index in indexes for value in wrong]
+        target.say(Role.GATEWAY, *[dumps([VERSION, [value]]) for value in bad], dumps([VERSION, bad]))
 
-    attack(target, "unknown_kinds", carry_out, BAD)
+    attack(target, "unknown_kinds", send_traffic, BAD)
 
 
 def test_cbor_that_would_decode_to_a_huge_value_is_refused(target: Target) -> None:
-    def carry_out(target: Target, chance: random.Random) -> None:
+    def send_traffic(target: Target, rng: random.Random) -> None:
         size = limits.PACKET_BYTES_MAX - 100
         for role in ROUTERS:
             target.say(
@@ -195,48 +195,48 @@ def test_cbor_that_would_decode_to_a_huge_value_is_refused(target: Target) -> No
         for role, item in ((Role.GATEWAY, b"\x80"), (Role.ACCEPTOR, b"\xa0"), (Role.LEARNER, b"\x00")):
             target.say(role, array(number(VERSION), head(4, size) + item * size))  # two million values
 
-    attack(target, "cbor_bombs", carry_out, MALFORMED)
+    attack(target, "cbor_bombs", send_traffic, MALFORMED)
 
 
 # --- sizes -----------------------------------------------------------------------------------------------------------
 
 
-def test_messages_without_content_are_counted_and_dropped(target: Target) -> None:
-    def carry_out(target: Target, chance: random.Random) -> None:
+def test_empty_messages_are_counted_and_dropped(target: Target) -> None:
+    def send_traffic(target: Target, rng: random.Random) -> None:
         for role in PORTS:
             with target.peer(role) as peer:
                 for count in (1, 2, 3, 100):
                     peer.send((zmtp_frame(b"", more=True) * (count - 1) + zmtp_frame(b"")) * 20)
                 target.read_all(peer, role)
 
-    attack(target, "empty", carry_out, MALFORMED)
+    attack(target, "empty", send_traffic, MALFORMED)
 
 
-def test_messages_of_ten_thousand_parts_are_counted_and_dropped_even_if_the_last_one_is_good(target: Target) -> None:
-    def carry_out(target: Target, chance: random.Random) -> None:
-        last = encode_packet([some_request(chance)])
+def test_messages_with_too_many_frames_are_dropped_even_if_the_last_frame_is_valid(target: Target) -> None:
+    def send_traffic(target: Target, rng: random.Random) -> None:
+        last = encode_packet([random_request(rng)])
         for role in PORTS:
             with target.peer(role) as peer:
-                for part in (b"", b"x", chance.randbytes(300)):
+                for part in (b"", b"x", rng.randbytes(300)):
                     peer.send(zmtp_frame(part, more=True) * 9_999 + zmtp_frame(last))
                 target.read_all(peer, role)
                 peer.send(zmtp_frame(b"unfinished", more=True) * 10_000)
 
-    attack(target, "ten_thousand_parts", carry_out, MALFORMED)
+    attack(target, "ten_thousand_parts", send_traffic, MALFORMED)
 
 
-def test_packets_just_too_large_are_counted_and_dropped(target: Target) -> None:
-    def carry_out(target: Target, chance: random.Random) -> None:
+def test_oversized_packets_are_counted_and_dropped(target: Target) -> None:
+    def send_traffic(target: Target, rng: random.Random) -> None:
         packet = array(number(VERSION), head(2, limits.PACKET_BYTES_MAX) + bytes(limits.PACKET_BYTES_MAX))
         for role in ROUTERS:
             target.say(role, *[packet[: limits.PACKET_BYTES_MAX + 1]] * 5)
             target.say(role, packet + bytes(limits.SOCKET_MESSAGE_BYTES_MAX - len(packet)))
 
-    attack(target, "packet_too_large", carry_out, MALFORMED)
+    attack(target, "packet_too_large", send_traffic, MALFORMED)
 
 
-def test_frames_just_too_large_end_their_connection_unread(target: Target) -> None:
-    def carry_out(target: Target, chance: random.Random) -> None:
+def test_oversized_frames_close_the_connection_unread(target: Target) -> None:
+    def send_traffic(target: Target, rng: random.Random) -> None:
         frame = zmtp_frame(bytes(limits.SOCKET_MESSAGE_BYTES_MAX + 1))
         for role in PORTS:
             for _ in range(3):
@@ -244,82 +244,82 @@ def test_frames_just_too_large_end_their_connection_unread(target: Target) -> No
                     peer.send(frame)
                     assert peer.is_closed()
 
-    attack(target, "frame_too_large", carry_out, ENDED)
+    attack(target, "frame_too_large", send_traffic, ENDED)
 
 
-def test_a_client_that_never_reads_its_answers_does_not_block_the_node(target: Target) -> None:
-    def carry_out(target: Target, chance: random.Random) -> RawPeer:
+def test_client_that_never_reads_responses_does_not_block_the_node(target: Target) -> None:
+    def send_traffic(target: Target, rng: random.Random) -> RawPeer:
         peer = target.peer(Role.GATEWAY)
-        questions = zmtp_frame(encode_packet([StatusRequest(turn) for turn in range(100)]))
-        nonsense = zmtp_frame(b"\xff" * 20)
+        requests = zmtp_frame(encode_packet([StatusRequest(index) for index in range(100)]))
+        junk = zmtp_frame(b"\xff" * 20)
         for _ in range(30):
-            peer.send(questions + nonsense * 50)
+            peer.send(requests + junk * 50)
         target.read_all(peer, Role.GATEWAY)
         return peer
 
-    attack(target, "never_listens", carry_out, MALFORMED)
+    attack(target, "never_listens", send_traffic, MALFORMED)
 
 
 def test_a_reader_that_subscribes_and_unsubscribes_thousands_of_topics_does_not_affect_others(target: Target) -> None:
-    def carry_out(target: Target, chance: random.Random) -> RawPeer:
+    def send_traffic(target: Target, rng: random.Random) -> RawPeer:
         peer = target.peer(Role.FEED)
-        topics = [b"topic %d" % turn for turn in range(3_000)]
+        topics = [b"topic %d" % index for index in range(3_000)]
         peer.send(b"".join(zmtp_frame(b"\x01" + topic) for topic in topics))
         peer.send(b"".join(zmtp_frame(b"\x00" + topic) for topic in (*topics, b"")))
         return peer
 
-    attack(target, "topics", carry_out)
+    attack(target, "topics", send_traffic)
 
 
-# --- valid packets in the wrong place --------------------------------------------------------------------------------
+# --- valid packets on the wrong port ----------------------------------------------------------------------------------
 
 
-def test_every_kind_on_every_port_but_its_own_is_counted_and_dropped(target: Target) -> None:
-    def carry_out(target: Target, chance: random.Random) -> None:
+def test_messages_sent_to_the_wrong_port_are_counted_and_dropped(target: Target) -> None:
+    def send_traffic(target: Target, rng: random.Random) -> None:
         # requests and status queries would be answered
-        strange = [cls for cls in CLASSES.values() if cls not in (Request, StatusRequest)]
-        messages = [random_instance(chance, cls) for cls in strange for _ in range(3)]
+        unexpected = [cls for cls in CLASSES.values() if cls not in (Request, StatusRequest)]
+        messages = [random_instance(rng, cls) for cls in unexpected for _ in range(3)]
         target.say(Role.GATEWAY, encode_packet(messages))
-        everything = [*messages, some_request(chance), StatusRequest(1)]
+        everything = [*messages, random_request(rng), StatusRequest(1)]
         for role in ROUTERS:
             target.say(role, *[encode_peer_packet(Sender(CLUSTER, node, 5), everything) for node in (1, 2)])
         for role in ROUTERS[1:]:
-            target.say(role, encode_packet([some_request(chance)]))
+            target.say(role, encode_packet([random_request(rng)]))
         for role in PORTS:
-            target.say(role, encode(some_request(chance)), encode_packet([random_instance(chance, Event)]))
+            target.say(role, encode(random_request(rng)), encode_packet([random_instance(rng, Event)]))
 
-    attack(target, "wrong_port", carry_out, BAD, MALFORMED, FOREIGN)
+    attack(target, "wrong_port", send_traffic, BAD, MALFORMED, FOREIGN)
 
 
-def forged(node: int) -> dict[Role, list[Any]]:
+def forged_messages(node: int) -> dict[Role, list[Any]]:
     """Messages that would do harm if the node accepted them."""
     high = Ballot(1_000_000, node)
-    strangers = [LostJournal(1, 1), LostJournal(1, INT_MAX)]
+    lost_journals = [LostJournal(1, 1), LostJournal(1, INT_MAX)]
     return {
         Role.PROPOSER: [
             Heartbeat(high, INT_MAX),
             Refuse(Ballot(1, 1), node, high),
             Promise(Ballot(1, 1), node, 1, (), 0, INT_MAX),
-            *strangers,
+            *lost_journals,
         ],
         Role.ACCEPTOR: [
             Prepare(high, 1),
             Accept(high, 1, b"forged", INT_MAX),
             Fetch(node, 1),
             Fetched(node, (), INT_MAX),
-            *strangers,
+            *lost_journals,
         ],
         Role.LEARNER: [
             Accepted(high, node, 1),
             FetchSnapshot(node, 0, 0),
             SnapshotChunk(node, INT_MAX, 0, 1, b"x"),
-            *strangers,
+            *lost_journals,
         ],
     }
 
 
 def test_packets_with_a_forged_sender_are_counted_and_ignored(target: Target) -> None:
-    def carry_out(target: Target, chance: random.Random) -> None:
+    def send_traffic(target: Target, rng: random.Random) -> None:
         senders = [
             Sender(CLUSTER, 1, 1),
             Sender(CLUSTER, 1, INT_MAX),
@@ -329,13 +329,13 @@ def test_packets_with_a_forged_sender_are_counted_and_ignored(target: Target) ->
             Sender(0, 1, 1),
         ]
         for role in ROUTERS[1:]:
-            target.say(role, *[encode_peer_packet(sender, forged(sender.node)[role]) for sender in senders])
+            target.say(role, *[encode_peer_packet(sender, forged_messages(sender.node)[role]) for sender in senders])
 
-    attack(target, "forged_sender", carry_out, FOREIGN)
+    attack(target, "forged_sender", send_traffic, FOREIGN)
 
 
 def test_requests_for_unknown_sessions_change_nothing(target: Target) -> None:
-    def carry_out(target: Target, chance: random.Random) -> None:
+    def send_traffic(target: Target, rng: random.Random) -> None:
         requests = [
             Request(session, number, acked_below, Ping((1, 2, INT_MAX)))
             for session in (1_000, INT_MAX)
@@ -344,15 +344,15 @@ def test_requests_for_unknown_sessions_change_nothing(target: Target) -> None:
         ]
         target.say(Role.GATEWAY, encode_packet(requests))
 
-    attack(target, "no_session", carry_out)
+    attack(target, "no_session", send_traffic)
 
 
-def test_clients_that_break_off_after_many_messages_do_not_end_the_node(target: Target) -> None:  # P11
-    def carry_out(target: Target, chance: random.Random) -> None:
+def test_connection_reset_after_a_burst_does_not_crash_the_node(target: Target) -> None:  # P11
+    def send_traffic(target: Target, rng: random.Random) -> None:
         for port in PORTS:
-            for _ in range(chance.randrange(5, 20)):
+            for _ in range(rng.randrange(5, 20)):
                 peer = target.peer(port)
                 peer.send(BURST)
                 peer.break_off()
 
-    attack(target, "breaks_off", carry_out, MALFORMED, ENDED)
+    attack(target, "breaks_off", send_traffic, MALFORMED, ENDED)

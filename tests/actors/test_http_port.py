@@ -1,4 +1,4 @@
-"""The HTTP server for monitoring: its answers, and that hanging clients do not block it."""
+"""The monitoring HTTP server: its responses, and that stalled clients cannot block it."""
 
 import socket
 from collections.abc import Iterator
@@ -26,12 +26,12 @@ def server() -> Iterator[HttpPort]:
         yield server
 
 
-def port_of(server: HttpPort) -> int:
+def server_port(server: HttpPort) -> int:
     return int(server.url.rpartition(":")[2])
 
 
-def say(server: HttpPort, request: bytes) -> bytes:
-    with socket.create_connection((HOST, port_of(server)), timeout=60) as connection:
+def send_raw(server: HttpPort, request: bytes) -> bytes:
+    with socket.create_connection((HOST, server_port(server)), timeout=60) as connection:
         connection.sendall(request)
         return connection.makefile("rb").read()
 
@@ -42,16 +42,16 @@ def test_pages_are_served_to_get_and_head_only(server: HttpPort) -> None:
     assert get(f"{server.url}/other") == (404, b"the pages here are /page, /failing, /large\n")
     for method in ("POST", "DELETE", "OPTIONS"):
         assert get(f"{server.url}/page", method)[0] == 405
-    assert b"\r\nAllow: GET, HEAD\r\n" in say(server, b"PUT /page HTTP/1.1\r\n\r\n")
+    assert b"\r\nAllow: GET, HEAD\r\n" in send_raw(server, b"PUT /page HTTP/1.1\r\n\r\n")
 
 
 @pytest.mark.parametrize("request_", [b"\r\n\r\n", b"GET\r\n\r\n", b"GET /page\r\n\r\n", b"\xff\x00 \x01 \x02\r\n\r\n"])
 def test_invalid_http_requests_are_refused(server: HttpPort, request_: bytes) -> None:
-    assert say(server, request_).startswith(b"HTTP/1.1 400 Bad Request\r\n")
+    assert send_raw(server, request_).startswith(b"HTTP/1.1 400 Bad Request\r\n")
 
 
-def test_headers_without_an_end_are_refused(server: HttpPort) -> None:
-    with socket.create_connection((HOST, port_of(server)), timeout=60) as connection:
+def test_unterminated_headers_are_rejected(server: HttpPort) -> None:
+    with socket.create_connection((HOST, server_port(server)), timeout=60) as connection:
         connection.sendall(b"GET /page HTTP/1.1\r\nx: " + b"x" * REQUEST_BYTES_MAX)
         assert connection.recv(12) == b"HTTP/1.1 400"
 
@@ -65,9 +65,9 @@ def test_a_failing_page_is_logged_and_other_pages_still_work(
 
 
 def test_hanging_clients_do_not_block_others(server: HttpPort) -> None:
-    hanging = [socket.create_connection((HOST, port_of(server)), timeout=60) for _ in range(3 * CONNECTIONS_MAX)]
+    hanging = [socket.create_connection((HOST, server_port(server)), timeout=60) for _ in range(3 * CONNECTIONS_MAX)]
     for connection in hanging[-3:]:
-        connection.sendall(b"GET /large HTTP/1.1\r\n\r\n")  # without reading the answer
+        connection.sendall(b"GET /large HTTP/1.1\r\n\r\n")  # and never read the response
     assert get(f"{server.url}/page") == (200, b"text")
     for connection in hanging:
         connection.close()
@@ -76,14 +76,14 @@ def test_hanging_clients_do_not_block_others(server: HttpPort) -> None:
 def test_a_request_that_takes_too_long_is_aborted(server: HttpPort, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_server, "ANSWER_WITHIN_S", 0.05)
     with suppress(ConnectionError):  # the server may close the connection before the request arrives
-        assert say(server, b"GET /page HTTP/1.1\r\n") == b""
+        assert send_raw(server, b"GET /page HTTP/1.1\r\n") == b""
 
 
 def test_closing_the_server_waits_for_no_client_and_frees_the_port(server: HttpPort) -> None:
-    with socket.create_connection((HOST, port_of(server)), timeout=60) as connection:
+    with socket.create_connection((HOST, server_port(server)), timeout=60) as connection:
         connection.sendall(b"GET /page HTTP/1.1\r\n")
         server.close()
         with suppress(ConnectionError):
             assert connection.recv(1) == b""
     server.close()
-    until(lambda: is_free(port_of(server)), "the port to be free")
+    until(lambda: is_free(server_port(server)), "the port to be free")

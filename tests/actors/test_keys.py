@@ -1,4 +1,4 @@
-"""Nodes with keys: who has none, a foreign one, or one for another port, reads and changes nothing and is told why."""
+"""Nodes with keys: a peer with no key, an unknown key or a key for another port is rejected with the reason."""
 
 import asyncio
 import logging
@@ -32,48 +32,48 @@ PORTS = [Role.GATEWAY, Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER]
 
 
 @pytest.fixture(scope="module")
-def alone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Keyed]:
+def single(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Keyed]:
     with keyed(tmp_path_factory.mktemp("keys"), 1) as cluster:
         yield cluster
 
 
-def file_of(cluster: Keyed, whose: str) -> Path | None:
-    return {"nobody": None, "stranger": cluster.root / "strangers/eve.key"}.get(whose, cluster.key(whose))
+def key_file(cluster: Keyed, owner: str) -> Path | None:
+    return {"nobody": None, "stranger": cluster.root / "strangers/eve.key"}.get(owner, cluster.key(owner))
 
 
 @pytest.fixture(scope="module", autouse=True)
-def eve(alone: Keyed) -> Path:
-    return alone.stranger("eve")
+def eve(single: Keyed) -> Path:
+    return single.stranger("eve")
 
 
 @pytest.mark.parametrize(
-    ("port", "whose"),
-    [(port, whose) for port in PORTS for whose in ("nobody", "stranger", "alice", "node-1")]
-    + [(Role.FEED, whose) for whose in ("nobody", "stranger", "node-1")],
+    ("port", "owner"),
+    [(port, owner) for port in PORTS for owner in ("nobody", "stranger", "alice", "node-1")]
+    + [(Role.FEED, owner) for owner in ("nobody", "stranger", "node-1")],
 )
-def test_a_port_accepts_only_its_own_kind_of_key(alone: Keyed, port: Role, whose: str) -> None:
-    allowed = whose == {Role.GATEWAY: "alice", Role.FEED: ""}.get(port, "node-1")
-    refused = "keys_missing" if whose == "nobody" else "keys_unknown"
-    before = alone.counted(refused)
+def test_a_port_accepts_only_its_own_kind_of_key(single: Keyed, port: Role, owner: str) -> None:
+    allowed = owner == {Role.GATEWAY: "alice", Role.FEED: ""}.get(port, "node-1")
+    counter_name = "keys_missing" if owner == "nobody" else "keys_unknown"
+    before = single.counted(counter_name)
     packet = encode_packet([StatusRequest(1)])
-    with context_with(file_of(alone, whose)) as context:
-        socket, monitor = watched_dealer(context, of_role(alone.endpoints[1], port))
+    with context_with(key_file(single, owner)) as context:
+        socket, monitor = watched_dealer(context, of_role(single.endpoints[1], port))
         if allowed:
             until(lambda: send(socket, [packet]), "the connection")
             return
-        alone.wait_counted(refused, before)
+        single.wait_counted(counter_name, before)
         assert not send(socket, [packet]), "there is no connection"
         assert not socket.poll(0)
         monitor.close()
 
 
-def test_a_reader_of_the_feed_needs_a_key(alone: Keyed) -> None:
-    feed = of_role(alone.endpoints[1], Role.FEED)
-    with context_with(None) as plain, context_with(alone.key("alice")) as known:
+def test_a_reader_of_the_feed_needs_a_key(single: Keyed) -> None:
+    feed = of_role(single.endpoints[1], Role.FEED)
+    with context_with(None) as plain, context_with(single.key("alice")) as alice_context:
         nobody = FeedSubscriber(plain, feed)
-        alice = FeedSubscriber(known, feed, namespace="default", path=("seen",))
+        alice = FeedSubscriber(alice_context, feed, namespace="default", path=("seen",))
         assert alice.wait_connected(60_000)
-        token = alone.take("seen")
+        token = single.take("seen")
         event = alice.next(60_000)
         assert event is not None
         assert event.token == token
@@ -82,7 +82,7 @@ def test_a_reader_of_the_feed_needs_a_key(alone: Keyed) -> None:
         alice.close()
 
 
-def test_a_known_node_cannot_speak_for_another_one(tmp_path: Path) -> None:
+def test_known_node_cannot_impersonate_another(tmp_path: Path) -> None:
     with keyed(tmp_path, 3) as cluster, context_with(cluster.key("node-2")) as context:
         cluster.take()
         victim = cluster.nodes[1]
@@ -98,44 +98,44 @@ def test_a_known_node_cannot_speak_for_another_one(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("whose", "why"),
+    ("owner", "reason"),
     [
         ("nobody", "accepts only clients with a key"),
         ("stranger", "does not accept the key of 'eve'"),
         ("node-1", "does not accept the key of 'node-1'"),
     ],
 )
-def test_a_client_is_told_why_its_key_is_refused(alone: Keyed, whose: str, why: str) -> None:
-    key = file_of(alone, whose) or ""
-    with lessor.connect(alone.connect_to, key=key, request_timeout=300) as client:
+def test_client_error_explains_why_its_key_was_refused(single: Keyed, owner: str, reason: str) -> None:
+    key = key_file(single, owner) or ""
+    with lessor.connect(single.connect_to, key=key, request_timeout=300) as client:
         for _ in range(2):  # it tries again each time
-            with pytest.raises(lessor.KeyRefused, match=why) as caught:
+            with pytest.raises(lessor.KeyRefused, match=reason) as caught:
                 client.acquire("x", timeout=None)
             assert not caught.value.indefinite
-    assert [node.error for node in ask_status([alone.endpoints[1]], 300, key).nodes if why in node.error]
+    assert [node.error for node in ask_status([single.endpoints[1]], 300, key).nodes if reason in node.error]
 
     async def connect() -> None:
-        async with lessor.aio.connect(alone.connect_to, key=key, request_timeout=300) as client:
-            with pytest.raises(lessor.KeyRefused, match=why):
+        async with lessor.aio.connect(single.connect_to, key=key, request_timeout=300) as client:
+            with pytest.raises(lessor.KeyRefused, match=reason):
                 await client.leases()
 
     asyncio.run(connect())
 
 
-def test_another_service_key_is_named_as_the_cause(alone: Keyed, tmp_path: Path) -> None:
+def test_error_reports_a_service_key_mismatch(single: Keyed, tmp_path: Path) -> None:
     make_key(tmp_path, "service")
     private, _ = make_key(tmp_path, "alice")
     with (
-        lessor.connect(alone.connect_to, key=private, request_timeout=300) as client,
+        lessor.connect(single.connect_to, key=private, request_timeout=300) as client,
         pytest.raises(lessor.KeyRefused, match="has another service key than the one in"),
     ):
         client.leases()
 
 
-def test_a_node_without_keys_is_named_as_the_cause(alone: Keyed) -> None:
+def test_error_reports_a_node_without_keys(single: Keyed) -> None:
     with lessor.embedded() as plain:
         with (
-            lessor.connect(plain.endpoints, key=alone.key("alice"), request_timeout=300) as client,
+            lessor.connect(plain.endpoints, key=single.key("alice"), request_timeout=300) as client,
             pytest.raises(lessor.KeyRefused, match="uses no keys: connect without one"),
         ):
             client.leases()
@@ -143,61 +143,61 @@ def test_a_node_without_keys_is_named_as_the_cause(alone: Keyed) -> None:
         until(lambda: counts["keys_unknown"] + counts["handshakes_failed"], "the attempts to be counted")
 
 
-def test_a_key_is_found_in_the_environment(alone: Keyed, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("LESSOR_KEY", str(alone.key("bob")))
-    with lessor.connect(alone.connect_to, request_timeout=60) as client:
+def test_a_key_is_found_in_the_environment(single: Keyed, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("LESSOR_KEY", str(single.key("bob")))
+    with lessor.connect(single.connect_to, request_timeout=60) as client:
         assert client.leases() == []
 
 
-def test_keys_are_added_and_removed_while_the_node_runs(alone: Keyed, caplog: pytest.LogCaptureFixture) -> None:
-    private, _ = make_key(alone.keys, "carol")
-    public = alone.keys / "carol.pub"
-    with lessor.connect(alone.connect_to, key=private, request_timeout=300) as client:
+def test_keys_are_added_and_removed_while_the_node_runs(single: Keyed, caplog: pytest.LogCaptureFixture) -> None:
+    private, _ = make_key(single.keys, "carol")
+    public = single.keys / "carol.pub"
+    with lessor.connect(single.connect_to, key=private, request_timeout=300) as client:
         assert client.leases() == []
         public.unlink()
 
-        def refused() -> bool:
+        def is_refused() -> bool:
             try:
                 client.leases()
             except lessor.KeyRefused as error:
-                assert "does not accept the key of 'carol'" in str(error)  # noqa: PT017 - it comes after some answers
+                assert "does not accept the key of 'carol'" in str(error)  # noqa: PT017 - raised only after a few successful requests
                 return True
             return False
 
         with caplog.at_level(logging.WARNING):
-            until(refused, "the removed key to be refused")
+            until(is_refused, "the removed key to be refused")
         assert "keys_removed: a key was removed that is in use" in caplog.text
-        make_key(alone.keys, "carol", replace=True)  # another key under the name does not help the old one
+        make_key(single.keys, "carol", replace=True)  # a new key with the same name does not revive the old one
         with pytest.raises(lessor.KeyRefused):
             client.leases()
 
 
-def test_a_removed_key_ends_its_subscriptions(alone: Keyed) -> None:
-    private, _ = make_key(alone.keys, "dave")
-    feed = of_role(alone.endpoints[1], Role.FEED)
-    with context_with(private) as context, context_with(alone.key("alice")) as known:
-        dave, alice = FeedSubscriber(context, feed), FeedSubscriber(known, feed)
+def test_a_removed_key_ends_its_subscriptions(single: Keyed) -> None:
+    private, _ = make_key(single.keys, "dave")
+    feed = of_role(single.endpoints[1], Role.FEED)
+    with context_with(private) as context, context_with(single.key("alice")) as alice_context:
+        dave, alice = FeedSubscriber(context, feed), FeedSubscriber(alice_context, feed)
         assert dave.wait_connected(60_000)
-        before = alone.counted("keys_unknown")
-        (alone.keys / "dave.pub").unlink()
-        alone.wait_counted("keys_unknown", before)  # it has tried to come back
+        before = single.counted("keys_unknown")
+        (single.keys / "dave.pub").unlink()
+        single.wait_counted("keys_unknown", before)  # dave has tried to reconnect
         assert alice.wait_connected(60_000)
-        until(lambda: alone.take("after") and alice.next(100), "events for those who may have them")
+        until(lambda: single.take("after") and alice.next(100), "events for those who may have them")
         assert dave.next(0) is None
         dave.close()
         alice.close()
 
 
-def test_an_old_and_a_new_key_are_valid_side_by_side(alone: Keyed) -> None:
-    old = alone.root / "old.key"
-    old.write_bytes(alone.key("bob").read_bytes())
+def test_old_and_new_keys_are_both_valid(single: Keyed) -> None:
+    old = single.root / "old.key"
+    old.write_bytes(single.key("bob").read_bytes())
     old.chmod(0o600)
-    make_key(alone.keys, "bob", replace=True)
-    assert old.read_bytes() != alone.key("bob").read_bytes()
-    assert alone.take(key=old) < alone.take(key="bob")
+    make_key(single.keys, "bob", replace=True)
+    assert old.read_bytes() != single.key("bob").read_bytes()
+    assert single.take(key=old) < single.take(key="bob")
 
 
-def test_the_key_of_the_service_is_replaced_node_by_node(tmp_path: Path) -> None:
+def test_service_key_is_rotated_node_by_node(tmp_path: Path) -> None:
     with keyed(tmp_path, 3) as cluster:
         cluster.take()
         old = (cluster.keys / "service.pub").read_text().split()[0]
@@ -212,42 +212,44 @@ def test_the_key_of_the_service_is_replaced_node_by_node(tmp_path: Path) -> None
                 (tmp_path / "next/service.key").replace(cluster.key("service"))
             cluster.stop(node)
             cluster.start(node)
-            taken = cluster.take()
-            assert taken > token
-            token = taken
+            next_token = cluster.take()
+            assert next_token > token
+            token = next_token
         assert len(ask_status(list(cluster.endpoints.values()), 60, cluster.key("alice")).answers) == 3
 
 
 @pytest.fixture
-def rotating(alone: Keyed, tmp_path: Path) -> Path:
+def rotating_key(single: Keyed, tmp_path: Path) -> Path:
     """A client's key during a rotation: it lists the retired service key before the one that the node uses."""
     _, retired = make_key(tmp_path, "service")
     key = tmp_path / "alice.key"
     key.touch(0o600)
-    key.write_text(alone.key("alice").read_text().replace("\nservice ", f"\nservice {retired}\nservice "))
+    key.write_text(single.key("alice").read_text().replace("\nservice ", f"\nservice {retired}\nservice "))
     return key
 
 
-def test_status_works_during_a_rotation(alone: Keyed, rotating: Path) -> None:
-    assert [ask_status([alone.endpoints[1]], 60, rotating).nodes[0].error for _ in range(10)] == [""] * 10
+def test_status_works_during_a_rotation(single: Keyed, rotating_key: Path) -> None:
+    assert [ask_status([single.endpoints[1]], 60, rotating_key).nodes[0].error for _ in range(10)] == [""] * 10
 
 
-def test_a_backup_works_during_a_rotation(alone: Keyed, rotating: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("LESSOR_KEY", str(rotating))
-    with lessor.connect(alone.connect_to, request_timeout=60) as client:
-        assert list(fetch_state(client, [alone.endpoints[1]], 60))
+def test_a_backup_works_during_a_rotation(single: Keyed, rotating_key: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("LESSOR_KEY", str(rotating_key))
+    with lessor.connect(single.connect_to, request_timeout=60) as client:
+        assert list(fetch_state(client, [single.endpoints[1]], 60))
 
 
-def test_the_feed_works_during_a_rotation(alone: Keyed, rotating: Path) -> None:
-    endpoint = of_role(alone.endpoints[1], Role.FEED)
-    with context_with(rotating) as context, closing(FeedSubscriber(context, endpoint)) as feed:
+def test_the_feed_works_during_a_rotation(single: Keyed, rotating_key: Path) -> None:
+    endpoint = of_role(single.endpoints[1], Role.FEED)
+    with context_with(rotating_key) as context, closing(FeedSubscriber(context, endpoint)) as feed:
         assert feed.wait_connected(60_000)
 
 
 @pytest.mark.parametrize("failures", [2, 3])
-def test_failures_that_are_read_late_count_for_one_service_key(alone: Keyed, rotating: Path, failures: int) -> None:
-    with context_with(rotating) as context:
-        socket, monitor = watched_dealer(context, alone.endpoints[1])
+def test_queued_handshake_failures_count_against_only_one_service_key(
+    single: Keyed, rotating_key: Path, failures: int
+) -> None:
+    with context_with(rotating_key) as context:
+        socket, monitor = watched_dealer(context, single.endpoints[1])
         events = [(zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL, 0)] * failures
         with mock.patch("lessor.transport.sockets.read_events", return_value=events):
             socket.learn(monitor)
@@ -266,21 +268,21 @@ def test_no_key_is_logged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> N
             client.leases()
         keys = [word for file in tmp_path.rglob("*.key") for word in file.read_text().split() if len(word) == 64]
         keys += [zmq.utils.z85.encode(bytes.fromhex(key)).decode() for key in keys]
-    told = caplog.text + str(caught.value)
+    output = caplog.text + str(caught.value)
     assert len(keys) > 8
-    assert "node 1 leads" in told
-    assert not [key for key in keys if key in told]
+    assert "node 1 leads" in output
+    assert not [key for key in keys if key in output]
 
 
-def test_the_error_comes_within_a_second(alone: Keyed) -> None:
-    """The best of some attempts, since the machine may be busy with other things."""
-    took = []
+def test_the_error_comes_within_a_second(single: Keyed) -> None:
+    """Takes the best of several attempts, since the machine may be busy."""
+    durations = []
     for _ in range(5):
-        began = time.monotonic()
-        with lessor.connect(alone.connect_to, key="") as client, pytest.raises(lessor.KeyRefused):
+        start = time.monotonic()
+        with lessor.connect(single.connect_to, key="") as client, pytest.raises(lessor.KeyRefused):
             client.leases()
-        took.append(time.monotonic() - began)
-    assert min(took) < 1
+        durations.append(time.monotonic() - start)
+    assert min(durations) < 1
 
 
 def test_only_a_new_node_needs_the_key_of_every_member_to_start(tmp_path: Path) -> None:

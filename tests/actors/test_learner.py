@@ -1,4 +1,4 @@
-"""The learner's actor: warnings of its core are logged once, and large changes are saved in slices."""
+"""The learner actor: warnings from its core are logged once, and large changes are saved in slices."""
 
 import threading
 from pathlib import Path
@@ -18,17 +18,17 @@ from ..support.patience import ENDS_S
 
 
 def test_a_warning_of_the_core_is_counted_once() -> None:
-    told: list[tuple[str, str]] = []
+    warnings: list[tuple[str, str]] = []
     shell: Any = LearnerShell.__new__(LearnerShell)
     shell.core = SimpleNamespace(applied_upto=0, step=lambda _: Effects(), warning="a snapshot is too large")
-    shell.links = SimpleNamespace(counters=SimpleNamespace(warn=lambda *what: told.append(what)), context=None)
+    shell.links = SimpleNamespace(counters=SimpleNamespace(warn=lambda *args: warnings.append(args)), context=None)
     shell.inbox, shell._publish_state = SimpleNamespace(), lambda: None
     shell.on_receive(Batch([]))
     shell.on_receive(Batch([]))
-    assert told == [("snapshots_refused", "a snapshot is too large")]
+    assert warnings == [("snapshots_refused", "a snapshot is too large")]
 
 
-def test_a_node_saves_many_changes_in_slices_and_comes_back_with_all_of_them(
+def test_large_change_is_saved_in_slices_and_survives_a_restart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "SAVE_SLICE_RECORDS", 5)
@@ -36,17 +36,17 @@ def test_a_node_saves_many_changes_in_slices_and_comes_back_with_all_of_them(
     complete = threading.Event()
     save, save_some = LeaseTables.save, LeaseTables.save_some
 
-    def saving(self: LeaseTables, state: Any) -> None:
+    def spy_save(self: LeaseTables, state: Any) -> None:
         save(self, state)
         if calls:
             complete.set()
 
-    def saving_some(self: LeaseTables, state: Any, count: int) -> None:
+    def spy_save_some(self: LeaseTables, state: Any, count: int) -> None:
         calls.append("some")
         save_some(self, state, count)
 
-    monkeypatch.setattr(LeaseTables, "save", saving)
-    monkeypatch.setattr(LeaseTables, "save_some", saving_some)
+    monkeypatch.setattr(LeaseTables, "save", spy_save)
+    monkeypatch.setattr(LeaseTables, "save_some", spy_save_some)
     with lessor.embedded(tmp_path / "data") as node, lessor.connect(node.endpoints) as client:
         token = client.acquire("kept", ttl=600, detached=True).token
         with lessor.connect(node.endpoints) as other:

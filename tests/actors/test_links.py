@@ -1,4 +1,4 @@
-"""The links pass valid messages of other nodes to their role, and count and drop all others."""
+"""Links deliver valid peer messages to the right role, and count and drop everything else."""
 
 import random
 from types import SimpleNamespace
@@ -43,7 +43,7 @@ from lessor.transport.sockets import Socket, dealer, receive, router, send
 
 from ..support.waiting import until
 from ..support.wire_values import CLASSES, random_instance
-from .node_links import BALLOT, CLUSTER, KNOWN, ME, OF_PEER, OTHER, PEER, VOTE, NodeLinks, Roster, listen
+from .node_links import BALLOT, CLUSTER, INCARNATIONS, ME, OTHER, PEER, PEER_MESSAGES, VOTE, NodeLinks, Roster, listen
 
 GREETING = FetchSnapshot(PEER, 0, 0)
 
@@ -52,9 +52,11 @@ GREETING = FetchSnapshot(PEER, 0, 0)
 
 @pytest.mark.parametrize("role", ACCEPTED_KINDS)
 def test_each_role_gets_its_own_kinds_of_messages_in_order(node1: NodeLinks, role: Role) -> None:
-    assert {type(message) for message in OF_PEER[role]} == set(ACCEPTED_KINDS[role])
-    expected = [Comparison(PEER, KNOWN[PEER], 5) if type(each) is Compare else each for each in OF_PEER[role]]
-    assert node1.deliver_packet(role, *OF_PEER[role]) == expected
+    assert {type(message) for message in PEER_MESSAGES[role]} == set(ACCEPTED_KINDS[role])
+    expected = [
+        Comparison(PEER, INCARNATIONS[PEER], 5) if type(sent) is Compare else sent for sent in PEER_MESSAGES[role]
+    ]
+    assert node1.deliver_packet(role, *PEER_MESSAGES[role]) == expected
     assert node1.counts == {}
 
 
@@ -62,7 +64,7 @@ def test_each_role_gets_its_own_kinds_of_messages_in_order(node1: NodeLinks, rol
 def test_a_message_for_another_role_is_counted_and_dropped(node1: NodeLinks, role: Role) -> None:
     misplaced = [
         message
-        for other, messages in OF_PEER.items()
+        for other, messages in PEER_MESSAGES.items()
         if other != role
         for message in messages
         if type(message) is not Probe
@@ -74,13 +76,13 @@ def test_a_message_for_another_role_is_counted_and_dropped(node1: NodeLinks, rol
 
 def test_only_the_accepted_kinds_of_a_role_get_through(node1: NodeLinks, chance: random.Random) -> None:  # P11
     for role, kinds in ACCEPTED_KINDS.items():
-        strange = [
+        unexpected = [
             random_instance(chance, cls) for cls in CLASSES.values() if cls not in kinds and cls is not LostJournal
         ]
-        assert node1.deliver_packet(role, *strange) == []
+        assert node1.deliver_packet(role, *unexpected) == []
 
 
-def test_a_message_in_the_name_of_another_author_is_counted_and_dropped(node1: NodeLinks) -> None:
+def test_message_with_a_forged_author_is_counted_and_dropped(node1: NodeLinks) -> None:
     forged: dict[Role, tuple[Any, ...]] = {
         Role.PROPOSER: (
             Heartbeat(Ballot(9, OTHER), 6),
@@ -109,15 +111,15 @@ def test_a_message_in_the_name_of_another_author_is_counted_and_dropped(node1: N
 
 
 def test_a_malformed_message_is_dropped_and_the_others_of_its_packet_are_accepted(node1: NodeLinks) -> None:  # P11
-    first, last = OF_PEER[Role.ACCEPTOR][0], OF_PEER[Role.ACCEPTOR][-1]
+    first, last = PEER_MESSAGES[Role.ACCEPTOR][0], PEER_MESSAGES[Role.ACCEPTOR][-1]
     bad = [[9999, 1], [], 7, [1, [1, 2]], [4, [5, 2], -1, b"", 0]]
-    packet = dumps([VERSION, CLUSTER, PEER, KNOWN[PEER], [to_list(first), *bad, to_list(last)]])
+    packet = dumps([VERSION, CLUSTER, PEER, INCARNATIONS[PEER], [to_list(first), *bad, to_list(last)]])
     assert node1.deliver(Role.ACCEPTOR, [packet]) == [first, last]
     assert node1.counts == {"messages_malformed": len(bad)}
 
 
 def test_an_invalid_packet_is_counted_and_dropped(node1: NodeLinks) -> None:  # P11
-    good = encode_peer_packet(Sender(CLUSTER, PEER, KNOWN[PEER]), [OF_PEER[Role.LEARNER][1]])
+    good = encode_peer_packet(Sender(CLUSTER, PEER, INCARNATIONS[PEER]), [PEER_MESSAGES[Role.LEARNER][1]])
     bad = [
         [b""],
         [b"\xff" * 100],
@@ -130,29 +132,31 @@ def test_an_invalid_packet_is_counted_and_dropped(node1: NodeLinks) -> None:  # 
     ]
     assert node1.deliver(Role.LEARNER, *bad) == []
     assert node1.counts == {"packets_malformed": len(bad)}
-    assert node1.deliver(Role.LEARNER, [b"", good]) == [OF_PEER[Role.LEARNER][1]], "frames before the packet do no harm"
+    assert node1.deliver(Role.LEARNER, [b"", good]) == [PEER_MESSAGES[Role.LEARNER][1]], (
+        "frames before the packet do no harm"
+    )
 
 
-def test_one_read_returns_no_more_messages_than_one_packet_may_have(
+def test_one_read_returns_at_most_one_packets_worth_of_messages(
     node1: NodeLinks, monkeypatch: pytest.MonkeyPatch
-) -> None:  # P10: small packets can contain very many messages
+) -> None:  # P10: a small packet can hold many messages
     monkeypatch.setattr(limits, "PACKET_MESSAGES_MAX", 10)
-    packets = [[encode_peer_packet(Sender(CLUSTER, PEER, KNOWN[PEER]), [Fetch(PEER, 1)] * 6)]] * 20
+    packets = [[encode_peer_packet(Sender(CLUSTER, PEER, INCARNATIONS[PEER]), [Fetch(PEER, 1)] * 6)]] * 20
     port = node1.ports[Role.ACCEPTOR]
-    far = dealer(node1.context, of_role(node1.endpoints[ME], Role.ACCEPTOR))
+    sender_socket = dealer(node1.context, of_role(node1.endpoints[ME], Role.ACCEPTOR))
     for packet in packets:
-        until(lambda packet=packet: send(far, packet), "the connection", every=0.002)  # type: ignore[misc]
-    looks: list[int] = []
+        until(lambda packet=packet: send(sender_socket, packet), "the connection", every=0.002)  # type: ignore[misc]
+    batch_sizes: list[int] = []
     read = node1.links.reader(port, Role.ACCEPTOR)
 
-    def all_is_read() -> bool:
+    def has_read_all() -> bool:
         batch: list[Any] = []
         read(batch)
-        looks.append(len(batch))
-        return sum(looks) == 120
+        batch_sizes.append(len(batch))
+        return sum(batch_sizes) == 120
 
-    until(all_is_read, "all that was sent", every=0.001)
-    assert max(looks) == 12, "whole packets, until it is enough"
+    until(has_read_all, "all that was sent", every=0.001)
+    assert max(batch_sizes) == 12, "whole packets, until it is enough"
 
 
 # --- senders ---------------------------------------------------------------------------------------------------------
@@ -161,8 +165,8 @@ def test_one_read_returns_no_more_messages_than_one_packet_may_have(
 @pytest.mark.parametrize(
     "sender",
     [
-        Sender(CLUSTER + 1, PEER, KNOWN[PEER]),
-        Sender(0, PEER, KNOWN[PEER]),
+        Sender(CLUSTER + 1, PEER, INCARNATIONS[PEER]),
+        Sender(0, PEER, INCARNATIONS[PEER]),
         Sender(CLUSTER, 4, 44),
         Sender(CLUSTER, 0, 44),
         Sender(CLUSTER, INT_MAX, 44),
@@ -174,51 +178,51 @@ def test_one_read_returns_no_more_messages_than_one_packet_may_have(
 def test_a_packet_of_another_cluster_or_with_the_nodes_own_number_is_counted_and_dropped(
     node1: NodeLinks, sender: Sender
 ) -> None:
-    for role, messages in OF_PEER.items():
+    for role, messages in PEER_MESSAGES.items():
         assert node1.deliver_packet(role, *messages, sender=sender) == []
     assert node1.counts == {"packets_foreign": 3}
     assert node1.disowned == []
 
 
 def test_a_lost_journal_message_is_accepted_only_from_members(node1: NodeLinks) -> None:
-    word = LostJournal(ME, 77)
-    for sender in (Sender(CLUSTER + 1, PEER, KNOWN[PEER]), Sender(CLUSTER, 4, 44), Sender(CLUSTER, PEER, 99)):
-        assert node1.deliver_packet(Role.LEARNER, word, sender=sender) == []
+    message = LostJournal(ME, 77)
+    for sender in (Sender(CLUSTER + 1, PEER, INCARNATIONS[PEER]), Sender(CLUSTER, 4, 44), Sender(CLUSTER, PEER, 99)):
+        assert node1.deliver_packet(Role.LEARNER, message, sender=sender) == []
     assert node1.disowned == []
-    assert node1.deliver_packet(Role.LEARNER, word) == []
+    assert node1.deliver_packet(Role.LEARNER, message) == []
     assert node1.disowned == [(PEER, 0)]
 
 
-def test_a_node_that_lost_its_journal_is_told_so_and_its_messages_are_ignored(node1: NodeLinks) -> None:
-    """Without its journal it does not know what it has promised."""
-    for role, messages in OF_PEER.items():
-        its_port = router(node1.context, of_role(node1.endpoints[PEER], role))
+def test_node_that_lost_its_journal_is_notified_and_ignored(node1: NodeLinks) -> None:
+    """Without its journal, the node has forgotten its promises."""
+    for role, messages in PEER_MESSAGES.items():
+        peer_port = router(node1.context, of_role(node1.endpoints[PEER], role))
         node1.links.connect(role)
-        said: list[list[bytes]] = []
+        packets: list[list[bytes]] = []
 
-        def answered(role: Role = role, messages: tuple[Any, ...] = messages, port: Socket = its_port) -> bool:
+        def has_response(role: Role = role, messages: tuple[Any, ...] = messages, port: Socket = peer_port) -> bool:
             node1.links._told_lost_journal.clear()  # as if a second had passed
             assert node1.deliver_packet(role, *messages, sender=Sender(CLUSTER, PEER, 99)) == []
-            said.extend(receive(port))  # noqa: B023 - called in the same iteration
-            return bool(said)  # noqa: B023
+            packets.extend(receive(port))  # noqa: B023 - called in the same iteration
+            return bool(packets)  # noqa: B023
 
-        until(answered, "the answer to the stranger")
-        assert decode_peer_packet(said[0][-1]) == (Sender(CLUSTER, ME, 11), [LostJournal(PEER, KNOWN[PEER])])
+        until(has_response, "the response to the unknown incarnation")
+        assert decode_peer_packet(packets[0][-1]) == (Sender(CLUSTER, ME, 11), [LostJournal(PEER, INCARNATIONS[PEER])])
     assert node1.counts["packets_of_strangers"] >= 3
     assert node1.disowned == []
 
 
-def test_a_node_that_lost_its_journal_is_told_so_at_most_once_a_second(
+def test_node_that_lost_its_journal_is_notified_at_most_once_a_second(
     node1: NodeLinks, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P10
     now = [1000.0]
     monkeypatch.setattr("lessor.actors.links.time", SimpleNamespace(monotonic=lambda: now[0]))
     packet = encode_peer_packet(Sender(CLUSTER, PEER, 99), [Heartbeat(BALLOT, 1)])
-    for answers in (1, 2):
+    for responses in (1, 2):
         assert node1.deliver(Role.PROPOSER, *[[packet]] * 50) == []
-        assert node1.counts["packets_of_strangers"] == 50 * answers
+        assert node1.counts["packets_of_strangers"] == 50 * responses
         counts = node1.links.counters.counts
-        assert counts["packets_sent"] + counts["packets_dropped"] == answers
+        assert counts["packets_sent"] + counts["packets_dropped"] == responses
         now[0] += 1.0
 
 
@@ -236,17 +240,17 @@ def test_the_incarnation_of_a_new_peer_is_remembered(node1: NodeLinks) -> None:
 
 
 class Recorder:
-    """A role of this node that records its messages."""
+    """A local role that records the messages it receives."""
 
     def __init__(self) -> None:
-        self.told: list[Any] = []
+        self.received: list[Any] = []
 
     def tell(self, message: Any) -> None:
-        self.told.append(message)
+        self.received.append(message)
 
 
 def test_messages_of_one_batch_are_sent_in_one_packet_for_each_role(node1: NodeLinks) -> None:
-    here = node1.links.locals[Role.LEARNER] = Recorder()
+    recorder = node1.links.locals[Role.LEARNER] = Recorder()
     ports = {node: listen(node1, node, Role.ACCEPTOR) for node in (PEER, OTHER)}
     accept, prepare = Accept(Ballot(9, ME), 1, b"entry", 0), Prepare(Ballot(9, ME), 1)
     node1.links.send_all(
@@ -257,7 +261,7 @@ def test_messages_of_one_batch_are_sent_in_one_packet_for_each_role(node1: NodeL
             Send(Address(99, Role.ACCEPTOR), accept),
         ]
     )
-    assert here.told == ["here"]
+    assert recorder.received == ["here"]
     for node, expected in ((PEER, [prepare, accept]), (OTHER, [accept])):
         [frames] = until(lambda node=node: receive(ports[node]), "the packet", every=0.002)  # type: ignore[misc]
         assert decode_peer_packet(frames[-1]) == (Sender(CLUSTER, ME, 11), expected)
@@ -268,16 +272,16 @@ def test_messages_that_exceed_one_packet_are_sent_in_several(node1: NodeLinks) -
     port = listen(node1, PEER, Role.ACCEPTOR)
     accepts = [Accept(Ballot(9, ME), slot, bytes(600_000), 0) for slot in range(1, 8)]
     node1.links.send_all([Send(Address(PEER, Role.ACCEPTOR), accept) for accept in accepts])
-    got: list[Any] = []
+    received: list[Any] = []
 
-    def all_of_them() -> bool:
+    def has_all() -> bool:
         for frames in receive(port):
             assert len(frames[-1]) <= limits.PACKET_BYTES_MAX
-            got.extend(decode_peer_packet(frames[-1])[1])
-        return len(got) == len(accepts)
+            received.extend(decode_peer_packet(frames[-1])[1])
+        return len(received) == len(accepts)
 
-    until(all_of_them, "the packets", every=0.002)
-    assert got == accepts
+    until(has_all, "the packets", every=0.002)
+    assert received == accepts
 
 
 def test_messages_to_an_unreachable_node_are_counted_and_dropped(node1: NodeLinks) -> None:  # P10
@@ -303,11 +307,11 @@ class RecorderActor(pykka.ThreadingActor):
 
     def __init__(self) -> None:
         super().__init__()
-        self.told: list[Any] = []
+        self.received: list[Any] = []
 
     def on_receive(self, message: Any) -> Any:
-        self.told.append(message)
-        return list(self.told)
+        self.received.append(message)
+        return list(self.received)
 
 
 def test_messages_to_a_role_that_has_not_started_are_delivered_later_in_order() -> None:
@@ -341,58 +345,60 @@ def test_a_warning_is_counted_each_time_and_logged_at_intervals(
     assert caplog.records[-1].getMessage() == "packets_malformed: what it is now"
 
 
-# --- headers: the cluster identity and the journal mark of the sender ------------------------------------------------
+# --- headers: the sender's cluster ID and journal position ------------------------------------------------------------
 
 
 def test_packets_of_a_cluster_with_the_same_name_and_another_identity_are_ignored(node1: NodeLinks) -> None:
-    packet = encode_peer_packet(Sender(CLUSTER, PEER, KNOWN[PEER]), [GREETING])
-    elsewhere = encode_peer_packet(Sender(CLUSTER + 1, PEER, KNOWN[PEER]), [GREETING])
+    packet = encode_peer_packet(Sender(CLUSTER, PEER, INCARNATIONS[PEER]), [GREETING])
+    foreign_packet = encode_peer_packet(Sender(CLUSTER + 1, PEER, INCARNATIONS[PEER]), [GREETING])
 
-    def hears(own: int, said: int, frame: bytes = packet) -> bool:
+    def is_accepted(own: int, claimed: int, frame: bytes = packet) -> bool:
         node1.links.admission.cluster = own
-        found = node1.deliver(Role.LEARNER, [encode_header(Header(said)), frame]) == [GREETING]
+        accepted = node1.deliver(Role.LEARNER, [encode_header(Header(claimed)), frame]) == [GREETING]
         node1.links.admission.cluster = 0
-        return found
+        return accepted
 
-    assert hears(77, 77)
-    assert hears(77, 77, elsewhere), "the identity counts, not what a configuration says"
-    assert hears(77, 0), "a new node, or one of an older release, does not know it yet"
-    assert hears(0, 77)
+    assert is_accepted(77, 77)
+    assert is_accepted(77, 77, foreign_packet), "the identity counts, not what a configuration says"
+    assert is_accepted(77, 0), "a new node, or one of an older release, does not know it yet"
+    assert is_accepted(0, 77)
     assert node1.counts == {}
-    assert not hears(77, 78)
-    assert not hears(77, 0, elsewhere)
+    assert not is_accepted(77, 78)
+    assert not is_accepted(77, 0, foreign_packet)
     assert node1.counts == {"packets_foreign": 2}
 
 
-def test_messages_from_an_ended_life_of_a_peer_are_dropped_except_its_comparison(node1: NodeLinks) -> None:  # P1
-    def deliver(life: int, *messages: Any) -> list[Any]:
-        header = encode_header(Header(0, JournalMark(life * RANDOM_RANGE, 9)))
-        return node1.deliver(Role.ACCEPTOR, [header, encode_peer_packet(Sender(CLUSTER, PEER, KNOWN[PEER]), messages)])
+def test_messages_from_an_earlier_boot_are_dropped_except_position_queries(node1: NodeLinks) -> None:  # P1
+    def deliver(boot: int, *messages: Any) -> list[Any]:
+        header = encode_header(Header(0, JournalMark(boot * RANDOM_RANGE, 9)))
+        return node1.deliver(
+            Role.ACCEPTOR, [header, encode_peer_packet(Sender(CLUSTER, PEER, INCARNATIONS[PEER]), messages)]
+        )
 
     fetch, compare = Fetch(PEER, 3), Compare(PEER, 5)
     assert deliver(6, fetch) == [fetch]
-    assert deliver(5, fetch, compare) == [Comparison(PEER, KNOWN[PEER], 5)]
+    assert deliver(5, fetch, compare) == [Comparison(PEER, INCARNATIONS[PEER], 5)]
     assert deliver(7, fetch) == [fetch]
-    assert node1.links.headers.of((PEER, KNOWN[PEER])) == (
+    assert node1.links.headers.of((PEER, INCARNATIONS[PEER])) == (
         JournalMark(6 * RANDOM_RANGE, 9),
         JournalMark(7 * RANDOM_RANGE, 9),
     )
     assert node1.counts == {}
 
 
-def test_a_packet_from_an_ended_life_of_a_peer_does_not_make_it_heard(
+def test_packet_from_an_earlier_boot_does_not_mark_the_peer_as_seen(
     node1: NodeLinks, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    heard: list[bool] = []
-    monkeypatch.setattr(node1.links.peers, "heard", lambda _, *, current=True: heard.append(current))
-    for life in (6, 5):
-        header = encode_header(Header(0, JournalMark(life * RANDOM_RANGE, 9)))
-        node1.deliver(Role.ACCEPTOR, [header, encode_peer_packet(Sender(CLUSTER, PEER, KNOWN[PEER]), [])])
-    assert heard.count(False) == 1
+    calls: list[bool] = []
+    monkeypatch.setattr(node1.links.peers, "heard", lambda _, *, current=True: calls.append(current))
+    for boot in (6, 5):
+        header = encode_header(Header(0, JournalMark(boot * RANDOM_RANGE, 9)))
+        node1.deliver(Role.ACCEPTOR, [header, encode_peer_packet(Sender(CLUSTER, PEER, INCARNATIONS[PEER]), [])])
+    assert calls.count(False) == 1
 
 
 def test_a_packet_with_an_invalid_header_is_counted_and_dropped(node1: NodeLinks) -> None:  # P11
-    packet = encode_peer_packet(Sender(CLUSTER, PEER, KNOWN[PEER]), [GREETING])
+    packet = encode_peer_packet(Sender(CLUSTER, PEER, INCARNATIONS[PEER]), [GREETING])
     assert node1.deliver(Role.LEARNER, [b"short", packet], [b"\xff" * 24, packet]) == []
     assert node1.counts == {"packets_malformed": 2}
     longer = encode_header(Header(5)) + b"of a later release"
@@ -408,7 +414,7 @@ def test_a_greeting_is_read_even_if_its_sender_is_foreign(node1: NodeLinks) -> N
         Greeting("test", PEER, 12, 3),
         Greeting("test", ME, 12, 4),
     ]
-    assert node1.deliver(Role.LEARNER, *[[encode(each), header, packet] for each in greetings]) == []
+    assert node1.deliver(Role.LEARNER, *[[encode(message), header, packet] for message in greetings]) == []
     assert node1.disowned == [(7, 4)]
     assert node1.deliver(Role.LEARNER, [encode(VOTE), header, packet], [b"\xff", header, packet]) == []
     assert node1.counts["packets_malformed"] == 2

@@ -1,4 +1,4 @@
-"""The loop gives actors their turns on one thread, misses no wake-up, and leaves behind a turn that hangs."""
+"""The loop runs all actors on one thread, misses no wake-up, and moves to a new thread if a turn hangs."""
 
 import queue
 import threading
@@ -19,7 +19,7 @@ STOP = object()
 
 
 class Actor:
-    """Calls the functions that it is told, and records all other messages."""
+    """Runs the callables it receives, and records all other messages."""
 
     turn_order = 0
 
@@ -67,11 +67,11 @@ def errors():
 def actors(errors):
     before = set(threading.enumerate())
     loop = Loop(errors.put)
-    made = [Actor(loop) for _ in range(3)]
-    for actor in made:
+    instances = [Actor(loop) for _ in range(3)]
+    for actor in instances:
         loop.add(actor)
-    yield made
-    for actor in made:
+    yield instances
+    for actor in instances:
         actor.tell(STOP)
     until(lambda: set(threading.enumerate()) <= before, "the threads of the loop to end")
     assert errors.empty()
@@ -90,17 +90,17 @@ def test_messages_of_several_threads_are_neither_lost_nor_reordered(actors):
         threading.Thread(target=run, args=(sender,)).start()
     received = [actors[0].next() for _ in range(8_000)]
     for sender in range(4):
-        assert [number for who, number in received if who == sender] == list(range(2_000))
+        assert [number for source, number in received if source == sender] == list(range(2_000))
 
 
-def test_no_wake_up_is_missed_while_the_loop_keeps_moving(actors, monkeypatch):
+def test_no_wake_up_is_missed_while_the_loop_keeps_changing_threads(actors, monkeypatch):
     monkeypatch.setattr(loop_module, "WATCH_S", 0.0001)
     stall = threading.Event().wait
     for number in range(600):
-        one, other = actors[number % 3], actors[(number + 1) % 3]
-        one.inbox.slow = number % 7 == 0
-        one.tell(lambda other=other, number=number: (stall(0.001 * (number % 5 == 0)), other.tell(number)))
-        assert other.next() == number
+        first, second = actors[number % 3], actors[(number + 1) % 3]
+        first.inbox.slow = number % 7 == 0
+        first.tell(lambda second=second, number=number: (stall(0.001 * (number % 5 == 0)), second.tell(number)))
+        assert second.next() == number
 
 
 def test_an_actor_gets_a_turn_at_its_requested_time_and_none_while_idle(actors):
@@ -111,40 +111,42 @@ def test_an_actor_gets_a_turn_at_its_requested_time_and_none_while_idle(actors):
     assert actor.turns <= 3
 
 
-def test_turns_that_hang_stop_only_their_own_actors(actors):
-    repaired = threading.Event()
+def test_hung_turn_blocks_only_its_own_actor(actors):
+    unblock = threading.Event()
     for actor in actors[:2]:
-        actor.tell(repaired.wait)
+        actor.tell(unblock.wait)
         until(actor.inbox.empty, "the turn to begin")
         actor.tell("afterwards")
     assert actors[2].call(lambda: "served") == "served"
     assert actors[0].received.empty(), "no second thread takes a turn of an actor that is in one"
-    repaired.set()
+    unblock.set()
     assert [actor.next() for actor in actors[:2]] == ["afterwards"] * 2
 
 
-def test_a_slow_actor_takes_its_turns_beside_the_loop(actors):
+def test_slow_actor_runs_on_a_separate_thread(actors):
     actors[0].inbox.slow = True
     assert actors[0].call(threading.current_thread) is not actors[1].call(threading.current_thread)
 
 
 def test_packets_that_arrive_while_a_turn_hangs_are_read_afterwards(actors):
-    actor, repaired, endpoint = actors[0], threading.Event(), f"tcp://{HOST}:{free_port()}"
+    actor, unblock, endpoint = actors[0], threading.Event(), f"tcp://{HOST}:{free_port()}"
     with make_context() as context:
-        port, far = router(context, endpoint), dealer(context, endpoint)
-        actor.call(lambda: actor.inbox.read_from(port, lambda batch: batch.extend(each[-1] for each in receive(port))))
-        until(lambda: send(far, [b"first"]), "the connection")
+        port, sender_socket = router(context, endpoint), dealer(context, endpoint)
+        actor.call(
+            lambda: actor.inbox.read_from(port, lambda batch: batch.extend(frames[-1] for frames in receive(port)))
+        )
+        until(lambda: send(sender_socket, [b"first"]), "the connection")
         assert actor.next() == b"first"
-        actor.tell(repaired.wait)
+        actor.tell(unblock.wait)
         until(actor.inbox.empty, "the turn to begin")
-        assert send(far, [b"second"])
+        assert send(sender_socket, [b"second"])
         actors[1].call(lambda: None)
-        repaired.set()
+        unblock.set()
         assert actor.next() == b"second"
         actor.call(lambda: actor.inbox.stop_reading(port))
 
 
-def test_without_new_threads_the_loop_goes_on_after_a_long_turn(actors, monkeypatch):
+def test_loop_resumes_after_a_long_turn_if_no_thread_can_start(actors, monkeypatch):
     for actor in actors:
         actor.call(lambda: None)
     refused = threading.Event()

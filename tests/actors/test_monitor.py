@@ -1,4 +1,4 @@
-"""Health checks and metrics of whole nodes, as a monitoring system reads them."""
+"""Health checks and metrics of real nodes, as seen by a monitoring system."""
 
 import json
 import re
@@ -26,9 +26,9 @@ from ..support.sockets import Asker, make_context
 from ..support.waiting import until
 from .conftest import Nodes
 
-Make = Callable[[int], Nodes]
+ClusterFactory = Callable[[int], Nodes]
 Samples = dict[str, float]
-"""The value of each sample, by its name with its labels."""
+"""Sample values, keyed by metric name and labels."""
 
 FAMILY = re.compile(r"^# HELP (lessor_\S+) (.*)\n# TYPE \1 (\w+)$", re.MULTILINE)
 DOCUMENTED = (ROOT / "docs/monitoring.md").read_text(encoding="utf-8")
@@ -38,98 +38,100 @@ DASHBOARD = json.loads((ROOT / "examples/monitoring/dashboard.json").read_text(e
 ALERTS = yaml.safe_load((ROOT / "examples/monitoring/alerts.yml").read_text(encoding="utf-8"))["groups"][0]["rules"]
 
 
-def page(monitor: Monitor, name: str) -> tuple[int, str]:
-    found = getattr(monitor, name)()
-    return found.status.value, found.body.decode()
+def get_page(monitor: Monitor, name: str) -> tuple[int, str]:
+    response = getattr(monitor, name)()
+    return response.status.value, response.body.decode()
 
 
 def samples(monitor: Monitor) -> Samples:
-    status, text = page(monitor, "metrics")
+    status, text = get_page(monitor, "metrics")
     assert status == 200, text
     lines = (line.rpartition(" ") for line in text.splitlines() if not line.startswith("#"))
     return {name: float(value) for name, _, value in lines}
 
 
 @pytest.fixture
-def alone(nodes: Make) -> tuple[Node, Monitor]:
+def ready_node(nodes: ClusterFactory) -> tuple[Node, Monitor]:
     """A node that is ready, and its monitor."""
     node = nodes(1).start()
     monitor = Monitor(node)
     monitor.look()
-    until(lambda: page(monitor, "ready")[0] == 200, "the node to be ready")
+    until(lambda: get_page(monitor, "ready")[0] == 200, "the node to be ready")
     return node, monitor
 
 
-def test_a_node_is_alive_before_it_starts_and_ready_once_it_follows_a_leader(nodes: Make) -> None:
+def test_a_node_is_alive_before_it_starts_and_ready_once_it_follows_a_leader(nodes: ClusterFactory) -> None:
     cluster = nodes(3)
     cluster.start(1)
     monitor = Monitor(cluster.running[1])
-    assert page(monitor, "live") == (200, "alive\n")
-    assert page(monitor, "ready")[0] == 503
-    assert page(monitor, "ready")[1].startswith("not ready: node 1 is starting; ")
-    assert page(monitor, "metrics") == (503, "the node is starting\n")
+    assert get_page(monitor, "live") == (200, "alive\n")
+    assert get_page(monitor, "ready")[0] == 503
+    assert get_page(monitor, "ready")[1].startswith("not ready: node 1 is starting; ")
+    assert get_page(monitor, "metrics") == (503, "the node is starting\n")
     monitor.look()
-    until(lambda: "no leader is known" in page(monitor, "ready")[1], "the node to miss a leader")
+    until(lambda: "no leader is known" in get_page(monitor, "ready")[1], "the node to miss a leader")
     before = samples(monitor)
     assert before['lessor_condition{name="no_majority"}'] == 1
     assert before["lessor_ready"] == before["lessor_leading"] == 0
     cluster.start(2, 3)
-    until(lambda: page(monitor, "ready")[0] == 200, "the node to be ready")
+    until(lambda: get_page(monitor, "ready")[0] == 200, "the node to be ready")
     assert samples(monitor)["lessor_ready"] == 1
     cluster.stop(2, 3)
-    until(lambda: "no leader is known" in page(monitor, "ready")[1], "the node to miss the leader")
-    assert page(monitor, "live") == (200, "alive\n")
+    until(lambda: "no leader is known" in get_page(monitor, "ready")[1], "the node to miss the leader")
+    assert get_page(monitor, "live") == (200, "alive\n")
 
 
-def test_a_hanging_role_is_reported_by_name(alone: tuple[Node, Monitor], monkeypatch: pytest.MonkeyPatch) -> None:
-    _, monitor = alone
+def test_a_hanging_role_is_reported_by_name(ready_node: tuple[Node, Monitor], monkeypatch: pytest.MonkeyPatch) -> None:
+    _, monitor = ready_node
     monkeypatch.setattr(ExpiryTimerShell, "report_to", lambda self, reader: None)
     for _ in range(DEAD_AFTER + 1):
         monitor.look()
-    assert "the expiry timer of node 1 has not answered for " in page(monitor, "live")[1]
-    assert page(monitor, "live")[0] == page(monitor, "ready")[0] == 503
+    assert "the expiry timer of node 1 has not answered for " in get_page(monitor, "live")[1]
+    assert get_page(monitor, "live")[0] == get_page(monitor, "ready")[0] == 503
     assert BUSY_AFTER < DEAD_AFTER
 
 
-def test_the_documented_metrics_are_those_of_a_node(alone: tuple[Node, Monitor]) -> None:
-    by = {label[1]: f" by {label[2]}" for label in map(LABELLED.match, samples(alone[1])) if label}
-    text = page(alone[1], "metrics")[1]
-    served = [f"| `{name}`{by.get(name, '')} | {kind} | {meaning} |" for name, meaning, kind in FAMILY.findall(text)]
+def test_documented_metrics_match_those_served(ready_node: tuple[Node, Monitor]) -> None:
+    labels = {label[1]: f" by {label[2]}" for label in map(LABELLED.match, samples(ready_node[1])) if label}
+    text = get_page(ready_node[1], "metrics")[1]
+    served = [
+        f"| `{name}`{labels.get(name, '')} | {kind} | {meaning} |" for name, meaning, kind in FAMILY.findall(text)
+    ]
     assert served == [line for line in DOCUMENTED.splitlines() if line.startswith("| `lessor_")]
 
 
-def test_every_metric_changes_with_use(alone: tuple[Node, Monitor], monkeypatch: pytest.MonkeyPatch) -> None:
-    node, monitor = alone
+def test_every_metric_changes_with_use(ready_node: tuple[Node, Monitor], monkeypatch: pytest.MonkeyPatch) -> None:
+    node, monitor = ready_node
     series = samples(monitor).keys()
     for name in (*GAUGES, *COUNTERS, *REFUSED):
         node.counters.count(name)
     monkeypatch.setattr(capacity, "STATE_SHARE", -1)  # a condition that leaves the node ready
-    with make_context() as context, Asker(context, node.endpoints) as asker, monkeypatch.context() as patched:
+    with make_context() as context, Asker(context, node.endpoints) as raw_client, monkeypatch.context() as patched:
         patched.setattr(limits, "GATEWAY_IN_FLIGHT_MAX", 0)
-        assert isinstance(asker.ask(Request(0, 1, 1, Describe("default", ("x",)))), Busy)
+        assert isinstance(raw_client.ask(Request(0, 1, 1, Describe("default", ("x",)))), Busy)
 
-    def still() -> list[str]:
+    def zero_metrics() -> list[str]:
         totals: Counter[str] = Counter()
         for name, value in samples(monitor).items():
             if name.startswith("lessor_") and "_bucket{" not in name and not name.endswith("_sum"):
                 totals[name.partition("{")[0]] += value
         return [name for name, total in totals.items() if not total]
 
-    assert {"lessor_losses_total", "lessor_wait_seconds_count", "lessor_waiting"} <= set(still())
+    assert {"lessor_losses_total", "lessor_wait_seconds_count", "lessor_waiting"} <= set(zero_metrics())
     with lessor.connect(node.endpoints, request_timeout=60) as client, lessor.connect(node.endpoints) as other:
         client.acquire("short", ttl=0.1, detached=True, auto_renew=False)
         client.acquire("y", ttl=60).release()
         held = client.acquire("x", ttl=60)
         waiting = threading.Thread(target=other.acquire, args=("x",), kwargs={"ttl": 60})
         waiting.start()
-        until(lambda: still() == [], "all metrics to move")
+        until(lambda: zero_metrics() == [], "all metrics to move")
         held.release()
         waiting.join()
     assert samples(monitor).keys() == series, "no use of a node may add time series, which Prometheus keeps for long"
 
 
-def test_the_documented_loss_reasons_are_complete(alone: tuple[Node, Monitor]) -> None:
-    served = re.findall(r'lessor_losses_total{reason="(\w+)"}', page(alone[1], "metrics")[1])
+def test_the_documented_loss_reasons_are_complete(ready_node: tuple[Node, Monitor]) -> None:
+    served = re.findall(r'lessor_losses_total{reason="(\w+)"}', get_page(ready_node[1], "metrics")[1])
     documented = DOCUMENTED.partition("| reason |")[2].partition("\n\n")[0]
     assert served == re.findall(r"^\| `(\w+)` \|", documented, re.MULTILINE)
 
@@ -140,27 +142,29 @@ def queries() -> Iterator[str]:
     yield from (alert["expr"] for alert in ALERTS)
 
 
-def selected(query: str) -> Iterator[tuple[str, str, str]]:
-    """Yield each metric of a query, with each label value that it selects (or with none)."""
-    found: list[promql_parser.VectorSelector] = []
+def selected_series(query: str) -> Iterator[tuple[str, str, str]]:
+    """Yield each metric in a query, once without labels and once for every label value that it selects."""
+    selectors: list[promql_parser.VectorSelector] = []
     promql_parser.walk(
         promql_parser.parse(query),
-        lambda part: found.append(part) if isinstance(part, promql_parser.VectorSelector) else None,
+        lambda part: selectors.append(part) if isinstance(part, promql_parser.VectorSelector) else None,
     )
-    for selector in found:
+    for selector in selectors:
         yield selector.name, "", ""
         for matcher in selector.matchers.matchers:
             if matcher.name != "job":  # Prometheus adds this label
                 yield from ((selector.name, matcher.name, value) for value in matcher.value.split("|"))
 
 
-def test_the_dashboard_and_the_alerts_use_only_existing_metrics(alone: tuple[Node, Monitor]) -> None:
-    served = {"up", *samples(alone[1])}  # Prometheus adds `up` itself
+def test_the_dashboard_and_the_alerts_use_only_existing_metrics(ready_node: tuple[Node, Monitor]) -> None:
+    served = {"up", *samples(ready_node[1])}  # Prometheus adds `up` itself
     served |= {name.partition("{")[0] for name in served}
-    asked = {part for query in queries() for part in selected(query)}
-    unknown = {part for part in asked if (f'{part[0]}{{{part[1]}="{part[2]}"}}' if part[1] else part[0]) not in served}
+    referenced = {part for query in queries() for part in selected_series(query)}
+    unknown = {
+        part for part in referenced if (f'{part[0]}{{{part[1]}="{part[2]}"}}' if part[1] else part[0]) not in served
+    }
     assert unknown == set()
-    assert {("lessor_events_total", "kind", "renewed"), ("process_open_fds", "", ""), ("up", "", "")} <= asked
+    assert {("lessor_events_total", "kind", "renewed"), ("process_open_fds", "", ""), ("up", "", "")} <= referenced
 
 
 def test_the_alert_for_a_full_state_uses_the_right_limit() -> None:

@@ -1,4 +1,4 @@
-"""Whole nodes in this process: they start, serve, stop, restart, and refuse wrong configurations and directories."""
+"""In-process nodes: starting, serving, stopping, restarting, and rejecting bad configurations and directories."""
 
 import os
 import shutil
@@ -33,50 +33,50 @@ from ..support.sockets import HOST, Asker, counter, free_endpoints, free_port, i
 from ..support.waiting import until
 from .conftest import Nodes
 
-Make = Callable[[int], Nodes]
+ClusterFactory = Callable[[int], Nodes]
 
 
-def ports_of(endpoint: str) -> list[int]:
+def node_ports(endpoint: str) -> list[int]:
     _, base = parse(endpoint)
     return list(range(base, base + limits.PORTS_PER_NODE))
 
 
-def given_back(*endpoints: str) -> None:
+def wait_ports_released(*endpoints: str) -> None:
     """Wait until all ports of stopped nodes are free: ZeroMQ may close them a little later."""
-    until(lambda: all(is_free(port) for endpoint in endpoints for port in ports_of(endpoint)), "the ports to be free")
+    until(lambda: all(is_free(port) for endpoint in endpoints for port in node_ports(endpoint)), "the ports to be free")
 
 
 def open_files() -> int:
     return len(list(Path("/proc/self/fd").iterdir()))
 
 
-def take_one(endpoints: str, name: str = "job") -> int:
+def lock_once(endpoints: str, name: str = "job") -> int:
     """Acquire and release a lease; return its token."""
     with lessor.connect(endpoints, request_timeout=20) as client, client.lock(name, ttl=30) as lease:
         assert lease.held
         return lease.token
 
 
-def settled(cluster: Nodes) -> int:
+def settled_slot(cluster: Nodes) -> int:
     """Return the slot that all running nodes have applied; 0 while they differ or a session is still open."""
-    found = [status_of(cluster.endpoints[node]) for node in cluster.running]
-    over = all(status.revision and not status.sessions and not status.held for status in found)
-    same = len({(status.applied_upto, status.revision, status.clock_ms) for status in found}) == 1
-    return found[0].applied_upto if over and same else 0
+    statuses = [status_of(cluster.endpoints[node]) for node in cluster.running]
+    idle = all(status.revision and not status.sessions and not status.held for status in statuses)
+    in_sync = len({(status.applied_upto, status.revision, status.clock_ms) for status in statuses}) == 1
+    return statuses[0].applied_upto if idle and in_sync else 0
 
 
 # --- one node --------------------------------------------------------------------------------------------------------
 
 
-def test_a_node_can_be_restarted_repeatedly_and_its_tokens_grow(nodes: Make) -> None:  # P5
-    alone = nodes(1)
+def test_a_node_can_be_restarted_repeatedly_and_its_tokens_grow(nodes: ClusterFactory) -> None:  # P5
+    cluster = nodes(1)
     tokens = []
     for _ in range(3):
-        node = alone.start()
-        tokens += [take_one(node.endpoints) for _ in range(3)]
-        assert not any(is_free(port) for port in ports_of(alone.endpoints[1]))
-        alone.stop()
-        given_back(alone.endpoints[1])
+        node = cluster.start()
+        tokens += [lock_once(node.endpoints) for _ in range(3)]
+        assert not any(is_free(port) for port in node_ports(cluster.endpoints[1]))
+        cluster.stop()
+        wait_ports_released(cluster.endpoints[1])
     assert tokens == sorted(set(tokens)), "strictly growing"
 
 
@@ -85,21 +85,21 @@ def test_an_embedded_node_has_its_endpoint_in_its_repr() -> None:
         assert repr(node) == f"<Embedded {node.endpoints}>"
 
 
-def test_a_stopped_node_leaves_no_thread_and_no_open_file(nodes: Make) -> None:
-    alone = nodes(1)
-    alone.start()
-    take_one(alone.connect_to)
-    alone.stop()
+def test_a_stopped_node_leaves_no_thread_and_no_open_file(nodes: ClusterFactory) -> None:
+    cluster = nodes(1)
+    cluster.start()
+    lock_once(cluster.connect_to)
+    cluster.stop()
     threads, files = threading.active_count(), open_files()
     for _ in range(3):
-        alone.start()
-        take_one(alone.connect_to)
-        alone.stop()
+        cluster.start()
+        lock_once(cluster.connect_to)
+        cluster.stop()
     until(lambda: threading.active_count() <= threads, "the threads to end")
     until(lambda: open_files() <= files, "the files to be closed")
 
 
-def test_a_node_may_be_stopped_repeatedly_and_by_several_threads(nodes: Make) -> None:
+def test_a_node_may_be_stopped_repeatedly_and_by_several_threads(nodes: ClusterFactory) -> None:
     node = nodes(1).start()
     stoppers = [threading.Thread(target=node.stop) for _ in range(4)]
     for stopper in stoppers:
@@ -111,80 +111,80 @@ def test_a_node_may_be_stopped_repeatedly_and_by_several_threads(nodes: Make) ->
     assert node.failure is None
 
 
-def test_a_lease_survives_a_restart_of_the_only_node(nodes: Make) -> None:
-    alone = nodes(1)
-    node = alone.start()
+def test_a_lease_survives_a_restart_of_the_only_node(nodes: ClusterFactory) -> None:
+    cluster = nodes(1)
+    node = cluster.start()
     with lessor.connect(node.endpoints, request_timeout=20) as client:
         held = client.acquire("job", ttl=60, detached=True)
-        alone.stop()
-        alone.start()
-        [seen] = client.describe("job")
-        assert seen.token == held.token
+        cluster.stop()
+        cluster.start()
+        [view] = client.describe("job")
+        assert view.token == held.token
         assert client.try_acquire("job", ttl=60) is None
         held.release()
         other = client.acquire("job", ttl=60)
         assert other.token > held.token
 
 
-def test_a_node_publishes_its_events_at_its_fifth_port(nodes: Make) -> None:
+def test_a_node_publishes_its_events_at_its_fifth_port(nodes: ClusterFactory) -> None:
     node = nodes(1).start()
     with make_context() as context:
         feed = FeedSubscriber(context, of_role(node.endpoints, Role.FEED), namespace="default", path=("job",))
 
         kinds: set[str] = set()
 
-        def heard() -> bool:
-            take_one(node.endpoints)  # the subscription may start after the first events
+        def has_events() -> bool:
+            lock_once(node.endpoints)  # the subscription may start after the first events
             event = feed.next(50)
             if event is not None:
                 kinds.add(event.kind)
             return {"granted", "released"} <= kinds
 
-        until(heard, "the grant and the release to be told")
+        until(has_events, "the grant and release events")
         feed.close()
 
 
-# --- what a node refuses ---------------------------------------------------------------------------------------------
+# --- startup errors ---------------------------------------------------------------------------------------------------
 
 
-def test_a_second_node_on_the_same_directory_is_refused_and_the_first_continues(nodes: Make) -> None:
-    alone = nodes(1)
-    node = alone.start()
-    elsewhere = NodeConfig(1, free_endpoints(1), alone.data(1))
+def test_a_second_node_on_the_same_directory_is_refused_and_the_first_continues(nodes: ClusterFactory) -> None:
+    cluster = nodes(1)
+    node = cluster.start()
+    duplicate = NodeConfig(1, free_endpoints(1), cluster.data(1))
     with pytest.raises(ForeignDatabase, match=rf"node1 is in use by process {os.getpid()}"):
-        Node(elsewhere)
-    given_back(elsewhere.endpoints[1])
-    take_one(node.endpoints)
+        Node(duplicate)
+    wait_ports_released(duplicate.endpoints[1])
+    lock_once(node.endpoints)
 
 
 @pytest.mark.parametrize("role", list(Role)[: limits.PORTS_PER_NODE])
-def test_a_port_in_use_is_reported_and_nothing_stays_open(nodes: Make, role: Role) -> None:
-    alone = nodes(1)
-    port = ports_of(alone.endpoints[1])[role]
+def test_a_port_in_use_is_reported_and_nothing_stays_open(nodes: ClusterFactory, role: Role) -> None:
+    cluster = nodes(1)
+    port = node_ports(cluster.endpoints[1])[role]
     with socket.create_server((HOST, port)):
         with pytest.raises(
             AddressInUse,
             match=rf"cannot listen on tcp://{HOST}:{port} \({role.name.lower()}\): .*in use.* running there already\?",
         ):
-            Node(alone.config(1))
+            Node(cluster.config(1))
         until(
-            lambda: [is_free(other) for other in ports_of(alone.endpoints[1])].count(False) == 1,
+            lambda: [is_free(other) for other in node_ports(cluster.endpoints[1])].count(False) == 1,
             "the others to be free",
         )
-    alone.start()
-    take_one(alone.connect_to)
+    cluster.start()
+    lock_once(cluster.connect_to)
 
 
 @pytest.mark.parametrize(
-    ("node", "count", "cluster", "fault"),
+    ("node", "count", "cluster", "reason"),
     [(2, 3, "lessor", "node 1"), (1, 3, "other", "other"), (1, 5, "lessor", "nodes 1, 2, 3")],
     ids=["another number", "another cluster", "other members"],
 )
 def test_the_directory_of_another_node_is_refused(
-    tmp_path: Path, node: int, count: int, cluster: str, fault: str
+    tmp_path: Path, node: int, count: int, cluster: str, reason: str
 ) -> None:
     Node(NodeConfig(1, free_endpoints(3), tmp_path)).stop()
-    with pytest.raises(ForeignDatabase, match=fault):
+    with pytest.raises(ForeignDatabase, match=reason):
         Node(NodeConfig(node, free_endpoints(count), tmp_path, cluster))
     Node(NodeConfig(1, free_endpoints(3), tmp_path)).stop()
 
@@ -203,32 +203,32 @@ def test_a_cluster_name_too_long_for_a_status_answer_is_refused(tmp_path: Path, 
 
 
 @pytest.mark.parametrize("name", ["journal.db", "leases.db"])
-def test_a_damaged_database_is_reported_and_nothing_stays_running(nodes: Make, name: str) -> None:
-    alone = nodes(1)
-    alone.start()
-    take_one(alone.connect_to)
-    alone.stop()
-    damaged = alone.data(1) / name
+def test_a_damaged_database_is_reported_and_nothing_stays_running(nodes: ClusterFactory, name: str) -> None:
+    cluster = nodes(1)
+    cluster.start()
+    lock_once(cluster.connect_to)
+    cluster.stop()
+    damaged = cluster.data(1) / name
     data = bytearray(damaged.read_bytes())
     data[len(data) // 2 :] = os.urandom(len(data) - len(data) // 2)
     damaged.write_bytes(data)
     threads = threading.active_count()
     with pytest.raises((Corrupt, ForeignDatabase), match=name):
-        Node(alone.config(1)).start()
-    given_back(alone.endpoints[1])
+        Node(cluster.config(1)).start()
+    wait_ports_released(cluster.endpoints[1])
     until(lambda: threading.active_count() <= threads, "the threads to end")
 
 
-def test_a_node_does_not_run_without_its_assertions(tmp_path: Path) -> None:
+def test_node_refuses_to_run_with_assertions_disabled(tmp_path: Path) -> None:
     program = (
         "import sys; from pathlib import Path; from lessor.actors.node import Node, NodeConfig\n"
         "Node(NodeConfig(1, {1: 'tcp://127.0.0.1:7411'}, Path(sys.argv[1])))"
     )
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-O", "-c", program, str(tmp_path / "data")], capture_output=True, text=True, check=False
     )
-    assert done.returncode == 1
-    assert "a node does not run under `python -O`" in done.stderr
+    assert result.returncode == 1
+    assert "a node does not run under `python -O`" in result.stderr
     assert not (tmp_path / "data").exists()
 
 
@@ -242,31 +242,31 @@ def break_commits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(AcceptorShell, "commit", broken)
 
 
-def test_a_failing_role_ends_the_whole_node_and_its_directory_can_be_opened_again(
-    nodes: Make, monkeypatch: pytest.MonkeyPatch
+def test_failing_role_stops_the_node_and_releases_its_directory(
+    nodes: ClusterFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P2
-    alone = nodes(1)
-    told: list[tuple[str, BaseException]] = []
-    node = Node(alone.config(1), on_fatal=lambda role, error: told.append((role, error))).start()
-    token = take_one(node.endpoints)
-    with monkeypatch.context() as broken, make_context() as context, Asker(context, node.endpoints) as asker:
+    cluster = nodes(1)
+    failures: list[tuple[str, BaseException]] = []
+    node = Node(cluster.config(1), on_fatal=lambda role, error: failures.append((role, error))).start()
+    token = lock_once(node.endpoints)
+    with monkeypatch.context() as broken, make_context() as context, Asker(context, node.endpoints) as raw_client:
         break_commits(broken)
-        asker.say(Request(0, 1, 1, Describe("default", ("job",))))
+        raw_client.say(Request(0, 1, 1, Describe("default", ("job",))))
         failure = node.wait(60)
     assert failure is not None
     assert failure[0] == "acceptor"
     assert isinstance(failure[1], StorageFailed)
-    assert told == [failure]
-    given_back(alone.endpoints[1])
-    alone.start()
-    assert take_one(alone.connect_to) > token
+    assert failures == [failure]
+    wait_ports_released(cluster.endpoints[1])
+    cluster.start()
+    assert lock_once(cluster.connect_to) > token
 
 
-def test_a_failing_node_ends_as_soon_as_a_thread_can_start_for_that(
-    nodes: Make, monkeypatch: pytest.MonkeyPatch
+def test_failing_node_retries_until_its_shutdown_thread_starts(
+    nodes: ClusterFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    alone = nodes(1)
-    node = alone.start()
+    cluster = nodes(1)
+    node = cluster.start()
     start, refused = threading.Thread.start, []
 
     def refuse_twice(thread: threading.Thread) -> None:
@@ -277,7 +277,7 @@ def test_a_failing_node_ends_as_soon_as_a_thread_can_start_for_that(
 
     monkeypatch.setattr(threading.Thread, "start", refuse_twice)
     node._supervisor.fail("learner", StorageFailed("the disk is gone"), starting=False)
-    given_back(alone.endpoints[1])
+    wait_ports_released(cluster.endpoints[1])
     assert len(refused) == 2
 
 
@@ -286,9 +286,9 @@ def test_an_error_while_other_roles_start_is_the_one_reported(tmp_path: Path, mo
         raise RuntimeError("out of time")
 
     monkeypatch.setattr(ExpiryTimerShell, "on_receive", broken)
-    for turn in range(5):
+    for attempt in range(5):
         endpoints = free_endpoints(3)
-        node = Node(NodeConfig(1, endpoints, tmp_path / str(turn)))
+        node = Node(NodeConfig(1, endpoints, tmp_path / str(attempt)))
         try:
             node.start()
         except RuntimeError as error:
@@ -297,89 +297,89 @@ def test_an_error_while_other_roles_start_is_the_one_reported(tmp_path: Path, mo
         assert failure is not None
         assert failure[0] == "expiry timer"
         assert str(failure[1]) == "out of time"
-        given_back(endpoints[1])
+        wait_ports_released(endpoints[1])
 
 
 # --- three nodes -----------------------------------------------------------------------------------------------------
 
 
-def test_three_nodes_can_lose_any_one_of_them_without_losing_a_lease(nodes: Make) -> None:
-    three = nodes(3)
-    three.start()
-    tokens = [take_one(three.connect_to)]
-    with lessor.connect(three.connect_to, request_timeout=20) as client:
+def test_three_nodes_can_lose_any_one_of_them_without_losing_a_lease(nodes: ClusterFactory) -> None:
+    cluster = nodes(3)
+    cluster.start()
+    tokens = [lock_once(cluster.connect_to)]
+    with lessor.connect(cluster.connect_to, request_timeout=20) as client:
         held = client.acquire("kept", ttl=60)
         for _ in range(2):
-            leader = three.leader()
-            three.stop(leader)
-            given_back(three.endpoints[leader])
-            tokens.append(take_one(three.connect_to))
+            leader = cluster.leader()
+            cluster.stop(leader)
+            wait_ports_released(cluster.endpoints[leader])
+            tokens.append(lock_once(cluster.connect_to))
             assert held.held
-            assert [seen.token for seen in client.describe("kept")] == [held.token]
-            three.start(leader)
-        three.leader()
+            assert [view.token for view in client.describe("kept")] == [held.token]
+            cluster.start(leader)
+        cluster.leader()
         assert held.release()
     assert tokens == sorted(set(tokens))
-    until(lambda: settled(three), "the nodes to have applied the same")  # P1
-    three.stop()
-    given_back(*three.endpoints.values())
+    until(lambda: settled_slot(cluster), "the nodes to converge")  # P1
+    cluster.stop()
+    wait_ports_released(*cluster.endpoints.values())
 
 
-def test_a_leader_that_is_stopped_hands_over_first(nodes: Make) -> None:
-    three = nodes(3)
-    three.start()
+def test_a_leader_that_is_stopped_hands_over_first(nodes: ClusterFactory) -> None:
+    cluster = nodes(3)
+    cluster.start()
 
-    def leading() -> tuple[int, Any] | None:
+    def current_leader() -> tuple[int, Any] | None:
         """Return the leader and its proposer, None if another node has been elected meanwhile."""
-        leader = three.leader()
+        leader = cluster.leader()
         proposers: list[Any] = []
-        three.running[leader].ask_for_report(Role.PROPOSER, proposers.append)
+        cluster.running[leader].ask_for_report(Role.PROPOSER, proposers.append)
         until(lambda: proposers, "the proposer to answer")
         return (leader, proposers[0]) if proposers[0].core.stage is Stage.LEADER else None
 
-    leader, proposer = until(leading, "a leader that still leads when its proposer answers")
-    three.stop(leader)
+    leader, proposer = until(current_leader, "a leader that still leads when its proposer answers")
+    cluster.stop(leader)
     assert proposer.core.stage is Stage.FOLLOWER
 
 
-def test_three_nodes_have_growing_tokens_after_a_restart_of_all(nodes: Make) -> None:  # P5
-    three = nodes(3)
-    three.start()
-    before = take_one(three.connect_to)
-    three.stop()
-    three.start()
-    assert take_one(three.connect_to) > before
+def test_tokens_keep_increasing_after_a_full_cluster_restart(nodes: ClusterFactory) -> None:  # P5
+    cluster = nodes(3)
+    cluster.start()
+    before = lock_once(cluster.connect_to)
+    cluster.stop()
+    cluster.start()
+    assert lock_once(cluster.connect_to) > before
 
 
-@pytest.mark.parametrize("lost_one", ["a follower", "the leader"])
+@pytest.mark.parametrize("victim", ["a follower", "the leader"])
 def test_a_node_that_lost_its_journal_cannot_vote_and_stops_with_the_reason(
-    nodes: Make, lost_one: str, caplog: pytest.LogCaptureFixture
+    nodes: ClusterFactory, victim: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """P1: it does not know its promises, so a majority with it could miss what was chosen before."""
-    three = nodes(3)
-    three.start()
-    token = take_one(three.connect_to)
-    leader = three.leader()
-    witness, follower = sorted(set(three.endpoints) - {leader})
-    lost, away = (follower, leader) if lost_one == "a follower" else (leader, follower)
-    admission = three.running[witness]._headers.admission
-    until(lambda: admission.incarnation_of(lost), "the witness to have met the one that is to be lost")
-    three.stop(follower, leader)  # in this order, so that no other leader is elected meanwhile
-    shutil.rmtree(three.data(lost))
+    """P1: it has forgotten its promises, so a quorum that includes it could miss a chosen value."""
+    cluster = nodes(3)
+    cluster.start()
+    token = lock_once(cluster.connect_to)
+    leader = cluster.leader()
+    witness, follower = sorted(set(cluster.endpoints) - {leader})
+    lost, absent = (follower, leader) if victim == "a follower" else (leader, follower)
+    admission = cluster.running[witness]._headers.admission
+    until(lambda: admission.incarnation_of(lost), "the witness to record the victim's incarnation")
+    cluster.stop(follower, leader)  # in this order, so that no other leader is elected meanwhile
+    shutil.rmtree(cluster.data(lost))
     caplog.set_level("INFO", "lessor.actors.proposer")
     caplog.clear()
 
-    reason = three.refusal(lost)
-    assert f"knows node {lost} with another journal than the new one in {three.data(lost)}" in reason
+    reason = cluster.startup_error(lost)
+    assert f"knows node {lost} with another journal than the new one in {cluster.data(lost)}" in reason
     assert "with an empty directory (docs/operations.md" in reason
-    given_back(three.endpoints[lost])
+    wait_ports_released(cluster.endpoints[lost])
     with pytest.raises(ForeignDatabase, match=f"knows node {lost} with another journal"):
-        three.start(lost)  # as a supervisor would
+        cluster.start(lost)  # as a supervisor would
 
     assert not [line for line in caplog.messages if " leads under " in line], "its vote was counted"
-    until(lambda: counter(status_of(three.endpoints[witness]), "packets_of_strangers"), "the stranger to be counted")
-    three.start(away)
-    assert take_one(three.connect_to) > token
+    until(lambda: counter(status_of(cluster.endpoints[witness]), "packets_of_strangers"), "the stranger to be counted")
+    cluster.start(absent)
+    assert lock_once(cluster.connect_to) > token
 
 
 # --- embedded --------------------------------------------------------------------------------------------------------
@@ -388,10 +388,10 @@ def test_a_node_that_lost_its_journal_cannot_vote_and_stops_with_the_reason(
 def test_an_embedded_service_removes_its_temporary_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     with lessor.embedded() as node:
-        assert take_one(node.endpoints) == 1
+        assert lock_once(node.endpoints) == 1
         assert node.failure is None
-        [made] = tmp_path.iterdir()
-        assert (made / "journal.db").exists()
+        [directory] = tmp_path.iterdir()
+        assert (directory / "journal.db").exists()
     assert list(tmp_path.iterdir()) == []
     node.stop()
 
@@ -411,7 +411,7 @@ def test_an_embedded_service_tries_other_ports_if_its_free_ports_are_taken(monke
     offers = [port, port, free_port()]
     monkeypatch.setattr("lessor.actors.embedded.free_base_port", lambda: offers.pop(0))
     with socket.create_server((HOST, port + 4)), Embedded() as node:
-        assert take_one(node.endpoints) == 1
+        assert lock_once(node.endpoints) == 1
     assert offers == []
 
 
@@ -421,13 +421,13 @@ def test_an_embedded_service_keeps_a_given_directory_and_its_tokens_grow(tmp_pat
     for _ in range(2):
         with lessor.embedded(tmp_path / "data", port) as node:
             assert node.endpoints == f"tcp://{HOST}:{port}"
-            tokens.append(take_one(node.endpoints))
+            tokens.append(lock_once(node.endpoints))
     assert tokens == sorted(set(tokens))
     with pytest.raises(ForeignDatabase, match="node 1"):
         Node(NodeConfig(2, {2: f"tcp://{HOST}:{port}"}, tmp_path / "data"))
 
 
-def test_a_secure_embedded_service_accepts_only_its_key_also_after_a_restart(tmp_path: Path) -> None:
+def test_secure_embedded_service_accepts_only_its_key_across_restarts(tmp_path: Path) -> None:
     keys = []
     for _ in range(2):
         with lessor.embedded(tmp_path / "data", secure=True) as node:
@@ -445,12 +445,12 @@ def test_a_secure_embedded_service_accepts_only_its_key_also_after_a_restart(tmp
 
 
 def test_two_embedded_services_can_run_at_the_same_time(tmp_path: Path) -> None:
-    with lessor.embedded() as one, lessor.embedded() as other:
-        assert one.endpoints != other.endpoints
-        assert take_one(one.endpoints) == take_one(other.endpoints) == 1
+    with lessor.embedded() as first, lessor.embedded() as second:
+        assert first.endpoints != second.endpoints
+        assert lock_once(first.endpoints) == lock_once(second.endpoints) == 1
 
 
-def test_a_list_of_leases_with_much_data_arrives(nodes: Make) -> None:  # P10: in pages that fit into a packet
+def test_large_lease_list_is_returned_in_full(nodes: ClusterFactory) -> None:  # P10: in pages that fit into a packet
     node = nodes(1).start()
     with lessor.connect(node.endpoints, request_timeout=60) as client:
         names = [f"job-{number}" for number in range(40)]

@@ -1,4 +1,4 @@
-"""What a node logs about silent peers: the likely cause, first soon and then at growing intervals."""
+"""How a node logs unresponsive peers: promptly, with the likely cause, and then with backoff."""
 
 import dataclasses
 import logging
@@ -17,40 +17,40 @@ from .conftest import Nodes
 ENDPOINTS = {1: "tcp://h1:7411", 2: "tcp://h2:7411", 3: "tcp://h3:7411"}
 
 
-def lines_of(peers: Peers, seconds: int, *, heard: set[int], reached: set[int], begin: int = 0) -> dict[int, str]:
-    """Let this time pass, with a check every second; return each log line by its second."""
-    found = {}
-    for second in range(begin, begin + seconds):
-        for peer in heard:
+def run_checks(peers: Peers, seconds: int, *, seen: set[int], connected: set[int], start: int = 0) -> dict[int, str]:
+    """Run one check per second for `seconds`, and return the log lines keyed by second."""
+    lines = {}
+    for second in range(start, start + seconds):
+        for peer in seen:
             peers.heard(peer)
-        for line in peers.check(second * 1000, reached):
-            found[second] = line
-    return found
+        for line in peers.check(second * 1000, connected):
+            lines[second] = line
+    return lines
 
 
-def test_peers_that_are_heard_are_not_logged() -> None:
-    assert lines_of(Peers(1, ENDPOINTS), 3_600, heard={2, 3}, reached={2, 3}) == {}
-    assert lines_of(Peers(1, {1: ENDPOINTS[1]}), 3_600, heard=set(), reached=set()) == {}
+def test_responsive_peers_are_not_logged() -> None:
+    assert run_checks(Peers(1, ENDPOINTS), 3_600, seen={2, 3}, connected={2, 3}) == {}
+    assert run_checks(Peers(1, {1: ENDPOINTS[1]}), 3_600, seen=set(), connected=set()) == {}
 
 
 def test_an_unreachable_peer_is_logged_with_its_endpoint_at_growing_intervals() -> None:
-    found = lines_of(Peers(1, ENDPOINTS), 7_200, heard={3}, reached={3})
-    assert found[5].startswith("node 2 could not be reached at tcp://h2:7411 for 5 s: is it running")
-    times = list(found)
-    apart = [later - earlier for earlier, later in pairwise(times)]
+    lines = run_checks(Peers(1, ENDPOINTS), 7_200, seen={3}, connected={3})
+    assert lines[5].startswith("node 2 could not be reached at tcp://h2:7411 for 5 s: is it running")
+    times = list(lines)
+    gaps = [later - earlier for earlier, later in pairwise(times)]
     assert times[0] == SILENCE_MS // 1000
-    assert apart[:3] == [REPEAT_MS // 1000, 2 * REPEAT_MS // 1000, 4 * REPEAT_MS // 1000]
-    assert set(apart[5:]) == {REPEAT_MS_MAX // 1000}
+    assert gaps[:3] == [REPEAT_MS // 1000, 2 * REPEAT_MS // 1000, 4 * REPEAT_MS // 1000]
+    assert set(gaps[5:]) == {REPEAT_MS_MAX // 1000}
 
 
-def test_a_silent_peer_that_is_connected_is_logged_with_a_likely_cause() -> None:
-    """Its --cluster has a wrong endpoint for this node, so it can be reached, but never sends anything here."""
-    found = lines_of(Peers(1, ENDPOINTS), 20, heard={3}, reached={2, 3})
-    assert list(found) == [5]
-    assert "does its --cluster say that this node is at tcp://h1:7411?" in found[5]
+def test_connected_but_unresponsive_peer_is_logged_with_a_likely_cause() -> None:
+    """Its --cluster has the wrong endpoint for this node, so it is reachable but sends nothing here."""
+    lines = run_checks(Peers(1, ENDPOINTS), 20, seen={3}, connected={2, 3})
+    assert list(lines) == [5]
+    assert "does its --cluster say that this node is at tcp://h1:7411?" in lines[5]
 
 
-def test_a_peer_that_also_ran_from_a_copy_is_logged_and_does_not_count_as_heard() -> None:
+def test_peer_that_also_ran_from_a_copy_is_logged_and_not_counted_as_seen() -> None:
     peers = Peers(1, ENDPOINTS)
     lines = []
     for second in range(10):
@@ -62,10 +62,10 @@ def test_a_peer_that_also_ran_from_a_copy_is_logged_and_does_not_count_as_heard(
     assert peers.heard_lately() == (3,)
 
 
-def test_a_peer_that_is_heard_but_unreachable_is_logged() -> None:
+def test_peer_that_sends_but_is_unreachable_is_logged() -> None:
     """The --cluster of this node has a wrong endpoint for that peer."""
-    found = lines_of(Peers(1, ENDPOINTS), 20, heard={2, 3}, reached={3})
-    assert found == {
+    lines = run_checks(Peers(1, ENDPOINTS), 20, seen={2, 3}, connected={3})
+    assert lines == {
         5: "node 2 could not be reached at tcp://h2:7411 for 5 s, though it is heard: "
         "is its place in this node's --cluster right?"
     }
@@ -73,33 +73,33 @@ def test_a_peer_that_is_heard_but_unreachable_is_logged() -> None:
 
 def test_the_return_of_a_peer_is_logged_once() -> None:
     peers = Peers(1, ENDPOINTS)
-    lines_of(peers, 200, heard={3}, reached={3})
-    assert lines_of(peers, 100, heard={2, 3}, reached={2, 3}, begin=200) == {200: "node 2 is heard again"}
-    assert list(lines_of(peers, 50, heard={3}, reached={3}, begin=300)) == [304, 334]
+    run_checks(peers, 200, seen={3}, connected={3})
+    assert run_checks(peers, 100, seen={2, 3}, connected={2, 3}, start=200) == {200: "node 2 is heard again"}
+    assert list(run_checks(peers, 50, seen={3}, connected={3}, start=300)) == [304, 334]
 
 
-@pytest.mark.parametrize(("heard", "reached"), [({2, 3}, {3}), ({3}, {2, 3})])
-def test_a_peer_that_dies_and_returns_is_not_said_to_have_a_wrong_address(heard: set[int], reached: set[int]) -> None:
-    """Its packets and the connection to it need not end, or begin, before the same check."""
+@pytest.mark.parametrize(("seen", "connected"), [({2, 3}, {3}), ({3}, {2, 3})])
+def test_restarting_peer_is_not_reported_as_misconfigured(seen: set[int], connected: set[int]) -> None:
+    """Its packets and the connection to it may stop, or resume, in different checks."""
     peers = Peers(1, ENDPOINTS)
-    found = lines_of(peers, 3, heard={2, 3}, reached={2, 3})
-    found |= lines_of(peers, 1, heard=heard, reached=reached, begin=3)
-    found |= lines_of(peers, 10, heard={3}, reached={3}, begin=4)
-    found |= lines_of(peers, 1, heard=heard, reached=reached, begin=14)
-    found |= lines_of(peers, 3, heard={2, 3}, reached={2, 3}, begin=15)
-    assert list(found) == [8, 15], found
-    assert "is it running" in found[8]
-    assert found[15] == "node 2 is heard again"
+    lines = run_checks(peers, 3, seen={2, 3}, connected={2, 3})
+    lines |= run_checks(peers, 1, seen=seen, connected=connected, start=3)
+    lines |= run_checks(peers, 10, seen={3}, connected={3}, start=4)
+    lines |= run_checks(peers, 1, seen=seen, connected=connected, start=14)
+    lines |= run_checks(peers, 3, seen={2, 3}, connected={2, 3}, start=15)
+    assert list(lines) == [8, 15], lines
+    assert "is it running" in lines[8]
+    assert lines[15] == "node 2 is heard again"
 
 
-def test_a_node_that_stalled_does_not_log_its_peers_as_silent() -> None:
+def test_stalled_node_does_not_blame_its_peers() -> None:
     peers = Peers(1, ENDPOINTS)
     assert peers.check(0, {2, 3}) == []
     assert peers.check(60_000, {2, 3}) == []
     assert peers.check(61_000, {2, 3}) == []
 
 
-def test_forged_packets_do_not_fill_the_log_beside_a_peer_that_is_heard() -> None:
+def test_forged_packets_for_a_responsive_peer_do_not_flood_the_log() -> None:
     """P11. A valid greeting may sometimes come a little late."""
     peers = Peers(1, {node: ENDPOINTS[node] for node in (1, 2)})
     lines = []
@@ -124,43 +124,46 @@ def test_a_peer_of_another_cluster_is_logged_soon_and_not_for_each_packet() -> N
     assert not peers.foreign(7), "it is no peer; to keep every number that is claimed would take room without bound"
 
 
-Make = Callable[[int], Nodes]
+ClusterFactory = Callable[[int], Nodes]
 
 
-def test_nodes_with_different_cluster_lists_log_it(nodes: Make, caplog: pytest.LogCaptureFixture) -> None:
+def test_nodes_with_different_cluster_lists_log_it(nodes: ClusterFactory, caplog: pytest.LogCaptureFixture) -> None:
     pair = nodes(2)
     with caplog.at_level(logging.WARNING):
         pair.start(1)
         other = dataclasses.replace(pair.config(2), endpoints=pair.endpoints | {3: "tcp://127.0.0.1:9"})
         with Node(other).start():
             for node, members in ((2, "1, 2"), (1, "1, 2, 3")):
-                words = f"node {node} describes another cluster and is ignored"
-                until(lambda w=words, m=members: f"(here {m})" in text_with(caplog, w), words)  # type: ignore[misc]
+                fragment = f"node {node} describes another cluster and is ignored"
+                until(lambda w=fragment, m=members: f"(here {m})" in matching_lines(caplog, w), fragment)  # type: ignore[misc]
 
 
-def text_with(caplog: pytest.LogCaptureFixture, words: str) -> str:
-    return "\n".join(line for line in caplog.text.splitlines() if words in line)
+def matching_lines(caplog: pytest.LogCaptureFixture, fragment: str) -> str:
+    return "\n".join(line for line in caplog.text.splitlines() if fragment in line)
 
 
 def test_a_node_logs_which_peers_are_missing_and_when_they_return(
-    nodes: Make, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+    nodes: ClusterFactory, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(actors_peers, "SILENCE_MS", 3_000)
     pair = nodes(2)
     with caplog.at_level(logging.INFO):
         pair.start(1)
-        until(lambda: f"node 2 could not be reached at {pair.endpoints[2]}" in caplog.text, "it is missed")
+        until(
+            lambda: f"node 2 could not be reached at {pair.endpoints[2]}" in caplog.text,
+            "the peer to be reported unreachable",
+        )
         pair.start(2)
-        until(lambda: "node 2 is heard again" in caplog.text, "it is back")
-    alone, _, _ = caplog.text.partition("could not be reached")
-    assert alone.count("no leader is known") == 1, "it stands again and again, and that is told once"
+        until(lambda: "node 2 is heard again" in caplog.text, "the peer to return")
+    before_warning, _, _ = caplog.text.partition("could not be reached")
+    assert before_warning.count("no leader is known") == 1, "it stands again and again, and that is told once"
 
 
-def test_a_peer_counts_as_heard_only_after_it_was_heard_and_for_some_seconds() -> None:
+def test_peer_counts_as_seen_for_a_few_seconds_after_its_last_packet() -> None:
     peers = Peers(1, ENDPOINTS)
-    lines_of(peers, 2, heard=set(), reached={2, 3})
+    run_checks(peers, 2, seen=set(), connected={2, 3})
     assert peers.heard_lately() == ()
-    lines_of(peers, 1, heard={2}, reached={2, 3}, begin=2)
+    run_checks(peers, 1, seen={2}, connected={2, 3}, start=2)
     assert peers.heard_lately() == (2,)
-    lines_of(peers, SILENCE_MS // 1000, heard={3}, reached={2, 3}, begin=3)
+    run_checks(peers, SILENCE_MS // 1000, seen={3}, connected={2, 3}, start=3)
     assert peers.heard_lately() == (3,)

@@ -1,4 +1,4 @@
-"""What the roles of a node do regularly, also while nothing is sent or published."""
+"""Periodic work that a node's roles do even when idle."""
 
 from collections.abc import Callable
 
@@ -13,7 +13,9 @@ from ..support.waiting import until
 from .conftest import Nodes
 
 
-def test_each_role_with_peers_follows_them(nodes: Callable[[int], Nodes], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_role_with_peers_refreshes_its_links(
+    nodes: Callable[[int], Nodes], monkeypatch: pytest.MonkeyPatch
+) -> None:
     callers = set()
 
     def follow(links: Links) -> int:
@@ -26,10 +28,10 @@ def test_each_role_with_peers_follows_them(nodes: Callable[[int], Nodes], monkey
 
 
 def test_subscriptions_are_read_while_nothing_is_published(nodes: Callable[[int], Nodes]) -> None:  # P10
-    """ZeroMQ keeps those of lost readers until then."""
+    """ZeroMQ retains a disconnected subscriber's subscriptions until they are read."""
     cluster = nodes(1)
     node = cluster.start()
     with RawPeer(parse(cluster.endpoints[1])[1] + Role.FEED).greet(b"SUB") as reader:
         reader.send(zmtp_frame(b"\x01topic"))
         until(lambda: node._feed._topics == {b"topic"}, "the subscription")
-    until(lambda: not node._feed._topics, "its end")
+    until(lambda: not node._feed._topics, "the unsubscription")

@@ -1,4 +1,4 @@
-"""Clients whose keys the cluster keeps: each reads and changes only what its rights allow, also after a change."""
+"""Keys stored in the cluster: a client can read and change only what its current rights allow."""
 
 import json
 import logging
@@ -22,39 +22,39 @@ from ..support.waiting import until
 
 
 @pytest.fixture(scope="module")
-def alone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Keyed]:
+def single(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Keyed]:
     with keyed(tmp_path_factory.mktemp("rights"), 1) as cluster:
         until(cluster.is_upgraded, "a state version with names of keys")
         yield cluster
 
 
 @pytest.fixture
-def boss(alone: Keyed) -> Iterator[lessor.Client]:
-    """An operator, whose key is in a file of the nodes."""
-    with lessor.connect(alone.connect_to, key=alone.key("alice"), request_timeout=60) as client:
+def operator(single: Keyed) -> Iterator[lessor.Client]:
+    """An operator whose key is in the nodes' key directory."""
+    with lessor.connect(single.connect_to, key=single.key("alice"), request_timeout=60) as client:
         yield client
 
 
-def known(alone: Keyed, boss: lessor.Client, name: str, right: str | None = None, **where: str) -> Path:
-    """Make a key that only the cluster's state knows, with a right."""
-    private = alone.root / f"strangers/{name}.key"
+def register_key(single: Keyed, operator: lessor.Client, name: str, right: str | None = None, **scope: str) -> Path:
+    """Create a key that is known only to the replicated state, and grant it a right."""
+    private = single.root / f"strangers/{name}.key"
     if not private.exists():
-        alone.stranger(name)
+        single.stranger(name)
     public = private.with_suffix(".pub").read_text().split()[0]
-    assert boss.allow_key(
-        name, public, right=right, namespace=where.get("namespace", "default"), under=where.get("under")
+    assert operator.allow_key(
+        name, public, right=right, namespace=scope.get("namespace", "default"), under=scope.get("under")
     )
     return private
 
 
 def test_a_key_without_rights_reads_and_changes_nothing(
-    alone: Keyed, boss: lessor.Client, caplog: pytest.LogCaptureFixture
+    single: Keyed, operator: lessor.Client, caplog: pytest.LogCaptureFixture
 ) -> None:
-    before = alone.counted("requests_not_allowed")
-    alone.nodes[1].counters._warned_at.clear()  # another test may have caused the same line just before
+    before = single.counted("requests_not_allowed")
+    single.nodes[1].counters._warned_at.clear()  # another test may have caused the same line just before
     with (
-        lessor.connect(alone.connect_to, key=known(alone, boss, "eve"), request_timeout=60) as eve,
-        boss.lock("job") as lease,
+        lessor.connect(single.connect_to, key=register_key(single, operator, "eve"), request_timeout=60) as eve,
+        operator.lock("job") as lease,
     ):
         attempts = {
             "acquire": lambda: eve.acquire("x", timeout=0),
@@ -65,136 +65,138 @@ def test_a_key_without_rights_reads_and_changes_nothing(
             "allow": lambda: eve.allow_key("eve", right="operate"),
             "keys": eve.keys,
         }
-        for what, attempt in attempts.items():
+        for action, attempt in attempts.items():
             with pytest.raises(lessor.NotAllowed, match="the key of this client may not"):
-                pytest.fail(f"{what}: {attempt()}")
+                pytest.fail(f"{action}: {attempt()}")
         assert eve.leases(all_namespaces=True) == []
         assert eve.sessions(all_namespaces=True) == []
         assert eve.events(since=0).events == ()
-        refused = transfer_leadership(alone.endpoints[1], 0, 60)
+        refused = transfer_leadership(single.endpoints[1], 0, 60)
         assert refused.answer is None
         assert lease.held
-    said = "eve at 127.0.0.1: the key of this client may not see 'default'"
-    assert f"requests_not_allowed: {said}" in caplog.messages
-    assert alone.counted("requests_not_allowed") >= before + len(attempts)
-    boss.revoke_key("eve")
+    message = "eve at 127.0.0.1: the key of this client may not see 'default'"
+    assert f"requests_not_allowed: {message}" in caplog.messages
+    assert single.counted("requests_not_allowed") >= before + len(attempts)
+    operator.revoke_key("eve")
 
 
-def test_only_who_may_operate_hands_over_the_leadership_and_makes_backups(
-    alone: Keyed, boss: lessor.Client, monkeypatch: pytest.MonkeyPatch
+def test_leader_transfer_and_backup_require_the_operate_right(
+    single: Keyed, operator: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("LESSOR_KEY", str(known(alone, boss, "hal", "manage")))
-    refused = transfer_leadership(alone.endpoints[1], 0, 60)
+    monkeypatch.setenv("LESSOR_KEY", str(register_key(single, operator, "hal", "manage")))
+    refused = transfer_leadership(single.endpoints[1], 0, 60)
     assert "may not operate the cluster" in refused.error
-    assert ask_status([alone.endpoints[1]], 60).healthy
-    with lessor.connect(alone.connect_to, request_timeout=60) as hal:
+    assert ask_status([single.endpoints[1]], 60).healthy
+    with lessor.connect(single.connect_to, request_timeout=60) as hal:
         with pytest.raises(lessor.NotAllowed, match="may not operate the cluster"):
-            list(fetch_state(hal, [alone.endpoints[1]], 60))
-        boss.allow_key("hal", right="operate")
-        assert list(fetch_state(hal, [alone.endpoints[1]], 60))
-    assert alone.counted("requests_not_allowed")
-    assert transfer_leadership(alone.endpoints[1], 0, 60).answer is not None
+            list(fetch_state(hal, [single.endpoints[1]], 60))
+        operator.allow_key("hal", right="operate")
+        assert list(fetch_state(hal, [single.endpoints[1]], 60))
+    assert single.counted("requests_not_allowed")
+    assert transfer_leadership(single.endpoints[1], 0, 60).answer is not None
 
 
-def test_a_client_holds_and_sees_what_its_right_is_for(alone: Keyed, boss: lessor.Client) -> None:
-    key = known(alone, boss, "bob", "hold", under="nightly")
-    with lessor.connect(alone.connect_to, key=key, request_timeout=60) as bob, boss.lock("other"):
+def test_client_holds_and_sees_only_paths_covered_by_its_right(single: Keyed, operator: lessor.Client) -> None:
+    key = register_key(single, operator, "bob", "hold", under="nightly")
+    with lessor.connect(single.connect_to, key=key, request_timeout=60) as bob, operator.lock("other"):
         with bob.lock(("nightly", "eu"), ttl=30) as lease:
             lease.renew()
             assert [view.path for view in bob.leases()] == [("nightly", "eu")]
-            assert len(boss.leases()) == 2
+            assert len(operator.leases()) == 2
         with pytest.raises(lessor.NotAllowed, match="may not hold 'default/other'"):
             bob.acquire("other", timeout=0)
 
 
 def test_events_and_the_log_say_who_broke_a_lease(
-    alone: Keyed, boss: lessor.Client, caplog: pytest.LogCaptureFixture
+    single: Keyed, operator: lessor.Client, caplog: pytest.LogCaptureFixture
 ) -> None:
-    since = boss.revision()
+    since = operator.revision()
     with caplog.at_level(logging.INFO):
-        lease = boss.acquire("watched", timeout=0)
-        boss.break_lease(lease.token, "it hangs")
+        lease = operator.acquire("watched", timeout=0)
+        operator.break_lease(lease.token, "it hangs")
         until(lambda: "alice at 127.0.0.1: broken default/watched" in caplog.text, "the log line")
     assert "it hangs" in caplog.text
-    events = boss.events("watched", since=since).events
-    said = [(event.kind, event.who, event.address) for event in events]
-    assert said == [("granted", "alice", ""), ("broken", "alice", "127.0.0.1")]
+    events = operator.events("watched", since=since).events
+    summary = [(event.kind, event.who, event.address) for event in events]
+    assert summary == [("granted", "alice", ""), ("broken", "alice", "127.0.0.1")]
 
 
-def test_a_right_and_a_key_are_taken_away_at_once(alone: Keyed, boss: lessor.Client) -> None:
-    key = known(alone, boss, "carl", "hold")
-    with lessor.connect(alone.connect_to, key=key, request_timeout=60) as carl:
+def test_revoking_a_right_or_a_key_takes_effect_immediately(single: Keyed, operator: lessor.Client) -> None:
+    key = register_key(single, operator, "carl", "hold")
+    with lessor.connect(single.connect_to, key=key, request_timeout=60) as carl:
         carl.acquire("mine", timeout=0).release()
-        assert boss.revoke_key("carl", right="hold", namespace="default")
+        assert operator.revoke_key("carl", right="hold", namespace="default")
         with pytest.raises(lessor.NotAllowed):
             carl.acquire("mine", timeout=0)
-        assert boss.revoke_key("carl")
+        assert operator.revoke_key("carl")
         with pytest.raises(lessor.KeyRefused, match="does not accept the key of 'carl'"):
             carl.leases()
 
 
-def test_over_its_quota_a_client_is_refused_and_others_are_served(alone: Keyed, boss: lessor.Client) -> None:
-    key = known(alone, boss, "finn", "hold")
-    assert boss.allow_key("finn", sessions=1, claims=2)
-    with lessor.connect(alone.connect_to, key=key, request_timeout=60) as finn:
+def test_client_over_quota_is_refused_while_others_are_served(single: Keyed, operator: lessor.Client) -> None:
+    key = register_key(single, operator, "finn", "hold")
+    assert operator.allow_key("finn", sessions=1, claims=2)
+    with lessor.connect(single.connect_to, key=key, request_timeout=60) as finn:
         held = [finn.acquire(name, timeout=0) for name in ("q1", "q2")]
         with pytest.raises(lessor.ServiceBusy, match="'finn' has as many claims as its quota allows: 2"):
             finn.acquire("q3", timeout=0)
         with (
-            lessor.connect(alone.connect_to, key=key, request_timeout=60) as second,
+            lessor.connect(single.connect_to, key=key, request_timeout=60) as second,
             pytest.raises(lessor.ServiceBusy, match="'finn' has as many sessions as its quota allows: 1"),
         ):
             second.acquire("q3", timeout=0)
-        boss.acquire("q3", timeout=0).release()
+        operator.acquire("q3", timeout=0).release()
         held.pop().release()
         finn.acquire("q3", timeout=0).release()
-        assert boss.allow_key("finn", claims=0, requests=1_000)
+        assert operator.allow_key("finn", claims=0, requests=1_000)
         finn.acquire("q4", timeout=0).release()
-        rule = {rule.name: rule for rule in boss.keys()}["finn"]  # noqa: SIM118 - it is no dictionary
+        rule = {rule.name: rule for rule in operator.keys()}["finn"]  # noqa: SIM118 - not a dict
         assert (rule.sessions, rule.claims, rule.requests) == (1, 0, 1_000)
         held.pop().release()
-    boss.revoke_key("finn")
+    operator.revoke_key("finn")
 
 
 def test_a_byte_quota_is_set_by_the_client_or_the_command(
-    alone: Keyed, boss: lessor.Client, capfd, monkeypatch
+    single: Keyed, operator: lessor.Client, capfd, monkeypatch
 ) -> None:
-    key = known(alone, boss, "kim", "hold")
-    assert boss.allow_key("kim", bytes=10_000)
-    with lessor.connect(alone.connect_to, key=key, request_timeout=60) as kim:
+    key = register_key(single, operator, "kim", "hold")
+    assert operator.allow_key("kim", bytes=10_000)
+    with lessor.connect(single.connect_to, key=key, request_timeout=60) as kim:
         held = [kim.acquire("b1", timeout=0, data=bytes(6_000))]
         with pytest.raises(lessor.ServiceBusy, match="'kim'"):
             kim.acquire("b2", timeout=0, data=bytes(6_000))
-        monkeypatch.setenv("LESSOR_KEY", str(alone.key("alice")))
-        monkeypatch.setenv("LESSOR_ENDPOINTS", alone.connect_to)
+        monkeypatch.setenv("LESSOR_KEY", str(single.key("alice")))
+        monkeypatch.setenv("LESSOR_ENDPOINTS", single.connect_to)
         assert run_main(capfd, "keys", "allow", "kim", "--bytes", "50000").out == "allowed: kim\n"
         held.append(kim.acquire("b2", timeout=0, data=bytes(6_000)))
-        rule = {rule.name: rule for rule in boss.keys()}["kim"]  # noqa: SIM118 - it is no dictionary
+        rule = {rule.name: rule for rule in operator.keys()}["kim"]  # noqa: SIM118 - not a dict
         assert rule.bytes == 50_000 > rule.bytes_used > 12_000
-    boss.revoke_key("kim")
+    operator.revoke_key("kim")
 
 
-def test_the_commands_give_and_take_no_more_than_they_say(alone: Keyed, boss, capfd, monkeypatch, caplog) -> None:
-    key = known(alone, boss, "lea", "hold", under="nightly")
-    monkeypatch.setenv("LESSOR_KEY", str(alone.key("alice")))
-    monkeypatch.setenv("LESSOR_ENDPOINTS", alone.connect_to)
+def test_allow_and_revoke_commands_never_exceed_the_requested_scope(
+    single: Keyed, operator, capfd, monkeypatch, caplog
+) -> None:
+    key = register_key(single, operator, "lea", "hold", under="nightly")
+    monkeypatch.setenv("LESSOR_KEY", str(single.key("alice")))
+    monkeypatch.setenv("LESSOR_ENDPOINTS", single.connect_to)
     assert "whole cluster" in run_main(capfd, "keys", "allow", "lea", "--right", "operate", "--namespace", "n").err
     assert "give --right" in run_main(capfd, "keys", "revoke", "lea", "--namespace", "n").err
     assert "with --under" in run_main(capfd, "keys", "revoke", "lea", "--right", "hold").err
-    assert boss.allow_key("twice", alone.key("alice").with_suffix(".pub").read_text().split()[0], right="see")
+    assert operator.allow_key("twice", single.key("alice").with_suffix(".pub").read_text().split()[0], right="see")
     until(lambda: "alice.pub may do everything" in caplog.text, "a warning")
-    boss.revoke_key("twice")
+    operator.revoke_key("twice")
     monkeypatch.setenv("LESSOR_KEY", str(key))
     assert "nobody holds" in run_main(capfd, "show", "--path", "nightly/a").err
-    boss.revoke_key("lea")
+    operator.revoke_key("lea")
 
 
 def test_the_command_sets_and_shows_quotas(
-    alone: Keyed, boss: lessor.Client, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+    single: Keyed, operator: lessor.Client, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setenv("LESSOR_KEY", str(alone.key("alice")))
-    monkeypatch.setenv("LESSOR_ENDPOINTS", alone.connect_to)
-    known(alone, boss, "ivy", "hold")
+    monkeypatch.setenv("LESSOR_KEY", str(single.key("alice")))
+    monkeypatch.setenv("LESSOR_ENDPOINTS", single.connect_to)
+    register_key(single, operator, "ivy", "hold")
     assert run_main(capfd, "keys", "allow", "ivy", "--claims", "5", "--requests", "70") == Done(0, "allowed: ivy\n", "")
     assert run_main(capfd, "keys", "allow", "ivy", "--claims", "5") == Done(0, "nothing new: ivy\n", "")
     assert run_main(capfd, "keys", "allow", "ivy", "--sessions", "9999999999").err.startswith(
@@ -203,112 +205,112 @@ def test_the_command_sets_and_shows_quotas(
     assert "give --public, --right, or a quota" in run_main(capfd, "keys", "allow", "ivy").err
     (row,) = [line.split() for line in run_main(capfd, "keys", "list").out.splitlines() if line.startswith("ivy")]
     assert row[:5] == ["ivy", "1", "-", "5", "70"]
-    listed = json.loads(run_main(capfd, "keys", "list", "--json").out)["keys"]
-    (rule,) = [rule for rule in listed if rule["name"] == "ivy"]
+    rules = json.loads(run_main(capfd, "keys", "list", "--json").out)["keys"]
+    (rule,) = [rule for rule in rules if rule["name"] == "ivy"]
     assert (rule["sessions"], rule["claims"], rule["requests"]) == (0, 5, 70)
-    boss.revoke_key("ivy")
+    operator.revoke_key("ivy")
 
 
-def busy(alone: Keyed) -> int:
-    (node,) = ask_status([alone.endpoints[1]], 60).nodes
+def busy_count(single: Keyed) -> int:
+    (node,) = ask_status([single.endpoints[1]], 60).nodes
     assert node.answer is not None
     return {counter.name: counter.value for counter in node.answer.counters}["requests_busy"]
 
 
-def test_a_client_over_its_requests_a_second_waits_and_others_do_not(
-    alone: Keyed, boss: lessor.Client, monkeypatch: pytest.MonkeyPatch
+def test_rate_limit_throttles_only_the_offending_client(
+    single: Keyed, operator: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("LESSOR_KEY", str(alone.key("alice")))
-    key = known(alone, boss, "gil", "hold")
-    assert boss.allow_key("gil", requests=4)
-    with lessor.connect(alone.connect_to, key=key, request_timeout=60) as gil:
-        before = busy(alone)
+    monkeypatch.setenv("LESSOR_KEY", str(single.key("alice")))
+    key = register_key(single, operator, "gil", "hold")
+    assert operator.allow_key("gil", requests=4)
+    with lessor.connect(single.connect_to, key=key, request_timeout=60) as gil:
+        before = busy_count(single)
         for _ in range(6):
             gil.acquire("slow", timeout=0).release()
-            boss.acquire("fast", timeout=0).release()
-        assert busy(alone) > before
-    boss.revoke_key("gil")
+            operator.acquire("fast", timeout=0).release()
+        assert busy_count(single) > before
+    operator.revoke_key("gil")
 
 
-def test_the_feed_brings_only_what_a_reader_may_see(alone: Keyed, boss: lessor.Client) -> None:
-    key = known(alone, boss, "dora", "see", under="open")
-    feed = of_role(alone.endpoints[1], Role.FEED)
-    with context_with(key) as context, context_with(alone.key("alice")) as all_seeing:
-        dora, alice = FeedSubscriber(context, feed), FeedSubscriber(all_seeing, feed)
-        nosy = FeedSubscriber(context, feed, namespace="default", path=("secret",))
+def test_feed_delivers_only_events_that_the_subscriber_may_see(single: Keyed, operator: lessor.Client) -> None:
+    key = register_key(single, operator, "dora", "see", under="open")
+    feed = of_role(single.endpoints[1], Role.FEED)
+    with context_with(key) as context, context_with(single.key("alice")) as admin_context:
+        dora, alice = FeedSubscriber(context, feed), FeedSubscriber(admin_context, feed)
+        snooper = FeedSubscriber(context, feed, namespace="default", path=("secret",))
         assert dora.wait_connected(60_000)
-        assert nosy.wait_connected(60_000)
+        assert snooper.wait_connected(60_000)
         assert alice.wait_connected(60_000)
 
-        def heard() -> bool:
-            boss.acquire("secret", timeout=0).release()
-            boss.acquire("open", timeout=0).release()
+        def has_event() -> bool:
+            operator.acquire("secret", timeout=0).release()
+            operator.acquire("open", timeout=0).release()
             event = dora.next(50)
             assert event is None or event.path == ("open",)
             return event is not None
 
-        until(heard, "an event that the reader may see")
+        until(has_event, "an event that the reader may see")
         missed = {("secret",), ("open",)}
 
-        def heard_all() -> bool:
-            boss.acquire("secret", timeout=0).release()  # again each time: her subscription may take effect late
-            boss.acquire("open", timeout=0).release()
+        def has_all_events() -> bool:
+            operator.acquire("secret", timeout=0).release()  # retry, since the subscription may take effect late
+            operator.acquire("open", timeout=0).release()
             event = alice.next(50)
             missed.discard(event.path if event is not None else ())
             return not missed
 
-        until(heard_all, "all events for who may see them")
+        until(has_all_events, "all events to reach the unrestricted subscriber")
         while (event := dora.next(50)) is not None:
             assert event.path == ("open",)
-        assert nosy.next(50) is None
+        assert snooper.next(50) is None
 
-        boss.revoke_key("dora", right="see", namespace="default", under="open")
-        boss.allow_key("dora", right="see", namespace="default", under="later")
+        operator.revoke_key("dora", right="see", namespace="default", under="open")
+        operator.allow_key("dora", right="see", namespace="default", under="later")
 
-        def heard_later() -> bool:
-            boss.acquire("later", timeout=0).release()
+        def has_later_event() -> bool:
+            operator.acquire("later", timeout=0).release()
             event = dora.next(50)
             return event is not None and event.path == ("later",)
 
-        until(heard_later, "an event of the new right")
-        boss.acquire("open", timeout=0).release()
+        until(has_later_event, "an event of the new right")
+        operator.acquire("open", timeout=0).release()
         while (event := dora.next(50)) is not None:
             assert event.path == ("later",)
-        for reader in (dora, alice, nosy):
+        for reader in (dora, alice, snooper):
             reader.close()
 
 
-def test_a_reader_that_sends_other_things_gets_no_subscription_of_others(alone: Keyed, boss: lessor.Client) -> None:
+def test_stray_message_does_not_leak_another_readers_subscription(single: Keyed, operator: lessor.Client) -> None:
     """After such a message, ZeroMQ would apply the next subscription to the wrong reader."""
-    key = known(alone, boss, "eric", "see", under="open")
-    feed = of_role(alone.endpoints[1], Role.FEED)
-    with context_with(key) as context, context_with(alone.key("alice")) as all_seeing:
-        nosy = context.socket(zmq.XSUB)
+    key = register_key(single, operator, "eric", "see", under="open")
+    feed = of_role(single.endpoints[1], Role.FEED)
+    with context_with(key) as context, context_with(single.key("alice")) as admin_context:
+        snooper = context.socket(zmq.XSUB)
         credentials = read_client(key)
-        nosy.curve_publickey, nosy.curve_secretkey = credentials.public, credentials.secret
-        nosy.curve_serverkey = credentials.services[0]
-        nosy.connect(feed)
-        nosy.send(b"\1")
-        until(lambda: boss.acquire("open", timeout=0).release() or nosy.poll(20), "the first event")
+        snooper.curve_publickey, snooper.curve_secretkey = credentials.public, credentials.secret
+        snooper.curve_serverkey = credentials.services[0]
+        snooper.connect(feed)
+        snooper.send(b"\1")
+        until(lambda: operator.acquire("open", timeout=0).release() or snooper.poll(20), "the first event")
         for _ in range(5):
-            nosy.send(b"hello")
-            alice = FeedSubscriber(all_seeing, feed)  # to everything
+            snooper.send(b"hello")
+            alice = FeedSubscriber(admin_context, feed)  # to everything
             assert alice.wait_connected(60_000)
             late = FeedSubscriber(context, feed)
             assert late.wait_connected(60_000)
-            boss.acquire("secret", timeout=0).release()
-            boss.acquire("open", timeout=0).release()
+            operator.acquire("secret", timeout=0).release()
+            operator.acquire("open", timeout=0).release()
             while (event := late.next(100)) is not None:
                 assert event.path == ("open",)
             alice.close()
             late.close()
-        nosy.close()
+        snooper.close()
 
 
 def test_rights_survive_restarts_and_reach_every_node(tmp_path: Path) -> None:
     with keyed(tmp_path, 3) as cluster:
-        with lessor.connect(cluster.connect_to, key=cluster.key("alice"), request_timeout=60) as boss:
-            key = known(cluster, boss, "bob", "hold")
+        with lessor.connect(cluster.connect_to, key=cluster.key("alice"), request_timeout=60) as operator:
+            key = register_key(cluster, operator, "bob", "hold")
         for node in cluster.endpoints:
             cluster.stop(node)
             cluster.start(node)

@@ -1,4 +1,4 @@
-"""The shell handles a batch, commits once, and then sends. After a failure the node ends before it sends anything."""
+"""The base actor processes a batch, commits once, and then sends. After a failure it stops without sending."""
 
 import threading
 from collections.abc import Callable, Iterator, Sequence
@@ -17,132 +17,132 @@ from lessor.transport.clock import now_ms
 from ..support.shortages import Panic
 from ..support.waiting import until
 
-SOMEBODY = Address(2, Role.ACCEPTOR)
+RECIPIENT = Address(2, Role.ACCEPTOR)
 
 
 class FullDisk(Exception):
-    """An error of a journal."""
+    """A journal error."""
 
 
 @dataclass
 class Recorder:
-    """Records what happens, in order, and calls functions of the test at chosen steps."""
+    """Records steps in order, and runs test hooks at chosen steps."""
 
-    lines: list[tuple[str, Any]] = field(default_factory=list)
-    at: dict[str, Callable[[Any], None]] = field(default_factory=dict)
+    steps: list[tuple[str, Any]] = field(default_factory=list)
+    hooks: dict[str, Callable[[Any], None]] = field(default_factory=dict)
 
-    def tell(self, what: str, detail: Any = None) -> None:
-        """Record the start of a step, call the test's function for it, and record its end."""
-        self.lines.append((what, detail))
-        if what in self.at:
-            self.at[what](detail)
+    def record(self, kind: str, detail: Any = None) -> None:
+        """Record a step and run its hook, if any."""
+        self.steps.append((kind, detail))
+        if kind in self.hooks:
+            self.hooks[kind](detail)
 
-    def of(self, *kinds: str) -> list[tuple[str, Any]]:
-        return [line for line in self.lines if line[0] in kinds]
+    def select(self, *kinds: str) -> list[tuple[str, Any]]:
+        return [step for step in self.steps if step[0] in kinds]
 
     def count(self, kind: str) -> int:
-        return len(self.of(kind))
+        return len(self.select(kind))
 
 
-class Core:
-    """Returns a write and a send for each message, or what the message says."""
+class FakeCore:
+    """Emits a write for each message that contains "w", and a send for each one that contains "s"."""
 
-    def __init__(self, story: Recorder) -> None:
-        self.story = story
+    def __init__(self, recorder: Recorder) -> None:
+        self.recorder = recorder
         self.ticks: list[int] = []
         self.wake_at_ms: int | None = None
 
     def step(self, message: Any) -> Effects:
         effects = Effects()
         if isinstance(message, Tick):
-            self.story.tell("tick", message)
+            self.recorder.record("tick", message)
             self.ticks.append(message.now_ms)
             return effects
-        self.story.tell("step", message)
+        self.recorder.record("step", message)
         if "w" in message:
             effects.write(message)
         if "s" in message:
-            effects.send(SOMEBODY, message)
+            effects.send(RECIPIENT, message)
         return effects
 
 
-class Links:
+class FakeLinks:
     """Records what is sent."""
 
-    def __init__(self, story: Recorder) -> None:
-        self.story = story
+    def __init__(self, recorder: Recorder) -> None:
+        self.recorder = recorder
 
     def send_all(self, sends: list[Send]) -> None:
-        self.story.tell("send", [send.message for send in sends])
+        self.recorder.record("send", [send.message for send in sends])
 
     def close(self) -> None:
-        self.story.tell("links closed")
+        self.recorder.record("links closed")
 
 
-class FakeShell(Shell):
+class FakeActor(Shell):
     role_name = "fake"
 
-    def __init__(self, supervisor: Supervisor, story: Recorder) -> None:
-        super().__init__(supervisor, Links(story))  # type: ignore[arg-type]
-        self.story = story
+    def __init__(self, supervisor: Supervisor, recorder: Recorder) -> None:
+        super().__init__(supervisor, FakeLinks(recorder))  # type: ignore[arg-type]
+        self.recorder = recorder
 
     def set_up(self) -> str:
-        self.story.tell("set up")
-        self.core = Core(self.story)
+        self.recorder.record("set up")
+        self.core = FakeCore(self.recorder)
         return "what was found"
 
     def commit(self, writes: Sequence[Any]) -> None:
-        self.story.tell("commit", list(writes))
-        self.story.lines.append(("committed", list(writes)))
+        self.recorder.record("commit", list(writes))
+        self.recorder.steps.append(("committed", list(writes)))
 
     def finish(self) -> None:
-        self.story.tell("finish")
+        self.recorder.record("finish")
 
     def tear_down(self) -> None:
-        self.story.tell("tear down")
+        self.recorder.record("tear down")
 
 
 @dataclass
-class Stage:
-    story: Recorder
+class Harness:
+    recorder: Recorder
     supervisor: Supervisor
     fatal: list[tuple[str, BaseException]]
     ref: "pykka.ActorRef[Any] | None" = None
 
     def start(self) -> "pykka.ActorRef[Any]":
-        self.ref = FakeShell.start(self.supervisor, self.story)
+        self.ref = FakeActor.start(self.supervisor, self.recorder)
         assert self.supervisor.wait_ready() == "what was found"
-        until(lambda: self.story.count("tick"), "the first look at the clock", every=0.001)
+        until(lambda: self.recorder.count("tick"), "the first tick", every=0.001)
         return self.ref
 
-    def tell_at_once(self, *messages: str) -> None:
-        """Let these messages arrive while the actor is busy, so that they are one batch."""
+    def tell_batch(self, *messages: str) -> None:
+        """Deliver messages while the actor is busy, so that they form one batch."""
         assert self.ref is not None
-        busy, go = threading.Event(), threading.Event()
-        other = self.story.at.get("step", lambda _: None)
+        busy, proceed = threading.Event(), threading.Event()
+        previous_hook = self.recorder.hooks.get("step", lambda _: None)
 
         def hold(message: Any) -> None:
             if message == "hold":
                 busy.set()
-                assert go.wait(60)
+                assert proceed.wait(60)
             else:
-                other(message)
+                previous_hook(message)
 
-        self.story.at["step"] = hold
+        self.recorder.hooks["step"] = hold
         self.ref.tell("hold")
         assert busy.wait(60)
         for message in messages:
             self.ref.tell(message)
-        go.set()
+        proceed.set()
 
 
 @pytest.fixture
-def stage() -> Iterator[Stage]:
+def harness() -> Iterator[Harness]:
     fatal: list[tuple[str, BaseException]] = []
-    stage = Stage(Recorder(), Supervisor(lambda role, error: fatal.append((role, error))), fatal)
-    yield stage
-    if stage.ref is not None and stage.ref.is_alive():
-        stage.ref.stop()
+    harness = Harness(Recorder(), Supervisor(lambda role, error: fatal.append((role, error))), fatal)
+    yield harness
+    if harness.ref is not None and harness.ref.is_alive():
+        harness.ref.stop()
 
 
 def fail(error: BaseException) -> Callable[[Any], None]:
@@ -155,31 +155,31 @@ def fail(error: BaseException) -> Callable[[Any], None]:
 # --- P2: durable before sent -----------------------------------------------------------------------------------------
 
 
-def test_nothing_is_sent_before_its_writes_are_committed(stage: Stage) -> None:  # P2
-    committing, go = threading.Event(), threading.Event()
+def test_nothing_is_sent_before_its_writes_are_committed(harness: Harness) -> None:  # P2
+    committing, proceed = threading.Event(), threading.Event()
 
     def slow_disk(_: Any) -> None:
         committing.set()
-        assert go.wait(60)
+        assert proceed.wait(60)
 
-    stage.story.at["commit"] = slow_disk
-    stage.start().tell("ws")
+    harness.recorder.hooks["commit"] = slow_disk
+    harness.start().tell("ws")
     assert committing.wait(60)
-    assert stage.story.count("send") == 0
-    go.set()
-    until(lambda: stage.story.count("send"), "the word", every=0.001)
-    assert stage.story.of("commit", "committed", "send") == [
+    assert harness.recorder.count("send") == 0
+    proceed.set()
+    until(lambda: harness.recorder.count("send"), "the send", every=0.001)
+    assert harness.recorder.select("commit", "committed", "send") == [
         ("commit", ["ws"]),
         ("committed", ["ws"]),
         ("send", ["ws"]),
     ]
 
 
-def test_a_batch_is_committed_once_and_then_its_messages_are_sent_in_order(stage: Stage) -> None:  # P2
-    stage.start()
-    stage.tell_at_once("ws1", "s2", "w3", "ws4", "-")
-    until(lambda: stage.story.count("send"), "the words", every=0.001)
-    assert stage.story.of("step", "commit", "send") == [
+def test_a_batch_is_committed_once_and_then_its_messages_are_sent_in_order(harness: Harness) -> None:  # P2
+    harness.start()
+    harness.tell_batch("ws1", "s2", "w3", "ws4", "-")
+    until(lambda: harness.recorder.count("send"), "the sends", every=0.001)
+    assert harness.recorder.select("step", "commit", "send") == [
         ("step", "hold"),
         *[("step", message) for message in ("ws1", "s2", "w3", "ws4", "-")],
         ("commit", ["ws1", "w3", "ws4"]),
@@ -187,220 +187,226 @@ def test_a_batch_is_committed_once_and_then_its_messages_are_sent_in_order(stage
     ]
 
 
-def test_under_load_every_message_is_sent_after_its_commit(stage: Stage) -> None:  # P2
-    ref = stage.start()
+def test_under_load_every_message_is_sent_after_its_commit(harness: Harness) -> None:  # P2
+    ref = harness.start()
     for number in range(2_000):
         ref.tell(f"ws{number}")
-    until(lambda: sum(len(said) for _, said in stage.story.of("send")) == 2_000, "all the words", every=0.005)
+    until(lambda: sum(len(sent) for _, sent in harness.recorder.select("send")) == 2_000, "all sends", every=0.005)
     durable: set[str] = set()
-    said: list[str] = []
-    for what, detail in stage.story.of("committed", "send"):
-        if what == "committed":
+    sent: list[str] = []
+    for kind, detail in harness.recorder.select("committed", "send"):
+        if kind == "committed":
             durable.update(detail)
         else:
             assert durable.issuperset(detail)
-            said += detail
-    assert said == [f"ws{number}" for number in range(2_000)]
+            sent += detail
+    assert sent == [f"ws{number}" for number in range(2_000)]
 
 
-def test_messages_without_writes_need_no_commit_and_writes_without_messages_are_committed(stage: Stage) -> None:
-    ref = stage.start()
+def test_messages_without_writes_need_no_commit_and_writes_without_messages_are_committed(harness: Harness) -> None:
+    ref = harness.start()
     ref.tell("s")
-    until(lambda: stage.story.count("send"), "the word", every=0.001)
-    assert stage.story.count("commit") == 0
+    until(lambda: harness.recorder.count("send"), "the send", every=0.001)
+    assert harness.recorder.count("commit") == 0
     ref.tell("w")
-    until(lambda: stage.story.count("commit"), "the commit", every=0.001)
-    assert stage.story.count("send") == 1
+    until(lambda: harness.recorder.count("commit"), "the commit", every=0.001)
+    assert harness.recorder.count("send") == 1
 
 
-def test_a_role_that_writes_nothing_must_not_be_asked_to(stage: Stage) -> None:
-    shell = FakeShell(stage.supervisor, stage.story)
+def test_commit_fails_for_a_role_without_storage(harness: Harness) -> None:
+    actor = FakeActor(harness.supervisor, harness.recorder)
     with pytest.raises(NotImplementedError, match="fake writes nothing"):
-        Shell.commit(shell, ["a write"])
-    shell.inbox.close()
+        Shell.commit(actor, ["a write"])
+    actor.inbox.close()
 
 
 # --- failures --------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("place", ["commit", "step", "tick", "send"])
-def test_a_failure_anywhere_ends_the_role_and_is_reported_once(stage: Stage, place: str) -> None:
-    ref = stage.start()
+@pytest.mark.parametrize("failing_step", ["commit", "step", "tick", "send"])
+def test_a_failure_anywhere_ends_the_role_and_is_reported_once(harness: Harness, failing_step: str) -> None:
+    ref = harness.start()
     error = FullDisk("no space left on device")
-    stage.story.at[place] = fail(error)
+    harness.recorder.hooks[failing_step] = fail(error)
     ref.tell("ws")
-    until(lambda: stage.fatal, "the end to be told", every=0.001)
-    assert stage.fatal == [("fake", error)]
-    until(lambda: stage.story.count("links closed"), "the role to close", every=0.001)
+    until(lambda: harness.fatal, "the failure to be reported", every=0.001)
+    assert harness.fatal == [("fake", error)]
+    until(lambda: harness.recorder.count("links closed"), "the role to close", every=0.001)
     assert not ref.is_alive()
     with pytest.raises(pykka.ActorDeadError):
         ref.tell("ws")
-    steps = stage.story.count("step")
+    steps = harness.recorder.count("step")
     local = LocalRef()
     local._ref = ref
     local.tell("ws")  # from a role that still runs: no error
-    assert (stage.story.count("step"), len(stage.fatal)) == (steps, 1)
+    assert (harness.recorder.count("step"), len(harness.fatal)) == (steps, 1)
 
 
-def test_a_role_that_cannot_read_its_sockets_ends_the_node(stage: Stage) -> None:
-    class Reader(FakeShell):
+def test_a_role_that_cannot_read_its_sockets_ends_the_node(harness: Harness) -> None:
+    class Reader(FakeActor):
         def set_up(self) -> str:
-            self.inbox.call_regularly(self.look)
+            self.inbox.call_regularly(self.poll)
             return super().set_up()
 
-        def look(self) -> int:
-            self.story.tell("read")
+        def poll(self) -> int:
+            self.recorder.record("read")
             return 10
 
     error = FullDisk("no space left on device")
-    stage.story.at["read"] = fail(error)
-    Reader.start(stage.supervisor, stage.story)
-    until(lambda: stage.fatal == [("fake", error)], "the end to be told", every=0.001)
-    until(lambda: stage.story.count("links closed"), "the role to close", every=0.001)
+    harness.recorder.hooks["read"] = fail(error)
+    Reader.start(harness.supervisor, harness.recorder)
+    until(lambda: harness.fatal == [("fake", error)], "the failure to be reported", every=0.001)
+    until(lambda: harness.recorder.count("links closed"), "the role to close", every=0.001)
 
 
-def test_after_a_failed_commit_nothing_is_sent(stage: Stage) -> None:  # P2
-    stage.start()
-    stage.story.at["commit"] = fail(FullDisk())
-    stage.tell_at_once("s1", "ws2", "s3")
-    until(lambda: stage.story.count("links closed"), "the role to close", every=0.001)
-    assert stage.story.of("commit", "committed", "send") == [("commit", ["ws2"])]
+def test_after_a_failed_commit_nothing_is_sent(harness: Harness) -> None:  # P2
+    harness.start()
+    harness.recorder.hooks["commit"] = fail(FullDisk())
+    harness.tell_batch("s1", "ws2", "s3")
+    until(lambda: harness.recorder.count("links closed"), "the role to close", every=0.001)
+    assert harness.recorder.select("commit", "committed", "send") == [("commit", ["ws2"])]
 
 
-def test_after_a_failed_step_nothing_of_its_batch_is_committed_or_sent(stage: Stage) -> None:  # P2
-    stage.start()
-    stage.story.at["step"] = lambda message: fail(FullDisk())(message) if message == "ws2" else None
-    stage.tell_at_once("ws1", "ws2", "ws3")
-    until(lambda: stage.story.count("links closed"), "the role to close", every=0.001)
-    assert stage.story.of("commit", "send") == []
+def test_after_a_failed_step_nothing_of_its_batch_is_committed_or_sent(harness: Harness) -> None:  # P2
+    harness.start()
+    harness.recorder.hooks["step"] = lambda message: fail(FullDisk())(message) if message == "ws2" else None
+    harness.tell_batch("ws1", "ws2", "ws3")
+    until(lambda: harness.recorder.count("links closed"), "the role to close", every=0.001)
+    assert harness.recorder.select("commit", "send") == []
 
 
-def test_after_a_failure_nothing_more_is_written_but_all_is_closed(stage: Stage) -> None:
-    ref = stage.start()
-    stage.story.at["commit"] = fail(FullDisk())
+def test_after_a_failure_nothing_more_is_written_but_all_is_closed(harness: Harness) -> None:
+    ref = harness.start()
+    harness.recorder.hooks["commit"] = fail(FullDisk())
     ref.tell("w")
-    stage.supervisor.wait_ended(60)
-    assert stage.story.of("finish", "tear down", "links closed") == [("tear down", None), ("links closed", None)]
+    harness.supervisor.wait_ended(60)
+    assert harness.recorder.select("finish", "tear down", "links closed") == [
+        ("tear down", None),
+        ("links closed", None),
+    ]
 
 
-def test_half_of_a_step_is_never_saved(stage: Stage) -> None:
+def test_partial_step_is_never_saved(harness: Harness) -> None:
     """Pykka treats such an error as a request to stop."""
-    ref = stage.start()
-    stage.story.at["step"] = fail(Panic())
+    ref = harness.start()
+    harness.recorder.hooks["step"] = fail(Panic())
     ref.tell("w")
-    stage.supervisor.wait_ended(60)
-    assert stage.story.of("commit", "finish", "tear down") == [("tear down", None)]
-    until(lambda: stage.fatal, "the end of the node")
+    harness.supervisor.wait_ended(60)
+    assert harness.recorder.select("commit", "finish", "tear down") == [("tear down", None)]
+    until(lambda: harness.fatal, "the node to fail")
 
 
-def test_what_arrives_while_a_role_fails_is_dropped(stage: Stage) -> None:
-    stage.start()
-    stage.story.at["commit"] = fail(FullDisk())
-    stage.tell_at_once("w1")
-    assert stage.ref is not None
+def test_messages_that_arrive_during_a_failure_are_dropped(harness: Harness) -> None:
+    harness.start()
+    harness.recorder.hooks["commit"] = fail(FullDisk())
+    harness.tell_batch("w1")
+    assert harness.ref is not None
     try:
         for _ in range(10_000):
-            stage.ref.tell("w2")
+            harness.ref.tell("w2")
     except pykka.ActorDeadError:
         pass
-    stage.supervisor.wait_ended(60)
-    assert stage.story.count("commit") == 1
-    assert len(stage.fatal) == 1
+    harness.supervisor.wait_ended(60)
+    assert harness.recorder.count("commit") == 1
+    assert len(harness.fatal) == 1
 
 
-# --- start and end ---------------------------------------------------------------------------------------------------
+# --- startup and shutdown ---------------------------------------------------------------------------------------------
 
 
-def test_a_role_that_cannot_start_reports_why_and_leaves_nothing_running(stage: Stage) -> None:
+def test_a_role_that_cannot_start_reports_why_and_leaves_nothing_running(harness: Harness) -> None:
     error = FullDisk("no journal")
-    stage.story.at["set up"] = fail(error)
-    ref = FakeShell.start(stage.supervisor, stage.story)
+    harness.recorder.hooks["set up"] = fail(error)
+    ref = FakeActor.start(harness.supervisor, harness.recorder)
     with pytest.raises(FullDisk, match="no journal"):
-        stage.supervisor.wait_ready()
-    stage.supervisor.wait_ended(60)
+        harness.supervisor.wait_ready()
+    harness.supervisor.wait_ended(60)
     assert not ref.is_alive()
-    assert stage.fatal == [], "whoever starts the node is told"
-    assert stage.story.of("tear down", "finish", "links closed") == [("tear down", None), ("links closed", None)]
+    assert harness.fatal == [], "whoever starts the node is told"
+    assert harness.recorder.select("tear down", "finish", "links closed") == [
+        ("tear down", None),
+        ("links closed", None),
+    ]
 
 
-def test_a_role_that_cannot_start_reports_why_even_if_closing_it_fails(stage: Stage) -> None:
-    stage.story.at["set up"] = fail(FullDisk("no journal"))
-    stage.story.at["tear down"] = fail(FullDisk("nothing to tear down"))
-    FakeShell.start(stage.supervisor, stage.story)
+def test_a_role_that_cannot_start_reports_why_even_if_closing_it_fails(harness: Harness) -> None:
+    harness.recorder.hooks["set up"] = fail(FullDisk("no journal"))
+    harness.recorder.hooks["tear down"] = fail(FullDisk("nothing to tear down"))
+    FakeActor.start(harness.supervisor, harness.recorder)
     with pytest.raises(FullDisk, match="no journal"):
-        stage.supervisor.wait_ready()
+        harness.supervisor.wait_ready()
 
 
-def test_a_role_that_stops_finishes_its_work_and_then_closes(stage: Stage) -> None:
-    stage.start()
-    stage.tell_at_once("ws1", "ws2")
-    assert stage.ref is not None
-    stage.ref.stop()
-    assert stage.story.of("send", "finish", "tear down", "links closed") == [
+def test_a_role_that_stops_finishes_its_work_and_then_closes(harness: Harness) -> None:
+    harness.start()
+    harness.tell_batch("ws1", "ws2")
+    assert harness.ref is not None
+    harness.ref.stop()
+    assert harness.recorder.select("send", "finish", "tear down", "links closed") == [
         ("send", ["ws1", "ws2"]),
         ("finish", None),
         ("tear down", None),
         ("links closed", None),
     ]
-    stage.supervisor.wait_ended(0)
+    harness.supervisor.wait_ended(0)
 
 
-def test_a_role_that_cannot_finish_still_closes(stage: Stage) -> None:
-    ref = stage.start()
-    stage.story.at["finish"] = fail(FullDisk())
-    stage.supervisor.ending = True
+def test_a_role_that_cannot_finish_still_closes(harness: Harness) -> None:
+    ref = harness.start()
+    harness.recorder.hooks["finish"] = fail(FullDisk())
+    harness.supervisor.ending = True
     ref.stop()
-    assert stage.story.count("links closed") == 1
-    assert stage.fatal == [], "the node is stopping anyway"
+    assert harness.recorder.count("links closed") == 1
+    assert harness.fatal == [], "the node is stopping anyway"
 
 
-def test_a_role_stopped_by_other_code_ends_the_node(stage: Stage) -> None:
-    stage.start().stop()
-    [(role, error)] = stage.fatal
+def test_a_role_stopped_by_other_code_ends_the_node(harness: Harness) -> None:
+    harness.start().stop()
+    [(role, error)] = harness.fatal
     assert (role, str(error)) == ("fake", "the fake was stopped by something else than its node")
 
 
 # --- time ------------------------------------------------------------------------------------------------------------
 
 
-def test_each_batch_ends_with_a_tick_after_everything_has_arrived(stage: Stage) -> None:
-    ref = stage.start()
+def test_each_batch_ends_with_a_tick_after_everything_has_arrived(harness: Harness) -> None:
+    ref = harness.start()
     before = now_ms()
-    stage.tell_at_once("s1", "s2")
-    until(lambda: stage.story.count("send"), "the words", every=0.001)
-    kinds = [what for what, _ in stage.story.of("step", "tick", "send")]
+    harness.tell_batch("s1", "s2")
+    until(lambda: harness.recorder.count("send"), "the sends", every=0.001)
+    kinds = [kind for kind, _ in harness.recorder.select("step", "tick", "send")]
     assert kinds[-4:] == ["step", "step", "tick", "send"]
-    tick = stage.story.of("tick")[-1][1]
+    tick = harness.recorder.select("tick")[-1][1]
     assert before <= tick.now_ms <= now_ms()
     assert 0 <= tick.random < 1
-    ticks = [line[1].now_ms for line in stage.story.of("tick")]
+    ticks = [step[1].now_ms for step in harness.recorder.select("tick")]
     assert ticks == sorted(ticks)
     assert ref.is_alive()
 
 
-def test_a_core_is_woken_when_it_wants_to_be_and_not_more_often(stage: Stage) -> None:
-    wishes: list[int] = []
+def test_core_is_woken_only_at_the_times_it_requests(harness: Harness) -> None:
+    wake_times: list[int] = []
 
-    def wish(tick: Tick) -> None:
+    def schedule_wake_up(tick: Tick) -> None:
         core = cores[0]
-        core.wake_at_ms = tick.now_ms + 30 if len(wishes) < 3 else None
+        core.wake_at_ms = tick.now_ms + 30 if len(wake_times) < 3 else None
         if core.wake_at_ms is not None:
-            wishes.append(core.wake_at_ms)
+            wake_times.append(core.wake_at_ms)
 
-    cores: list[Core] = []
+    cores: list[FakeCore] = []
 
-    class WishingShell(FakeShell):
+    class TimerActor(FakeActor):
         def set_up(self) -> str:
-            found = super().set_up()
+            result = super().set_up()
             cores.append(self.core)
-            return found
+            return result
 
-    stage.story.at["tick"] = wish
-    ref = stage.ref = WishingShell.start(stage.supervisor, stage.story)
-    assert stage.supervisor.wait_ready()
-    until(lambda: stage.story.count("tick") == 4, "three wake-ups after the first look", every=0.001)
+    harness.recorder.hooks["tick"] = schedule_wake_up
+    ref = harness.ref = TimerActor.start(harness.supervisor, harness.recorder)
+    assert harness.supervisor.wait_ready()
+    until(lambda: harness.recorder.count("tick") == 4, "three wake-ups after the first tick", every=0.001)
     ticks = cores[0].ticks
-    assert all(tick >= wish for tick, wish in zip(ticks[1:], wishes, strict=True))
+    assert all(tick >= wake_at for tick, wake_at in zip(ticks[1:], wake_times, strict=True))
     ref.tell("s")
-    until(lambda: stage.story.count("send"), "the word", every=0.001)
-    assert stage.story.count("tick") == 5
+    until(lambda: harness.recorder.count("send"), "the send", every=0.001)
+    assert harness.recorder.count("tick") == 5

@@ -1,4 +1,4 @@
-"""What the watchdog logs and tells systemd, and when it ends a node."""
+"""What the watchdog logs and reports to systemd, and when it terminates a node."""
 
 import logging
 import socket
@@ -22,7 +22,7 @@ from ..support.waiting import until
 from .conftest import Nodes
 
 
-class Recorder(Notifier):
+class FakeNotifier(Notifier):
     def __init__(self) -> None:
         super().__init__("")
         self.last: dict[str, object] = {}
@@ -38,7 +38,7 @@ def path() -> Iterator[str]:
 
 
 def test_a_node_that_opens_its_data_is_alive_until_the_deadline() -> None:
-    systemd = Recorder()
+    systemd = FakeNotifier()
     watchdog = Watchdog(1, systemd, lambda *_: None)
     for _ in range(START_WITHIN):
         watchdog.check()
@@ -48,14 +48,14 @@ def test_a_node_that_opens_its_data_is_alive_until_the_deadline() -> None:
 
 
 def test_a_hung_role_stops_the_pings_and_then_ends_the_node(nodes: Callable[[int], Nodes]) -> None:
-    node, systemd, repaired = nodes(1).start(), Recorder(), threading.Event()
+    node, systemd, unblock = nodes(1).start(), FakeNotifier(), threading.Event()
     monitor, watchdog = Monitor(node), Watchdog(1, systemd, lambda *_: None)
     watchdog.watch(monitor)
     watchdog.started()
     until(lambda: monitor.ready().status == 200, "the node to be ready")
 
     def hang(_: object) -> None:
-        repaired.wait()
+        unblock.wait()
 
     node.ask_for_report(Role.ACCEPTOR, hang)
     try:
@@ -67,17 +67,17 @@ def test_a_hung_role_stops_the_pings_and_then_ends_the_node(nodes: Callable[[int
         with pytest.raises(NodeHung, match=f"the acceptor of node 1 has not answered for {END_AFTER} s"):
             watchdog.check()
     finally:
-        repaired.set()
+        unblock.set()
 
 
 def test_the_thread_reports_a_hang_as_fatal(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "START_WITHIN", 0)
     errors: list[BaseException] = []
-    with Watchdog(1, Recorder(), lambda _, error: errors.append(error)):
-        assert isinstance(until(lambda: errors, "the end")[0], NodeHung)
+    with Watchdog(1, FakeNotifier(), lambda _, error: errors.append(error)):
+        assert isinstance(until(lambda: errors, "the fatal error")[0], NodeHung)
 
 
-def test_only_lasting_conditions_are_logged_once_with_their_end(caplog: pytest.LogCaptureFixture) -> None:
+def test_persistent_conditions_are_logged_once_and_again_when_they_clear(caplog: pytest.LogCaptureFixture) -> None:
     log = ConditionLog()
     with caplog.at_level(logging.INFO, module.log.name):
         for check in range(3 * LOG_AFTER):
@@ -88,7 +88,7 @@ def test_only_lasting_conditions_are_logged_once_with_their_end(caplog: pytest.L
     assert logged == [f"disk_low: {LOG_AFTER - 1} left; make room", "disk_low: no longer holds for node 2"]
 
 
-def test_a_missing_or_full_socket_costs_one_warning(path: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_missing_or_full_notify_socket_logs_one_warning(path: str, caplog: pytest.LogCaptureFixture) -> None:
     with closing(Notifier(path)) as notifier, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         notifier.notify(WATCHDOG=1)
         systemd.bind(path)

@@ -1,4 +1,4 @@
-"""Runs `lessor` commands for tests, in this process or in a new one."""
+"""Runs `lessor` commands in the test process or in a subprocess."""
 
 import json
 import os
@@ -18,19 +18,17 @@ from ..support.children import as_from_a_terminal
 from ..support.processes import gone
 from ..support.waiting import until
 
-_silent = socket.socket()
-_silent.bind(("127.0.0.1", 0))
-NOBODY = f"tcp://127.0.0.1:{_silent.getsockname()[1]}"
+_bound_socket = socket.socket()
+_bound_socket.bind(("127.0.0.1", 0))
+NOBODY = f"tcp://127.0.0.1:{_bound_socket.getsockname()[1]}"
 """An endpoint without a node: the port is bound but does not listen, so it refuses every connection."""
 
 UNKNOWN_HOST = "nosuch" * 11
-"""A name that is too long for DNS, so no name server is asked."""
+"""Too long to be a DNS label, so resolving it fails without querying a name server."""
 
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """The result of a command."""
-
     code: int
     out: str
     err: str
@@ -45,12 +43,12 @@ Run = Callable[..., Done]
 
 
 def run_main(capfd: pytest.CaptureFixture[str], *arguments: str) -> Done:
-    """Run a command in this process. The SystemExit of argparse counts as an exit code."""
+    """Run a command in this process, converting argparse's SystemExit to an exit code."""
     capfd.readouterr()
     try:
         code = main(arguments)
-    except SystemExit as ended:
-        code = int(ended.code or 0)
+    except SystemExit as error:
+        code = int(error.code or 0)
     captured = capfd.readouterr()
     return Done(code, captured.out, captured.err)
 
@@ -58,14 +56,14 @@ def run_main(capfd: pytest.CaptureFixture[str], *arguments: str) -> Done:
 def lessor_process(
     *arguments: str, options: tuple[str, ...] = (), before: tuple[str, ...] = (), **settings: Any
 ) -> "subprocess.Popen[str]":
-    """Start `python -m lessor`, with `options` for Python; `before` is a command that runs it, such as `unshare`."""
+    """Start `python -m lessor`. `options` go to the interpreter; `before` is a wrapper command such as `unshare`."""
     streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE} | settings
     with as_from_a_terminal():
         return subprocess.Popen([*before, sys.executable, *options, "-m", "lessor", *arguments], text=True, **streams)
 
 
 def run_process(*arguments: str, timeout: float = 120, **settings: Any) -> Done:
-    """Run `python -m lessor` to its end, as `lessor_process` starts it."""
+    """Run `python -m lessor` to completion. Takes the same arguments as `lessor_process`."""
     return finish(lessor_process(*arguments, **settings), timeout)
 
 
@@ -79,36 +77,36 @@ def finish(process: "subprocess.Popen[str]", timeout: float = 120) -> Done:
     return Done(process.returncode, out or "", err or "")
 
 
-def read_until(process: "subprocess.Popen[str]", words: str) -> str:
-    """Read the stderr of a process up to the line with these words."""
+def read_until(process: "subprocess.Popen[str]", expected: str) -> str:
+    """Read a process's stderr up to and including the first line that contains `expected`."""
     assert process.stderr is not None
-    seen = ""
+    output = ""
     for line in process.stderr:
-        seen += line
-        if words in line:
-            return seen
-    raise AssertionError(f"the process ended without printing {words!r}:\n{seen}")
+        output += line
+        if expected in line:
+            return output
+    raise AssertionError(f"the process ended without printing {expected!r}:\n{output}")
 
 
 def written(path: Path) -> str:
     """Wait until a file has a complete line, and return its text."""
 
-    def whole() -> str | None:
+    def read_complete() -> str | None:
         text = path.read_text() if path.exists() else ""
         return text if text.endswith("\n") else None
 
-    return until(whole, f"{path} is written")
+    return until(read_complete, f"{path} is written")
 
 
 def of_this_machine(pattern: str) -> list[int]:
-    """Return the running processes of this machine with `pattern` in their command line, except this one."""
-    found = []
+    """Return the PIDs of other running processes whose command line contains `pattern`."""
+    pids = []
     for entry in Path("/proc").glob("[0-9]*/cmdline"):
         try:
-            words = entry.read_bytes()
+            cmdline = entry.read_bytes()
         except OSError:
             continue
         pid = int(entry.parent.name)
-        if pattern.encode() in words and pid != os.getpid() and not gone(pid):
-            found.append(pid)
-    return found
+        if pattern.encode() in cmdline and pid != os.getpid() and not gone(pid):
+            pids.append(pid)
+    return pids

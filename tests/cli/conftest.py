@@ -1,4 +1,4 @@
-"""Fixtures for the tests of the commands: an environment without LESSOR_… variables, and a service of one node."""
+"""Fixtures for CLI tests: an environment without LESSOR_* variables, and a single-node service."""
 
 import os
 from collections.abc import Iterator
@@ -23,10 +23,10 @@ def _plain_environment(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def service() -> Iterator[str]:
-    """The endpoint of a service in this process. Each test has its own: what a failed one holds blocks no other."""
+    """The endpoint of an in-process service. Each test gets its own, so leaked leases cannot block other tests."""
     with lessor.embedded() as node:
 
-        def is_ready() -> bool:  # the status lags behind the log, which gives a new cluster its identity
+        def is_ready() -> bool:  # the status lags behind the log entry that assigns the cluster ID
             status = ask_status([node.endpoints])
             return status.healthy and status.answers[0].identity != 0
 
@@ -36,7 +36,6 @@ def service() -> Iterator[str]:
 
 @pytest.fixture
 def client(service: str) -> Iterator[lessor.Client]:
-    """A client of the service."""
     with lessor.connect(service, holder="tester") as connected:
         yield connected
 
@@ -54,5 +53,5 @@ def endpoint() -> str:
 
 @pytest.fixture
 def arguments(endpoint: str, tmp_path: Path) -> list[str]:
-    """The arguments of a node that is the only one in its cluster."""
+    """The `serve` arguments for a single-node cluster."""
     return ["serve", "--node-id", "1", "--cluster", f"1={endpoint}", "--data", str(tmp_path / "data")]

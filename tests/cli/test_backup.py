@@ -1,4 +1,4 @@
-"""`lessor backup` and `lessor restore`: a whole file or none, and a new cluster that contradicts nothing of the old."""
+"""`lessor backup` and `lessor restore`: files are written atomically, and a restored cluster is safe to use."""
 
 import errno
 import json
@@ -30,13 +30,15 @@ from .commands import NOBODY, Run
 
 pytestmark = pytest.mark.system
 
-ONE = "1=tcp://127.0.0.1:1"
+SINGLE_NODE = "1=tcp://127.0.0.1:1"
 
 
 @pytest.fixture
 def restore(run: Run, tmp_path: Path) -> Callable[..., Any]:
     """Restore a backup as a cluster of one node in `tmp_path / "new"`."""
-    return lambda file, *more: run("restore", str(file), "--cluster", ONE, "--into", str(tmp_path / "new"), *more)
+    return lambda file, *extra_args: run(
+        "restore", str(file), "--cluster", SINGLE_NODE, "--into", str(tmp_path / "new"), *extra_args
+    )
 
 
 @pytest.fixture
@@ -45,27 +47,27 @@ def backup(service: str, client: lessor.Client, run: Run, tmp_path: Path) -> Ite
     client.create_semaphore("workers", 4)
     try:
         with client.lock("nightly", ttl=30), client.lock("weekly", ttl=30):
-            done = run("backup", str(tmp_path / "a.backup"), "--endpoints", service)
-            assert done.code == exit_codes.OK, done.err
+            result = run("backup", str(tmp_path / "a.backup"), "--endpoints", service)
+            assert result.code == exit_codes.OK, result.err
             yield tmp_path / "a.backup"
     finally:
         client.delete_semaphore("workers")
 
 
-def test_a_restored_cluster_has_what_was_kept_and_newer_tokens(
+def test_restored_cluster_keeps_its_state_and_issues_higher_tokens(
     backup: Path, client: lessor.Client, restore: Callable[..., Any], tmp_path: Path
 ) -> None:
     later = client.acquire("later", ttl=1).token
-    done = restore(backup, "--longest-lease", "1s", "--json")
-    assert done.code == exit_codes.OK, done.err
-    assert done.json["directories"] == {"1": str(tmp_path / "new" / "node1")}
-    assert done.json["tokens_above"] > later + limits.NUMBERS_SKIPPED // 2
+    result = restore(backup, "--longest-lease", "1s", "--json")
+    assert result.code == exit_codes.OK, result.err
+    assert result.json["directories"] == {"1": str(tmp_path / "new" / "node1")}
+    assert result.json["tokens_above"] > later + limits.NUMBERS_SKIPPED // 2
     with lessor.embedded(tmp_path / "new" / "node1") as node, lessor.connect(node.endpoints) as new:
-        assert new.acquire("never seen before", timeout=60).token > done.json["tokens_above"]
+        assert new.acquire("never seen before", timeout=60).token > result.json["tokens_above"]
         assert new.try_acquire("nightly") is None, "its lease in the backup lasts 30 s"
         assert [semaphore.name for semaphore in new.semaphores()] == ["workers"]
         (status,) = ask_status([node.endpoints], timeout=60).answers
-        assert status.identity == done.json["cluster_id"]
+        assert status.identity == result.json["cluster_id"]
 
 
 def test_a_restored_cluster_grants_nothing_until_the_longest_lease_is_over(
@@ -79,47 +81,47 @@ def test_a_restored_cluster_grants_nothing_until_the_longest_lease_is_over(
 def test_three_nodes_start_from_a_backup_of_another_cluster(backup: Path, run: Run, tmp_path: Path) -> None:
     endpoints = {node: f"tcp://127.0.0.1:{free_base_port()}" for node in (1, 2, 3)}
     cluster = ",".join(f"{node}={endpoint}" for node, endpoint in endpoints.items())
-    done = run("restore", str(backup), "--cluster", cluster, "--into", str(tmp_path), "--longest-lease", "0")
-    assert done.code == exit_codes.OK, done.err
-    assert [str(tmp_path / f"node{node}") in done.out for node in endpoints] == [True] * 3
+    result = run("restore", str(backup), "--cluster", cluster, "--into", str(tmp_path), "--longest-lease", "0")
+    assert result.code == exit_codes.OK, result.err
+    assert [str(tmp_path / f"node{node}") in result.out for node in endpoints] == [True] * 3
     with ExitStack() as nodes:
         for node in endpoints:
             nodes.enter_context(Node(NodeConfig(node, endpoints, tmp_path / f"node{node}"))).start()
         with lessor.connect(list(endpoints.values()), request_timeout=60) as new:
             assert new.acquire("free").held
             until(
-                lambda: len({one.applied_upto for one in ask_status(list(endpoints.values())).answers}) == 1,
+                lambda: len({status.applied_upto for status in ask_status(list(endpoints.values())).answers}) == 1,
                 "all agree",
             )
 
 
-def test_the_longest_lease_must_be_given_and_the_message_helps(backup: Path, restore: Callable[..., Any]) -> None:
-    done = restore(backup)
-    assert done.code == exit_codes.USAGE
-    assert "missing --longest-lease" in done.err
-    assert "The longest one in the backup lasts 30.0s" in done.err
+def test_longest_lease_is_required_and_the_error_suggests_a_value(backup: Path, restore: Callable[..., Any]) -> None:
+    result = restore(backup)
+    assert result.code == exit_codes.USAGE
+    assert "missing --longest-lease" in result.err
+    assert "The longest one in the backup lasts 30.0s" in result.err
     assert "must be between 0 and 7d" in restore(backup, "--longest-lease", "8d").err
 
 
-def test_nothing_is_overwritten_unless_it_is_asked_for(
+def test_nothing_is_overwritten_without_the_overwrite_flag(
     backup: Path, service: str, run: Run, restore: Callable[..., Any], tmp_path: Path
 ) -> None:
     before = backup.read_bytes()
-    done = run("backup", str(backup), "--endpoints", service)
-    assert (done.code, backup.read_bytes()) == (exit_codes.USAGE, before)
-    assert f"{backup} exists; choose another name, or add --overwrite" in done.err
+    result = run("backup", str(backup), "--endpoints", service)
+    assert (result.code, backup.read_bytes()) == (exit_codes.USAGE, before)
+    assert f"{backup} exists; choose another name, or add --overwrite" in result.err
     assert run("backup", str(backup), "--endpoints", service, "--overwrite").code == exit_codes.OK
     assert backup.read_bytes() != before
     (tmp_path / "new" / "node1").mkdir(parents=True)
-    done = restore(backup, "--longest-lease", "0")
-    assert done.code == exit_codes.USAGE
-    assert f"{tmp_path / 'new' / 'node1'} exists" in done.err
+    result = restore(backup, "--longest-lease", "0")
+    assert result.code == exit_codes.USAGE
+    assert f"{tmp_path / 'new' / 'node1'} exists" in result.err
     assert "is a directory" in run("backup", str(tmp_path), "--endpoints", service).err
     assert "there is no directory" in run("backup", str(tmp_path / "no" / "file"), "--endpoints", service).err
 
 
-def changed(data: bytes, place: int) -> bytes:
-    return data[:place] + bytes([data[place] ^ 1]) + data[place + 1 :]
+def flip_bit(data: bytes, offset: int) -> bytes:
+    return data[:offset] + bytes([data[offset] ^ 1]) + data[offset + 1 :]
 
 
 @pytest.mark.parametrize(
@@ -130,8 +132,8 @@ def changed(data: bytes, place: int) -> bytes:
         (lambda data: data[:20], "is damaged: its second line"),
         (lambda _: b"", "is not a backup"),
         (lambda data: b"#!/bin/sh\n" + data, "is not a backup"),
-        (lambda data: changed(data, len(data) // 2), "is damaged: its checksum"),
-        (lambda data: changed(data, len(data) - 1), "is damaged: its checksum"),
+        (lambda data: flip_bit(data, len(data) // 2), "is damaged: its checksum"),
+        (lambda data: flip_bit(data, len(data) - 1), "is damaged: its checksum"),
         (lambda data: data + b"x", "is damaged: its checksum"),
         (lambda data: data.replace(b"backup 1\n", b"backup 2\n", 1), "has format 2, this release reads format 1"),
     ],
@@ -140,17 +142,17 @@ def test_a_damaged_file_is_refused_with_the_reason(
     change: Callable[[bytes], bytes], message: str, backup: Path, restore: Callable[..., Any], tmp_path: Path
 ) -> None:
     backup.write_bytes(change(backup.read_bytes()))
-    done = restore(backup, "--longest-lease", "0")
-    assert done.code == exit_codes.FAILED
-    assert message in done.err
+    result = restore(backup, "--longest-lease", "0")
+    assert result.code == exit_codes.FAILED
+    assert message in result.err
     assert not (tmp_path / "new").exists()
 
 
-def test_a_backup_from_the_future_shows_a_wrong_clock(backup: Path, restore: Callable[..., Any]) -> None:
-    """Tokens after a restore begin by the clock, so that a second restore does not repeat those of the first."""
-    described, data = archive.read_backup(backup)
-    chunk = archive.BackupChunk(1, described.slot, 0, len(data), data)
-    future = archive.replace(described, made_at=described.made_at + 3600)
+def test_backup_dated_in_the_future_is_reported_as_a_clock_error(backup: Path, restore: Callable[..., Any]) -> None:
+    """Tokens after a restore are derived from the clock, so that a second restore cannot repeat them."""
+    header, data = archive.read_backup(backup)
+    chunk = archive.BackupChunk(1, header.slot, 0, len(data), data)
+    future = archive.replace(header, made_at=header.made_at + 3600)
     archive.write_backup(backup, future, [chunk], overwrite=True)
     assert "the clock of this machine is wrong" in restore(backup, "--longest-lease", "0").err
 
@@ -158,23 +160,23 @@ def test_a_backup_from_the_future_shows_a_wrong_clock(backup: Path, restore: Cal
 def test_a_full_disk_leaves_no_part_of_a_file_or_directory(
     backup: Path, service: str, run: Run, restore: Callable[..., Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def full(*_: object) -> None:
+    def no_space(*_: object) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     before = sorted(tmp_path.iterdir())
     with monkeypatch.context() as patch:
-        patch.setattr(os, "fsync", full)
-        done = run("backup", str(tmp_path / "b.backup"), "--endpoints", service)
-    assert done.code == exit_codes.NOT_WRITTEN
-    assert "No space left on device; nothing was kept" in done.err
+        patch.setattr(os, "fsync", no_space)
+        result = run("backup", str(tmp_path / "b.backup"), "--endpoints", service)
+    assert result.code == exit_codes.NOT_WRITTEN
+    assert "No space left on device; nothing was kept" in result.err
     assert sorted(tmp_path.iterdir()) == before
 
     def full_disk(_: object) -> None:
         raise StorageFailed("the disk is full")
 
     monkeypatch.setattr(DataDirectory, "open_journal", full_disk)
-    done = restore(backup, "--longest-lease", "0")
-    assert (done.code, list((tmp_path / "new").iterdir())) == (exit_codes.FAILED, [])
+    result = restore(backup, "--longest-lease", "0")
+    assert (result.code, list((tmp_path / "new").iterdir())) == (exit_codes.FAILED, [])
 
 
 def test_an_interrupt_leaves_nothing_behind(
@@ -188,21 +190,21 @@ def test_an_interrupt_leaves_nothing_behind(
         sync(descriptor)
 
     monkeypatch.setattr(os, "fsync", interrupted)
-    done = run("backup", str(tmp_path / "b.backup"), "--endpoints", service)
-    assert done.code == exit_codes.SIGNALLED + signal.SIGTERM
+    result = run("backup", str(tmp_path / "b.backup"), "--endpoints", service)
+    assert result.code == exit_codes.SIGNALLED + signal.SIGTERM
     assert sorted(tmp_path.iterdir()) == before
     assert backup.exists()
 
 
-def test_only_its_user_can_read_a_backup(backup: Path) -> None:
+def test_backup_is_readable_only_by_its_owner(backup: Path) -> None:
     """It contains session keys."""
     assert backup.stat().st_mode & 0o777 == 0o600
 
 
-def test_a_file_says_in_its_second_line_what_is_in_it(backup: Path, service: str) -> None:
+def test_second_line_of_a_backup_describes_its_contents(backup: Path, service: str) -> None:
     (status,) = ask_status([service], timeout=60).answers
-    described = json.loads(backup.read_bytes().split(b"\n")[1])
-    assert (described["cluster"], described["cluster_id"]) == (status.cluster, status.identity)
+    header = json.loads(backup.read_bytes().split(b"\n")[1])
+    assert (header["cluster"], header["cluster_id"]) == (status.cluster, status.identity)
 
 
 def test_a_cluster_with_keys_is_backed_up_by_a_client_with_a_key(
@@ -216,22 +218,22 @@ def test_a_cluster_with_keys_is_backed_up_by_a_client_with_a_key(
         assert run(*arguments, str(cluster.key("alice"))).code == exit_codes.OK
 
 
-def test_without_a_service_there_is_no_backup(run: Run, tmp_path: Path) -> None:
-    done = run("backup", str(tmp_path / "x"), "--endpoints", NOBODY, "--request-timeout", "300ms")
-    assert done.code == exit_codes.UNAVAILABLE
+def test_no_file_is_written_if_the_service_is_unavailable(run: Run, tmp_path: Path) -> None:
+    result = run("backup", str(tmp_path / "x"), "--endpoints", NOBODY, "--request-timeout", "300ms")
+    assert result.code == exit_codes.UNAVAILABLE
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_backup_begins_again_when_its_node_dies(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_backup_restarts_when_its_source_node_dies(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "SNAPSHOT_CHUNK_BYTES", 100)
     with Cluster(3) as cluster, cluster.client(request_timeout=60) as client:
         client.create_semaphore("workers", 4, data=b"x" * 1_000)
-        pieces = fetch_state(client, cluster.endpoints.split(","), 2.0)
-        first = next(pieces)
+        chunks = fetch_state(client, cluster.endpoints.split(","), 2.0)
+        first = next(chunks)
         cluster.kill_leader()
         data = b""
-        for piece in pieces:
-            data = data * (piece.offset > 0) + piece.data
+        for chunk in chunks:
+            data = data * (chunk.offset > 0) + chunk.data
         assert first.total > len(first.data)
         assert LeaseState.restore(data).semaphores.table.records()
 
@@ -244,8 +246,8 @@ def test_a_restore_lists_the_keys_that_it_brings_back(
         with lessor.connect(cluster.connect_to, request_timeout=60) as operator:
             operator.allow_key("eve", "e" * 64, right="hold", namespace="reports", claims=5)
         assert run("backup", str(tmp_path / "x"), "--endpoints", cluster.connect_to).code == exit_codes.OK
-        listed = run("keys", "list", "--endpoints", cluster.connect_to, "--json").json["keys"]
-    told = restore(tmp_path / "x", "--longest-lease", "0").out
-    assert "repeat each `lessor keys revoke` that came after it:\n  eve (1 key): hold / in reports\n" in told
-    assert "0 registers" in told
-    assert restore(tmp_path / "x", "--longest-lease", "0", "--json", "--into", str(tmp_path)).json["keys"] == listed
+        listing = run("keys", "list", "--endpoints", cluster.connect_to, "--json").json["keys"]
+    output = restore(tmp_path / "x", "--longest-lease", "0").out
+    assert "repeat each `lessor keys revoke` that came after it:\n  eve (1 key): hold / in reports\n" in output
+    assert "0 registers" in output
+    assert restore(tmp_path / "x", "--longest-lease", "0", "--json", "--into", str(tmp_path)).json["keys"] == listing

@@ -1,4 +1,4 @@
-"""`lessor backup --from-data`: everything that a stopped node knows to be chosen, and no change to its data."""
+"""`lessor backup --from-data` saves all that a stopped node knows to be chosen, without modifying its data."""
 
 import os
 import shutil
@@ -36,8 +36,8 @@ OLD, NEW = Ballot(1, 2), Ballot(2, 3)
 Save = Callable[..., Done]
 
 
-def contents(directory: Path) -> dict[Path, tuple[int, int, bytes]]:
-    """Return all that a change of a directory would show in."""
+def snapshot_directory(directory: Path) -> dict[Path, tuple[int, int, bytes]]:
+    """Return the mtime, mode and contents of everything in a directory."""
     return {
         path: (path.stat().st_mtime_ns, path.stat().st_mode, path.read_bytes() if path.is_file() else b"")
         for path in (directory, *directory.rglob("*"))
@@ -58,14 +58,14 @@ def data(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def save(run: Run, file: Path) -> Save:
-    """Save a directory, and check that it is unchanged, and that nothing but a complete backup is left."""
+    """Back up a directory; check that it is unchanged and that no partial file is left."""
 
-    def save(directory: Path, *more: str) -> Done:
-        before = contents(directory)
-        done = run("backup", str(file), "--from-data", str(directory), *more)
-        assert contents(directory) == before
-        assert list(file.parent.iterdir()) == [file] * (done.code == exit_codes.OK), done.err
-        return done
+    def save(directory: Path, *extra_args: str) -> Done:
+        before = snapshot_directory(directory)
+        result = run("backup", str(file), "--from-data", str(directory), *extra_args)
+        assert snapshot_directory(directory) == before
+        assert list(file.parent.iterdir()) == [file] * (result.code == exit_codes.OK), result.err
+        return result
 
     return save
 
@@ -76,12 +76,12 @@ def write_register(endpoints: str) -> int:
         return lease.token
 
 
-def registers_in(file: Path) -> list[bytes]:
+def read_registers(file: Path) -> list[bytes]:
     return [record.data for record in LeaseState.restore(read_backup(file)[1]).registers.table.records()]
 
 
 @pytest.fixture
-def stopped(data: Path) -> Path:
+def stopped_node(data: Path) -> Path:
     """The directory of a node that has one register."""
     with lessor.embedded(data) as node:
         write_register(node.endpoints)
@@ -93,12 +93,15 @@ def test_the_survivor_of_three_nodes_becomes_a_new_cluster(save: Save, file: Pat
     nodes = [Node(NodeConfig(node, endpoints, tmp_path / f"n{node}")).start() for node in endpoints]
     try:
         token = write_register(",".join(endpoints.values()))
-        until(lambda: [one.registers for one in ask_status([endpoints[1]]).answers] == [1], "node 1 has the register")
+        until(
+            lambda: [status.registers for status in ask_status([endpoints[1]]).answers] == [1],
+            "node 1 has the register",
+        )
     finally:
         for node in nodes:
             node.stop()
-    done = save(tmp_path / "n1")
-    assert "last writes may be missing" in done.err
+    result = save(tmp_path / "n1")
+    assert "last writes may be missing" in result.err
     into = ("--into", str(tmp_path / "new"), "--longest-lease", "0")
     assert run("restore", str(file), "--cluster", "1=tcp://127.0.0.1:1", *into).code == exit_codes.OK
     with lessor.embedded(tmp_path / "new" / "node1") as new, lessor.connect(new.endpoints) as client:
@@ -124,8 +127,8 @@ def test_only_chosen_entries_of_the_journal_are_applied(
     votes = [Vote(number, ballot, encode(NoOp())) for number, ballot in enumerate(ballots, 1) if ballot]
     with DataDirectory(data, Identity("c", 1, members), joins=joins) as directory, directory.open_journal() as journal:
         journal.commit([*map(WriteVote, votes), WriteWatermark(NEW, watermark)])
-    done = save(data, "--json")
-    assert (done.json["cluster"], done.json["slot"]) == ("c", slot)
+    result = save(data, "--json")
+    assert (result.json["cluster"], result.json["slot"]) == ("c", slot)
 
 
 def test_commits_that_a_crash_left_in_the_write_ahead_log_are_saved(save: Save, data: Path, tmp_path: Path) -> None:
@@ -138,79 +141,81 @@ def test_commits_that_a_crash_left_in_the_write_ahead_log_are_saved(save: Save, 
 
 def test_a_running_node_is_refused(run: Run, data: Path, file: Path) -> None:
     with lessor.embedded(data) as node:
-        done = run("backup", str(file), "--from-data", str(data))
-        assert done.code == exit_codes.FAILED
-        assert f"is in use by process {os.getpid()}: stop that node first" in done.err
+        result = run("backup", str(file), "--from-data", str(data))
+        assert result.code == exit_codes.FAILED
+        assert f"is in use by process {os.getpid()}: stop that node first" in result.err
         assert write_register(node.endpoints)
     assert list(file.parent.iterdir()) == []
 
 
-def test_a_directory_that_is_not_a_node_is_refused(save: Save, stopped: Path, tmp_path: Path) -> None:
+def test_a_directory_that_is_not_a_node_is_refused(save: Save, stopped_node: Path, tmp_path: Path) -> None:
     (tmp_path / "empty").mkdir()
     for directory, message in (
         (tmp_path / "typo", "there is no directory"),
-        (stopped / "node.db", "there is no directory"),
+        (stopped_node / "node.db", "there is no directory"),
         (tmp_path / "empty", "it has no node.db"),
-        (stopped.parent, f"did you mean {stopped}?"),
+        (stopped_node.parent, f"did you mean {stopped_node}?"),
     ):
-        done = save(directory)
-        assert (done.code, message in done.err) == (exit_codes.USAGE, True), done.err
+        result = save(directory)
+        assert (result.code, message in result.err) == (exit_codes.USAGE, True), result.err
 
 
 def test_a_node_without_state_is_refused(save: Save, data: Path) -> None:
     DataDirectory(data, Identity("c", 1, (1, 2, 3)), joins=True).close()
-    done = save(data)
-    assert done.code == exit_codes.FAILED
-    assert "has no state to save" in done.err
+    result = save(data)
+    assert result.code == exit_codes.FAILED
+    assert "has no state to save" in result.err
 
 
-def test_a_read_only_copy_without_its_lock_is_saved(save: Save, stopped: Path, file: Path) -> None:
-    (stopped / "lock").unlink()
-    for path in (*stopped.iterdir(), stopped):
+def test_a_read_only_copy_without_its_lock_is_saved(save: Save, stopped_node: Path, file: Path) -> None:
+    (stopped_node / "lock").unlink()
+    for path in (*stopped_node.iterdir(), stopped_node):
         path.chmod(0o500)
-    assert save(stopped).code == exit_codes.OK
-    assert registers_in(file) == [b"precious"]
+    assert save(stopped_node).code == exit_codes.OK
+    assert read_registers(file) == [b"precious"]
 
 
-def test_a_node_that_refuses_to_start_is_saved_with_its_reason(save: Save, stopped: Path, file: Path) -> None:
-    (stopped / "refused").write_text("it was restored from an older copy. Replace it.")
-    assert "its state may be old: it was restored from an older copy\n" in save(stopped).err
-    assert registers_in(file) == [b"precious"]
+def test_a_node_that_refuses_to_start_is_saved_with_its_reason(save: Save, stopped_node: Path, file: Path) -> None:
+    (stopped_node / "refused").write_text("it was restored from an older copy. Replace it.")
+    assert "its state may be old: it was restored from an older copy\n" in save(stopped_node).err
+    assert read_registers(file) == [b"precious"]
 
 
 @pytest.mark.parametrize("damage", [Path.unlink, lambda path: path.write_bytes(b"x" * 5000)])
 def test_the_lease_tables_are_saved_without_the_journal(
-    damage: Callable[[Path], object], save: Save, stopped: Path, file: Path
+    damage: Callable[[Path], object], save: Save, stopped_node: Path, file: Path
 ) -> None:
-    damage(stopped / "journal.db")
-    assert f"only the lease tables are saved, since {stopped / 'journal.db'} is " in save(stopped).err
-    assert registers_in(file) == [b"precious"]
+    damage(stopped_node / "journal.db")
+    assert f"only the lease tables are saved, since {stopped_node / 'journal.db'} is " in save(stopped_node).err
+    assert read_registers(file) == [b"precious"]
 
 
-def test_damaged_lease_tables_are_refused(save: Save, stopped: Path) -> None:
-    with closing(sqlite3.connect(stopped / "leases.db")) as shell, shell:
-        shell.execute("UPDATE registers SET data = x'00'")
-    done = save(stopped)
-    assert done.code == exit_codes.FAILED
-    assert f"{stopped / 'leases.db'} is damaged" in done.err
-    assert done.err.endswith("Use the data of another node, or an earlier backup\n")
+def test_damaged_lease_tables_are_refused(save: Save, stopped_node: Path) -> None:
+    with closing(sqlite3.connect(stopped_node / "leases.db")) as connection, connection:
+        connection.execute("UPDATE registers SET data = x'00'")
+    result = save(stopped_node)
+    assert result.code == exit_codes.FAILED
+    assert f"{stopped_node / 'leases.db'} is damaged" in result.err
+    assert result.err.endswith("Use the data of another node, or an earlier backup\n")
 
 
-def test_the_backup_is_not_written_into_the_directory(run: Run, stopped: Path) -> None:
-    before = contents(stopped.parent)
-    assert "did you mean" in run("backup", str(stopped.with_name("x")), "--from-data", str(stopped.parent)).err
+def test_the_backup_is_not_written_into_the_directory(run: Run, stopped_node: Path) -> None:
+    before = snapshot_directory(stopped_node.parent)
+    assert (
+        "did you mean" in run("backup", str(stopped_node.with_name("x")), "--from-data", str(stopped_node.parent)).err
+    )
     for name in ("last.lessor", "leases.db"):
-        done = run("backup", str(stopped / name), "--from-data", str(stopped), "--overwrite")
-        assert (done.code, "which must stay as it is" in done.err) == (exit_codes.USAGE, True)
-    assert contents(stopped.parent) == before
+        result = run("backup", str(stopped_node / name), "--from-data", str(stopped_node), "--overwrite")
+        assert (result.code, "which must stay as it is" in result.err) == (exit_codes.USAGE, True)
+    assert snapshot_directory(stopped_node.parent) == before
 
 
-def test_a_backup_without_a_leader_names_the_way_out(run: Run, file: Path, data: Path) -> None:
+def test_backup_without_a_leader_suggests_from_data(run: Run, file: Path, data: Path) -> None:
     endpoints = free_endpoints(1) | {2: NOBODY}
     with Node(NodeConfig(1, endpoints, data)).start():
-        done = run("backup", str(file), "--endpoints", endpoints[1], "--request-timeout", "300ms")
-    assert done.code == exit_codes.UNAVAILABLE
-    assert done.err.count("`lessor backup FILE --from-data DIR`") == 1
+        result = run("backup", str(file), "--endpoints", endpoints[1], "--request-timeout", "300ms")
+    assert result.code == exit_codes.UNAVAILABLE
+    assert result.err.count("`lessor backup FILE --from-data DIR`") == 1
 
 
 @pytest.mark.deep
@@ -219,28 +224,28 @@ def test_a_node_with_postgresql_is_saved(postgres_host: str, save: Save, data: P
     url = url_of(postgres_host)
 
     def execute(statement: str) -> Any:
-        with psycopg.connect(host=postgres_host, user=postgres.USER, dbname=postgres.DATABASE) as shell:
-            done = shell.execute(statement)
-            return done.fetchall() if done.description else None
+        with psycopg.connect(host=postgres_host, user=postgres.USER, dbname=postgres.DATABASE) as connection:
+            cursor = connection.execute(statement)
+            return cursor.fetchall() if cursor.description else None
 
-    def refusal(directory: Path, store: PostgresqlUrl) -> str:
-        done = save(directory, "--store", store.secret)
-        assert (done.code, "unused" in done.err) == (exit_codes.FAILED, False)
-        return done.err
+    def expect_refusal(directory: Path, store: PostgresqlUrl) -> str:
+        result = save(directory, "--store", store.secret)
+        assert (result.code, "unused" in result.err) == (exit_codes.FAILED, False)
+        return result.err
 
     drop = "DROP SCHEMA IF EXISTS lessor_journal, lessor_leases CASCADE"
     execute(drop)
     with Node(NodeConfig(1, free_endpoints(1), data, store=url)).start() as node:
         write_register(node.endpoints)
-        assert "is in use by a node" in refusal(shutil.copytree(data, data.with_name("copy")), url)
+        assert "is in use by a node" in expect_refusal(shutil.copytree(data, data.with_name("copy")), url)
     assert "name it in --store" in save(data).err
-    assert "correct --store" in refusal(data, url_of(postgres_host, "nosuch"))
+    assert "correct --store" in expect_refusal(data, url_of(postgres_host, "nosuch"))
     commits = "SELECT * FROM lessor_journal.commits, lessor_leases.commits"
     before = execute(commits)
     assert "only the lease tables" not in save(data, "--store", url.secret).err
-    assert (registers_in(file), execute(commits)) == ([b"precious"], before)
+    assert (read_registers(file), execute(commits)) == ([b"precious"], before)
     file.unlink()
     execute(drop)
-    assert "lacks the tables of a node" in refusal(data, url)
+    assert "lacks the tables of a node" in expect_refusal(data, url)
     DataDirectory(data.with_name("other"), Identity("lessor", 2, (2,)), store=url).close()
-    assert "belongs to node 2" in refusal(data, url)
+    assert "belongs to node 2" in expect_refusal(data, url)

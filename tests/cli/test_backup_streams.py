@@ -20,7 +20,7 @@ from .commands import NOBODY, Run, finish, lessor_process, run_process
 
 pytestmark = pytest.mark.system
 
-ONE = ("--cluster", "1=tcp://127.0.0.1:1", "--longest-lease", "0")
+RESTORE_ARGS = ("--cluster", "1=tcp://127.0.0.1:1", "--longest-lease", "0")
 
 
 @pytest.fixture
@@ -39,46 +39,46 @@ def terminal() -> Iterator[int]:
 
 def test_a_backup_is_piped_into_a_restore(service: str, tmp_path: Path) -> None:
     backup = lessor_process("backup", "--json", "-", "--endpoints", service, cwd=tmp_path)
-    restored = run_process("restore", "-", *ONE, "--into", "new", "--json", stdin=backup.stdout, cwd=tmp_path)
+    restored = run_process("restore", "-", *RESTORE_ARGS, "--into", "new", "--json", stdin=backup.stdout, cwd=tmp_path)
     report = json.loads(finish(backup).err)
     assert report == {"file": "-", **restored.json["backup"]}
     assert [path.name for path in tmp_path.iterdir()] == ["new"]
 
 
-def test_a_link_to_stdout_is_stdout_also_if_that_is_a_file(service: str, tmp_path: Path) -> None:
+def test_link_to_stdout_is_streamed_even_if_stdout_is_a_file(service: str, tmp_path: Path) -> None:
     (tmp_path / "link").symlink_to("/dev/stdout")
     with (tmp_path / "file").open("w+b") as file:
-        done = run_process("backup", str(tmp_path / "link"), "--endpoints", service, stdout=file)
+        result = run_process("backup", str(tmp_path / "link"), "--endpoints", service, stdout=file)
         file.seek(0)
-        assert f"after slot {read_stream(file, 'file')[0].slot}" in done.err
+        assert f"after slot {read_stream(file, 'file')[0].slot}" in result.err
     assert (tmp_path / "link").is_symlink()
 
 
-@pytest.mark.parametrize("more", [(), ("--overwrite",)])
-def test_a_named_pipe_gets_the_backup(more: tuple[str, ...], service: str, pipe: Path, run: Run) -> None:
+@pytest.mark.parametrize("extra_args", [(), ("--overwrite",)])
+def test_a_named_pipe_gets_the_backup(extra_args: tuple[str, ...], service: str, pipe: Path, run: Run) -> None:
     with ThreadPoolExecutor() as threads:
         reader = threads.submit(read_backup, pipe)
-        done = run("backup", str(pipe), "--endpoints", service, "--json", *more)
-        assert reader.result(60)[0].slot == done.json["slot"]
+        result = run("backup", str(pipe), "--endpoints", service, "--json", *extra_args)
+        assert reader.result(60)[0].slot == result.json["slot"]
     assert pipe.is_fifo()
 
 
-def test_the_reader_of_a_pipe_sees_its_end_if_there_is_no_backup(pipe: Path, run: Run) -> None:
+def test_pipe_reader_gets_eof_if_the_backup_fails(pipe: Path, run: Run) -> None:
     with ThreadPoolExecutor() as threads:
         reader = threads.submit(pipe.read_bytes)
-        done = run("backup", str(pipe), "--endpoints", NOBODY, "--request-timeout", "100ms")
-        assert (done.code, reader.result(60)) == (exit_codes.UNAVAILABLE, b"")
+        result = run("backup", str(pipe), "--endpoints", NOBODY, "--request-timeout", "100ms")
+        assert (result.code, reader.result(60)) == (exit_codes.UNAVAILABLE, b"")
 
 
-def test_a_reader_that_has_ended_is_an_error(service: str) -> None:
+def test_closed_pipe_is_an_error(service: str) -> None:
     reader, writer = os.pipe()
     os.close(reader)
-    done = run_process("backup", "-", "--endpoints", service, stdout=writer)
+    result = run_process("backup", "-", "--endpoints", service, stdout=writer)
     os.close(writer)
-    assert (done.code, "the backup is incomplete" in done.err) == (exit_codes.NOT_WRITTEN, True)
+    assert (result.code, "the backup is incomplete" in result.err) == (exit_codes.NOT_WRITTEN, True)
 
 
-def test_a_stream_has_nothing_of_a_state_that_began_again(tmp_path: Path) -> None:
+def test_stream_omits_chunks_from_before_a_restart(tmp_path: Path) -> None:
     chunks = [BackupChunk(1, 5, 0, 8, b"lost"), BackupChunk(2, 6, 0, 3, b"ne"), BackupChunk(3, 6, 2, 3, b"w")]
     with (tmp_path / "file").open("wb") as file:
         written = stream_backup(file.fileno(), Contents("c", 1, 0, 0, 0, "1"), chunks)
@@ -86,7 +86,7 @@ def test_a_stream_has_nothing_of_a_state_that_began_again(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize("exists", [True, False])
-def test_a_link_stays_and_the_file_behind_it_is_written(
+def test_symlink_is_preserved_and_its_target_is_written(
     *, exists: bool, service: str, run: Run, tmp_path: Path
 ) -> None:
     link, file = tmp_path / "latest", tmp_path / "monday"
@@ -94,12 +94,12 @@ def test_a_link_stays_and_the_file_behind_it_is_written(
     if exists:
         file.write_text("older")
     assert run("backup", str(link), "--endpoints", service).code == exit_codes.USAGE
-    done = run("backup", str(link), "--endpoints", service, "--overwrite", "--json")
+    result = run("backup", str(link), "--endpoints", service, "--overwrite", "--json")
     assert link.is_symlink()
-    assert (read_backup(file)[0].slot, stat.S_IMODE(file.stat().st_mode)) == (done.json["slot"], 0o600)
+    assert (read_backup(file)[0].slot, stat.S_IMODE(file.stat().st_mode)) == (result.json["slot"], 0o600)
 
 
-def test_what_cannot_be_written_is_not_replaced(service: str, run: Run, tmp_path: Path) -> None:
+def test_unwritable_target_is_not_replaced(service: str, run: Run, tmp_path: Path) -> None:
     (tmp_path / "loop").symlink_to("loop")
     with socket.socket(socket.AF_UNIX) as bound, pytest.MonkeyPatch.context() as patch:
         patch.chdir(tmp_path)  # the path of a socket must be short
@@ -113,11 +113,11 @@ def test_a_terminal_is_refused(terminal: int, run: Run, tmp_path: Path, monkeypa
     assert "is a terminal" in run("backup", os.ttyname(terminal), "--endpoints", NOBODY).err
     with open(terminal, closefd=False) as stream:
         monkeypatch.setattr(sys, "stdin", stream)
-        assert "redirect it" in run("restore", "-", *ONE, "--into", str(tmp_path / "new")).err
+        assert "redirect it" in run("restore", "-", *RESTORE_ARGS, "--into", str(tmp_path / "new")).err
 
 
-def test_a_restore_from_a_backup_that_failed_says_so(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_restore_from_an_empty_stream_is_reported(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO()))
-    done = run("restore", "-", *ONE, "--into", str(tmp_path / "new"))
-    assert (done.code, list(tmp_path.iterdir())) == (exit_codes.FAILED, [])
-    assert "stdin is not a backup of lessor: it is empty" in done.err
+    result = run("restore", "-", *RESTORE_ARGS, "--into", str(tmp_path / "new"))
+    assert (result.code, list(tmp_path.iterdir())) == (exit_codes.FAILED, [])
+    assert "stdin is not a backup of lessor: it is empty" in result.err

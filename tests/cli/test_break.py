@@ -16,28 +16,28 @@ from .commands import Run
 
 
 @pytest.fixture
-def typed(monkeypatch: pytest.MonkeyPatch) -> io.StringIO:
-    """The input of the terminal on which the command runs."""
-    keys = io.StringIO()
-    monkeypatch.setattr(sys, "stdin", keys)
+def terminal_input(monkeypatch: pytest.MonkeyPatch) -> io.StringIO:
+    """The command's simulated terminal input."""
+    stream = io.StringIO()
+    monkeypatch.setattr(sys, "stdin", stream)
     monkeypatch.setattr(output, "at_a_terminal", lambda: True)
-    return keys
+    return stream
 
 
 def test_break_by_name_ends_the_lease_and_the_holder_learns_why(service: str, client: lessor.Client, run: Run) -> None:
     lease = client.acquire("x", ttl=60)
-    done = run("break", "x", "--reason", "host h7 is gone", "--yes", "--endpoints", service)
-    assert done.code == exit_codes.OK
-    assert f"broken: token {lease.token} of tester on 'x'" in done.out
-    until(lambda: lease.loss is Loss.BROKEN, "the holder learns it")
+    result = run("break", "x", "--reason", "host h7 is gone", "--yes", "--endpoints", service)
+    assert result.code == exit_codes.OK
+    assert f"broken: token {lease.token} of tester on 'x'" in result.out
+    until(lambda: lease.loss is Loss.BROKEN, "the holder to notice")
     assert "host h7 is gone" in lease.lost_reason
 
 
 def test_break_by_token_works_across_namespaces(service: str, run: Run) -> None:
     with lessor.connect(service, "elsewhere", holder="eve") as eve:
         lease = eve.acquire("x", ttl=60)
-        done = run("break", "--token", str(lease.token), "--reason", "r", "--yes", "--json", "--endpoints", service)
-        assert done.json == {
+        result = run("break", "--token", str(lease.token), "--reason", "r", "--yes", "--json", "--endpoints", service)
+        assert result.json == {
             "name": "x",
             "path": ["x"],
             "namespace": "elsewhere",
@@ -49,71 +49,71 @@ def test_break_by_token_works_across_namespaces(service: str, run: Run) -> None:
 
 
 def test_break_of_a_name_with_several_holders_lists_their_tokens(service: str, client: lessor.Client, run: Run) -> None:
-    one, two = client.acquire(read("shared")), client.acquire(read("shared"))
-    done = run("break", "shared", "--reason", "r", "--yes", "--endpoints", service)
-    assert done.code == exit_codes.FAILED
-    assert "'shared' in namespace 'default' has 2 holders; choose one by its token:" in done.err
-    for lease in (one, two):
-        assert f"--token {lease.token} " in done.err
+    first, second = client.acquire(read("shared")), client.acquire(read("shared"))
+    result = run("break", "shared", "--reason", "r", "--yes", "--endpoints", service)
+    assert result.code == exit_codes.FAILED
+    assert "'shared' in namespace 'default' has 2 holders; choose one by its token:" in result.err
+    for lease in (first, second):
+        assert f"--token {lease.token} " in result.err
         assert client.validate(lease.token) is not None
         lease.release()
 
 
 def test_break_does_not_end_a_lease_on_a_path_below(service: str, client: lessor.Client, run: Run) -> None:
     with client.lock(("top", "part")) as lease:
-        done = run("break", "top", "--reason", "r", "--yes", "--endpoints", service)
-        assert done.code == exit_codes.FAILED
-        assert "nobody holds 'top' in namespace 'default' itself; choose an overlapping lease" in done.err
-        assert f"--token {lease.token} " in done.err
-        assert "of '/top/part'" in done.err
+        result = run("break", "top", "--reason", "r", "--yes", "--endpoints", service)
+        assert result.code == exit_codes.FAILED
+        assert "nobody holds 'top' in namespace 'default' itself; choose an overlapping lease" in result.err
+        assert f"--token {lease.token} " in result.err
+        assert "of '/top/part'" in result.err
 
 
 def test_break_of_a_free_name_or_an_old_token_fails(service: str, client: lessor.Client, run: Run) -> None:
-    """P6: the token of an ended lease does not affect a later holder."""
+    """P6: a stale token cannot affect a later holder."""
     old = client.acquire("y")
     old.release()
     with client.lock("y") as lease:
-        done = run("break", "--token", str(old.token), "--reason", "r", "--yes", "--endpoints", service)
-        assert done.code == exit_codes.FAILED
-        assert f"the lease of token {old.token} is not held" in done.err
+        result = run("break", "--token", str(old.token), "--reason", "r", "--yes", "--endpoints", service)
+        assert result.code == exit_codes.FAILED
+        assert f"the lease of token {old.token} is not held" in result.err
         assert client.validate(lease.token) is not None
-    done = run("break", "y", "--reason", "r", "--yes", "--endpoints", service)
-    assert (done.code, done.out) == (exit_codes.FAILED, "")
-    assert "nobody holds 'y'" in done.err
+    result = run("break", "y", "--reason", "r", "--yes", "--endpoints", service)
+    assert (result.code, result.out) == (exit_codes.FAILED, "")
+    assert "nobody holds 'y'" in result.err
 
 
 @pytest.mark.parametrize(("answer", "broken"), [("y\n", True), ("n\n", False), ("\n", False), ("", False)])
 def test_break_asks_for_a_confirmation_on_a_terminal(
-    answer: str, service: str, client: lessor.Client, run: Run, typed: io.StringIO, *, broken: bool
+    answer: str, service: str, client: lessor.Client, run: Run, terminal_input: io.StringIO, *, broken: bool
 ) -> None:
     lease = client.acquire("asked", ttl=60)
-    typed.write(answer)
-    typed.seek(0)
-    done = run("break", "asked", "--reason", "r", "--endpoints", service)
-    assert f"token {lease.token} of tester on 'asked'" in done.err
-    assert "A holder that cannot be reached works on until then. Break the lease? [y/N]" in done.err
-    assert done.code == (exit_codes.OK if broken else exit_codes.FAILED)
+    terminal_input.write(answer)
+    terminal_input.seek(0)
+    result = run("break", "asked", "--reason", "r", "--endpoints", service)
+    assert f"token {lease.token} of tester on 'asked'" in result.err
+    assert "A holder that cannot be reached works on until then. Break the lease? [y/N]" in result.err
+    assert result.code == (exit_codes.OK if broken else exit_codes.FAILED)
     assert (client.validate(lease.token) is None) == broken
     lease.release()
 
 
 def test_break_without_a_terminal_needs_yes(service: str, client: lessor.Client, run: Run) -> None:
     with client.lock("unasked") as lease:
-        for which in (("unasked",), ("--token", str(lease.token))):
-            done = run("break", *which, "--reason", "r", "--endpoints", service)
-            assert done.code == exit_codes.USAGE
-            assert "to go ahead, add --yes" in done.err
+        for selector in (("unasked",), ("--token", str(lease.token))):
+            result = run("break", *selector, "--reason", "r", "--endpoints", service)
+            assert result.code == exit_codes.USAGE
+            assert "to go ahead, add --yes" in result.err
         assert client.validate(lease.token) is not None
 
 
 def test_break_prints_the_next_holder(service: str, client: lessor.Client, run: Run) -> None:
     lease = client.acquire("passed", ttl=60)
     with lessor.connect(service, holder="next") as other:
-        got: list[lessor.Lease] = []
-        thread = threading.Thread(target=lambda: got.append(other.acquire("passed", ttl=60)))
+        leases: list[lessor.Lease] = []
+        thread = threading.Thread(target=lambda: leases.append(other.acquire("passed", ttl=60)))
         thread.start()
-        until(lambda: len(client.describe("passed")) == 2, "it waits")
-        done = run("break", "passed", "--reason", "r", "--yes", "--endpoints", service)
+        until(lambda: len(client.describe("passed")) == 2, "the waiter to be queued")
+        result = run("break", "passed", "--reason", "r", "--yes", "--endpoints", service)
         thread.join(60)
-        assert f"now held by next, token {got[0].token}" in done.out
+        assert f"now held by next, token {leases[0].token}" in result.out
     assert not lease.held

@@ -1,4 +1,4 @@
-"""Shell completion: real shells complete what is typed into them. Shells that are not installed are skipped."""
+"""Tab completion in real shells. Shells that are not installed are skipped."""
 
 import argparse
 import os
@@ -25,7 +25,7 @@ TYPED = [
     ("lock -- -x -- odd-comm\t", ["lock", "--", "-x", "--", "odd-command"]),
     ("completion fi\t", ["completion", "fish"]),
 ]
-"""What somebody types after `lessor`, and the arguments that it becomes."""
+"""Keystrokes after `lessor`, and the arguments that they complete to."""
 
 SHELLS = {
     "bash": (["--norc", "--noprofile", "-i"], ""),
@@ -44,12 +44,12 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def scripted(shell: str, folder: Path, run: Run) -> Path:
-    """Return a file with the script for the shell."""
-    done = run("completion", shell)
-    assert (done.code, done.err) == (exit_codes.OK, "")
+def write_script(shell: str, folder: Path, run: Run) -> Path:
+    """Write the completion script for `shell`, and return its path."""
+    result = run("completion", shell)
+    assert (result.code, result.err) == (exit_codes.OK, "")
     path = folder / f"lessor.{shell}"
-    path.write_text(done.out)
+    path.write_text(result.out)
     return path
 
 
@@ -57,66 +57,68 @@ def environment(folder: Path) -> dict[str, str]:
     return {"HOME": str(folder), "TERM": "dumb", "PS1": "$ ", "PATH": f"{folder}/bin:{os.environ['PATH']}"}
 
 
-def installed(shell: str) -> str:
+def require_shell(shell: str) -> str:
     return shutil.which(shell) or pytest.skip(f"{shell} is not installed")
 
 
 @pytest.mark.parametrize("shell", SHELLS)
 def test_tab_completes_what_is_typed(shell: str, folder: Path, run: Run) -> None:
-    program, (options, prepare) = installed(shell), SHELLS[shell]
-    script = scripted(shell, folder, run)
-    ours, theirs = pty.openpty()
+    program, (options, prepare) = require_shell(shell), SHELLS[shell]
+    script = write_script(shell, folder, run)
+    master, slave = pty.openpty()
     with subprocess.Popen(
         [program, *options],
-        stdin=theirs,
-        stdout=theirs,
-        stderr=theirs,
+        stdin=slave,
+        stdout=slave,
+        stderr=slave,
         cwd=folder,
         env=environment(folder),
         start_new_session=True,
     ) as process:
-        os.close(theirs)
+        os.close(slave)
         try:
-            # In place of the program, a function writes its arguments into a pipe.
-            os.write(ours, f"{prepare}source {script}; lessor() {{ printf '%s\\n' \"$@\" > said; }}\n".encode())
+            # A shell function stands in for the program and writes its arguments to a pipe.
+            os.write(master, f"{prepare}source {script}; lessor() {{ printf '%s\\n' \"$@\" > said; }}\n".encode())
             for typed, expected in TYPED:
-                os.write(ours, f"lessor {typed}\n".encode())
+                os.write(master, f"lessor {typed}\n".encode())
                 assert (folder / "said").read_text().splitlines() == expected
         finally:
             process.kill()
-            os.close(ours)
+            os.close(master)
 
 
 @pytest.mark.parametrize(("typed", "expected"), TYPED)
 def test_fish_completes(typed: str, expected: list[str], folder: Path, run: Run) -> None:
-    fish = installed("fish")
-    script = scripted("fish", folder, run)
+    fish = require_shell("fish")
+    script = write_script("fish", folder, run)
     words = typed.rpartition("\t")[0].split()
     line = " ".join(["lessor", *expected[: len(words) - 1], words[-1]])
     command = [fish, "--no-config", "-c", f"source {script}; complete -C '{line}'"]
-    done = subprocess.run(command, cwd=folder, env=environment(folder), capture_output=True, text=True, check=True)
-    found = [each.partition("\t")[0] for each in done.stdout.splitlines()]
-    assert (found, done.stderr) == ([expected[len(words) - 1]], "")
+    result = subprocess.run(command, cwd=folder, env=environment(folder), capture_output=True, text=True, check=True)
+    completions = [candidate.partition("\t")[0] for candidate in result.stdout.splitlines()]
+    assert (completions, result.stderr) == ([expected[len(words) - 1]], "")
 
 
-def offered(parser: Parser) -> set[str]:
+def visible_words(parser: Parser) -> set[str]:
     """Return the subcommands and options that the help of a command shows."""
     visible = [action for action in parser._actions if action.help != argparse.SUPPRESS]
     return {flag for action in visible for flag in action.option_strings or action.choices or ()}
 
 
 def test_bash_knows_every_command_and_option(folder: Path, run: Run) -> None:
-    bash, script = installed("bash"), scripted("bash", folder, run)
+    bash, script = require_shell("bash"), write_script("bash", folder, run)
     parsers = commands()
     calls = [
         f"COMP_WORDS=(lessor {name} ''); COMP_CWORD={len(name.split()) + 1}; _lessor; echo ${{COMPREPLY[*]}}"
         for name in parsers
     ]
     lines = "\n".join([f"source {script}", *calls])
-    done = subprocess.run([bash], input=lines, capture_output=True, text=True, check=True)
-    assert done.stderr == ""
-    found = [set(line.split()) for line in done.stdout.splitlines()]
-    assert dict(zip(parsers, found, strict=True)) == {name: offered(each) for name, each in parsers.items()}
+    result = subprocess.run([bash], input=lines, capture_output=True, text=True, check=True)
+    assert result.stderr == ""
+    completions = [set(line.split()) for line in result.stdout.splitlines()]
+    assert dict(zip(parsers, completions, strict=True)) == {
+        name: visible_words(parser) for name, parser in parsers.items()
+    }
 
 
 @pytest.mark.parametrize("shell", SCRIPTS)
@@ -126,6 +128,6 @@ def test_the_help_says_how_to_install_the_script(shell: str, run: Run) -> None:
 
 
 def test_an_unknown_shell_is_refused(run: Run) -> None:
-    done = run("completion", "bush")
-    assert (done.code, done.out) == (exit_codes.USAGE, "")
-    assert "unknown command 'bush'; did you mean `lessor completion bash`?" in done.err
+    result = run("completion", "bush")
+    assert (result.code, result.out) == (exit_codes.USAGE, "")
+    assert "unknown command 'bush'; did you mean `lessor completion bash`?" in result.err

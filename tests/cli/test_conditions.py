@@ -1,4 +1,4 @@
-"""Real nodes in each kind of trouble: the status, the doctor, /readyz and the log say the same."""
+"""Real nodes in each abnormal condition: `status`, `doctor`, /readyz and the log must agree."""
 
 import logging
 import os
@@ -35,24 +35,24 @@ from .commands import Run, finish, lessor_process
 pytestmark = pytest.mark.system
 
 
-class Site:
-    """Nodes in this process. The test drives their watchdogs, so that their seconds pass quickly."""
+class Deployment:
+    """In-process nodes. The test drives their watchdogs, so it need not wait in real time."""
 
     def __init__(self, root: Path, run: Run, caplog: pytest.LogCaptureFixture) -> None:
         self.root, self.run, self.caplog = root, run, caplog
-        self.at = free_endpoints(4)
+        self.addresses = free_endpoints(4)
         self.running: dict[int, tuple[Node, Monitor, Watchdog]] = {}
 
     def start(self, *nodes: int, size: int = 3, endpoints: dict[int, str] | None = None, **options: Any) -> None:
         for number in nodes:
-            members = endpoints or {each: self.at[each] for each in range(1, size + 1)}
+            members = endpoints or {member: self.addresses[member] for member in range(1, size + 1)}
             node = Node(NodeConfig(number, members, self.root / f"node{number}", **options)).start()
             monitor, watchdog = Monitor(node), Watchdog(number, Notifier(""), lambda *_: None)
             watchdog.watch(monitor)
             watchdog.started()
             self.running[number] = node, monitor, watchdog
 
-    def found(self, size: int = 3) -> None:
+    def bootstrap(self, size: int = 3) -> None:
         self.start(*range(1, size + 1), size=size, joins=True)
         assert self.command("init", "--request-timeout", "60").code == exit_codes.OK
 
@@ -62,142 +62,145 @@ class Site:
 
     @property
     def endpoints(self) -> list[str]:
-        return [self.at[number] for number in self.running]
+        return [self.addresses[number] for number in self.running]
 
-    def command(self, *words: str) -> Any:
-        return self.run(*words, "--endpoints", ",".join(self.endpoints))
+    def command(self, *args: str) -> Any:
+        return self.run(*args, "--endpoints", ",".join(self.endpoints))
 
-    def shows(self, node: int, name: str, words: str, *, ready: bool) -> None:
-        """Wait until a node logs a condition, and until everything else shows it, too."""
+    def expect_condition(self, node: int, name: str, expected: str, *, ready: bool) -> None:
+        """Wait until the log, /readyz, `doctor` and `status` all report a condition."""
         _, monitor, watchdog = self.running[node]
 
-        def logged() -> bool:
+        def in_log() -> bool:
             watchdog.check()
-            return any(line.startswith(f"{name}: ") and words in line for line in self.caplog.messages)
+            return any(line.startswith(f"{name}: ") and expected in line for line in self.caplog.messages)
 
-        def on_the_page() -> bool:
+        def in_readyz() -> bool:
             page = monitor.ready()
-            return words in page.body.decode() and (page.status == 200) == ready
+            return expected in page.body.decode() and (page.status == 200) == ready
 
         def in_commands() -> bool:
             findings = self.command("doctor", "--json").json["findings"]
-            found = [f"{each['text']}; {each['remedy']}" for each in findings if each["condition"] == name]
-            return any(words in text for text in found) and words in self.command("status").out
+            texts = [f"{finding['text']}; {finding['remedy']}" for finding in findings if finding["condition"] == name]
+            return any(expected in text for text in texts) and expected in self.command("status").out
 
-        until(logged, f"the log to have {name}", every=0.25)
-        until(on_the_page, f"/readyz to have {name}")
+        until(in_log, f"the log to have {name}", every=0.25)
+        until(in_readyz, f"/readyz to have {name}")
         until(in_commands, f"status and doctor to have {name}")
 
 
 @pytest.fixture
-def site(tmp_path: Path, run: Run, caplog: pytest.LogCaptureFixture) -> Iterator[Site]:
-    made = Site(tmp_path, run, caplog)
+def deployment(tmp_path: Path, run: Run, caplog: pytest.LogCaptureFixture) -> Iterator[Deployment]:
+    instance = Deployment(tmp_path, run, caplog)
     with caplog.at_level(logging.WARNING):
-        yield made
-    made.stop(*made.running)
+        yield instance
+    instance.stop(*instance.running)
 
 
-def test_nodes_that_wait_for_init(site: Site) -> None:
-    site.start(1, size=1, joins=True)
-    site.shows(1, "waiting_for_init", "`lessor init`", ready=False)
-    assert "`lessor init`" in site.command("ls", "--request-timeout", "0.5").err
+def test_nodes_that_wait_for_init(deployment: Deployment) -> None:
+    deployment.start(1, size=1, joins=True)
+    deployment.expect_condition(1, "waiting_for_init", "`lessor init`", ready=False)
+    assert "`lessor init`" in deployment.command("ls", "--request-timeout", "0.5").err
 
 
 @pytest.mark.deep
-def test_a_replacement_that_nobody_has_admitted(site: Site) -> None:
-    site.found()
-    site.stop(2)
-    shutil.rmtree(site.root / "node2")
-    site.start(2, joins=True)
-    site.shows(2, "waiting_for_admission", "`lessor member replace 2`", ready=False)
-    doctor = site.command("doctor")
+def test_replacement_waiting_for_admission(deployment: Deployment) -> None:
+    deployment.bootstrap()
+    deployment.stop(2)
+    shutil.rmtree(deployment.root / "node2")
+    deployment.start(2, joins=True)
+    deployment.expect_condition(2, "waiting_for_admission", "`lessor member replace 2`", ready=False)
+    doctor = deployment.command("doctor")
     assert doctor.code == exit_codes.FAILED
     assert "--cluster" not in doctor.out
 
 
 @pytest.mark.deep
-def test_a_removed_node_and_then_a_lost_majority(site: Site) -> None:
-    site.found()
-    leader = until(lambda: ask_status(site.endpoints).leader, "a leader")
-    removed, other = (node for node in site.running if node != leader)
-    assert site.command("member", "remove", str(removed), "--request-timeout", "60").code == exit_codes.OK
-    site.shows(removed, "removed", f"node {removed} is no longer a member", ready=False)
-    site.stop(removed, other)
-    site.shows(leader, "no_majority", "`lessor backup FILE --from-data DIR`", ready=False)
+def test_a_removed_node_and_then_a_lost_majority(deployment: Deployment) -> None:
+    deployment.bootstrap()
+    leader = until(lambda: ask_status(deployment.endpoints).leader, "a leader")
+    removed, other = (node for node in deployment.running if node != leader)
+    assert deployment.command("member", "remove", str(removed), "--request-timeout", "60").code == exit_codes.OK
+    deployment.expect_condition(removed, "removed", f"node {removed} is no longer a member", ready=False)
+    deployment.stop(removed, other)
+    deployment.expect_condition(leader, "no_majority", "`lessor backup FILE --from-data DIR`", ready=False)
 
 
 @pytest.mark.deep
-def test_an_address_in_the_options_that_is_not_the_stored_one(site: Site) -> None:
-    site.found(2)
-    site.stop(1)
-    site.start(1, endpoints={1: site.at[1], 2: site.at[4]}, joins=True)
-    site.shows(1, "address_differs", f"`lessor member update 2 {site.at[4]}`", ready=True)
+def test_configured_address_differs_from_the_stored_one(deployment: Deployment) -> None:
+    deployment.bootstrap(2)
+    deployment.stop(1)
+    deployment.start(1, endpoints={1: deployment.addresses[1], 2: deployment.addresses[4]}, joins=True)
+    deployment.expect_condition(1, "address_differs", f"`lessor member update 2 {deployment.addresses[4]}`", ready=True)
 
 
 @pytest.mark.deep
-def test_a_second_cluster_at_the_address_of_a_member(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("lessor.core.limits.PROVISIONAL_MS", 0)  # a new cluster would give way
-    site.found(2)
-    first = site.running.pop(2)[0]
+def test_a_second_cluster_at_the_address_of_a_member(deployment: Deployment, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("lessor.core.limits.PROVISIONAL_MS", 0)  # otherwise the new cluster would step aside
+    deployment.bootstrap(2)
+    first = deployment.running.pop(2)[0]
     try:
-        site.stop(1)
-        shutil.rmtree(site.root / "node1")
+        deployment.stop(1)
+        shutil.rmtree(deployment.root / "node1")
         first.stop()  # it would claim the empty node before that has a cluster of its own
-        site.found(1)
+        deployment.bootstrap(1)
         first = Node(first.config).start()
-        site.shows(1, "disowned", "node 2 knows node 1 with another data directory", ready=True)
-        both = site.run("status", "--json", "--endpoints", f"{site.at[1]},{site.at[2]}")
-        assert (both.code, [each["name"] for each in both.json["conditions"]]) == (1, ["two_clusters"])
+        deployment.expect_condition(1, "disowned", "node 2 knows node 1 with another data directory", ready=True)
+        both = deployment.run("status", "--json", "--endpoints", f"{deployment.addresses[1]},{deployment.addresses[2]}")
+        assert (both.code, [condition["name"] for condition in both.json["conditions"]]) == (1, ["two_clusters"])
     finally:
         first.stop()
 
 
-def test_names_that_are_closed_after_a_restore(site: Site) -> None:
-    site.start(1, size=1)
-    until(lambda: ask_status(site.endpoints).healthy, "a leader")
-    backup = str(site.root / "backup")
-    assert site.command("backup", backup).code == exit_codes.OK
-    site.stop(1)
-    shutil.rmtree(site.root / "node1")
-    where = ("--cluster", f"1={site.at[1]}", "--into", str(site.root))
-    assert site.run("restore", backup, *where, "--longest-lease", "1h").code == exit_codes.OK
-    site.start(1, size=1)
-    site.shows(1, "closed_after_restore", "restored from a backup", ready=True)
-    assert "lock delay" not in site.command("show", "x").out
+def test_names_that_are_closed_after_a_restore(deployment: Deployment) -> None:
+    deployment.start(1, size=1)
+    until(lambda: ask_status(deployment.endpoints).healthy, "a leader")
+    backup = str(deployment.root / "backup")
+    assert deployment.command("backup", backup).code == exit_codes.OK
+    deployment.stop(1)
+    shutil.rmtree(deployment.root / "node1")
+    target_args = ("--cluster", f"1={deployment.addresses[1]}", "--into", str(deployment.root))
+    assert deployment.run("restore", backup, *target_args, "--longest-lease", "1h").code == exit_codes.OK
+    deployment.start(1, size=1)
+    deployment.expect_condition(1, "closed_after_restore", "restored from a backup", ready=True)
+    assert "lock delay" not in deployment.command("show", "x").out
 
 
-def test_a_store_that_hangs(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    site.start(1, 2, 3)
-    repaired, commit = threading.Event(), Journal.commit
+def test_a_store_that_hangs(deployment: Deployment, monkeypatch: pytest.MonkeyPatch) -> None:
+    deployment.start(1, 2, 3)
+    unblock, commit = threading.Event(), Journal.commit
     journals = []
-    site.running[3][0].ask_for_report(Role.ACCEPTOR, lambda shell: journals.append(vars(shell)["journal"]))
-    until(lambda: journals and ask_status(site.endpoints).healthy, "a leader")
+    deployment.running[3][0].ask_for_report(Role.ACCEPTOR, lambda shell: journals.append(vars(shell)["journal"]))
+    until(lambda: journals and ask_status(deployment.endpoints).healthy, "a leader")
 
     def hanging(journal: Journal, writes: Any) -> None:
         if journal in journals:
-            repaired.wait()
+            unblock.wait()
         commit(journal, writes)
 
     monkeypatch.setattr(Journal, "commit", hanging)
     try:
-        with lessor.connect(",".join(site.endpoints), request_timeout=60) as client:
+        with lessor.connect(",".join(deployment.endpoints), request_timeout=60) as client:
             client.acquire("x").release()
-        site.shows(3, "role_unresponsive", "the disk or database with its journal hangs", ready=False)
+        deployment.expect_condition(3, "role_unresponsive", "the disk or database with its journal hangs", ready=False)
     finally:
-        repaired.set()
+        unblock.set()
 
 
-def test_a_reader_that_lets_the_write_ahead_log_grow(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_reader_that_lets_the_write_ahead_log_grow(deployment: Deployment, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(acceptor, "LOOK_EVERY_MS", 100)
     monkeypatch.setattr(capacity, "WAL_SLACK", 1024 * 1024)
-    site.start(1, size=1)
-    path = site.root / "node1" / "leases.db"
-    with closing(sqlite3.connect(path)) as reader, lessor.connect(site.at[1], request_timeout=60) as client:
+    deployment.start(1, size=1)
+    path = deployment.root / "node1" / "leases.db"
+    with (
+        closing(sqlite3.connect(path)) as reader,
+        lessor.connect(deployment.addresses[1], request_timeout=60) as client,
+    ):
         reader.execute("BEGIN")
         reader.execute("SELECT count(*) FROM claims").fetchall()
         held: list[lessor.Lease] = []
 
-        def grown() -> bool:
+        def has_grown() -> bool:
             while held:
                 held.pop().release()
             if Path(f"{path}-wal").stat().st_size > 2 * capacity.WAL_SLACK:
@@ -205,12 +208,12 @@ def test_a_reader_that_lets_the_write_ahead_log_grow(site: Site, monkeypatch: py
             held.extend(client.acquire(f"job {number}", ttl=60, data=os.urandom(60_000)) for number in range(20))
             return False
 
-        until(grown, "the log to grow", every=0.6)
-        site.shows(1, "wal_growing", "keeps a read transaction open on leases.db", ready=True)
+        until(has_grown, "the log to grow", every=0.6)
+        deployment.expect_condition(1, "wal_growing", "keeps a read transaction open on leases.db", ready=True)
 
 
 @pytest.mark.parametrize(
-    ("name", "words", "setting", "value"),
+    ("name", "expected", "setting", "value"),
     [
         ("state_full", "2 of at most 2 sessions", "limits.SESSIONS_MAX", 2),
         ("state_nearly_full", "a full one refuses more", "diagnostics.capacity.STATE_SHARE", 0),
@@ -220,31 +223,36 @@ def test_a_reader_that_lets_the_write_ahead_log_grow(site: Site, monkeypatch: py
         ("few_descriptors", "and may open", "diagnostics.capacity.DESCRIPTORS_SHARE", -1),
     ],
 )
-def test_a_shortage(site: Site, monkeypatch: pytest.MonkeyPatch, name, words, setting, value) -> None:
+def test_resource_shortage(
+    deployment: Deployment, monkeypatch: pytest.MonkeyPatch, name, expected, setting, value
+) -> None:
     monkeypatch.setattr(acceptor, "LOOK_EVERY_MS", 100)
     monkeypatch.setattr(f"lessor.core.{setting}", value)
-    site.start(1, size=1)
-    with lessor.connect(site.at[1], request_timeout=60) as one, lessor.connect(site.at[1], request_timeout=60) as two:
-        one.ping()
-        two.ping()
-        site.shows(1, name, words, ready=True)
+    deployment.start(1, size=1)
+    with (
+        lessor.connect(deployment.addresses[1], request_timeout=60) as first,
+        lessor.connect(deployment.addresses[1], request_timeout=60) as second,
+    ):
+        first.ping()
+        second.ping()
+        deployment.expect_condition(1, name, expected, ready=True)
 
 
-def test_a_store_that_hangs_while_the_cluster_is_idle(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_store_that_hangs_while_the_cluster_is_idle(deployment: Deployment, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(acceptor, "LOOK_EVERY_MS", 100)
-    site.start(1, size=1)
-    until(lambda: ask_status(site.endpoints).healthy, "a leader")
-    repaired = threading.Event()
-    monkeypatch.setattr(Journal, "probe", lambda _: repaired.wait())
+    deployment.start(1, size=1)
+    until(lambda: ask_status(deployment.endpoints).healthy, "a leader")
+    unblock = threading.Event()
+    monkeypatch.setattr(Journal, "probe", lambda _: unblock.wait())
     try:
-        site.shows(1, "role_unresponsive", "the disk or database with its journal hangs", ready=False)
+        deployment.expect_condition(1, "role_unresponsive", "the disk or database with its journal hangs", ready=False)
     finally:
-        repaired.set()
+        unblock.set()
 
 
 def test_a_node_notifies_systemd_before_it_has_a_leader(tmp_path: Path) -> None:
     members = ",".join(f"{node}={endpoint}" for node, endpoint in free_endpoints(3).items())
-    words = ("serve", "--node-id", "1", "--cluster", members, "--data", str(tmp_path))
+    args = ("serve", "--node-id", "1", "--cluster", members, "--data", str(tmp_path))
     with tempfile.TemporaryDirectory() as directory, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         name = f"@{directory}" if sys.platform == "linux" else f"{directory}/notify"
         systemd.bind(name.replace("@", "\0", 1))
@@ -253,7 +261,7 @@ def test_a_node_notifies_systemd_before_it_has_a_leader(tmp_path: Path) -> None:
         def receive(part: bytes) -> bytes:
             return until(lambda: data if part in (data := systemd.recv(4096)) else None, repr(part), every=0)
 
-        process = lessor_process(*words, env=os.environ | {"NOTIFY_SOCKET": name})
+        process = lessor_process(*args, env=os.environ | {"NOTIFY_SOCKET": name})
         try:
             receive(b"READY=1")
             assert b"WATCHDOG=1" in receive(b"STATUS=no leader is known")
@@ -263,8 +271,8 @@ def test_a_node_notifies_systemd_before_it_has_a_leader(tmp_path: Path) -> None:
             process.kill()
             raise
         finally:
-            done = finish(process)
-    assert done.code == exit_codes.OK
+            result = finish(process)
+    assert result.code == exit_codes.OK
 
 
 WITHOUT_INODES = """
@@ -275,17 +283,17 @@ exec "$@"
 """
 
 
-def test_a_disk_without_inodes_gives_exit_code_70(site: Site) -> None:
+def test_a_disk_without_inodes_gives_exit_code_70(deployment: Deployment) -> None:
     if not shutil.which("unshare") or subprocess.run(["unshare", "-rm", "true"], check=False).returncode:
         pytest.skip("needs a mount namespace")
-    site.start(1, size=1)
-    site.stop(1)
-    data = site.root / "node1"
+    deployment.start(1, size=1)
+    deployment.stop(1)
+    data = deployment.root / "node1"
     data.rename(f"{data}-before")
     data.mkdir()
-    words = ("serve", "--node-id", "1", "--cluster", f"1={site.at[1]}", "--data", str(data))
-    done = finish(lessor_process(*words, before=("unshare", "-rm", "sh", "-c", WITHOUT_INODES, str(data))))
-    if done.code == 77:
+    args = ("serve", "--node-id", "1", "--cluster", f"1={deployment.addresses[1]}", "--data", str(data))
+    result = finish(lessor_process(*args, before=("unshare", "-rm", "sh", "-c", WITHOUT_INODES, str(data))))
+    if result.code == 77:
         pytest.skip("cannot mount a tmpfs")
-    assert done.code == exit_codes.NODE_FAILED
-    assert "no inodes left" in done.err
+    assert result.code == exit_codes.NODE_FAILED
+    assert "no inodes left" in result.err

@@ -27,12 +27,12 @@ version = 7
 """
 
 
-def read(path: Path, *arguments: str) -> argparse.Namespace:
-    """Parse a command line with the other options in this file."""
+def parse(path: Path, *arguments: str) -> argparse.Namespace:
+    """Parse a command line, taking the remaining options from the file at `path`."""
     parser = build_parser()
-    found = parser.parse_args(arguments)
-    found.parser.complete(found, load(str(path), parser))
-    return found
+    options = parser.parse_args(arguments)
+    options.parser.complete(options, load(str(path), parser))
+    return options
 
 
 @pytest.fixture
@@ -43,33 +43,33 @@ def config(tmp_path: Path) -> Path:
 
 
 def test_options_come_from_the_file(config: Path) -> None:
-    assert read(config, "ls").endpoints == ["tcp://127.0.0.1:1", "tcp://127.0.0.1:2"]
-    assert read(config, "ls").request_timeout == 0.5
-    node = read(config, "serve", "--data", "x")
+    assert parse(config, "ls").endpoints == ["tcp://127.0.0.1:1", "tcp://127.0.0.1:2"]
+    assert parse(config, "ls").request_timeout == 0.5
+    node = parse(config, "serve", "--data", "x")
     assert (node.node_id, node.strict_namespaces) == (1, True)
     assert node.cluster == {1: "tcp://h1:7411", 2: "tcp://h2:7411"}
-    assert read(config, "register", "put", "x", "text", "--token", "1").version == 7
+    assert parse(config, "register", "put", "x", "text", "--token", "1").version == 7
 
 
 def test_the_environment_overrides_the_file_and_the_command_line_overrides_both(
     config: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("LESSOR_REQUEST_TIMEOUT", "2s")
-    assert read(config, "ls").request_timeout == 2
-    assert read(config, "ls", "--request-timeout", "3s").request_timeout == 3
+    assert parse(config, "ls").request_timeout == 2
+    assert parse(config, "ls", "--request-timeout", "3s").request_timeout == 3
 
 
 def test_a_general_option_in_the_file_does_not_affect_bench(tmp_path: Path) -> None:
     """`bench` must not load a running service because the file names its endpoints."""
     path = tmp_path / "lessor.toml"
     path.write_text('endpoints = ["tcp://h1:7411"]')
-    assert read(path, "bench").endpoints is None
+    assert parse(path, "bench").endpoints is None
     path.write_text('[bench]\nendpoints = ["tcp://h1:7411"]')
-    assert read(path, "bench").endpoints == ["tcp://h1:7411"]
+    assert parse(path, "bench").endpoints == ["tcp://h1:7411"]
 
 
 @pytest.mark.parametrize(
-    "saved",
+    "contents",
     [
         codecs.BOM_UTF8 + FILE.encode(),
         codecs.BOM_UTF16_LE + FILE.encode("utf-16-le"),
@@ -81,9 +81,9 @@ def test_a_general_option_in_the_file_does_not_affect_bench(tmp_path: Path) -> N
     ],
     ids=["UTF-8 with a mark", "UTF-16", "big UTF-16", "Windows", "old Mac", "letter case", "hard spaces"],
 )
-def test_the_encoding_of_the_file_does_not_matter(saved: bytes, config: Path, run: Run) -> None:
+def test_the_encoding_of_the_file_does_not_matter(contents: bytes, config: Path, run: Run) -> None:
     clean = run("config", "show", "--json", "--config", str(config)).out
-    config.write_bytes(saved)
+    config.write_bytes(contents)
     assert run("config", "show", "--json", "--config", str(config)).out == clean
 
 
@@ -105,31 +105,31 @@ def test_the_encoding_of_the_file_does_not_matter(saved: bytes, config: Path, ru
 )
 def test_an_invalid_option_is_reported_with_its_line(text: str, message: str, config: Path, run: Run) -> None:
     config.write_bytes(text.encode(errors="surrogateescape"))
-    done = run("config", "show", "--config", str(config))
-    assert done.code == exit_codes.USAGE
-    assert message in done.err
+    result = run("config", "show", "--config", str(config))
+    assert result.code == exit_codes.USAGE
+    assert message in result.err
 
 
 def test_an_unreadable_file_is_an_error(tmp_path: Path, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LESSOR_CONFIG", str(tmp_path / "none"))
-    done = run("status", "--endpoints", NOBODY)
-    assert done.code == exit_codes.USAGE
-    assert f"cannot read the configuration file {tmp_path}/none: No such file or directory" in done.err
+    result = run("status", "--endpoints", NOBODY)
+    assert result.code == exit_codes.USAGE
+    assert f"cannot read the configuration file {tmp_path}/none: No such file or directory" in result.err
 
 
 def test_show_lists_each_option_with_its_source(config: Path, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LESSOR_LOG_LEVEL", "debug")
-    done = run("config", "show", "serve", "--config", str(config), "--json")
-    found = {option["option"]: (option["value"], option["from"]) for option in done.json["options"]}
-    assert found["node-id"] == ("1", f"{config}, line 6")
-    assert found["log-level"] == ("debug", "environment variable LESSOR_LOG_LEVEL")
-    assert found["cluster-name"] == ("lessor", "default")
-    assert found["data"] == (None, None)
+    result = run("config", "show", "serve", "--config", str(config), "--json")
+    options = {option["option"]: (option["value"], option["from"]) for option in result.json["options"]}
+    assert options["node-id"] == ("1", f"{config}, line 6")
+    assert options["log-level"] == ("debug", "environment variable LESSOR_LOG_LEVEL")
+    assert options["cluster-name"] == ("lessor", "default")
+    assert options["data"] == (None, None)
     lines = run("config", "show", "serve", "--config", str(config)).out.splitlines()
     assert ["serve", "data", "missing"] in [line.split() for line in lines]
 
 
-def test_show_lists_what_is_set_once(config: Path, run: Run) -> None:
+def test_show_lists_each_configured_option_once(config: Path, run: Run) -> None:
     assert "nothing is set" in run("config", "show").err
     lines = run("config", "show", "--config", str(config)).out.splitlines()
     assert [line.split()[:3] for line in lines if "request-timeout" in line] == [["all", "request-timeout", "0.5"]]

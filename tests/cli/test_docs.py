@@ -1,4 +1,4 @@
-"""The documentation is correct: its commands, links, file names and quoted messages."""
+"""Checks the commands, links, file names and quoted messages in the documentation."""
 
 import ast
 import re
@@ -27,33 +27,33 @@ def blocks(page: str, after: str = "") -> Iterator[str]:
     return (match[1] for match in BLOCK.finditer(text, text.index(after)))
 
 
-def words_of(line: str) -> list[str]:
+def split_arguments(line: str) -> list[str]:
     """Return the arguments that a shell would pass to `lessor`, without comments, pipes and jobs."""
     line = re.split(r" \|\|? | [<>] | {2,}(?=[^-])| #|&$", line)[0]
     return shlex.split(line.replace("$CLUSTER", CLUSTER))[1:]
 
 
-def in_documents() -> Iterator[tuple[str, str]]:
+def documented_commands() -> Iterator[tuple[str, str]]:
     for page in PAGES:
         for block in blocks(page):
             yield from ((page, line) for line in block.splitlines() if line.startswith("lessor "))
 
 
-def in_help() -> Iterator[tuple[str, str]]:
+def help_examples() -> Iterator[tuple[str, str]]:
     for name, parser in commands().items():
         examples = (parser.epilog or "").partition("\n\n")[0]
         yield from ((name, line.strip()) for line in examples.splitlines() if line.startswith("  lessor "))
 
 
-@pytest.mark.parametrize(("where", "line"), [*in_documents(), *in_help()])
-def test_every_documented_command_line_is_valid(where: str, line: str, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(("source", "line"), [*documented_commands(), *help_examples()])
+def test_every_documented_command_line_is_valid(source: str, line: str, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("NODE_ID", "CLUSTER", "DATA"):
         monkeypatch.setenv(f"LESSOR_{name}", {"NODE_ID": "1", "CLUSTER": CLUSTER, "DATA": "x"}[name])
-    arguments, rest = split_command(words_of(line))
-    found, unknown = build_parser().parse_known_args(arguments)
-    found.parser.take_extras(found, unknown)
-    found.parser.take_after_dashes(found, rest)
-    found.parser.complete(found)
+    arguments, rest = split_command(split_arguments(line))
+    options, unknown = build_parser().parse_known_args(arguments)
+    options.parser.take_extras(options, unknown)
+    options.parser.take_after_dashes(options, rest)
+    options.parser.complete(options)
 
 
 def test_the_documented_namespace_and_semaphore_commands_work(service: str, run: Run) -> None:
@@ -61,21 +61,21 @@ def test_the_documented_namespace_and_semaphore_commands_work(service: str, run:
     for lines in (next(block), next(block)):
         assert lines.count("lessor ") >= 3
         for line in lines.splitlines():
-            words, rest = split_command(words_of(line))
-            done = run(*words, "--endpoints", service, *(["--", *rest] if rest else []))
-            assert done.code == 0, (line, done)
+            args, rest = split_command(split_arguments(line))
+            result = run(*args, "--endpoints", service, *(["--", *rest] if rest else []))
+            assert result.code == 0, (line, result)
 
 
 def test_the_documented_commands_break_a_lease(service: str, run: Run, client: lessor.Client) -> None:
     show, by_name, by_token = next(blocks("docs/operations.md", after="### Breaking")).splitlines()
     lease = client.acquire("nightly-report", ttl=60)
-    assert run(*words_of(show), "--endpoints", service).code == 0
-    assert run(*words_of(by_name), "--yes", "--endpoints", service).code == 0
+    assert run(*split_arguments(show), "--endpoints", service).code == 0
+    assert run(*split_arguments(by_name), "--yes", "--endpoints", service).code == 0
     assert client.validate(lease.token) is None
-    again = client.acquire("nightly-report", ttl=60)
-    words = [str(again.token) if word == "41" else word for word in words_of(by_token)]
-    assert run(*words, "--endpoints", service).code == 0
-    assert client.validate(again.token) is None
+    second = client.acquire("nightly-report", ttl=60)
+    args = [str(second.token) if word == "41" else word for word in split_arguments(by_token)]
+    assert run(*args, "--endpoints", service).code == 0
+    assert client.validate(second.token) is None
 
 
 LINK = re.compile(r"\]\((?!https?:)([^)#\s]*)(?:#([^)\s]+))?\)")
@@ -101,8 +101,8 @@ FILE = re.compile(rf"`((?:{'|'.join([*PACKAGES, 'tests', 'bench', 'examples'])})
 
 @pytest.mark.parametrize("page", PAGES)
 def test_every_file_that_a_page_names_exists(page: str) -> None:
-    named = FILE.findall((ROOT / page).read_text(encoding="utf-8"))
-    assert [name for name in named if not list(ROOT.glob(name))] == []
+    names = FILE.findall((ROOT / page).read_text(encoding="utf-8"))
+    assert [name for name in names if not list(ROOT.glob(name))] == []
 
 
 CITED = re.compile(r"""\b(docs/[\w/-]+\.md)(?:[,.]? "([^"]+)"(?: and "([^"]+)")?)?""")
@@ -120,7 +120,7 @@ def test_every_page_and_heading_cited_in_the_sources_exists() -> None:
     assert count > 10
 
 
-def texts_of_the_sources() -> str:
+def source_strings() -> str:
     """Return every string in the sources, each on one line even if the source splits it."""
     nodes = (node for path in python_files(*PACKAGES) for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))))
     return "\n".join(node.value for node in nodes if isinstance(node, ast.Constant) and isinstance(node.value, str))
@@ -129,8 +129,8 @@ def texts_of_the_sources() -> str:
 def test_messages_quoted_in_troubleshooting_exist_in_the_sources() -> None:
     text = (ROOT / "docs/operations.md").read_text(encoding="utf-8")
     tables = text[text.index("## Troubleshooting") : text.index("## The data directory")]
-    found = [message for row in re.findall(r"^\| (.*?) \|", tables, re.MULTILINE) for message in QUOTED.findall(row)]
-    assert len(found) > 15
-    known = texts_of_the_sources()
-    parts = [part for message in found for part in re.split(r"…|\d+", message) if part.strip()]
+    messages = [message for row in re.findall(r"^\| (.*?) \|", tables, re.MULTILINE) for message in QUOTED.findall(row)]
+    assert len(messages) > 15
+    known = source_strings()
+    parts = [part for message in messages for part in re.split(r"…|\d+", message) if part.strip()]
     assert [part for part in parts if part not in known] == []

@@ -15,14 +15,14 @@ from .commands import NOBODY, Run, finish, lessor_process, read_until, run_proce
 pytestmark = pytest.mark.system
 
 
-def hold(service: str, *words: str) -> tuple[str, ...]:
-    """Return the arguments of `lessor hold`, with a ttl that does not end on a busy machine."""
-    return ("hold", *words, "--endpoints", service, "--ttl", "600")
+def hold(service: str, *args: str) -> tuple[str, ...]:
+    """Return `lessor hold` arguments with a TTL long enough for a busy machine."""
+    return ("hold", *args, "--endpoints", service, "--ttl", "600")
 
 
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
-def test_hold_prints_its_token_and_releases_at_a_signal(
-    number: signal.Signals, service: str, client: lessor.Client
+@pytest.mark.parametrize("signum", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
+def test_hold_prints_its_token_and_releases_on_a_signal(
+    signum: signal.Signals, service: str, client: lessor.Client
 ) -> None:
     process = lessor_process(*hold(service, "x", "--holder", "me"))
     assert process.stdout is not None
@@ -31,9 +31,9 @@ def test_hold_prints_its_token_and_releases_at_a_signal(
     assert view.holder == "me"
     assert line.startswith(f"holding 'x' with token {view.token}; deadline: 2")
     assert line.endswith(", extended by each renewal\n")
-    process.send_signal(number)
-    done = finish(process)
-    assert (done.code, done.out, without_progress(done.err)) == (exit_codes.OK, "released 'x'\n", "")
+    process.send_signal(signum)
+    result = finish(process)
+    assert (result.code, result.out, without_progress(result.err)) == (exit_codes.OK, "released 'x'\n", "")
     assert client.describe("x") == []
 
 
@@ -51,38 +51,38 @@ def test_hold_prints_json_lines_for_programs(service: str, client: lessor.Client
 
 
 def test_hold_reports_a_lost_lease(service: str, client: lessor.Client) -> None:
-    """P8: whoever relies on the lease must hear of the loss."""
+    """P8: the holder must be notified of the loss."""
     process = lessor_process(*hold(service, "x", "--json"))
     assert process.stdout is not None
     token = json.loads(process.stdout.readline())["token"]
     client.break_lease(token, "host h7 is gone")
-    done = finish(process)
-    assert done.code == exit_codes.LEASE_LOST
-    told = "lessor hold: the lease on 'x' is lost: an operator broke it: host h7 is gone\n"
-    assert without_progress(done.err) == told
-    assert (done.json["kind"], done.json["why"]) == ("lost", "an operator broke it: host h7 is gone")
+    result = finish(process)
+    assert result.code == exit_codes.LEASE_LOST
+    expected = "lessor hold: the lease on 'x' is lost: an operator broke it: host h7 is gone\n"
+    assert without_progress(result.err) == expected
+    assert (result.json["kind"], result.json["why"]) == ("lost", "an operator broke it: host h7 is gone")
 
 
 def test_hold_ends_after_max_hold(service: str) -> None:
-    done = run_process(*hold(service, "x", "--max-hold", "1s"))
-    assert done.code == exit_codes.LEASE_LOST
-    assert "extended" not in done.out
-    assert "it was held for as long as it may be held (max_hold)" in done.err
+    result = run_process(*hold(service, "x", "--max-hold", "1s"))
+    assert result.code == exit_codes.LEASE_LOST
+    assert "extended" not in result.out
+    assert "it was held for as long as it may be held (max_hold)" in result.err
 
 
 def test_hold_releases_if_its_output_cannot_be_written(service: str, client: lessor.Client) -> None:
     with Path("/dev/full").open("w") as full:
-        done = run_process(*hold(service, "x"), stdout=full)
-    assert done.code == exit_codes.NOT_WRITTEN
+        result = run_process(*hold(service, "x"), stdout=full)
+    assert result.code == exit_codes.NOT_WRITTEN
     assert client.describe("x") == []
 
 
 def test_hold_waits_its_turn_and_a_signal_ends_the_wait(service: str, client: lessor.Client) -> None:
     with client.lock("x") as lease:
-        done = run_process(*hold(service, "x", "--timeout", "0"))
-        assert (done.code, done.out) == (exit_codes.NOT_ACQUIRED, "")
-        assert "lessor hold: 'x' is not free: held by tester for" in done.err
-        assert f"(token {lease.token})" in done.err
+        result = run_process(*hold(service, "x", "--timeout", "0"))
+        assert (result.code, result.out) == (exit_codes.NOT_ACQUIRED, "")
+        assert "lessor hold: 'x' is not free: held by tester for" in result.err
+        assert f"(token {lease.token})" in result.err
         process = lessor_process(*hold(service, "x"))
         read_until(process, "lessor hold: waiting for 'x': held by tester")
         process.terminate()
@@ -91,7 +91,7 @@ def test_hold_waits_its_turn_and_a_signal_ends_the_wait(service: str, client: le
 
 
 @pytest.mark.parametrize(
-    ("arguments", "words"),
+    ("arguments", "expected"),
     [
         ((), "missing NAME (put names starting with a dash after --: lessor hold -- -NAME)"),
         (("x", "--", "true"), "only a NAME can follow --, no options; only `lessor lock` runs a command"),
@@ -100,10 +100,10 @@ def test_hold_waits_its_turn_and_a_signal_ends_the_wait(service: str, client: le
         (("x", "--ttl", "1ms"), "ttl"),
     ],
 )
-def test_wrong_arguments_of_hold_are_refused(arguments: tuple[str, ...], words: str, run: Run) -> None:
-    done = run("hold", *arguments, *(() if "--" in arguments else ("--endpoints", NOBODY)))
-    assert (done.code, done.out) == (exit_codes.USAGE, "")
-    assert words in done.err
+def test_wrong_arguments_of_hold_are_refused(arguments: tuple[str, ...], expected: str, run: Run) -> None:
+    result = run("hold", *arguments, *(() if "--" in arguments else ("--endpoints", NOBODY)))
+    assert (result.code, result.out) == (exit_codes.USAGE, "")
+    assert expected in result.err
 
 
 def test_names_that_start_with_a_dash_can_be_held(service: str, client: lessor.Client) -> None:

@@ -1,4 +1,4 @@
-"""`lessor keys`: where the public keys of the service come from, and files that have no key."""
+"""`lessor keys`: where the service's public key is read from, and files that contain no key."""
 
 from pathlib import Path
 
@@ -16,22 +16,22 @@ def _in_a_directory_with_keys(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
     make_key(Path("keys"), "service")
 
 
-def test_an_outdated_public_file_of_the_service_is_named(run: Run) -> None:
+def test_outdated_service_public_key_is_reported(run: Run) -> None:
     assert run("keys", "new", "bob").err == ""
     private, public = make_key(Path("next"), "service")
     private.replace("keys/service.key")
-    done = run("keys", "new", "carl")
-    assert done.code == exit_codes.OK
-    assert f"keys/service.pub does not match keys/service.key; replace its contents with {public}" in done.err
+    result = run("keys", "new", "carl")
+    assert result.code == exit_codes.OK
+    assert f"keys/service.pub does not match keys/service.key; replace its contents with {public}" in result.err
 
 
-def test_the_key_of_the_service_can_be_given_as_its_file(run: Run) -> None:
+def test_service_key_can_be_given_as_a_file(run: Run) -> None:
     assert run("keys", "new", "bob", "--keys", "bob", "--service", "keys/service.pub").code == exit_codes.OK
     assert read_client(Path("bob/bob.key")).services == (read_private(Path("keys/service.key")).public,)
     assert "64 hexadecimal digits, got 3" in run("keys", "new", "carl", "--service", "abc").err
 
 
-def test_an_empty_file_is_not_taken_for_a_revocation(run: Run) -> None:
+def test_revoke_rejects_an_empty_key_file(run: Run) -> None:
     Path("old.pub").touch()
-    done = run("keys", "revoke", "bob", "--public", "old.pub", "--endpoints", NOBODY)
-    assert (done.code, "old.pub has no public key" in done.err) == (exit_codes.USAGE, True)
+    result = run("keys", "revoke", "bob", "--public", "old.pub", "--endpoints", NOBODY)
+    assert (result.code, "old.pub has no public key" in result.err) == (exit_codes.USAGE, True)

@@ -1,4 +1,4 @@
-"""`lessor leader transfer`: another node leads, and nothing is lost."""
+"""`lessor leader transfer` moves leadership without losing leases."""
 
 from collections.abc import Iterator
 
@@ -16,72 +16,72 @@ pytestmark = pytest.mark.system
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
-    with Cluster(3) as three:
-        yield three
+    with Cluster(3) as started:
+        yield started
 
 
-def moved(done: Done) -> bool:
-    """Return whether the command says that another node leads now."""
-    if done.out.startswith("{"):
-        return bool(done.json["leader"] != done.json["before"])
-    return ", after node " in done.out
+def has_moved(result: Done) -> bool:
+    """Return whether the command reports a new leader."""
+    if result.out.startswith("{"):
+        return bool(result.json["leader"] != result.json["before"])
+    return ", after node " in result.out
 
 
-def transfer(cluster: Cluster, run: Run, *words: str, endpoints: str = "") -> tuple[int, Done]:
-    """Run the command; return who led before, and what it printed. `{leader}` and `{next}` stand for numbers of nodes.
+def transfer(cluster: Cluster, run: Run, *args: str, endpoints: str = "") -> tuple[int, Done]:
+    """Run the command; return the previous leader and the result. `{leader}` and `{next}` expand to node IDs.
 
-    On a machine that stalls, there may be other elections than the one that it reports. Then it is repeated.
+    Retries if a stall on the machine caused an unrelated election.
     """
     nodes = cluster.endpoints.split(",")
-    where = ("--endpoints", endpoints or cluster.endpoints, "--request-timeout", "60")
+    target_args = ("--endpoints", endpoints or cluster.endpoints, "--request-timeout", "60")
 
-    def undisturbed() -> tuple[int, Done] | None:
+    def try_transfer() -> tuple[int, Done] | None:
         before = leading_ballot(nodes)
-        numbers = {"leader": before.node, "next": before.node % 3 + 1}
-        done = run("leader", "transfer", *(word.format_map(numbers) for word in words), *where)
+        node_ids = {"leader": before.node, "next": before.node % 3 + 1}
+        result = run("leader", "transfer", *(word.format_map(node_ids) for word in args), *target_args)
         elections = leading_ballot(nodes).counter - before.counter
-        return (before.node, done) if elections == moved(done) else None
+        return (before.node, result) if elections == has_moved(result) else None
 
-    return until(undisturbed, "a command without other elections meanwhile")
+    return until(try_transfer, "a command without other elections meanwhile")
 
 
 def test_leadership_moves_to_the_named_node_and_leases_are_kept(cluster: Cluster, run: Run) -> None:
     with cluster.client(request_timeout=60) as client, client.lock("nightly", ttl=60) as lease:
         for _ in range(3):
-            before, done = transfer(cluster, run, "--to", "{next}", "--json")
+            before, result = transfer(cluster, run, "--to", "{next}", "--json")
             # on a busy machine the third node may be elected instead
-            assert done.json["before"] == before
-            assert done.json["leader"] != before
-            assert done.code == (exit_codes.OK if done.json["leader"] == before % 3 + 1 else exit_codes.FAILED)
+            assert result.json["before"] == before
+            assert result.json["leader"] != before
+            assert result.code == (exit_codes.OK if result.json["leader"] == before % 3 + 1 else exit_codes.FAILED)
         lease.renew()
 
 
 def test_without_a_named_node_any_other_node_becomes_leader(cluster: Cluster, run: Run) -> None:
-    before, done = transfer(cluster, run)
-    assert done.code == exit_codes.OK
-    assert done.out.endswith(f" leads, after node {before}\n")
+    before, result = transfer(cluster, run)
+    assert result.code == exit_codes.OK
+    assert result.out.endswith(f" leads, after node {before}\n")
 
 
 def test_an_impossible_transfer_is_refused_with_the_reason(cluster: Cluster, service: str, run: Run) -> None:
-    leader, done = transfer(cluster, run, "--to", "{leader}")
-    assert (done.code, done.out) == (exit_codes.OK, f"node {leader} leads already\n")
-    for words, endpoints, message in (
+    leader, result = transfer(cluster, run, "--to", "{leader}")
+    assert (result.code, result.out) == (exit_codes.OK, f"node {leader} leads already\n")
+    for args, endpoints, message in (
         (("--to", "9"), cluster.endpoints, "node 9 does not answer at --endpoints"),
         ((), service, "the cluster has only one node"),
         ((), NOBODY, "no node answers; start the nodes, or correct --endpoints"),
     ):
-        _, done = transfer(cluster, run, *words, endpoints=endpoints)
-        assert (done.code, done.err) == (exit_codes.FAILED, f"lessor leader transfer: {message}\n")
+        _, result = transfer(cluster, run, *args, endpoints=endpoints)
+        assert (result.code, result.err) == (exit_codes.FAILED, f"lessor leader transfer: {message}\n")
 
 
-def test_where_a_leader_is_that_is_not_at_the_endpoints_is_said(cluster: Cluster, run: Run) -> None:
-    """The members may have changed since the endpoints were written down."""
+def test_error_suggests_the_address_of_a_leader_missing_from_the_endpoints(cluster: Cluster, run: Run) -> None:
+    """The membership may have changed since the endpoints were configured."""
 
     def refused() -> Done | None:
         leader = cluster.wait_for_leader()
         others = [cluster.endpoint_of(node) for node in (1, 2, 3) if node != leader]
-        done = run("leader", "transfer", "--endpoints", ",".join(others))
-        known = f"node {leader} leads, and does not answer at --endpoints, to which you can add tcp://"
-        return done if known in done.err else None
+        result = run("leader", "transfer", "--endpoints", ",".join(others))
+        expected = f"node {leader} leads, and does not answer at --endpoints, to which you can add tcp://"
+        return result if expected in result.err else None
 
     assert until(refused, "the leader is named").code == exit_codes.FAILED

@@ -29,7 +29,7 @@ KEYS = {
     "data_base64",
     "waiting",
 }
-SHOWN = KEYS | {"overlapping", "kept_back_by", "semaphore", "pins", "closed_for", "lapsed", "register_version"}
+SHOW_KEYS = KEYS | {"overlapping", "kept_back_by", "semaphore", "pins", "closed_for", "lapsed", "register_version"}
 
 
 @pytest.fixture
@@ -48,32 +48,32 @@ def waiter(client: lessor.Client, lease: lessor.Lease) -> threading.Thread:
 def test_show_prints_everything_about_a_lease(
     service: str, lease: lessor.Lease, waiter: threading.Thread, run: Run
 ) -> None:
-    done = run("show", "nightly", "--json", "--endpoints", service)
-    assert done.code == 0
-    shown = done.json
-    assert set(shown) == SHOWN
-    assert (shown["name"], shown["namespace"], shown["holder"]) == ("nightly", "default", "tester")
-    assert (shown["token"], shown["ttl"], shown["detached"]) == (lease.token, 30, False)
-    assert 0 < shown["expires_in"] <= 30
-    assert shown["session"] > 0
-    assert shown["data"] == "überall"
-    assert [waiting["holder"] for waiting in shown["waiting"]] == ["second"]
+    result = run("show", "nightly", "--json", "--endpoints", service)
+    assert result.code == 0
+    details = result.json
+    assert set(details) == SHOW_KEYS
+    assert (details["name"], details["namespace"], details["holder"]) == ("nightly", "default", "tester")
+    assert (details["token"], details["ttl"], details["detached"]) == (lease.token, 30, False)
+    assert 0 < details["expires_in"] <= 30
+    assert details["session"] > 0
+    assert details["data"] == "überall"
+    assert [waiting["holder"] for waiting in details["waiting"]] == ["second"]
 
     text = run("show", "nightly", "--endpoints", service)
     assert text.code == 0
-    for words in ("tester", str(lease.token), "überall", "1. second"):
-        assert words in text.out
+    for expected in ("tester", str(lease.token), "überall", "1. second"):
+        assert expected in text.out
 
     lease.release()
     waiter.join(60)
 
 
 def test_show_of_a_free_name_fails_with_the_same_json_keys(service: str, run: Run) -> None:
-    done = run("show", "free", "--json", "--endpoints", service)
-    assert done.code == exit_codes.FAILED
-    assert set(done.json) == SHOWN
-    assert (done.json["name"], done.json["holder"], done.json["waiting"]) == ("free", None, [])
-    assert done.err == ""
+    result = run("show", "free", "--json", "--endpoints", service)
+    assert result.code == exit_codes.FAILED
+    assert set(result.json) == SHOW_KEYS
+    assert (result.json["name"], result.json["holder"], result.json["waiting"]) == ("free", None, [])
+    assert result.err == ""
     text = run("show", "free", "--endpoints", service)
     assert text.code == exit_codes.FAILED
     assert "nobody holds 'free' in namespace 'default'" in text.err
@@ -81,8 +81,8 @@ def test_show_of_a_free_name_fails_with_the_same_json_keys(service: str, run: Ru
 
 def test_binary_data_is_shown_in_base64_without_control_codes(service: str, client: lessor.Client, run: Run) -> None:
     with client.lock("bytes", data=b"\xff\x00"), client.lock("codes", data=b"\x1b[31m\n"):
-        shown = run("show", "bytes", "--json", "--endpoints", service).json
-        assert (shown["data"], shown["data_base64"]) == (None, "/wA=")
+        details = run("show", "bytes", "--json", "--endpoints", service).json
+        assert (details["data"], details["data_base64"]) == (None, "/wA=")
         assert "/wA= (base64)" in run("show", "bytes", "--endpoints", service).out
         assert "\x1b" not in run("show", "codes", "--endpoints", service).out
 
@@ -118,7 +118,7 @@ def test_ls_lists_one_namespace_unless_all_is_given(service: str, client: lessor
 
 
 def test_ls_reports_an_empty_list(service: str, run: Run) -> None:
-    done = run("ls", "--endpoints", service)
-    assert done.code == 0
-    assert "nothing is held" in done.err
+    result = run("ls", "--endpoints", service)
+    assert result.code == 0
+    assert "nothing is held" in result.err
     assert run("ls", "--json", "--endpoints", service).json == {"leases": []}

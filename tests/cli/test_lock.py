@@ -27,7 +27,7 @@ from .commands import NOBODY, Run, finish, lessor_process, read_until, run_proce
 
 pytestmark = pytest.mark.system
 
-# Writes its process number to a file and ignores SIGTERM, as does its child. Both run until they are killed.
+# Writes its own and its child's PID to a file. Both ignore SIGTERM and run until they are killed.
 STUBBORN = """
 import os, signal, subprocess, sys, time
 signal.signal(signal.SIGTERM, lambda *_: open(sys.argv[1] + ".sigterm", "a").write("x"))
@@ -45,7 +45,7 @@ GO = ("sh", "-c", "echo go; exec sleep 600")
 
 
 def lock(service: str, name: str, *options: str) -> tuple[str, ...]:
-    """Return the arguments of `lessor lock`, with a ttl that does not end on a busy machine."""
+    """Return `lessor lock` arguments with a TTL long enough for a busy machine."""
     return ("lock", name, "--endpoints", service, "--ttl", "600", *options, "--")
 
 
@@ -55,42 +55,42 @@ def test_lock_exits_with_the_code_of_the_command(service: str) -> None:
 
 
 def test_a_name_that_starts_with_a_dash_can_be_locked_and_shown(service: str, client: lessor.Client, run: Run) -> None:
-    done = run_process(
+    result = run_process(
         "lock", "--endpoints", service, "--", "-x", "--", "sh", "-c", 'echo "$LESSOR_LOCK_NAME" "$@"', "--"
     )
-    assert (done.code, done.out) == (0, "-x\n")
+    assert (result.code, result.out) == (0, "-x\n")
     with client.lock("-x"):
         assert run("show", "--endpoints", service, "--json", "--", "-x").json["holder"] == "tester"
 
 
-def test_a_command_killed_by_a_signal_gives_the_exit_code_of_a_shell(service: str) -> None:
-    done = run_process(*lock(service, "x"), "sh", "-c", "kill -9 $$")
-    assert done.code == exit_codes.SIGNALLED + signal.SIGKILL
+def test_command_killed_by_a_signal_exits_with_128_plus_the_signal(service: str) -> None:
+    result = run_process(*lock(service, "x"), "sh", "-c", "kill -9 $$")
+    assert result.code == exit_codes.SIGNALLED + signal.SIGKILL
 
 
 def test_the_command_gets_the_standard_streams_and_its_token(service: str, client: lessor.Client) -> None:
     with client.lock("x") as before:
         pass
-    reading, writing = os.pipe()
-    os.write(writing, b"input\n")
-    os.close(writing)
+    read_end, write_end = os.pipe()
+    os.write(write_end, b"input\n")
+    os.close(write_end)
     script = (
         'read line; echo "$line $LESSOR_LOCK_NAME $LESSOR_LOCK_NAMESPACE $LESSOR_LOCK_TOKEN"; echo oops >&2; exit 3'
     )
-    done = run_process(*lock(service, "x"), "sh", "-c", script, stdin=reading)
-    os.close(reading)
-    line, name, namespace, token = done.out.split()
+    result = run_process(*lock(service, "x"), "sh", "-c", script, stdin=read_end)
+    os.close(read_end)
+    line, name, namespace, token = result.out.split()
     assert (line, name, namespace) == ("input", "x", "default")
     assert int(token) > before.token
-    assert (without_progress(done.err), done.code) == ("oops\n", 3)
+    assert (without_progress(result.err), result.code) == ("oops\n", 3)
 
 
 def test_lock_holds_several_names_and_paths_at_once(service: str, client: lessor.Client, tmp_path: Path) -> None:
     gate = tmp_path / "gate"
     os.mkfifo(gate)
-    words = ("lock", "left", "users/42", "--path", "--endpoints", service, "--ttl", "600", "--")
-    process = lessor_process(*words, "sh", "-c", 'echo "$LESSOR_LOCK_NAME"; cat "$0"', str(gate))
-    until(lambda: client.describe("left"), "it is held")
+    args = ("lock", "left", "users/42", "--path", "--endpoints", service, "--ttl", "600", "--")
+    process = lessor_process(*args, "sh", "-c", 'echo "$LESSOR_LOCK_NAME"; cat "$0"', str(gate))
+    until(lambda: client.describe("left"), "the lease to be held")
     assert {resource.path for resource in client.describe("left")[0].resources} == {("left",), ("users", "42")}
     assert client.try_acquire(("users", "42", "deep")) is None
     gate.write_text("")
@@ -100,38 +100,38 @@ def test_lock_holds_several_names_and_paths_at_once(service: str, client: lessor
 def test_readers_share_a_lock_and_writers_do_not(service: str, client: lessor.Client) -> None:
     with client.lock(read("cat")):
         assert run_process(*lock(service, "cat", "--read", "--timeout", "0"), "true").code == 0
-        done = run_process(*lock(service, "cat", "--timeout", "0"), "true")
-        assert done.code == exit_codes.NOT_ACQUIRED
-        assert "'cat' is not free: held by tester" in done.err
-        assert "(read, token" in done.err
+        result = run_process(*lock(service, "cat", "--timeout", "0"), "true")
+        assert result.code == exit_codes.NOT_ACQUIRED
+        assert "'cat' is not free: held by tester" in result.err
+        assert "(read, token" in result.err
 
 
 def test_lock_takes_units_of_a_semaphore_while_some_are_free(service: str, client: lessor.Client) -> None:
     with client.lock(units("seats", 3, limit=4)):
-        words = ("--count", "1", "--limit", "4", "--timeout", "0")
-        assert run_process(*lock(service, "seats", *words), "true").code == 0
-        done = run_process(*lock(service, "seats", *words, "--count", "2"), "true")
-        assert done.code == exit_codes.NOT_ACQUIRED
-        assert "(3 of 4 units, token" in done.err
+        args = ("--count", "1", "--limit", "4", "--timeout", "0")
+        assert run_process(*lock(service, "seats", *args), "true").code == 0
+        result = run_process(*lock(service, "seats", *args, "--count", "2"), "true")
+        assert result.code == exit_codes.NOT_ACQUIRED
+        assert "(3 of 4 units, token" in result.err
 
 
 def test_a_refusal_of_the_service_has_its_own_exit_code(service: str, tmp_path: Path) -> None:
-    """Exit code 1 could be the code of the command."""
-    done = run_process(*lock(service, "none", "--count", "1", "-E", "0"), "touch", str(tmp_path / "ran"))
-    assert done.code == exit_codes.USAGE
-    assert "no semaphore 'none'" in done.err
+    """Exit code 1 would be indistinguishable from the command's own."""
+    result = run_process(*lock(service, "none", "--count", "1", "-E", "0"), "touch", str(tmp_path / "ran"))
+    assert result.code == exit_codes.USAGE
+    assert "no semaphore 'none'" in result.err
     assert not (tmp_path / "ran").exists()
 
 
 def test_the_command_is_stopped_before_max_hold(service: str) -> None:
-    done = run_process(*lock(service, "x", "--max-hold", "2s", "--grace", "1500ms"), "sleep", "60")
-    assert done.code == exit_codes.LEASE_LOST
-    # After a stall of the machine, the loss can be reported only when the time is over.
-    assert "the lease reaches its --max-hold of 2.0s in" in done.err or "(max_hold)" in done.err
+    result = run_process(*lock(service, "x", "--max-hold", "2s", "--grace", "1500ms"), "sleep", "60")
+    assert result.code == exit_codes.LEASE_LOST
+    # If the machine stalls, the loss may be reported only after the limit has passed.
+    assert "the lease reaches its --max-hold of 2.0s in" in result.err or "(max_hold)" in result.err
 
 
 class SlowStart:
-    """A command that starts after half a second of its lease, and ends when it is stopped."""
+    """A command that starts half a second into its lease, and exits when asked to stop."""
 
     def __init__(self, lease: lessor.Lease) -> None:
         until(lambda: lease.remaining() < 29.5, "half a second has passed")
@@ -149,44 +149,44 @@ class SlowStart:
 
 
 @pytest.mark.parametrize(
-    ("ttl", "max_hold", "why"),
+    ("ttl", "max_hold", "reason"),
     [(600, 30, "the lease reaches its --max-hold of 30.0s in 2"), (30, 600, "could not be renewed")],
 )
 def test_the_reason_for_stopping_uses_the_clock_of_the_lease(
     ttl: int,
     max_hold: int,
-    why: str,
+    reason: str,
     client: lessor.Client,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """After a stall right after the grant, the end of --max-hold was once reported as a failed renewal."""
+    """After a stall just after the grant, reaching --max-hold must not be reported as a failed renewal."""
     lease = client.acquire("x", ttl, max_hold=max_hold)
     monkeypatch.setattr(supervisor, "Command", lambda *_: SlowStart(lease))
     options = argparse.Namespace(command_line=["work"], resources=[], max_hold=max_hold, grace=29.9)
     signals: Any = SimpleNamespace(next=lambda _: None, restore=None)
     assert supervisor.run_under(lease, options, signals) == exit_codes.LEASE_LOST
-    assert why in capsys.readouterr().err
+    assert reason in capsys.readouterr().err
     lease.release()
 
 
 def test_lock_reports_a_name_closed_by_the_lock_delay(service: str, client: lessor.Client) -> None:
     client.create_namespace("delayed", lock_delay=60)
-    with lessor.connect(service, "delayed") as there:
-        client.break_lease(there.acquire("x").token, "gone")
-        done = run_process(*lock(service, "x", "--namespace", "delayed", "--timeout", "0"), "true")
-    assert done.code == exit_codes.NOT_ACQUIRED
-    assert "after its last lease expired or was broken (lock delay)" in done.err
+    with lessor.connect(service, "delayed") as delayed:
+        client.break_lease(delayed.acquire("x").token, "gone")
+        result = run_process(*lock(service, "x", "--namespace", "delayed", "--timeout", "0"), "true")
+    assert result.code == exit_codes.NOT_ACQUIRED
+    assert "after its last lease expired or was broken (lock delay)" in result.err
 
 
 def test_the_lock_is_held_while_the_command_runs_and_then_released(
     service: str, client: lessor.Client, tmp_path: Path
 ) -> None:
-    """P3; and the next client does not have to wait until the ttl has passed."""
+    """P3. The next client does not have to wait for the TTL to expire."""
     gate = tmp_path / "gate"
     os.mkfifo(gate)
     process = lessor_process(*lock(service, "x", "--holder", "me"), "cat", str(gate))
-    until(lambda: client.describe("x"), "it is held")
+    until(lambda: client.describe("x"), "the lease to be held")
     assert client.describe("x")[0].holder == "me"
     assert client.try_acquire("x") is None
     gate.write_text("")
@@ -196,19 +196,19 @@ def test_the_lock_is_held_while_the_command_runs_and_then_released(
 
 
 def test_lock_reports_who_holds_a_name_that_is_not_free(service: str, client: lessor.Client, tmp_path: Path) -> None:
-    """P9: exit code 120 means that the command certainly was not run."""
+    """P9: exit code 120 means that the command definitely did not run."""
     ran = tmp_path / "ran"
     with client.lock("x") as lease:
-        done = run_process(*lock(service, "x", "--timeout", "0"), "touch", str(ran))
-        assert done.code == exit_codes.NOT_ACQUIRED
-        assert "'x' is not free: held by tester" in done.err
-        assert f"(token {lease.token})" in done.err
+        result = run_process(*lock(service, "x", "--timeout", "0"), "touch", str(ran))
+        assert result.code == exit_codes.NOT_ACQUIRED
+        assert "'x' is not free: held by tester" in result.err
+        assert f"(token {lease.token})" in result.err
         for seconds in (5, 10, 20):
-            done = run_process(*lock(service, "x", "--timeout", f"{seconds}s"), "touch", str(ran))
-            if done.code != exit_codes.UNAVAILABLE:  # the service has answered in time
+            result = run_process(*lock(service, "x", "--timeout", f"{seconds}s"), "touch", str(ran))
+            if result.code != exit_codes.UNAVAILABLE:  # the service responded in time
                 break
-        assert done.code == exit_codes.NOT_ACQUIRED
-        assert f"'x' was not granted within {seconds}.0s" in done.err
+        assert result.code == exit_codes.NOT_ACQUIRED
+        assert f"'x' was not granted within {seconds}.0s" in result.err
         assert run_process(*lock(service, "x", "--timeout", "0", "-E", "0"), "touch", str(ran)).code == 0
     assert not ran.exists()
 
@@ -218,9 +218,9 @@ def test_lock_reports_the_holder_while_waiting(service: str, client: lessor.Clie
     process = lessor_process(*lock(service, "x"), "true")
     assert "waiting for 'x': held by tester for" in read_until(process, "waiting")
     lease.release()
-    done = finish(process)
-    assert done.code == 0
-    assert "was granted after" in done.err
+    result = finish(process)
+    assert result.code == 0
+    assert "was granted after" in result.err
 
 
 def test_lock_waits_for_a_service_that_is_down(tmp_path: Path) -> None:
@@ -230,13 +230,13 @@ def test_lock_waits_for_a_service_that_is_down(tmp_path: Path) -> None:
     message = read_until(process, "waiting")
     assert message == f"lessor lock: waiting for 'x': no node answers at {endpoint}; still trying\n"
     with lessor.embedded(tmp_path / "data", port):
-        done = finish(process)
-    assert done.code == 0
-    assert "'x' was granted after" in done.err
+        result = finish(process)
+    assert result.code == 0
+    assert "'x' was granted after" in result.err
 
 
 class EndlessWait:
-    """An acquisition that does not end, and its signals: none until `times` progress messages, then SIGTERM."""
+    """An acquire that never completes, and a signal source that delivers SIGTERM after `times` timeouts."""
 
     started = 1000.0
 
@@ -253,7 +253,7 @@ class EndlessWait:
 
 
 @pytest.mark.parametrize("quiet", [False, True])
-def test_progress_messages_become_rarer(monkeypatch: pytest.MonkeyPatch, *, quiet: bool) -> None:
+def test_progress_messages_back_off(monkeypatch: pytest.MonkeyPatch, *, quiet: bool) -> None:
     reports: list[threading.Thread] = []
     monkeypatch.setattr(acquire, "_report_progress", lambda *_: reports.append(threading.current_thread()))
     wait: Any = EndlessWait(6)
@@ -273,11 +273,11 @@ def test_quiet_hides_progress_messages(service: str, client: lessor.Client) -> N
 
 
 def test_lock_exits_with_121_if_the_service_does_not_answer() -> None:
-    done = run_process(*lock(NOBODY, "x", "--timeout", "200ms"), "true")
-    assert done.code == exit_codes.UNAVAILABLE
-    assert "the service is unavailable" in done.err
-    done = run_process(*lock(NOBODY, "x", "--timeout", "0", "--request-timeout", "200ms"), "true")
-    assert done.code == exit_codes.UNAVAILABLE
+    result = run_process(*lock(NOBODY, "x", "--timeout", "200ms"), "true")
+    assert result.code == exit_codes.UNAVAILABLE
+    assert "the service is unavailable" in result.err
+    result = run_process(*lock(NOBODY, "x", "--timeout", "0", "--request-timeout", "200ms"), "true")
+    assert result.code == exit_codes.UNAVAILABLE
 
 
 def test_a_missing_command_is_reported_without_waiting(service: str, client: lessor.Client, tmp_path: Path) -> None:
@@ -285,32 +285,32 @@ def test_a_missing_command_is_reported_without_waiting(service: str, client: les
     plain.write_text("text")
     with client.lock("x"):
         assert run_process(*lock(service, "x"), "no-such-command").code == exit_codes.NOT_FOUND
-        done = run_process(*lock(service, "x"), str(plain))
-        assert done.code == exit_codes.NOT_EXECUTABLE
-        assert f"cannot run {plain}: permission denied" in done.err
+        result = run_process(*lock(service, "x"), str(plain))
+        assert result.code == exit_codes.NOT_EXECUTABLE
+        assert f"cannot run {plain}: permission denied" in result.err
     plain.chmod(0o755)
     plain.write_text("#!/no/such/interpreter\n")
-    done = run_process(*lock(service, "x"), str(plain))
-    assert done.code == exit_codes.NOT_EXECUTABLE
-    assert f"cannot run {plain}: " in done.err
+    result = run_process(*lock(service, "x"), str(plain))
+    assert result.code == exit_codes.NOT_EXECUTABLE
+    assert f"cannot run {plain}: " in result.err
 
 
 def test_a_ttl_out_of_bounds_is_refused(service: str) -> None:
-    done = run_process(*lock(service, "x", "--ttl", "1ms"), "true")
-    assert done.code == exit_codes.USAGE
-    assert "ttl" in done.err
+    result = run_process(*lock(service, "x", "--ttl", "1ms"), "true")
+    assert result.code == exit_codes.USAGE
+    assert "ttl" in result.err
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP, signal.SIGINT, signal.SIGUSR1])
+@pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGHUP, signal.SIGINT, signal.SIGUSR1])
 def test_signals_are_forwarded_and_the_lock_is_held_until_the_command_ends(
-    number: signal.Signals, service: str, client: lessor.Client
+    signum: signal.Signals, service: str, client: lessor.Client
 ) -> None:
     # No handler: it could run just before a wait begins, or inside a finalizer, which ignores its SystemExit.
     script = f"""
 import signal, sys
-signal.pthread_sigmask(signal.SIG_BLOCK, [{number}])
+signal.pthread_sigmask(signal.SIG_BLOCK, [{signum}])
 print("ready", flush=True)
-signal.sigwait([{number}])
+signal.sigwait([{signum}])
 print("received", flush=True)
 sys.stdin.read()
 sys.exit(9)
@@ -318,7 +318,7 @@ sys.exit(9)
     process = lessor_process(*lock(service, "x"), sys.executable, "-c", script, stdin=subprocess.PIPE)
     assert process.stdout is not None
     assert process.stdout.readline() == "ready\n"
-    process.send_signal(number)
+    process.send_signal(signum)
     assert process.stdout.readline() == "received\n"
     assert client.try_acquire("x") is None, "it is still held"
     assert finish(process).code == 9
@@ -327,25 +327,25 @@ sys.exit(9)
     lease.release()
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+@pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGINT])
 def test_a_signal_while_waiting_leaves_no_claim_in_the_queue(
-    number: signal.Signals, service: str, client: lessor.Client
+    signum: signal.Signals, service: str, client: lessor.Client
 ) -> None:
-    """P7: the claim of an ended process leaves the queue."""
+    """P7: a process that exits leaves the queue."""
     with client.lock("x"):
         process = lessor_process(*lock(service, "x"), "true")
-        until(lambda: len(client.describe("x")) == 2, "it waits")
-        process.send_signal(number)
-        assert finish(process).code == exit_codes.SIGNALLED + number
+        until(lambda: len(client.describe("x")) == 2, "the waiter to be queued")
+        process.send_signal(signum)
+        assert finish(process).code == exit_codes.SIGNALLED + signum
         assert len(client.describe("x")) == 1
 
 
 def test_the_command_ends_when_lessor_is_killed(service: str, client: lessor.Client, tmp_path: Path) -> None:
     """Otherwise nothing would stop the command when the lease ends."""
-    noted = tmp_path / "pid"
-    command_line = (*lock(service, "x"), sys.executable, "-c", STUBBORN, str(noted))
+    pid_file = tmp_path / "pid"
+    command_line = (*lock(service, "x"), sys.executable, "-c", STUBBORN, str(pid_file))
     process = lessor_process(*command_line, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-    command, other = map(int, written(noted).split())
+    command, other = map(int, written(pid_file).split())
     process.kill()
     process.wait()
     try:
@@ -357,18 +357,18 @@ def test_the_command_ends_when_lessor_is_killed(service: str, client: lessor.Cli
 
 def test_a_lost_lease_stops_the_command_and_its_child_processes(tmp_path: Path) -> None:
     """P8: they get SIGTERM before the lease ends and SIGKILL when it ends, even outside the process group."""
-    noted = tmp_path / "pid"
+    pid_file = tmp_path / "pid"
     with lessor.embedded(tmp_path / "data") as node:
         arguments = lock(node.endpoints, "x", "--ttl", "7", "--grace", "3500ms")
-        process = lessor_process(*arguments, sys.executable, "-c", STUBBORN, str(noted))
-        command, other = map(int, written(noted).split())
+        process = lessor_process(*arguments, sys.executable, "-c", STUBBORN, str(pid_file))
+        command, other = map(int, written(pid_file).split())
     # the service is gone: the lease cannot be renewed
     output = read_until(process, f"stopping {sys.executable}")
     assert "the lease could not be renewed and ends in" in output
     until((tmp_path / "pid.sigterm").exists, "it received SIGTERM")
-    done = finish(process)
-    assert done.code == exit_codes.LEASE_LOST
-    assert f"the lease has ended; killed {sys.executable}" in done.err
+    result = finish(process)
+    assert result.code == exit_codes.LEASE_LOST
+    assert f"the lease has ended; killed {sys.executable}" in result.err
     assert gone(command)
     assert gone(other)
 
@@ -378,10 +378,10 @@ def test_a_command_that_stops_on_sigterm_is_not_killed(tmp_path: Path) -> None:
         process = lessor_process(*lock(node.endpoints, "x", "--ttl", "7", "--grace", "3500ms"), *GO)
         assert process.stdout is not None
         assert process.stdout.readline() == "go\n"
-    done = finish(process)
-    assert done.code == exit_codes.LEASE_LOST
-    assert "; stopping sh\n" in done.err
-    assert "killed" not in done.err
+    result = finish(process)
+    assert result.code == exit_codes.LEASE_LOST
+    assert "; stopping sh\n" in result.err
+    assert "killed" not in result.err
 
 
 def test_a_loss_reported_by_the_service_stops_the_command_at_once(service: str, client: lessor.Client) -> None:
@@ -390,28 +390,28 @@ def test_a_loss_reported_by_the_service_stops_the_command_at_once(service: str, 
     assert process.stdout is not None
     assert process.stdout.readline() == "go\n"
     client.release(client.describe("x")[0].token)
-    done = finish(process)
-    assert done.code == exit_codes.LEASE_LOST
-    assert "the lease is lost: the service says that it is not held any more" in done.err
+    result = finish(process)
+    assert result.code == exit_codes.LEASE_LOST
+    assert "the lease is lost: the service says that it is not held any more" in result.err
 
 
-def test_the_reason_of_an_operator_is_reported(service: str, client: lessor.Client) -> None:
+def test_operators_reason_is_reported(service: str, client: lessor.Client) -> None:
     process = lessor_process(*lock(service, "x", "--ttl", "60"), *GO)
     assert process.stdout is not None
     assert process.stdout.readline() == "go\n"
     client.break_lease(client.describe("x")[0].token, "host h7 is gone")
-    done = finish(process)
-    assert done.code == exit_codes.LEASE_LOST
-    assert "the lease is lost: an operator broke it: host h7 is gone; " in done.err
+    result = finish(process)
+    assert result.code == exit_codes.LEASE_LOST
+    assert "the lease is lost: an operator broke it: host h7 is gone; " in result.err
 
 
-class Suspended:
+class SuspendedMachine:
     """A lease, a command and signals on a machine that is suspended soon after the command has started."""
 
     namespace, token, why_lost = "n", 1, "it expired while the machine was suspended"
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, asleep_s: float) -> None:
-        self.did: list[tuple[str, float]] = []
+        self.actions: list[tuple[str, float]] = []
         self._asleep_s = asleep_s
         self._now = self._until = 1000.0
         self._until += 30.0
@@ -422,21 +422,21 @@ class Suspended:
         return max(0.0, self._until - self._now)
 
     def poll(self) -> int | None:
-        return -signal.SIGKILL if self.did and self.did[-1][0] == "kill" else None
+        return -signal.SIGKILL if self.actions and self.actions[-1][0] == "kill" else None
 
     def stop(self) -> bool:
-        self.did.append(("stop", self._now))
+        self.actions.append(("stop", self._now))
         return True
 
     def kill(self) -> bool:
-        self.did.append(("kill", self._now))
+        self.actions.append(("kill", self._now))
         return True
 
     def restore(self) -> None:
         pass
 
     def next(self, timeout: float) -> None:
-        """Let time pass; during the first call the machine also sleeps."""
+        """Advance the clock. The first call also suspends the machine."""
         self._now += timeout + self._asleep_s
         self._asleep_s = 0.0
 
@@ -445,10 +445,10 @@ class Suspended:
 def test_after_a_suspend_the_command_has_only_the_rest_of_the_lease(
     monkeypatch: pytest.MonkeyPatch, asleep_s: float, grace_s: float
 ) -> None:
-    """P3: it has no time left if the lease ended during the suspend, although most clocks stood still."""
-    world: Any = Suspended(monkeypatch, asleep_s)
+    """P3: no time is left if the lease expired during the suspend, even though most clocks were stopped."""
+    machine: Any = SuspendedMachine(monkeypatch, asleep_s)
     options = argparse.Namespace(command_line=["work"], resources=[], max_hold=None, grace=5.0)
-    assert supervisor.run_under(world, options, world) == exit_codes.LEASE_LOST
-    (stopped, stopped_at), (killed, killed_at) = world.did[:2]
+    assert supervisor.run_under(machine, options, machine) == exit_codes.LEASE_LOST
+    (stopped, stopped_at), (killed, killed_at) = machine.actions[:2]
     assert (stopped, killed) == ("stop", "kill")
     assert killed_at - stopped_at <= grace_s

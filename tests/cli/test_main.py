@@ -1,4 +1,4 @@
-"""What all commands share: messages and exit codes of errors, Ctrl-C, unwritable output, a missing server."""
+"""Behaviour common to all commands: error messages, exit codes, Ctrl-C, unwritable output, a missing extra."""
 
 import os
 import signal
@@ -42,11 +42,11 @@ def test_an_indefinite_error_says_that_the_request_may_have_taken_effect() -> No
 
 
 @pytest.mark.parametrize("command", [("ls",), ("show", "x")])
-def test_a_silent_service_gives_one_line_and_exit_code_121(command: tuple[str, ...], run: Run) -> None:
-    done = run(*command, "--endpoints", NOBODY, "--request-timeout", "200ms")
-    assert (done.code, done.out) == (exit_codes.UNAVAILABLE, "")
-    assert done.err.startswith(f"lessor {command[0]}: the service is unavailable: ")
-    assert done.err.count("\n") == 1
+def test_unresponsive_service_gives_one_line_and_exit_code_121(command: tuple[str, ...], run: Run) -> None:
+    result = run(*command, "--endpoints", NOBODY, "--request-timeout", "200ms")
+    assert (result.code, result.out) == (exit_codes.UNAVAILABLE, "")
+    assert result.err.startswith(f"lessor {command[0]}: the service is unavailable: ")
+    assert result.err.count("\n") == 1
 
 
 UNKNOWN = f"tcp://{UNKNOWN_HOST}:7411"
@@ -55,9 +55,9 @@ UNRESOLVED = f"the host name '{UNKNOWN_HOST}' cannot be resolved"
 
 @pytest.mark.parametrize("command", [("ls", "--request-timeout", "200ms"), ("status", "--request-timeout", "200ms")])
 def test_an_unresolvable_host_name_is_reported(command: tuple[str, ...], run: Run) -> None:
-    done = run(*command, "--endpoints", f"{UNKNOWN},{NOBODY}")
-    assert done.code in (exit_codes.UNAVAILABLE, exit_codes.FAILED)
-    assert (done.out + done.err).count(UNRESOLVED) == 1
+    result = run(*command, "--endpoints", f"{UNKNOWN},{NOBODY}")
+    assert result.code in (exit_codes.UNAVAILABLE, exit_codes.FAILED)
+    assert (result.out + result.err).count(UNRESOLVED) == 1
     assert "resolved" not in str(run(*command, "--endpoints", NOBODY))
 
 
@@ -74,22 +74,23 @@ def test_an_unresolvable_host_name_is_reported_while_waiting(command: tuple[str,
 @pytest.mark.system
 def test_a_node_reports_that_its_own_host_name_is_unresolvable(tmp_path: Path) -> None:
     node = ("serve", "--node-id", "1", "--data", str(tmp_path / "data"))
-    done = run_process(*node, "--cluster", f"1={UNKNOWN}")
-    assert done.code == exit_codes.FAILED
-    assert f"lessor serve: {UNRESOLVED}; set --bind to the address to listen on\n" == done.err
+    result = run_process(*node, "--cluster", f"1={UNKNOWN}")
+    assert result.code == exit_codes.FAILED
+    assert f"lessor serve: {UNRESOLVED}; set --bind to the address to listen on\n" == result.err
     assert UNRESOLVED in run_process(*node, "--cluster", f"1={NOBODY}", "--bind", UNKNOWN_HOST).err
 
 
 @pytest.mark.system
 @pytest.mark.parametrize("bind", ["", "192.0.2.1"])
 def test_a_node_reports_that_its_address_belongs_to_another_machine(bind: str, tmp_path: Path) -> None:
-    """No machine has an address of 192.0.2.0/24, which is for examples (RFC 5737)."""
+    """192.0.2.0/24 is reserved for documentation (RFC 5737), so it is never a local address."""
     own = "tcp://127.0.0.1:7411" if bind else "tcp://192.0.2.1:7411"
     node = ("serve", "--node-id", "1", "--data", str(tmp_path / "data"), "--cluster", f"1={own}")
-    done = run_process(*node, *(["--bind", bind] if bind else []))
-    assert done.code == exit_codes.USAGE
+    result = run_process(*node, *(["--bind", bind] if bind else []))
+    assert result.code == exit_codes.USAGE
     assert (
-        done.err == "lessor serve: 192.0.2.1 is not an address of this machine; give --bind the address to listen on\n"
+        result.err
+        == "lessor serve: 192.0.2.1 is not an address of this machine; give --bind the address to listen on\n"
     )
 
 
@@ -101,10 +102,10 @@ def test_commands_that_need_the_server_report_how_to_install_it(
         monkeypatch.delitem(sys.modules, name)
     monkeypatch.setitem(sys.modules, "pykka", None)
     arguments = ("--node-id", "1", "--cluster", "1=tcp://127.0.0.1:7411", "--data", "x") if command == "serve" else ()
-    done = run(command, *arguments)
-    assert (done.code, done.out) == (exit_codes.USAGE, "")
-    assert 'pip install "lessor[server]"' in done.err
-    assert "pykka" in done.err
+    result = run(command, *arguments)
+    assert (result.code, result.out) == (exit_codes.USAGE, "")
+    assert 'pip install "lessor[server]"' in result.err
+    assert "pykka" in result.err
 
 
 def test_python_m_lessor_runs_the_command() -> None:
@@ -112,11 +113,11 @@ def test_python_m_lessor_runs_the_command() -> None:
 
 
 def test_a_closed_output_pipe_ends_the_command_quietly(service: str) -> None:
-    reading, writing = os.pipe()
-    os.close(reading)
-    done = finish(lessor_process("ls", "--json", "--endpoints", service, stdout=writing))
-    os.close(writing)
-    assert (done.code, done.err) == (exit_codes.BROKEN_PIPE, "")
+    read_end, write_end = os.pipe()
+    os.close(read_end)
+    result = finish(lessor_process("ls", "--json", "--endpoints", service, stdout=write_end))
+    os.close(write_end)
+    assert (result.code, result.err) == (exit_codes.BROKEN_PIPE, "")
 
 
 @pytest.mark.parametrize("command", ["ls", "status --json", "--help"])
@@ -125,15 +126,15 @@ def test_unwritable_output_gives_one_line_and_exit_code_74(command: str, redirec
     line = f'unset PYTHONUNBUFFERED; exec "$0" -m lessor {command} {redirected}'
     with lessor.connect(service) as holder, holder.acquire("x"):
         environment = os.environ | {"LESSOR_ENDPOINTS": service}
-        done = subprocess.run(
+        result = subprocess.run(
             ["/bin/sh", "-c", line, sys.executable], env=environment, stderr=subprocess.PIPE, text=True, check=False
         )
-    assert done.returncode == exit_codes.NOT_WRITTEN
-    assert done.stderr.startswith("lessor: cannot write to stdout: ")
-    assert done.stderr.count("\n") == 1
+    assert result.returncode == exit_codes.NOT_WRITTEN
+    assert result.stderr.startswith("lessor: cannot write to stdout: ")
+    assert result.stderr.count("\n") == 1
 
 
-LOADED_BY_THE_ENTRY = """
+PRINT_ENTRY_IMPORTS = """
 import sys
 before = set(sys.modules)
 import lessor.cli.main
@@ -142,11 +143,11 @@ print(*sorted(set(sys.modules) - before - set(sys.builtin_module_names)))
 
 
 def test_the_entry_point_handles_ctrl_c_before_it_loads_modules() -> None:
-    done = subprocess.run([sys.executable, "-c", LOADED_BY_THE_ENTRY], capture_output=True, text=True, check=True)
-    assert done.stdout.split() == ["lessor", "lessor.cli", "lessor.cli.main"]
+    result = subprocess.run([sys.executable, "-c", PRINT_ENTRY_IMPORTS], capture_output=True, text=True, check=True)
+    assert result.stdout.split() == ["lessor", "lessor.cli", "lessor.cli.main"]
 
 
-LOADED_BY_A_COMMAND = """
+PRINT_COMMAND_IMPORTS = """
 import sys
 from lessor.cli.main import main
 assert main() == 0
@@ -155,7 +156,7 @@ print(*sys.modules)
 
 
 def test_a_health_check_loads_no_other_command(service: str) -> None:
-    command = [sys.executable, "-c", LOADED_BY_A_COMMAND, "ping", "--endpoints", service]
+    command = [sys.executable, "-c", PRINT_COMMAND_IMPORTS, "ping", "--endpoints", service]
     loaded = subprocess.run(command, capture_output=True, text=True, check=True).stdout.split()
     assert {name for name, module in MODULE_OF.items() if f"lessor.cli.commands.{module}" in loaded} == {
         "ping",
@@ -173,25 +174,25 @@ def test_each_command_is_the_same_when_it_is_loaded_alone() -> None:
 @pytest.mark.system
 @pytest.mark.parametrize("loaded", ["lessor.cli.main", "zmq", "lessor.core.wire.commands", "lessor.cli.names"])
 def test_ctrl_c_ends_a_command_quietly_however_early_it_comes(loaded: str) -> None:
-    """`-X importtime` prints what `import` has loaded on stderr. Without Ctrl-C, `watch` would not end."""
+    """`-X importtime` logs each import to stderr. `watch` runs until it is interrupted."""
     arguments = ("watch", "--endpoints", NOBODY)
     process = lessor_process(*arguments, options=("-X", "importtime"))
     read_until(process, f" {loaded}\n")
     process.send_signal(signal.SIGINT)
-    done = finish(process)
-    assert done.code == exit_codes.INTERRUPTED
-    assert [line for line in done.err.splitlines() if not line.startswith(("import time:", "lessor watch: "))] == []
+    result = finish(process)
+    assert result.code == exit_codes.INTERRUPTED
+    assert [line for line in result.err.splitlines() if not line.startswith(("import time:", "lessor watch: "))] == []
 
 
 def test_the_installed_command_runs() -> None:
     script = Path(sys.executable).parent / "lessor"
-    done = subprocess.run([script, "--version"], capture_output=True, text=True, check=False)
-    assert done.stdout.startswith("lessor ")
+    result = subprocess.run([script, "--version"], capture_output=True, text=True, check=False)
+    assert result.stdout.startswith("lessor ")
 
 
 def test_every_public_name_can_be_imported_although_loading_is_lazy() -> None:
-    done = subprocess.run([sys.executable, "-c", "from lessor import *; connect"], capture_output=True, check=False)
-    assert done.returncode == 0, done.stderr
+    result = subprocess.run([sys.executable, "-c", "from lessor import *; connect"], capture_output=True, check=False)
+    assert result.returncode == 0, result.stderr
     assert {name for name in lessor.__all__ if getattr(lessor, name, None) is not None} == set(lessor.__all__)
     assert set(lessor.__all__) <= set(dir(lessor))
     with pytest.raises(AttributeError, match="no attribute 'nonsense'"):

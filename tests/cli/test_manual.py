@@ -1,4 +1,4 @@
-"""The manual pages: they say what the help says, and programs that show manual pages accept them."""
+"""The man pages match the help, and man page formatters accept them."""
 
 import doctest
 import re
@@ -21,7 +21,7 @@ ESCAPES = re.compile(r"\\(?:e|-|&|f[BIR]|\((?:aq|ga|ha|ti)|\[u[0-9A-F]{4,5}\])")
 
 @pytest.fixture(scope="module")
 def pages(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
-    """All pages, by their commands."""
+    """All pages, keyed by name."""
     directory = tmp_path_factory.mktemp("manual") / "man1"
     assert main(["manual", "--write", str(directory)]) == exit_codes.OK
     return {path.stem: path for path in directory.iterdir()}
@@ -45,20 +45,22 @@ def test_the_pages_are_well_formed(pages: dict[str, Path]) -> None:
 
 
 @pytest.mark.parametrize(
-    "command", [["mandoc", "-Tlint", "-Werror"], ["man", "--warnings=all", "--local-file"]], ids=lambda words: words[0]
+    "command",
+    [["mandoc", "-Tlint", "-Werror"], ["man", "--warnings=all", "--local-file"]],
+    ids=lambda command_line: command_line[0],
 )
 def test_programs_accept_the_pages(command: list[str], pages: dict[str, Path]) -> None:
     if not shutil.which(command[0]):
         pytest.skip(f"{command[0]} is not installed")
-    done = subprocess.run(
+    result = subprocess.run(
         [*command, *pages.values()], stdin=subprocess.DEVNULL, capture_output=True, text=True, check=True
     )
-    assert done.stderr == ""
+    assert result.stderr == ""
 
 
 def test_one_page_is_printed(run: Run, pages: dict[str, Path]) -> None:
-    done = run("manual", "namespace", "create")
-    assert (done.code, done.out) == (exit_codes.OK, pages["lessor-namespace-create"].read_text())
+    result = run("manual", "namespace", "create")
+    assert (result.code, result.out) == (exit_codes.OK, pages["lessor-namespace-create"].read_text())
     assert run("manual").out == pages["lessor"].read_text()
 
 
@@ -66,9 +68,9 @@ def test_wrong_arguments_and_directories_are_reported(run: Run, tmp_path: Path) 
     assert "unknown command 'lok'; did you mean `lessor manual lock`?" in run("manual", "lok").err
     assert "takes no NAME" in run("manual", "lock", "--write", str(tmp_path)).err
     (tmp_path / "file").touch()
-    done = run("manual", "--write", str(tmp_path / "file"))
-    assert (done.code, done.err) == (1, f"lessor manual: cannot write {tmp_path}/file: File exists\n")
+    result = run("manual", "--write", str(tmp_path / "file"))
+    assert (result.code, result.err) == (1, f"lessor manual: cannot write {tmp_path}/file: File exists\n")
 
 
-def test_letters_that_roff_would_read_are_escaped() -> None:
+def test_roff_special_characters_are_escaped() -> None:
     assert doctest.testmod(manual).failed == 0

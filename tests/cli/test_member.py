@@ -25,41 +25,41 @@ from .commands import NOBODY, Done, Run
 pytestmark = pytest.mark.system
 
 
-def status_of(endpoint: str) -> StatusAnswer:
+def fetch_status(endpoint: str) -> StatusAnswer:
     return ask_status([endpoint], 60).answers[0]
 
 
 class Members:
-    """The nodes of a cluster, and new ones."""
+    """A cluster's nodes, including those that join later."""
 
     def __init__(self, root: Path, run: Run, count: int, running: tuple[int, ...] = ()) -> None:
         self.root = root
         self.endpoints = free_endpoints(count)
-        self.nodes = {node: self.started(node) for node in running or self.endpoints}
+        self.nodes = {node: self.start_node(node) for node in running or self.endpoints}
         self._run = run
 
-    def started(self, node: int, data: str = "", endpoint: str = "", *, joins: bool = False) -> Node:
+    def start_node(self, node: int, data: str = "", endpoint: str = "", *, joins: bool = False) -> Node:
         members = self.endpoints | ({node: endpoint} if endpoint else {})
         return Node(NodeConfig(node, members, self.root / f"{data}{node}", joins=joins)).start()
 
-    def run(self, *words: str) -> Done:
-        return self._run("member", *words, "--endpoints", ",".join(self.endpoints.values()), "--request-timeout", "60")
+    def run(self, *args: str) -> Done:
+        return self._run("member", *args, "--endpoints", ",".join(self.endpoints.values()), "--request-timeout", "60")
 
     def change_as_follower(self, kind: str, node: int, endpoint: str, *options: str) -> Done:
-        """Remove or replace a running member. Any member can win an election: if this one has, it hands over first."""
+        """Remove or replace a running member, first transferring leadership away if it is the leader."""
 
-        def asked() -> Done | None:
-            done = self.run(kind, str(node), *options)
-            if f"node {node} leads: let another node lead" not in done.err:
-                return done
+        def try_change() -> Done | None:
+            result = self.run(kind, str(node), *options)
+            if f"node {node} leads: let another node lead" not in result.err:
+                return result
             transfer_leadership(endpoint, 0, 60)
             return None
 
-        return until(asked, "another node leads")
+        return until(try_change, "another node leads")
 
     def elect(self, node: int, endpoint: str) -> None:
-        where = ("--endpoints", ",".join([*self.endpoints.values(), endpoint]))
-        transfer = ("leader", "transfer", "--to", str(node), *where)
+        target_args = ("--endpoints", ",".join([*self.endpoints.values(), endpoint]))
+        transfer = ("leader", "transfer", "--to", str(node), *target_args)
         until(lambda: self._run(*transfer).code == exit_codes.OK, f"node {node} leads")
 
     def leader(self) -> int:
@@ -69,7 +69,7 @@ class Members:
         return self.leader() % 3 + 1
 
     def ballot(self) -> Ballot:
-        """Return the ballot of the present leader. Another one means that there was an election."""
+        """Return the current leader's ballot, which changes with every election."""
         return leading_ballot(self.endpoints[node] for node in self.nodes)
 
     def stop(self) -> None:
@@ -81,34 +81,34 @@ class Members:
 
 
 @pytest.fixture
-def make(tmp_path: Path, run: Run) -> Iterator[Callable[..., Members]]:
-    """A function that starts a cluster, in place of the last one."""
-    made: list[Members] = []
+def make_cluster(tmp_path: Path, run: Run) -> Iterator[Callable[..., Members]]:
+    """A factory that stops the previous cluster and starts a new one."""
+    clusters: list[Members] = []
 
     def start(count: int = 3) -> Members:
-        for each in made:
-            each.stop()
-        made.append(Members(tmp_path / f"cluster{len(made)}", run, count))
-        return made[-1]
+        for cluster in clusters:
+            cluster.stop()
+        clusters.append(Members(tmp_path / f"cluster{len(clusters)}", run, count))
+        return clusters[-1]
 
     yield start
-    for each in made:
-        each.stop()
+    for cluster in clusters:
+        cluster.stop()
 
 
 @pytest.fixture
-def members(make: Callable[[], Members]) -> Members:
-    return make()
+def members(make_cluster: Callable[[], Members]) -> Members:
+    return make_cluster()
 
 
 def test_a_node_with_a_new_disk_replaces_the_one_with_its_number(members: Members) -> None:
-    """Right after the start, when the leader has not heard yet which releases the members run."""
+    """Runs right after startup, before the leader knows which releases the members run."""
     node = members.follower()
     refused = members.run("replace", str(node))
     assert refused.code == exit_codes.FAILED
     assert f"node {node} at {members.endpoints[node]} was not started with --join on an empty directory" in refused.err
     members.nodes.pop(node).stop()
-    members.nodes[node] = members.started(node, "new", joins=True)
+    members.nodes[node] = members.start_node(node, "new", joins=True)
     assert f"node {node} waits for `lessor member replace {node}`" in members.status()
     with lessor.connect(members.endpoints[node % 3 + 1], request_timeout=60) as client:
         lease = client.acquire("x", ttl=60)
@@ -120,36 +120,39 @@ def test_a_node_with_a_new_disk_replaces_the_one_with_its_number(members: Member
     assert (again.code, again.json["epoch"]) == (exit_codes.OK, 1)
 
 
-def test_a_leader_that_never_met_a_lost_node_replaces_it(make: Callable[..., Members]) -> None:
-    """It must not take the new node for the lost one: only a node that has got nothing of the log is admitted."""
-    members = make(5)
-    until(lambda: ask_status([members.endpoints[1]], 60).answers[0].state_version >= versions.MEMBERS_CHANGE, "all ran")
+def test_a_leader_that_never_met_a_lost_node_replaces_it(make_cluster: Callable[..., Members]) -> None:
+    """It must not mistake the new node for the lost one: only a node with an empty log can be admitted."""
+    members = make_cluster(5)
+    until(lambda: ask_status([members.endpoints[1]], 60).answers[0].state_version >= versions.MEMBERS_CHANGE, "upgrade")
     for lost in (4, 5):
         members.nodes.pop(lost).stop()
-    members.nodes[4] = members.started(4, "new", joins=True)
+    members.nodes[4] = members.start_node(4, "new", joins=True)
     assert members.run("replace", "4").code == exit_codes.OK
     members.elect(4, members.endpoints[4])
-    members.nodes[5] = members.started(5, "new", joins=True)
+    members.nodes[5] = members.start_node(5, "new", joins=True)
     counts = members.nodes[4].counters.counts
 
-    def has_asked() -> bool:
+    def has_requested_log() -> bool:
         has_log = ask_status([members.endpoints[5]], 60).answers[0].applied_upto > 0
         return has_log or counts.get("packets_of_strangers", 0) > 20
 
-    until(has_asked, "node 5 has asked node 4 for the log")
+    until(has_requested_log, "node 5 has asked node 4 for the log")
     assert "node 5 waits for `lessor member replace 5`" in members.status()
     assert members.run("replace", "5", "--json").json["epoch"] == 2
 
 
 def test_the_old_disk_of_a_replaced_node_is_no_longer_a_member(members: Members) -> None:
     node = members.follower()
-    at = members.endpoints[node]
-    until(lambda: ask_status([at], 60).answers[0].state_version >= versions.MEMBERS_CHANGE, "all have run this release")
+    address = members.endpoints[node]
+    until(
+        lambda: ask_status([address], 60).answers[0].state_version >= versions.MEMBERS_CHANGE,
+        "all have run this release",
+    )
     members.nodes.pop(node).stop()
-    members.nodes[node] = members.started(node, "new", joins=True)
+    members.nodes[node] = members.start_node(node, "new", joins=True)
     assert members.run("replace", str(node)).code == exit_codes.OK
     members.nodes.pop(node).stop()
-    members.nodes[node] = members.started(node)
+    members.nodes[node] = members.start_node(node)
     assert f"node {node} is no longer a member, and can be stopped" in members.status()
     assert members.run("list").code == exit_codes.OK
 
@@ -158,7 +161,7 @@ def test_the_old_disk_of_a_replaced_node_is_no_longer_a_member(members: Members)
 def test_a_node_joins_and_leaves(members: Members, caplog: pytest.LogCaptureFixture, *, elected: bool) -> None:
     (endpoint,) = free_endpoints(1).values()
     assert f"no node 4 answers at {endpoint}" in members.run("add", "4", endpoint).err
-    members.nodes[4] = members.started(4, endpoint=endpoint, joins=True)
+    members.nodes[4] = members.start_node(4, endpoint=endpoint, joins=True)
     added = members.run("add", "4", endpoint)
     assert (added.code, added.err) == (exit_codes.OK, "")
     assert members.run("list").out == added.out
@@ -167,9 +170,9 @@ def test_a_node_joins_and_leaves(members: Members, caplog: pytest.LogCaptureFixt
         members.elect(4, endpoint)
     assert members.change_as_follower("remove", 4, endpoint, "--json").json == {
         "epoch": 2,
-        "members": {str(node): at for node, at in members.endpoints.items()},
+        "members": {str(node): address for node, address in members.endpoints.items()},
     }
-    until(lambda: "node 4 is no longer a member, and can be stopped" in caplog.text, "the removed node says so")
+    until(lambda: "node 4 is no longer a member, and can be stopped" in caplog.text, "the removal to be logged")
     members.endpoints[4] = endpoint
     assert "node 4 is no longer a member, and can be stopped" in members.status()
 
@@ -179,94 +182,97 @@ def test_a_founder_that_never_started_can_be_replaced_or_removed(tmp_path: Path,
         members = Members(tmp_path / kind, run, 3, running=(1, 2))
         try:
             if kind == "replace":
-                members.nodes[3] = members.started(3, joins=True)
+                members.nodes[3] = members.start_node(3, joins=True)
             assert members.run(kind, "3", "--json").json["epoch"] == 1
             assert members.run(kind, "3").code == exit_codes.OK
-            until(lambda at=members.endpoints[1]: status_of(at).state_version == versions.LATEST, "the upgrade")
+            until(
+                lambda address=members.endpoints[1]: fetch_status(address).state_version == versions.LATEST,
+                "the upgrade",
+            )
         finally:
             members.stop()
 
 
-def test_a_cluster_whose_addresses_have_all_changed_comes_back_and_stores_the_new_ones(
+def test_cluster_recovers_after_all_addresses_change_and_stores_the_new_ones(
     members: Members, caplog: pytest.LogCaptureFixture
 ) -> None:
     node = members.follower()
     members.nodes.pop(node).stop()
-    members.nodes[node] = members.started(node, "new", joins=True)
+    members.nodes[node] = members.start_node(node, "new", joins=True)
     assert members.run("replace", str(node)).code == exit_codes.OK
     members.stop()
     old = members.endpoints
     members.endpoints = {1: old[2], 2: old[1], 3: free_endpoints(1)[1]}  # two have even swapped
-    members.nodes = {each: members.started(each, "new" if each == node else "") for each in old}
+    members.nodes = {member: members.start_node(member, "new" if member == node else "") for member in old}
     for endpoint in members.endpoints.values():
         with lessor.connect(endpoint, request_timeout=60) as client:
             assert client.acquire("x", ttl=60, timeout=60).release()
     assert f"run `lessor member update 3 {members.endpoints[3]}`" in caplog.text
-    for each, endpoint in members.endpoints.items():
-        assert members.run("update", str(each), endpoint).code == exit_codes.OK
+    for member, endpoint in members.endpoints.items():
+        assert members.run("update", str(member), endpoint).code == exit_codes.OK
     assert members.run("update", "3", members.endpoints[3], "--json").json == {
         "epoch": 4,
-        "members": {str(each): endpoint for each, endpoint in members.endpoints.items()},
+        "members": {str(member): endpoint for member, endpoint in members.endpoints.items()},
     }
 
 
 def test_a_node_is_not_admitted_while_it_cannot_reach_the_address_that_would_be_stored(
     tmp_path: Path, run: Run
 ) -> None:
-    """The founder was started as in a container: its own --cluster names an address that nobody else can use."""
+    """As in a container, the founder's own --cluster has an address that nobody else can reach."""
     real, wrong, new = free_endpoints(3).values()
     founder = NodeConfig(1, {1: wrong}, tmp_path / "1", bind_port=parse(real)[1])
-    where = ("--endpoints", real, "--request-timeout", "60")
+    target_args = ("--endpoints", real, "--request-timeout", "60")
     with Node(NodeConfig(2, {1: real, 2: new}, tmp_path / "2", joins=True)).start():
         with Node(founder).start():
-            refused = run("member", "add", "2", new, *where)
+            refused = run("member", "add", "2", new, *target_args)
             assert refused.code == exit_codes.FAILED
             assert f"node 2 cannot reach node 1 at {wrong}" in refused.err
-            assert status_of(real).epoch == 0
+            assert fetch_status(real).epoch == 0
         with Node(NodeConfig(1, {1: real}, tmp_path / "1")).start():
-            assert run("member", "add", "2", new, *where, "--json").json["members"] == {"1": real, "2": new}
+            assert run("member", "add", "2", new, *target_args, "--json").json["members"] == {"1": real, "2": new}
 
 
 def test_an_endpoint_that_is_not_valid_is_a_usage_error(run: Run) -> None:
-    done = run("member", "add", "4", "h4:7411", "--endpoints", NOBODY)
-    assert done.code == exit_codes.USAGE
-    assert "must look like tcp://HOST:PORT" in done.err
+    result = run("member", "add", "4", "h4:7411", "--endpoints", NOBODY)
+    assert result.code == exit_codes.USAGE
+    assert "must look like tcp://HOST:PORT" in result.err
 
 
-def test_an_impossible_change_is_refused_with_the_reason(make: Callable[[], Members]) -> None:
+def test_an_impossible_change_is_refused_with_the_reason(make_cluster: Callable[[], Members]) -> None:
     def all_refused() -> bool:
-        """Return False if another leader was elected meanwhile: then one node may have been removed."""
-        members = make()
+        """Return False after an unexpected election, since a node may have been removed."""
+        members = make_cluster()
         ballot = members.ballot()
         leader = ballot.node
-        gone, kept = (node for node in members.nodes if node != leader)
+        stopped, remaining = (node for node in members.nodes if node != leader)
 
-        def refused(reason: str, *change: str) -> bool:
-            done = members.run(*change)
+        def is_refused(reason: str, *change: str) -> bool:
+            result = members.run(*change)
             if members.ballot() != ballot:
                 return False
-            assert done.code == exit_codes.FAILED
-            assert reason in done.err
+            assert result.code == exit_codes.FAILED
+            assert reason in result.err
             return True
 
         if (
-            refused(f"node {leader} leads: let another node lead first", "remove", str(leader))
-            and refused("node 7 is not a member: the members are 1, 2, 3", "remove", "7")
-            and refused("node 7 is not a member: the members are 1, 2, 3", "replace", "7")
+            is_refused(f"node {leader} leads: let another node lead first", "remove", str(leader))
+            and is_refused("node 7 is not a member: the members are 1, 2, 3", "remove", "7")
+            and is_refused("node 7 is not a member: the members are 1, 2, 3", "replace", "7")
         ):
-            members.nodes.pop(gone).stop()
-            return refused(f"only node {leader} would: start node {gone} first", "remove", str(kept))
+            members.nodes.pop(stopped).stop()
+            return is_refused(f"only node {leader} would: start node {stopped} first", "remove", str(remaining))
         return False
 
     until(all_refused, "a cluster that keeps its leader")
 
 
 @pytest.mark.parametrize("kind", ["list", "remove"])
-def test_without_a_node_that_answers_the_command_fails(kind: str, run: Run) -> None:
+def test_command_fails_if_no_node_responds(kind: str, run: Run) -> None:
     node = ["1"] if kind == "remove" else []
-    done = run("member", kind, *node, "--endpoints", NOBODY, "--request-timeout", "0.1")
-    assert done.code == exit_codes.FAILED
-    assert done.err == f"lessor member {kind}: no node answers; start the nodes, or correct --endpoints\n"
+    result = run("member", kind, *node, "--endpoints", NOBODY, "--request-timeout", "0.1")
+    assert result.code == exit_codes.FAILED
+    assert result.err == f"lessor member {kind}: no node answers; start the nodes, or correct --endpoints\n"
 
 
 def test_with_keys_the_others_must_know_the_key_of_a_new_node(
@@ -274,7 +280,7 @@ def test_with_keys_the_others_must_know_the_key_of_a_new_node(
 ) -> None:
     cluster = Keyed(tmp_path, 3)
     monkeypatch.setenv("LESSOR_KEY", str(cluster.key("alice")))
-    where = ("--endpoints", cluster.connect_to, "--request-timeout", "60")
+    target_args = ("--endpoints", cluster.connect_to, "--request-timeout", "60")
     own_keys = tmp_path / "keys of node 4"
     shutil.copytree(cluster.keys, own_keys)
     make_key(own_keys, "node-4")
@@ -283,14 +289,14 @@ def test_with_keys_the_others_must_know_the_key_of_a_new_node(
         cluster.start()
         config = NodeConfig(4, cluster.endpoints | {4: endpoint}, tmp_path / "4", keys=own_keys, joins=True)
         cluster.nodes[4] = Node(config).start()
-        assert "first give every node the file node-4.pub" in run("member", "add", "4", endpoint, *where).err
+        assert "first give every node the file node-4.pub" in run("member", "add", "4", endpoint, *target_args).err
         shutil.copy(own_keys / "node-4.pub", cluster.keys)
-        until(lambda: run("member", "add", "4", endpoint, *where).code == exit_codes.OK, "the nodes read the key")
+        until(lambda: run("member", "add", "4", endpoint, *target_args).code == exit_codes.OK, "the nodes read the key")
         lost = ask_status(list(cluster.endpoints.values()), 60).leader % 3 + 1
         cluster.stop(lost)
         config = NodeConfig(lost, cluster.endpoints, tmp_path / "new", keys=cluster.keys, joins=True)
         cluster.nodes[lost] = Node(config).start()
-        assert run("member", "replace", str(lost), *where).code == exit_codes.OK
+        assert run("member", "replace", str(lost), *target_args).code == exit_codes.OK
         assert cluster.take()
     finally:
         cluster.stop()

@@ -1,4 +1,4 @@
-"""The messages after a mistake or a failure: what is wrong, where, and what to do."""
+"""Error messages say what is wrong, where, and how to fix it."""
 
 import errno
 from pathlib import Path
@@ -21,7 +21,7 @@ SHORT = ("--request-timeout", "200ms")
 
 
 @pytest.mark.parametrize(
-    ("line", "words"),
+    ("line", "expected"),
     [
         ("lok x", "unknown command 'lok'; did you mean `lessor lock`?"),
         ("list", "did you mean `lessor ls`?"),
@@ -38,15 +38,15 @@ SHORT = ("--request-timeout", "200ms")
         ("--endpoints tcp://h:1 ls", "options follow the command, as in: lessor COMMAND --endpoints"),
     ],
 )
-def test_a_mistyped_word_gets_a_suggestion(line: str, words: str, run: Run) -> None:
-    done = run(*line.split())
-    assert (done.code, done.out) == (exit_codes.USAGE, "")
-    assert words in done.err
-    assert done.err.count("\n") == 2
+def test_a_mistyped_word_gets_a_suggestion(line: str, expected: str, run: Run) -> None:
+    result = run(*line.split())
+    assert (result.code, result.out) == (exit_codes.USAGE, "")
+    assert expected in result.err
+    assert result.err.count("\n") == 2
 
 
 @pytest.mark.parametrize(
-    ("command", "words"),
+    ("command", "expected"),
     [
         (
             "sleep 1",
@@ -57,18 +57,18 @@ def test_a_mistyped_word_gets_a_suggestion(line: str, words: str, run: Run) -> N
         ("no-such-command", "command not found: no-such-command\n"),
     ],
 )
-def test_shell_syntax_as_a_command_gets_a_hint(command: str, words: str, run: Run) -> None:
-    done = run("lock", "x", "--endpoints", NOBODY, "--", command)
-    assert done.code == exit_codes.NOT_FOUND
-    assert words in done.err
+def test_shell_syntax_as_a_command_gets_a_hint(command: str, expected: str, run: Run) -> None:
+    result = run("lock", "x", "--endpoints", NOBODY, "--", command)
+    assert result.code == exit_codes.NOT_FOUND
+    assert expected in result.err
 
 
-def test_a_query_without_an_answer_names_the_endpoints(run: Run) -> None:
-    done = run("ls", "--endpoints", NOBODY, *SHORT)
-    assert done.err == f"lessor ls: the service is unavailable: no node answers at {NOBODY}\n"
+def test_unanswered_query_names_the_endpoints(run: Run) -> None:
+    result = run("ls", "--endpoints", NOBODY, *SHORT)
+    assert result.err == f"lessor ls: the service is unavailable: no node answers at {NOBODY}\n"
 
 
-def test_the_default_endpoint_gets_a_hint_to_the_option(monkeypatch: pytest.MonkeyPatch, run: Run) -> None:
+def test_default_endpoint_gets_a_hint_about_the_option(monkeypatch: pytest.MonkeyPatch, run: Run) -> None:
     monkeypatch.setattr("lessor.cli.errors.DEFAULT_ENDPOINTS", NOBODY)
     assert DEFAULT_ENDPOINTS != NOBODY
     assert "set --endpoints or LESSOR_ENDPOINTS" in run("ls", "--endpoints", NOBODY, *SHORT).err
@@ -77,31 +77,31 @@ def test_the_default_endpoint_gets_a_hint_to_the_option(monkeypatch: pytest.Monk
 def test_a_lack_of_file_descriptors_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """The message must not say that no node answers, and there must be no traceback."""
 
-    def ask(*_: object) -> None:
+    def no_descriptors(*_: object) -> None:
         raise NoDescriptors("this process has no file descriptors left")
 
-    monkeypatch.setattr("lessor.cli.errors.ask_status", ask)
+    monkeypatch.setattr("lessor.cli.errors.ask_status", no_descriptors)
     message = explain(lessor.Unavailable("no answer", indefinite=False), [NOBODY])
     assert message == "the service is unavailable: this process has no file descriptors left"
 
 
 @pytest.mark.parametrize(
-    ("error", "told"),
+    ("error", "expected"),
     [
         (OSError(errno.EMFILE, "Too many open files"), "no file descriptors left"),
         (RuntimeError("can't start new thread"), "may start no more threads"),
     ],
 )
-def test_what_the_system_refuses_is_named(
-    monkeypatch: pytest.MonkeyPatch, run: Run, error: Exception, told: str
+def test_exhausted_system_resource_is_named(
+    monkeypatch: pytest.MonkeyPatch, run: Run, error: Exception, expected: str
 ) -> None:
     def refuse(_: object) -> int:
         raise error
 
     monkeypatch.setattr("lessor.cli.commands.ping.run", refuse)
-    done = run("ping", "--endpoints", NOBODY)
-    assert done.code == 1
-    assert told in done.err
+    result = run("ping", "--endpoints", NOBODY)
+    assert result.code == 1
+    assert expected in result.err
 
 
 @pytest.mark.system
@@ -110,13 +110,13 @@ def test_without_a_leader_the_missing_nodes_are_named(run: Run) -> None:
     with LocalCluster(3) as cluster:
         cluster.start(1)
         until(lambda: cluster.status().answers, "a node answers")
-        where = ("--endpoints", cluster.endpoints, *SHORT)
-        listed = run("ls", *where)
+        target_args = ("--endpoints", cluster.endpoints, *SHORT)
+        listing = run("ls", *target_args)
         missing = f"{cluster.endpoint_of[2]}, {cluster.endpoint_of[3]} do not answer"
-        assert listed.code == exit_codes.UNAVAILABLE
-        assert f"no leader is known, and {missing} (is a majority of the nodes running?)" in listed.err
-        assert "may have taken effect" not in listed.err
-        assert "may have taken effect" not in run("break", "x", "--reason", "r", "--yes", *where).err
+        assert listing.code == exit_codes.UNAVAILABLE
+        assert f"no leader is known, and {missing} (is a majority of the nodes running?)" in listing.err
+        assert "may have taken effect" not in listing.err
+        assert "may have taken effect" not in run("break", "x", "--reason", "r", "--yes", *target_args).err
 
 
 def test_read_only_commands_change_nothing(service: str, client: lessor.Client, run: Run, tmp_path: Path) -> None:

@@ -18,13 +18,15 @@ from .commands import Run
 
 
 def commands(top: Parser | None = None) -> dict[str, Parser]:
-    """Return the parser of every command and subcommand, by its words: `namespace create`."""
-    found: dict[str, Parser] = {}
+    """Return the parser of every command and subcommand, keyed by its full name, such as `namespace create`."""
+    parsers: dict[str, Parser] = {}
     for action in (top or build_parser())._actions:
         if isinstance(action, argparse._SubParsersAction):
-            for name, one in cast("dict[str, Parser]", action.choices).items():
-                found |= {name: one} | {f"{name} {below}": each for below, each in commands(one).items()}
-    return found
+            for name, subparser in cast("dict[str, Parser]", action.choices).items():
+                parsers |= {name: subparser} | {
+                    f"{name} {subcommand}": command_parser for subcommand, command_parser in commands(subparser).items()
+                }
+    return parsers
 
 
 COMMANDS = sorted(commands())
@@ -42,8 +44,8 @@ FLAGS_ONLY = {
     "register put": {"--version"},  # LESSOR_VERSION is what images and build scripts call the version of lessor
     "register erase": {"--version"},
 }
-OF_LOCKTOPUS = {"--host", "--port", "--log-clients", "--log-locks", "--stats-interval", "--default-abandon-timeout"}
-"""Options of `lessor web` that have the variables of Locktopus."""
+LOCKTOPUS_FLAGS = {"--host", "--port", "--log-clients", "--log-locks", "--stats-interval", "--default-abandon-timeout"}
+"""Options of `lessor web` that use Locktopus's environment variables."""
 
 
 @pytest.mark.parametrize("command", COMMANDS)
@@ -56,8 +58,8 @@ def test_each_option_has_an_environment_variable_in_the_help(command: str, run: 
     }
     help_ = " ".join(run(*command.split(), "--help").out.split())
     flags -= FLAGS_ONLY.get(command, set())
-    of_locktopus = OF_LOCKTOPUS if command == "web" else set()
-    variables = {flag: variable_of(flag, "LOCKTOPUS_" if flag in of_locktopus else "LESSOR_") for flag in flags}
+    locktopus_flags = LOCKTOPUS_FLAGS if command == "web" else set()
+    variables = {flag: variable_of(flag, "LOCKTOPUS_" if flag in locktopus_flags else "LESSOR_") for flag in flags}
     assert commands()[command].variables() == variables
     for flag, variable in variables.items():
         assert flag in help_
@@ -66,28 +68,28 @@ def test_each_option_has_an_environment_variable_in_the_help(command: str, run: 
 
 @pytest.mark.parametrize("command", COMMANDS)
 def test_each_help_has_a_description_and_examples(command: str, run: Run) -> None:
-    done = run(*command.split(), "--help")
-    assert done.code == 0
-    assert "examples:\n  lessor" in done.out
+    result = run(*command.split(), "--help")
+    assert result.code == 0
+    assert "examples:\n  lessor" in result.out
     assert commands()[command].description
 
 
 def test_variables_that_lock_sets_are_not_options() -> None:
     """A `lessor` that runs inside `lessor lock` must not read these variables as its own settings."""
-    variables = {variable for each in commands().values() for variable in each.variables().values()}
+    variables = {variable for command_parser in commands().values() for variable in command_parser.variables().values()}
     assert variables.isdisjoint({"LESSOR_LOCK_NAME", "LESSOR_LOCK_NAMESPACE", "LESSOR_LOCK_TOKEN"})
 
 
-def codes_in(text: str) -> set[int]:
+def listed_exit_codes(text: str) -> set[int]:
     table = text.partition("exit codes:\n")[2].partition("\n\n")[0]
     return {int(code) for code in re.findall(r"^  (\d+)", table, re.MULTILINE)}
 
 
 def test_the_help_names_every_exit_code(run: Run) -> None:
     codes = {value for name, value in vars(exit_codes).items() if name.isupper() and isinstance(value, int)}
-    named = codes_in(run("--help").out)
-    assert codes - named == {exit_codes.INTERRUPTED, exit_codes.BROKEN_PIPE}  # 128+N
-    assert named <= codes
+    documented = listed_exit_codes(run("--help").out)
+    assert codes - documented == {exit_codes.INTERRUPTED, exit_codes.BROKEN_PIPE}  # 128+N
+    assert documented <= codes
 
 
 @pytest.mark.parametrize(
@@ -95,52 +97,52 @@ def test_the_help_names_every_exit_code(run: Run) -> None:
     [("serve", {0, 1, 2, 70, 78}), ("lock", {2, 120, 121, 122, 126, 127, 128}), ("show", {0, 1, 2, 74, 121, 128})],
 )
 def test_the_help_of_a_command_names_its_own_exit_codes(command: str, codes: set[int], run: Run) -> None:
-    assert codes_in(run(*command.split(), "--help").out) == codes
+    assert listed_exit_codes(run(*command.split(), "--help").out) == codes
 
 
 @pytest.mark.parametrize("command", COMMANDS)
 def test_each_help_explains_times_and_variables(command: str, run: Run) -> None:
     out = run(*command.split(), "--help").out
-    assert exit_codes.USAGE in codes_in(out)
+    assert exit_codes.USAGE in listed_exit_codes(out)
     assert "TIME is a number of seconds, or a time like 250ms" in out
     assert max(map(len, out.splitlines())) <= 120
 
 
-def parsed(*arguments: str) -> argparse.Namespace:
-    found = build_parser().parse_args(arguments)
-    found.parser.complete(found)
-    return found
+def parse(*arguments: str) -> argparse.Namespace:
+    namespace = build_parser().parse_args(arguments)
+    namespace.parser.complete(namespace)
+    return namespace
 
 
 def test_an_option_wins_over_the_environment_and_the_default(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert parsed("lock", "x").ttl == 30
+    assert parse("lock", "x").ttl == 30
     monkeypatch.setenv("LESSOR_TTL", "7s")
-    assert parsed("lock", "x").ttl == 7
-    assert parsed("lock", "x", "--ttl", "250ms").ttl == 0.25
+    assert parse("lock", "x").ttl == 7
+    assert parse("lock", "x", "--ttl", "250ms").ttl == 0.25
 
 
 def test_an_empty_variable_is_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LESSOR_TTL", "")
-    assert parsed("lock", "x").ttl == 30
+    assert parse("lock", "x").ttl == 30
 
 
 def test_a_node_can_be_configured_by_the_environment_alone(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LESSOR_NODE_ID", "2")
     monkeypatch.setenv("LESSOR_CLUSTER", "1=tcp://h1:7411,2=tcp://h2:7411")
     monkeypatch.setenv("LESSOR_DATA", "/data")
-    found = parsed("serve")
-    assert (found.node_id, str(found.data)) == (2, "/data")
-    assert found.cluster == {1: "tcp://h1:7411", 2: "tcp://h2:7411"}
+    namespace = parse("serve")
+    assert (namespace.node_id, str(namespace.data)) == (2, "/data")
+    assert namespace.cluster == {1: "tcp://h1:7411", 2: "tcp://h2:7411"}
 
 
 def test_a_variable_has_the_same_meaning_for_every_command() -> None:
-    """The LESSOR_DATA of a node once became the data of a semaphore that was created in the same container."""
+    """A node's LESSOR_DATA must not become the data of a semaphore created in the same container."""
     meanings: dict[str, set[str]] = {}
-    for each in commands().values():
-        for option in each._options:
+    for command_parser in commands().values():
+        for option in command_parser._options:
             if option.variable:
                 meanings.setdefault(option.variable, set()).add(str(option.action.metavar))
-    assert {variable: found for variable, found in meanings.items() if len(found) > 1} == {}
+    assert {variable: metavars for variable, metavars in meanings.items() if len(metavars) > 1} == {}
 
 
 def test_variables_of_other_programs_do_not_affect_commands(run: Run, service: str, client: lessor.Client) -> None:
@@ -155,37 +157,37 @@ def test_variables_of_other_programs_do_not_affect_commands(run: Run, service: s
 
 
 def test_a_switch_in_the_environment_can_be_overridden(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert parsed("ls").json is False
-    assert parsed("ls", "--json").json is True
+    assert parse("ls").json is False
+    assert parse("ls", "--json").json is True
     monkeypatch.setenv("LESSOR_JSON", "yes")
-    assert parsed("ls").json is True
-    assert parsed("ls", "--no-json").json is False
+    assert parse("ls").json is True
+    assert parse("ls", "--no-json").json is False
 
 
 def test_endpoints_come_from_the_option_or_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert parsed("ls").endpoints == ["tcp://127.0.0.1:7411"]
+    assert parse("ls").endpoints == ["tcp://127.0.0.1:7411"]
     monkeypatch.setenv("LESSOR_ENDPOINTS", "tcp://a:1, tcp://b:2")
-    assert parsed("ls").endpoints == ["tcp://a:1", "tcp://b:2"]
-    assert parsed("ls", "--endpoints", "tcp://c:3").endpoints == ["tcp://c:3"]
+    assert parse("ls").endpoints == ["tcp://a:1", "tcp://b:2"]
+    assert parse("ls", "--endpoints", "tcp://c:3").endpoints == ["tcp://c:3"]
 
 
 @pytest.mark.parametrize("command", ["show", "watch", "lock"])
 def test_a_name_after_a_double_dash_can_start_with_a_dash(command: str) -> None:
-    def name_of(*arguments: str) -> tuple[str, list[str] | None]:
+    def parse_name(*arguments: str) -> tuple[str, list[str] | None]:
         before, rest = split_command([command, *arguments])
-        found = build_parser().parse_args(before)
-        left = found.parser.take_after_dashes(found, rest)
-        return (found.name[0] if command == "lock" else found.name), left
+        namespace = build_parser().parse_args(before)
+        remaining = namespace.parser.take_after_dashes(namespace, rest)
+        return (namespace.name[0] if command == "lock" else namespace.name), remaining
 
     run = ("--", "true", "--", "-y") if command == "lock" else ()
     expected = ["true", "--", "-y"] if command == "lock" else None
-    assert name_of("x", *run) == ("x", expected)
-    assert name_of("--", "-x", *run) == ("-x", expected)
-    assert name_of("--endpoints", "tcp://h:1", "--", "--json", *run) == ("--json", expected)
+    assert parse_name("x", *run) == ("x", expected)
+    assert parse_name("--", "-x", *run) == ("-x", expected)
+    assert parse_name("--endpoints", "tcp://h:1", "--", "--json", *run) == ("--json", expected)
 
 
 @pytest.mark.parametrize(
-    ("arguments", "words"),
+    ("arguments", "expected"),
     [
         (("nonsense",), "nonsense"),
         (("ls", "--nonsense"), "lessor ls: unknown argument --nonsense"),
@@ -251,18 +253,18 @@ def test_a_name_after_a_double_dash_can_start_with_a_dash(command: str) -> None:
         ((), "usage: lessor"),
     ],
 )
-def test_wrong_arguments_give_a_message_and_exit_code_2(arguments: tuple[str, ...], words: str, run: Run) -> None:
-    done = run(*arguments)
-    assert (done.code, done.out) == (exit_codes.USAGE, "")
-    assert words in done.err
-    assert "Traceback" not in done.err
+def test_wrong_arguments_give_a_message_and_exit_code_2(arguments: tuple[str, ...], expected: str, run: Run) -> None:
+    result = run(*arguments)
+    assert (result.code, result.out) == (exit_codes.USAGE, "")
+    assert expected in result.err
+    assert "Traceback" not in result.err
 
 
 def test_an_error_names_the_invalid_variable(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LESSOR_NODE_ID", "first")
-    done = run("serve", "--cluster", "1=tcp://h:1", "--data", "d")
-    assert done.code == exit_codes.USAGE
-    assert "environment variable LESSOR_NODE_ID: must be a whole number, 1 or more, got 'first'" in done.err
+    result = run("serve", "--cluster", "1=tcp://h:1", "--data", "d")
+    assert result.code == exit_codes.USAGE
+    assert "environment variable LESSOR_NODE_ID: must be a whole number, 1 or more, got 'first'" in result.err
 
 
 def test_an_error_names_the_invalid_variable_of_a_switch(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -277,7 +279,7 @@ def test_invalid_durations_are_refused(text: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "0", "-1", "1.5", "x", "²"])
-def test_invalid_whole_numbers_are_refused(text: str) -> None:
+def test_invalid_integers_are_refused(text: str) -> None:
     with pytest.raises(argparse.ArgumentTypeError):
         positive(text)
 
@@ -288,18 +290,18 @@ def test_common_spellings_of_switches_are_accepted(text: str, *, value: bool) ->
 
 
 def test_names_can_be_mixed_with_options() -> None:
-    def taken(*arguments: str) -> argparse.Namespace:
-        found, unknown = build_parser().parse_known_args(arguments)
-        found.parser.take_extras(found, unknown)
-        return found
+    def parse_with_extras(*arguments: str) -> argparse.Namespace:
+        namespace, unknown = build_parser().parse_known_args(arguments)
+        namespace.parser.take_extras(namespace, unknown)
+        return namespace
 
-    assert taken("lock", "a", "--read", "b", "--ttl", "5", "c").name == ["a", "b", "c"]
-    found = taken("register", "put", "x", "--token", "3", "value")
-    assert (found.name, found.value) == ("x", "value")
+    assert parse_with_extras("lock", "a", "--read", "b", "--ttl", "5", "c").name == ["a", "b", "c"]
+    namespace = parse_with_extras("register", "put", "x", "--token", "3", "value")
+    assert (namespace.name, namespace.value) == ("x", "value")
 
 
 @pytest.mark.parametrize("module", [options, output, names, parser])
 def test_the_docstring_examples_are_correct(module: types.ModuleType) -> None:
-    found = doctest.testmod(module)
-    assert found.attempted
-    assert not found.failed
+    results = doctest.testmod(module)
+    assert results.attempted
+    assert not results.failed

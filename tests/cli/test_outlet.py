@@ -1,4 +1,4 @@
-"""The output of a node: a reader can stop and continue, and the node is not affected."""
+"""A node's output streams: a reader that stalls never blocks the node."""
 
 import errno
 import fcntl
@@ -23,32 +23,31 @@ LINE = "x" * 99 + "\n"
 
 
 class Pipe:
-    """A pipe that holds one page, and is read only on request."""
+    """A one-page pipe that is read only on demand."""
 
     def __init__(self) -> None:
-        self.out, self.into = os.pipe()
+        self.read_end, self.write_end = os.pipe()
         if sys.platform == "linux":
-            fcntl.fcntl(self.into, fcntl.F_SETPIPE_SZ, BYTES)
-        os.set_blocking(self.out, False)
-        self.read = ""
+            fcntl.fcntl(self.write_end, fcntl.F_SETPIPE_SZ, BYTES)
+        os.set_blocking(self.read_end, False)
+        self.text = ""
 
     def fill(self) -> None:
-        """Fill the pipe completely."""
-        os.set_blocking(self.into, False)
+        os.set_blocking(self.write_end, False)
         try:
             while True:
-                os.write(self.into, b"." * BYTES)
+                os.write(self.write_end, b"." * BYTES)
         except BlockingIOError:
-            os.set_blocking(self.into, True)
+            os.set_blocking(self.write_end, True)
 
     def has(self, text: str) -> bool:
-        """Read everything that is there, and return whether this text has arrived."""
+        """Drain the pipe, and return whether `text` has arrived."""
         try:
-            while data := os.read(self.out, 1 << 20):
-                self.read += data.decode()
+            while data := os.read(self.read_end, 1 << 20):
+                self.text += data.decode()
         except BlockingIOError:
             pass
-        return text in self.read
+        return text in self.text
 
 
 @pytest.fixture
@@ -56,7 +55,7 @@ def pipe() -> Iterator[Pipe]:
     pipe = Pipe()
     yield pipe
     pipe.has("")
-    for end in (pipe.out, pipe.into):
+    for end in (pipe.read_end, pipe.write_end):
         os.close(end)
 
 
@@ -65,21 +64,21 @@ def dropped_line(lines: int) -> str:
 
 
 def test_lines_wait_for_the_reader_and_dropped_lines_are_counted(pipe: Pipe) -> None:
-    stream = Outlet(pipe.into, dropped_line)
-    wrote = streams.PARTS_MAX + 2_000
-    for _ in range(wrote):
+    stream = Outlet(pipe.write_end, dropped_line)
+    total = streams.PARTS_MAX + 2_000
+    for _ in range(total):
         stream.write(LINE)
     until(lambda: pipe.has(" dropped\n"), "the report of dropped lines")
     stream.write("after\n")
     until(lambda: pipe.has("after\n"), "the next line")
-    missed = int(pipe.read.partition(" dropped\n")[0].rpartition("\n")[2])
-    assert pipe.read.count(LINE) == wrote - missed
-    assert 0 < missed <= 2_000
+    dropped = int(pipe.text.partition(" dropped\n")[0].rpartition("\n")[2])
+    assert pipe.text.count(LINE) == total - dropped
+    assert 0 < dropped <= 2_000
     stream.end()
 
 
-def test_all_lines_are_written_before_the_end(pipe: Pipe) -> None:
-    stream = Outlet(pipe.into, dropped_line)
+def test_drain_writes_all_lines(pipe: Pipe) -> None:
+    stream = Outlet(pipe.write_end, dropped_line)
     for number in range(20):
         stream.write(f"{number}\n")
     stream.end(60)
@@ -88,9 +87,9 @@ def test_all_lines_are_written_before_the_end(pipe: Pipe) -> None:
     assert not pipe.has("too late")
 
 
-def test_the_end_does_not_wait_for_a_blocked_reader(pipe: Pipe) -> None:
+def test_drain_does_not_wait_for_a_blocked_reader(pipe: Pipe) -> None:
     pipe.fill()
-    stream = Outlet(pipe.into, dropped_line)
+    stream = Outlet(pipe.write_end, dropped_line)
     stream.write("last words\n")
     stream.end(0.01)
     assert stream._thread.is_alive(), "it did not wait for the reader"
@@ -98,10 +97,10 @@ def test_the_end_does_not_wait_for_a_blocked_reader(pipe: Pipe) -> None:
 
 
 def test_a_non_blocking_pipe_loses_no_line(pipe: Pipe) -> None:
-    """The flag belongs to the open file, which the node shares with a shell or a log driver."""
+    """O_NONBLOCK applies to the open file description, which the node shares with a shell or log driver."""
     pipe.fill()
-    os.set_blocking(pipe.into, False)
-    stream = Outlet(pipe.into, dropped_line)
+    os.set_blocking(pipe.write_end, False)
+    stream = Outlet(pipe.write_end, dropped_line)
     for _ in range(200):
         stream.write(LINE)
     until(lambda: pipe.has(LINE * 200), "all lines")
@@ -112,31 +111,31 @@ def test_output_continues_after_a_full_disk(pipe: Pipe, monkeypatch: pytest.Monk
     full = [True]
     write = os.write
 
-    def written(descriptor: int, data: bytes) -> int:
-        if full[0] and descriptor == pipe.into:
+    def failing_write(descriptor: int, data: bytes) -> int:
+        if full[0] and descriptor == pipe.write_end:
             raise OSError(errno.ENOSPC, "no space left on device")
         return write(descriptor, data)
 
-    monkeypatch.setattr(os, "write", written)
-    stream = Outlet(pipe.into, dropped_line)
+    monkeypatch.setattr(os, "write", failing_write)
+    stream = Outlet(pipe.write_end, dropped_line)
     stream.write("lost\n" * 3)
     until(lambda: stream._dropped == 3, "the loss to be counted")
     full[0] = False
     stream.write("kept\n")
     until(lambda: pipe.has("kept"), "the next line")
-    assert pipe.read == "3 dropped\nkept\n"
+    assert pipe.text == "3 dropped\nkept\n"
     stream.end()
 
 
 def test_a_closed_pipe_does_not_stop_the_writer() -> None:
-    out, into = os.pipe()
-    os.close(out)
-    stream = Outlet(into, dropped_line)
+    read_end, write_end = os.pipe()
+    os.close(read_end)
+    stream = Outlet(write_end, dropped_line)
     for _ in range(10):
         stream.write(LINE)
     stream.end(60)
     assert not stream._thread.is_alive()
-    os.close(into)
+    os.close(write_end)
 
 
 # --- real nodes ------------------------------------------------------------------------------------------------------
@@ -148,13 +147,13 @@ def test_a_node_with_an_unread_log_still_serves_and_stops(pipe: Pipe, tmp_path: 
     pipe.fill()
     lessor_serve = [sys.executable, "-m", "lessor", "serve", "--node-id", "1", "--cluster", f"1={endpoint}", "--data"]
 
-    def started(data: str) -> "subprocess.Popen[bytes]":
-        return subprocess.Popen([*lessor_serve, str(tmp_path / data)], stdout=pipe.into, stderr=pipe.into)
+    def start_node(data: str) -> "subprocess.Popen[bytes]":
+        return subprocess.Popen([*lessor_serve, str(tmp_path / data)], stdout=pipe.write_end, stderr=pipe.write_end)
 
-    with started("first") as node, lessor.connect(endpoint, request_timeout=60) as client:
+    with start_node("first") as node, lessor.connect(endpoint, request_timeout=60) as client:
         try:
             assert client.acquire("x", ttl=60).held
-            with started("second") as second:  # its port is in use, and nothing reads its message
+            with start_node("second") as second:  # its port is in use, and nothing reads its message
                 assert second.wait(60) == exit_codes.FAILED
             client.close()
             node.send_signal(signal.SIGTERM)

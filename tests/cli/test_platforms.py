@@ -1,4 +1,4 @@
-"""The `lessor` command in a Python without what macOS lacks, and its refusal on Windows."""
+"""The `lessor` command on simulated macOS, and its error message on Windows."""
 
 import errno
 import fcntl
@@ -36,22 +36,22 @@ Start = Callable[..., "subprocess.Popen[str]"]
 
 @pytest.fixture
 def start(monkeypatch: pytest.MonkeyPatch) -> Iterator[Start]:
-    """Starts a command as on macOS, and kills it at the end of the test."""
+    """Start a command on simulated macOS, and kill it after the test."""
     monkeypatch.setenv("PYTHONPATH", str(MACOS))
     with ExitStack() as stack:
 
-        def started(*arguments: str, **settings: Any) -> "subprocess.Popen[str]":
+        def start_process(*arguments: str, **settings: Any) -> "subprocess.Popen[str]":
             process = stack.enter_context(lessor_process(*arguments, **settings))
             stack.callback(process.kill)
             return process
 
-        yield started
+        yield start_process
 
 
 def test_the_help_loads_every_command(start: Start) -> None:
-    done = finish(start("--help"))
-    assert (done.code, done.err) == (0, "")
-    assert "hold a lease until Ctrl-C" in done.out
+    result = finish(start("--help"))
+    assert (result.code, result.err) == (0, "")
+    assert "hold a lease until Ctrl-C" in result.out
 
 
 @pytest.mark.deep
@@ -60,8 +60,8 @@ def test_a_node_and_the_commands_that_use_it(start: Start, arguments: list[str],
     with lessor.connect(endpoint, request_timeout=60) as client, client.lock("x"):
         backup = str(tmp_path / "backup")
         for command in ("status", "ping", "ls", "show x", "sessions", "pin x upgrade", f"backup {backup}"):
-            done = run_process(*command.split(), "--endpoints", endpoint)
-            assert done.code == 0, (command, done.err)
+            result = run_process(*command.split(), "--endpoints", endpoint)
+            assert result.code == 0, (command, result.err)
         web = start("web", "--port", "0", "--endpoints", endpoint)
         address = read_until(web, "listening at").split()[-1]
         with urlopen(f"{address}/api/leases", timeout=60) as response:
@@ -73,8 +73,8 @@ def test_a_node_and_the_commands_that_use_it(start: Start, arguments: list[str],
 
 @pytest.mark.deep
 def test_bench_measures_without_proc(start: Start) -> None:
-    done = finish(start("bench", "--nodes", "1", "--workers", "1", "--seconds", "0.3"))
-    assert (done.code, done.err) == (0, "")
+    result = finish(start("bench", "--nodes", "1", "--workers", "1", "--seconds", "0.3"))
+    assert (result.code, result.err) == (0, "")
 
 
 def test_a_backup_is_synced_fully(start: Start, service: str, tmp_path: Path) -> None:
@@ -86,18 +86,18 @@ def test_a_backup_is_synced_fully(start: Start, service: str, tmp_path: Path) ->
 def test_lock_waits_for_the_lease_and_returns_the_exit_code(start: Start, service: str, client: lessor.Client) -> None:
     with client.lock("x") as first:
         process = start("lock", "x", "--endpoints", service, "--", "sh", "-c", "echo $LESSOR_LOCK_TOKEN; exit 7")
-        until(lambda: len(client.describe("x")) == 2, "it waits")
-    done = finish(process)
-    assert (done.code, int(done.out), client.describe("x")) == (7, first.token + 1, [])
+        until(lambda: len(client.describe("x")) == 2, "the waiter to be queued")
+    result = finish(process)
+    assert (result.code, int(result.out), client.describe("x")) == (7, first.token + 1, [])
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_lock_forwards_signals(start: Start, service: str, tmp_path: Path, number: int) -> None:
+@pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGINT])
+def test_lock_forwards_signals(start: Start, service: str, tmp_path: Path, signum: int) -> None:
     script = "echo > running; exec sleep 120"
     process = start("lock", "x", "--endpoints", service, "--", "sh", "-c", script, cwd=tmp_path, start_new_session=True)
     written(tmp_path / "running")
-    process.send_signal(number)
-    assert finish(process).code == exit_codes.SIGNALLED + number
+    process.send_signal(signum)
+    assert finish(process).code == exit_codes.SIGNALLED + signum
 
 
 def test_lock_does_not_forward_ctrl_c(start: Start) -> None:
@@ -109,8 +109,8 @@ signals = Signals(FORWARDED)
 print("ready", flush=True)
 print(signals.next(120).reached_command)
 """
-    ours, theirs = pty.openpty()
-    with os.fdopen(ours, "wb", 0) as keyboard, os.fdopen(theirs) as terminal, as_from_a_terminal():
+    master, slave = pty.openpty()
+    with os.fdopen(master, "wb", 0) as keyboard, os.fdopen(slave) as terminal, as_from_a_terminal():
         process = subprocess.Popen(
             [sys.executable, "-c", program], stdin=terminal, stdout=subprocess.PIPE, text=True, start_new_session=True
         )
@@ -179,7 +179,7 @@ del signal.SIGCHLD, signal.SIGKILL, signal.pthread_sigmask
 sys.platform = "win32"
 sys.exit(main())
 """
-    done = subprocess.run([sys.executable, "-c", program, "status"], capture_output=True, text=True, check=False)
-    assert done.returncode == exit_codes.USAGE
-    (line,) = done.stderr.splitlines()
+    result = subprocess.run([sys.executable, "-c", program, "status"], capture_output=True, text=True, check=False)
+    assert result.returncode == exit_codes.USAGE
+    (line,) = result.stderr.splitlines()
     assert line.startswith("lessor: the command needs POSIX")

@@ -1,4 +1,4 @@
-"""The commands in docs/security.md work as typed. Each host is a directory and a port of this machine."""
+"""The commands in docs/security.md work as written. Each host is simulated by a local directory and port."""
 
 import os
 import re
@@ -21,7 +21,7 @@ from .test_docs import BLOCK
 
 pytestmark = [pytest.mark.system, pytest.mark.deep]
 
-STAND_INS = r"""
+SSH_STUBS = r"""
 set -euo pipefail
 ssh() { local host=$1; shift; "${@/#\//$HOSTS/$host/}"; }
 scp() { local to=${!#}; cp "${@:1:$#-1}" "$HOSTS/${to/:/}"; }
@@ -30,12 +30,12 @@ scp() { local to=${!#}; cp "${@:1:$#-1}" "$HOSTS/${to/:/}"; }
 
 def blocks(heading: str) -> list[str]:
     section = (ROOT / "docs/security.md").read_text(encoding="utf-8").partition(f"# {heading}\n")[2]
-    found = BLOCK.findall(re.split(r"^##+ ", section, flags=re.MULTILINE)[0])
-    assert found, heading
-    return found
+    matches = BLOCK.findall(re.split(r"^##+ ", section, flags=re.MULTILINE)[0])
+    assert matches, heading
+    return matches
 
 
-class Site:
+class Deployment:
     """The operator's shell, and the three hosts."""
 
     def __init__(self, root: Path) -> None:
@@ -44,20 +44,20 @@ class Site:
         self.nodes: dict[int, subprocess.Popen[str]] = {}
         self.exports = ""
 
-    def local(self, text: str) -> str:
-        return re.sub(r"tcp://h(\d):7411", lambda found: self.endpoints[int(found[1])], text)
+    def localize(self, text: str) -> str:
+        return re.sub(r"tcp://h(\d):7411", lambda match: self.endpoints[int(match[1])], text)
 
-    def type(self, block: str) -> None:
+    def run_block(self, block: str) -> None:
         path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
-        done = subprocess.run(
-            ["bash", "-c", STAND_INS + self.local(self.exports + block)],
+        result = subprocess.run(
+            ["bash", "-c", SSH_STUBS + self.localize(self.exports + block)],
             cwd=self.root,
             env=os.environ | {"HOSTS": str(self.root), "PATH": path},
             capture_output=True,
             text=True,
             check=False,
         )
-        assert done.returncode == 0, (block, done.stdout, done.stderr)
+        assert result.returncode == 0, (block, result.stdout, result.stderr)
         self.exports += "".join(re.findall(r"^export .*\n", block, re.MULTILINE))
 
     def restart(self, serve: str) -> None:
@@ -66,48 +66,51 @@ class Site:
             if node in self.nodes:
                 self.nodes[node].terminate()
                 finish(self.nodes[node])
-            line = self.local(serve).replace("--node-id 1", f"--node-id {node}")
-            words = [f"{self.root}/h{node}{word}" if word.startswith("/") else word for word in shlex.split(line)]
-            self.nodes[node] = lessor_process(*words[1:])
+            line = self.localize(serve).replace("--node-id 1", f"--node-id {node}")
+            args = [f"{self.root}/h{node}{word}" if word.startswith("/") else word for word in shlex.split(line)]
+            self.nodes[node] = lessor_process(*args[1:])
             assert str(self.root) not in read_until(self.nodes[node], "listens at"), "it warns of a file"
-        until(lambda: self.accepting("alice") == 3, "all nodes answer")
+        until(lambda: self.count_accepting("alice") == 3, "all nodes answer")
 
-    def accepting(self, name: str) -> int:
+    def count_accepting(self, name: str) -> int:
         return len(ask_status(list(self.endpoints.values()), 60, self.root / "keys" / f"{name}.key").answers)
 
 
 @pytest.fixture
-def site(tmp_path: Path) -> Iterator[Site]:
-    site = Site(tmp_path)
-    yield site
-    for process in site.nodes.values():
+def deployment(tmp_path: Path) -> Iterator[Deployment]:
+    deployment = Deployment(tmp_path)
+    yield deployment
+    for process in deployment.nodes.values():
         process.kill()
         finish(process)
 
 
 @pytest.mark.timeout(300)
-def test_keys_are_set_up_changed_and_rotated_as_documented(site: Site) -> None:
-    keys = site.root / "keys"
+def test_keys_are_set_up_changed_and_rotated_as_documented(deployment: Deployment) -> None:
+    keys = deployment.root / "keys"
     make, serve, use = blocks("Set-up")
-    site.type(make)
-    assert sorted(path.name for path in site.root.glob("h2/etc/lessor/keys/*.key")) == ["node-2.key", "service.key"]
-    site.restart(serve)
-    site.type(use)
+    deployment.run_block(make)
+    assert sorted(path.name for path in deployment.root.glob("h2/etc/lessor/keys/*.key")) == [
+        "node-2.key",
+        "service.key",
+    ]
+    deployment.restart(serve)
+    deployment.run_block(use)
 
     for block in (*blocks("What a client may do"), *blocks("How much a client may use")):
-        site.type(block)
+        deployment.run_block(block)
 
     add, remove = blocks("Adding, replacing and removing keys")
-    site.type(add)
-    assert site.accepting("carl") == 3
-    site.type(remove)
-    until(lambda: not site.accepting("carl"), "carl is refused")
+    deployment.run_block(add)
+    assert deployment.count_accepting("carl") == 3
+    deployment.run_block(remove)
+    until(lambda: not deployment.count_accepting("carl"), "carl is refused")
 
     old = read_private(keys / "service.key").public
     for step in blocks("Replacing the key of the service"):
-        site.type(step)
-        site.restart(serve)
-    site.type(use)
-    site.type(add.replace("carl", "dora"))
-    assert site.accepting("dora") == 3
+        deployment.run_block(step)
+        deployment.restart(serve)
+    deployment.run_block(use)
+    deployment.run_block(add.replace("carl", "dora"))
+    assert deployment.count_accepting("dora") == 3
     assert [old in read_client(keys / f"{name}.key").services for name in ("alice", "node-1", "dora")] == [False] * 3

@@ -1,4 +1,4 @@
-"""`lessor serve`: how a node starts, what it logs, and how it ends."""
+"""`lessor serve`: how a node starts, logs and exits."""
 
 import contextlib
 import json
@@ -44,19 +44,19 @@ def serving(*arguments: str, **settings: Any) -> "Iterator[subprocess.Popen[str]
         finish(process)
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP])
-def test_a_node_stops_in_order_after_a_signal(number: signal.Signals, arguments: list[str]) -> None:
+@pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP])
+def test_node_shuts_down_cleanly_on_a_signal(signum: signal.Signals, arguments: list[str]) -> None:
     with serving(*arguments) as process:
-        process.send_signal(number)
-        done = finish(process)
-    assert done.code == exit_codes.OK
-    assert done.out == ""
-    assert f"node 1 has stopped after {number.name}" in done.err.splitlines()[-1]
+        process.send_signal(signum)
+        result = finish(process)
+    assert result.code == exit_codes.OK
+    assert result.out == ""
+    assert f"node 1 has stopped after {signum.name}" in result.err.splitlines()[-1]
 
 
 def test_a_node_started_by_nohup_ignores_sighup(arguments: list[str], endpoint: str) -> None:
-    words = ("nohup", sys.executable, "-m", "lessor", *arguments)
-    process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
+    args = ("nohup", sys.executable, "-m", "lessor", *arguments)
+    process = subprocess.Popen(args, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
     read_until(process, " listens at ")
     process.send_signal(signal.SIGHUP)
     with lessor.connect(endpoint) as client:
@@ -81,52 +81,52 @@ def test_the_log_has_one_line_with_a_time_for_each_event(arguments: list[str]) -
     finish(process)
     assert f" listens at {arguments[4].partition('=')[2]}" in line, "it is the first line"
     assert "no leader is known" in others[0]
-    when, level, words = line.split(maxsplit=2)
-    assert when.endswith("Z")
-    assert when[10] == "T"
-    assert (level, words[:19]) == ("info", "node 1 of cluster '")
+    timestamp, level, message = line.split(maxsplit=2)
+    assert timestamp.endswith("Z")
+    assert timestamp[10] == "T"
+    assert (level, message[:19]) == ("info", "node 1 of cluster '")
 
 
-def test_a_log_in_json_has_one_object_for_each_event_and_for_the_end(arguments: list[str]) -> None:
+def test_json_log_has_one_object_per_event_including_shutdown(arguments: list[str]) -> None:
     json_log = (*arguments, "--log-format", "json")
     with serving(*arguments, "--log-format", "json") as process:
         refusal = run_process(*json_log)
         process.terminate()
         events = [json.loads(line) for line in finish(process).err.splitlines()]
     assert refusal.code == exit_codes.NODE_FAILED, "the other process may be about to end"
-    (why,) = map(json.loads, refusal.err.splitlines())
-    assert (why["level"], why["node"]) == ("error", 1)
-    assert "is in use by process" in why["message"]
+    (record,) = map(json.loads, refusal.err.splitlines())
+    assert (record["level"], record["node"]) == ("error", 1)
+    assert "is in use by process" in record["message"]
     assert {tuple(event) for event in events} == {("time", "level", "logger", "node", "message", "exception")}
     assert events[-1]["message"] == "node 1 has stopped after SIGTERM"
     assert events[-1]["logger"] == "lessor"
 
 
-def refused(*arguments: str, options: tuple[str, ...] = (), **settings: Any) -> Done:
+def expect_refusal(*arguments: str, options: tuple[str, ...] = (), **settings: Any) -> Done:
     """Run a node that must not start, and check that it reports the cause in one line, without a traceback."""
-    done = run_process(*arguments, options=options, **settings)
-    assert done.out == ""
-    assert "Traceback" not in done.err
-    assert done.err.startswith("lessor serve: ")
-    assert done.err.count("\n") == 1
-    return done
+    result = run_process(*arguments, options=options, **settings)
+    assert result.out == ""
+    assert "Traceback" not in result.err
+    assert result.err.startswith("lessor serve: ")
+    assert result.err.count("\n") == 1
+    return result
 
 
-def test_a_node_refuses_to_run_without_its_assertions(arguments: list[str], tmp_path: Path) -> None:
+def test_node_refuses_to_run_with_assertions_disabled(arguments: list[str], tmp_path: Path) -> None:
     """The assertions are part of the node (docs/architecture.md, "The roles of a node")."""
-    done = refused(*arguments, options=("-O",))
-    assert done.code == exit_codes.USAGE
-    assert "run Python without -O and PYTHONOPTIMIZE" in done.err
-    assert refused(*arguments, env=os.environ | {"PYTHONOPTIMIZE": "1"}).code == exit_codes.USAGE
+    result = expect_refusal(*arguments, options=("-O",))
+    assert result.code == exit_codes.USAGE
+    assert "run Python without -O and PYTHONOPTIMIZE" in result.err
+    assert expect_refusal(*arguments, env=os.environ | {"PYTHONOPTIMIZE": "1"}).code == exit_codes.USAGE
     assert not (tmp_path / "data").exists()
 
 
 def test_a_port_or_directory_in_use_is_reported(arguments: list[str], endpoint: str, tmp_path: Path) -> None:
     with serving(*arguments):
-        done = refused(*arguments[:-1], str(tmp_path / "other"))
-        assert done.code == exit_codes.FAILED
-        assert endpoint in done.err
-        assert refused(*arguments).code == exit_codes.NODE_FAILED, "the other process may be about to end"
+        result = expect_refusal(*arguments[:-1], str(tmp_path / "other"))
+        assert result.code == exit_codes.FAILED
+        assert endpoint in result.err
+        assert expect_refusal(*arguments).code == exit_codes.NODE_FAILED, "the other process may be about to end"
 
 
 def test_health_and_metrics_are_served_at_the_http_port_until_the_node_ends(
@@ -139,9 +139,11 @@ def test_health_and_metrics_are_served_at_the_http_port_until_the_node_ends(
         assert b"\nlessor_leading 1.0\n" in get(f"{url}/metrics")[1]
         other = ["serve", "--node-id", "1", "--cluster", f"1=tcp://127.0.0.1:{free_port()}", "--data", f"{tmp_path}/2"]
         port = url.rpartition(":")[2]
-        done = refused(*other, env=os.environ | {"LESSOR_HTTP_PORT": port})
-        assert done.code == exit_codes.FAILED
-        assert f"cannot listen at 127.0.0.1 port {port}: Address already in use; choose another --http-port" in done.err
+        result = expect_refusal(*other, env=os.environ | {"LESSOR_HTTP_PORT": port})
+        assert result.code == exit_codes.FAILED
+        assert (
+            f"cannot listen at 127.0.0.1 port {port}: Address already in use; choose another --http-port" in result.err
+        )
     finally:
         process.terminate()
         assert finish(process).code == exit_codes.OK
@@ -151,18 +153,18 @@ def test_the_directory_of_another_node_is_refused(arguments: list[str], endpoint
     with serving(*arguments):
         pass
     other = ["serve", "--node-id", "2", "--cluster", f"2={endpoint}", "--data", str(tmp_path / "data")]
-    assert refused(*other).code == exit_codes.NODE_UNUSABLE
-    assert refused(*arguments, "--cluster-name", "other").code == exit_codes.NODE_UNUSABLE
+    assert expect_refusal(*other).code == exit_codes.NODE_UNUSABLE
+    assert expect_refusal(*arguments, "--cluster-name", "other").code == exit_codes.NODE_UNUSABLE
 
 
 def test_a_directory_of_a_newer_release_is_refused(arguments: list[str], endpoint: str, tmp_path: Path) -> None:
     newer = LeaseState(StateHeader(version=versions.LATEST + 1))
     (tmp_path / "new").mkdir()
-    made = make_directories(tmp_path / "new", tmp_path, "lessor", {1: endpoint}, newer)
-    done = refused(*arguments[:-1], str(made[1]))
-    assert done.code == exit_codes.NODE_UNUSABLE
-    known = f"this release of lessor knows versions up to {versions.LATEST}: install the newer release on this node"
-    assert f"the cluster's state has version {versions.LATEST + 1}, {known}" in done.err
+    directories = make_directories(tmp_path / "new", tmp_path, "lessor", {1: endpoint}, newer)
+    result = expect_refusal(*arguments[:-1], str(directories[1]))
+    assert result.code == exit_codes.NODE_UNUSABLE
+    hint = f"this release of lessor knows versions up to {versions.LATEST}: install the newer release on this node"
+    assert f"the cluster's state has version {versions.LATEST + 1}, {hint}" in result.err
 
 
 def test_a_damaged_journal_is_reported_with_its_file(arguments: list[str], tmp_path: Path) -> None:
@@ -170,40 +172,43 @@ def test_a_damaged_journal_is_reported_with_its_file(arguments: list[str], tmp_p
         pass
     journal = tmp_path / "data" / "journal.db"
     journal.write_bytes(b"\0" * journal.stat().st_size)
-    done = refused(*arguments)
-    assert done.code == exit_codes.NODE_UNUSABLE
-    assert str(journal) in done.err
+    result = expect_refusal(*arguments)
+    assert result.code == exit_codes.NODE_UNUSABLE
+    assert str(journal) in result.err
 
 
 def test_a_node_id_outside_the_cluster_is_refused(arguments: list[str]) -> None:
     arguments[2] = "7"
-    done = refused(*arguments)
-    assert done.code == exit_codes.USAGE
-    assert "node 7 is not in the cluster" in done.err
+    result = expect_refusal(*arguments)
+    assert result.code == exit_codes.USAGE
+    assert "node 7 is not in the cluster" in result.err
 
 
-def test_a_node_ends_at_once_when_its_disk_fails(arguments: list[str], endpoint: str) -> None:
+def test_node_exits_immediately_when_its_disk_fails(arguments: list[str], endpoint: str) -> None:
     """A node that lacks a role must not go on (docs/architecture.md, "The roles of a node")."""
 
-    def small_files() -> None:
+    def limit_file_size() -> None:
         resource.setrlimit(resource.RLIMIT_FSIZE, (600_000, 600_000))
 
-    with serving(*arguments, preexec_fn=small_files) as process, lessor.connect(endpoint, request_timeout=1) as client:
-        names = (f"big-{number}" for number in range(10_000))
+    with (
+        serving(*arguments, preexec_fn=limit_file_size) as process,
+        lessor.connect(endpoint, request_timeout=1) as client,
+    ):
+        names = (f"big-{signum}" for signum in range(10_000))
 
-        def ended() -> bool:
+        def has_exited() -> bool:
             with contextlib.suppress(lessor.LessorError):
                 client.acquire(next(names), ttl=60, data=b"x" * 60_000, timeout=1)
             return process.poll() is not None
 
-        until(ended, "the node to end", every=0)
-        done = finish(process)
-    assert done.code == exit_codes.NODE_FAILED
-    assert "critical" in done.err.splitlines()[-1]
+        until(has_exited, "the node to end", every=0)
+        result = finish(process)
+    assert result.code == exit_codes.NODE_FAILED
+    assert "critical" in result.err.splitlines()[-1]
 
 
 def test_a_connection_closed_during_the_handshake_is_logged(arguments: list[str], endpoint: str) -> None:
-    """That is no sign of an attack: a client that ends just after its start does the same."""
+    """This does not indicate an attack: a client that exits right after starting does the same."""
     with serving(*arguments) as process:
         host, port = endpoint.removeprefix("tcp://").split(":")
         socket.create_connection((host, int(port))).close()
@@ -213,18 +218,18 @@ def test_a_connection_closed_during_the_handshake_is_logged(arguments: list[str]
 
 def test_an_unwritable_data_directory_gives_exit_code_78(arguments: list[str], tmp_path: Path) -> None:
     """The code tells supervisors not to restart the node."""
-    for place in ("/proc/lessor", "/sys/lessor"):  # not even root can create these
-        done = refused(*arguments[:-1], place)
-        assert done.code == exit_codes.NODE_UNUSABLE
-        assert f"cannot use the data directory {place}: " in done.err
-        assert "let the node's user read and write it, or give --data another one" in done.err
+    for path in ("/proc/lessor", "/sys/lessor"):  # not even root can create these
+        result = expect_refusal(*arguments[:-1], path)
+        assert result.code == exit_codes.NODE_UNUSABLE
+        assert f"cannot use the data directory {path}: " in result.err
+        assert "let the node's user read and write it, or give --data another one" in result.err
     (tmp_path / "data" / "node.db").mkdir(parents=True)
-    done = refused(*arguments)
-    assert done.code == exit_codes.NODE_UNUSABLE
-    assert str(tmp_path / "data" / "node.db") in done.err
+    result = expect_refusal(*arguments)
+    assert result.code == exit_codes.NODE_UNUSABLE
+    assert str(tmp_path / "data" / "node.db") in result.err
 
 
-def test_a_node_with_a_parent_option_ends_with_its_parent(arguments: list[str]) -> None:
+def test_node_with_a_parent_option_exits_with_its_parent(arguments: list[str]) -> None:
     script = """
 import os, subprocess, sys
 node = subprocess.Popen([*sys.argv[1:], "--parent", str(os.getpid())], stderr=subprocess.PIPE, text=True)
@@ -251,15 +256,15 @@ def test_a_file_as_data_directory_is_refused(below: str, endpoint: str, tmp_path
     plain = tmp_path / "plain"
     plain.write_text("text")
     node = ("serve", "--node-id", "1", "--cluster", f"1={endpoint}")
-    done = run_process(*node, "--data", str(plain / below))
-    assert done.code == exit_codes.USAGE
-    assert f"--data: must be a directory, and '{plain}' is a file" in done.err
+    result = run_process(*node, "--data", str(plain / below))
+    assert result.code == exit_codes.USAGE
+    assert f"--data: must be a directory, and '{plain}' is a file" in result.err
     assert "LESSOR_DATA: " in run_process(*node, env=os.environ | {"LESSOR_DATA": str(plain)}).err
     assert plain.read_text() == "text"
 
 
 def test_an_empty_data_option_is_refused() -> None:
     """With an unset variable, the node must not use the current directory."""
-    found = run_process("serve", "--node-id", "1", "--cluster", "1=tcp://127.0.0.1:7411", "--data", "")
-    assert found.code == exit_codes.USAGE
-    assert "--data: must not be empty" in found.err
+    result = run_process("serve", "--node-id", "1", "--cluster", "1=tcp://127.0.0.1:7411", "--data", "")
+    assert result.code == exit_codes.USAGE
+    assert "--data: must not be empty" in result.err

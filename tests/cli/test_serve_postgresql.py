@@ -32,20 +32,20 @@ def store(postgres_host: str, monkeypatch: pytest.MonkeyPatch) -> str:
     return url
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
-def test_a_lease_survives_the_end_of_the_node(
-    store: str, arguments: list[str], endpoint: str, tmp_path: Path, number: signal.Signals
+@pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGKILL])
+def test_lease_survives_a_node_restart(
+    store: str, arguments: list[str], endpoint: str, tmp_path: Path, signum: signal.Signals
 ) -> None:
     with serving(*arguments) as process, lessor.connect(endpoint) as client:
         token = client.acquire("x", ttl=600, detached=True).token
-        process.send_signal(number)
+        process.send_signal(signum)
         finish(process)
     assert not (tmp_path / "data" / "journal.db").exists()
     with serving(*arguments), lessor.connect(endpoint) as client:
         assert client.describe("x")[0].token == token
 
 
-def test_a_node_ends_when_it_loses_its_database(
+def test_node_exits_when_it_loses_its_database(
     store: str, arguments: list[str], endpoint: str, postgres_host: str
 ) -> None:
     import psycopg
@@ -53,21 +53,21 @@ def test_a_node_ends_when_it_loses_its_database(
     with serving(*arguments, "--log-level", "debug") as process:
         with lessor.connect(endpoint, request_timeout=1) as client:
             client.acquire("x", ttl=60)
-            with psycopg.connect(host=postgres_host, user=postgres.USER, dbname=postgres.DATABASE) as shell:
-                shell.execute(
+            with psycopg.connect(host=postgres_host, user=postgres.USER, dbname=postgres.DATABASE) as connection:
+                connection.execute(
                     "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'lessor node 1'"
                 )
 
-            def ended() -> bool:
+            def has_exited() -> bool:
                 with contextlib.suppress(lessor.LessorError):
                     client.acquire("y", ttl=60, timeout=1)
                 return process.poll() is not None
 
-            until(ended, "the node to end", every=0)
-        done = finish(process)
-    assert done.code == exit_codes.NODE_FAILED
-    assert "the connection is lost, and the last commit may be there or not. Start the node again" in done.err
-    assert PASSWORD not in done.err
+            until(has_exited, "the node to end", every=0)
+        result = finish(process)
+    assert result.code == exit_codes.NODE_FAILED
+    assert "the connection is lost, and the last commit may be there or not. Start the node again" in result.err
+    assert PASSWORD not in result.err
     with serving(*arguments), lessor.connect(endpoint) as client:
         assert client.describe("x"), "the next start finds everything"
 
@@ -75,23 +75,23 @@ def test_a_node_ends_when_it_loses_its_database(
 def test_a_database_that_cannot_be_reached_gives_one_line_without_the_password(
     store: str, arguments: list[str]
 ) -> None:
-    done = run_process(*arguments, "--store", store.replace("host=", "port=1&host="))
-    assert done.code == exit_codes.NODE_FAILED
-    assert done.err.startswith(
+    result = run_process(*arguments, "--store", store.replace("host=", "port=1&host="))
+    assert result.code == exit_codes.NODE_FAILED
+    assert result.err.startswith(
         "lessor serve: cannot open the journal in postgresql://lessor:***@/postgres?port=1&host="
     )
-    assert done.err.count("\n") == 1
-    assert PASSWORD not in done.err
+    assert result.err.count("\n") == 1
+    assert PASSWORD not in result.err
 
 
 def test_only_a_node_with_a_store_needs_the_driver(arguments: list[str]) -> None:
-    without = "import sys; sys.modules['psycopg'] = None; "
-    subprocess.run([sys.executable, "-c", f"{without}import lessor.actors.node"], check=True)
-    node = f"{without}from lessor.cli.main import main; sys.exit(main())"
+    prelude = "import sys; sys.modules['psycopg'] = None; "
+    subprocess.run([sys.executable, "-c", f"{prelude}import lessor.actors.node"], check=True)
+    node = f"{prelude}from lessor.cli.main import main; sys.exit(main())"
     command = [sys.executable, "-c", node, *arguments, "--store", "postgresql://h/db"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.returncode == exit_codes.USAGE
-    assert done.stderr == 'lessor serve: psycopg is not installed; run: pip install "lessor[postgresql]"\n'
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert result.returncode == exit_codes.USAGE
+    assert result.stderr == 'lessor serve: psycopg is not installed; run: pip install "lessor[postgresql]"\n'
 
 
 def test_config_show_hides_the_password(run: Run, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -99,6 +99,6 @@ def test_config_show_hides_the_password(run: Run, monkeypatch: pytest.MonkeyPatc
     (tmp_path / "lessor.toml").write_text(f'[serve]\nstore = "{url}"\n')
     from_file = run("config", "show", "--config", str(tmp_path / "lessor.toml"))
     monkeypatch.setenv("LESSOR_STORE", url)
-    for shown in (from_file, run("config", "show", "serve"), run("config", "show", "serve", "--json")):
-        assert "postgresql://me:***@db1/lessor1" in shown.out
-        assert PASSWORD not in shown.out + shown.err
+    for result in (from_file, run("config", "show", "serve"), run("config", "show", "serve", "--json")):
+        assert "postgresql://me:***@db1/lessor1" in result.out
+        assert PASSWORD not in result.out + result.err

@@ -22,7 +22,7 @@ def other(service: str) -> Iterator[lessor.Client]:
 
 @contextmanager
 def waiting(client: lessor.Client, want: Want, name: str, before: int) -> Iterator[None]:
-    """Let a client wait for `want` during the block. `before` is the number of claims on `name` without it."""
+    """Keep a client waiting for `want` during the block. `before` is the prior number of claims on `name`."""
     thread = threading.Thread(target=lambda: client.acquire(want, ttl=60).release())
     thread.start()
     until(lambda: len(client.describe(name)) > before, "the client waits")
@@ -33,39 +33,39 @@ def waiting(client: lessor.Client, want: Want, name: str, before: int) -> Iterat
 def test_show_lists_all_readers_and_the_queue(
     service: str, client: lessor.Client, other: lessor.Client, run: Run
 ) -> None:
-    one, two = client.acquire(read("cat"), data=b"shelf 1"), other.acquire(read("cat"))
+    first, second = client.acquire(read("cat"), data=b"shelf 1"), other.acquire(read("cat"))
     with waiting(client, write("cat"), "cat", 2), waiting(other, read("cat"), "cat", 3):
-        shown = run("show", "cat", "--json", "--endpoints", service).json
-        assert [(holder["holder"], holder["token"], holder["mode"]) for holder in shown["holders"]] == [
-            ("tester", one.token, "read"),
-            ("other", two.token, "read"),
+        details = run("show", "cat", "--json", "--endpoints", service).json
+        assert [(holder["holder"], holder["token"], holder["mode"]) for holder in details["holders"]] == [
+            ("tester", first.token, "read"),
+            ("other", second.token, "read"),
         ]
-        assert (shown["holder"], shown["token"]) == ("tester", one.token), "the first of them"
-        line = [(waiter["place"], waiter["holder"], waiter["mode"]) for waiter in shown["waiting"]]
-        assert line == [(1, "tester", "write"), (2, "other", "read")]
+        assert (details["holder"], details["token"]) == ("tester", first.token), "the first of them"
+        queue = [(waiter["place"], waiter["holder"], waiter["mode"]) for waiter in details["waiting"]]
+        assert queue == [(1, "tester", "write"), (2, "other", "read")]
         text = run("show", "cat", "--endpoints", service).out
-        for words in ("holders:     2", "shelf 1", "1. tester, for", "2. other, read, for"):
-            assert words in text
-        one.release()
-        two.release()
+        for expected in ("holders:     2", "shelf 1", "1. tester, for", "2. other, read, for"):
+            assert expected in text
+        first.release()
+        second.release()
 
 
-def test_show_tells_why_the_first_in_the_queue_has_to_wait(
+def test_show_explains_what_blocks_the_first_waiter(
     service: str, client: lessor.Client, other: lessor.Client, run: Run
 ) -> None:
     lease = other.acquire("b")
 
-    def ask() -> None:
+    def lock_all() -> None:
         with client.lock_all(["a", "b", "c"]):
             pass
 
-    thread = threading.Thread(target=ask)
+    thread = threading.Thread(target=lock_all)
     thread.start()
     until(lambda: client.describe("a"), "the client waits")
-    done = run("show", "a", "--endpoints", service)
-    assert f"kept back:   the first in the queue also needs 'b', which other holds (token {lease.token})" in done.out
-    shown = run("show", "a", "--json", "--endpoints", service).json
-    assert shown["kept_back_by"] == [{"path": ["b"], "holder": "other", "token": lease.token, "waiting": False}]
+    result = run("show", "a", "--endpoints", service)
+    assert f"kept back:   the first in the queue also needs 'b', which other holds (token {lease.token})" in result.out
+    details = run("show", "a", "--json", "--endpoints", service).json
+    assert details["kept_back_by"] == [{"path": ["b"], "holder": "other", "token": lease.token, "waiting": False}]
     with waiting(other, write("a"), "a", 1):
         assert run("show", "b", "--json", "--endpoints", service).json["kept_back_by"] == [], (
             "it is itself the one that blocks"
@@ -78,18 +78,18 @@ def test_a_semaphore_is_shown_with_its_units(
     service: str, client: lessor.Client, other: lessor.Client, run: Run
 ) -> None:
     with client.lock(units("seats", 3, limit=4)), other.lock(units("seats", 1, limit=4)):
-        shown = run("show", "seats", "--json", "--endpoints", service).json
-        assert (shown["semaphore"]["limit"], shown["semaphore"]["units"]) == (4, 4)
-        assert shown["semaphore"]["created"] is False
-        assert [(holder["mode"], holder["count"]) for holder in shown["holders"]] == [("count", 3), ("count", 1)]
+        details = run("show", "seats", "--json", "--endpoints", service).json
+        assert (details["semaphore"]["limit"], details["semaphore"]["units"]) == (4, 4)
+        assert details["semaphore"]["created"] is False
+        assert [(holder["mode"], holder["count"]) for holder in details["holders"]] == [("count", 3), ("count", 1)]
         assert "4 of 4 units held; not created" in run("show", "seats", "--endpoints", service).out
-        listed = run("ls", "--endpoints", service).out
-        assert "3 of 4 units" in listed
-        assert "1 of 4 units" in listed
+        listing = run("ls", "--endpoints", service).out
+        assert "3 of 4 units" in listing
+        assert "1 of 4 units" in listing
 
 
 @pytest.mark.parametrize(
-    ("held", "asked", "words"),
+    ("held", "path", "expected"),
     [
         (("users",), "users/42", "above it:    'users' is held by other (write, token"),
         (("users", "42"), "users", "below it:    '/users/42' is held by other (write, token"),
@@ -97,16 +97,16 @@ def test_a_semaphore_is_shown_with_its_units(
     ],
 )
 def test_show_prints_overlapping_leases(
-    held: tuple[str, ...], asked: str, words: str, service: str, other: lessor.Client, run: Run
+    held: tuple[str, ...], path: str, expected: str, service: str, other: lessor.Client, run: Run
 ) -> None:
     with other.lock(write(*held)) as lease:
-        done = run("show", "--path", asked, "--endpoints", service)
-        assert done.code == exit_codes.OK, "it is not free"
-        assert words in done.out
-        assert "nobody holds this path itself" in done.out
-        shown = run("show", "--path", asked, "--json", "--endpoints", service).json
-        assert shown["holder"] is None
-        assert [(each["path"], each["token"]) for each in shown["overlapping"]] == [(list(held), lease.token)]
+        result = run("show", "--path", path, "--endpoints", service)
+        assert result.code == exit_codes.OK, "it is not free"
+        assert expected in result.out
+        assert "nobody holds this path itself" in result.out
+        details = run("show", "--path", path, "--json", "--endpoints", service).json
+        assert details["holder"] is None
+        assert [(entry["path"], entry["token"]) for entry in details["overlapping"]] == [(list(held), lease.token)]
 
 
 def test_a_name_with_a_slash_differs_from_a_path(service: str, client: lessor.Client, run: Run) -> None:
@@ -119,7 +119,7 @@ def test_a_name_with_a_slash_differs_from_a_path(service: str, client: lessor.Cl
 def test_each_path_of_a_claim_is_listed(service: str, client: lessor.Client, run: Run) -> None:
     with client.lock([write("left"), read("sub", "right")]) as lease:
         leases = run("ls", "--json", "--endpoints", service).json["leases"]
-        assert [(each["path"], each["token"], each["mode"]) for each in leases] == [
+        assert [(entry["path"], entry["token"], entry["mode"]) for entry in leases] == [
             (["left"], lease.token, "write"),
             (["sub", "right"], lease.token, "read"),
         ]
@@ -131,40 +131,40 @@ def test_show_prints_pins_and_the_register_version(service: str, client: lessor.
     with client.lock("kept") as lease:
         version = lease.write(b"one").version
         client.pin("kept", "ops")
-        shown = run("show", "kept", "--json", "--endpoints", service).json
-        assert (shown["pins"], shown["register_version"]) == (["ops"], version)
+        details = run("show", "kept", "--json", "--endpoints", service).json
+        assert (details["pins"], details["register_version"]) == (["ops"], version)
         text = run("show", "kept", "--endpoints", service).out
         assert "pinned by:   ops" in text
         assert f"register:    version {version}" in text
         client.unpin("kept", "ops")
 
 
-def test_show_tells_how_long_and_why_a_name_is_closed(service: str, client: lessor.Client, run: Run) -> None:
+def test_show_reports_how_long_and_why_a_name_is_closed(service: str, client: lessor.Client, run: Run) -> None:
     """Paths below it are closed, too."""
     client.create_namespace("delayed", lock_delay=60)
     with lessor.connect(service, "delayed", holder="late") as late:
         lease = late.acquire("x")
         client.break_lease(lease.token, "its disk is full")
-        where = ("--namespace", "delayed", "--endpoints", service)
-        done = run("show", "x", *where)
-        assert done.code == exit_codes.FAILED
-        assert f"last lapse:  token {lease.token} of late ended" in done.out
-        assert "its disk is full" in done.out
-        assert "stays closed for" in done.err
-        shown = run("show", "x", "--json", *where).json
-        assert 0 < shown["closed_for"] <= 60
-        assert (shown["lapsed"]["token"], shown["lapsed"]["why"]) == (lease.token, "its disk is full")
-        below = run("show", "--path", "x/y", *where)
+        target_args = ("--namespace", "delayed", "--endpoints", service)
+        result = run("show", "x", *target_args)
+        assert result.code == exit_codes.FAILED
+        assert f"last lapse:  token {lease.token} of late ended" in result.out
+        assert "its disk is full" in result.out
+        assert "stays closed for" in result.err
+        details = run("show", "x", "--json", *target_args).json
+        assert 0 < details["closed_for"] <= 60
+        assert (details["lapsed"]["token"], details["lapsed"]["why"]) == (lease.token, "its disk is full")
+        below = run("show", "--path", "x/y", *target_args)
         assert "on 'x' (lock delay)" in below.out
         assert "stays closed for" in below.err
 
 
-def test_observers_have_no_place_in_the_queue(service: str, client: lessor.Client, run: Run) -> None:
+def test_observers_are_not_in_the_queue(service: str, client: lessor.Client, run: Run) -> None:
     with client.lock("seen"):
         thread = threading.Thread(target=lambda: client.wait_free("seen", 60))
         thread.start()
         until(lambda: len(client.describe("seen")) == 2, "it observes")
-        shown = run("show", "seen", "--json", "--endpoints", service).json
-        assert (shown["waiting"], shown["observing"]) == ([], 1)
+        details = run("show", "seen", "--json", "--endpoints", service).json
+        assert (details["waiting"], details["observing"]) == ([], 1)
         assert "1 client waits until it is free" in run("show", "seen", "--endpoints", service).out
     thread.join(60)

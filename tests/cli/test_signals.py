@@ -24,14 +24,14 @@ print(received.number, received.from_terminal)
 """
 
 
-def test_a_process_that_was_stopped_past_its_timeout_receives_no_false_signal() -> None:
+def test_process_stopped_past_its_timeout_receives_no_spurious_signal() -> None:
     """After Ctrl-Z and `fg`, a false signal could release a lease or end a command."""
     with as_from_a_terminal():
         process = subprocess.Popen([sys.executable, "-c", RECEIVER], stdout=subprocess.PIPE, text=True)
     try:
         assert process.stdout is not None
         assert process.stdout.readline() == "ready\n"
-        until(lambda: state_of(process.pid) == "S", "it waits")
+        until(lambda: state_of(process.pid) == "S", "the process to block")
         process.send_signal(signal.SIGSTOP)
         os.waitpid(process.pid, os.WUNTRACED)
         stopped = time.monotonic()
@@ -43,11 +43,11 @@ def test_a_process_that_was_stopped_past_its_timeout_receives_no_false_signal() 
         process.kill()
 
 
-def test_ctrl_c_is_known_to_come_from_the_terminal() -> None:
-    """The command has received it, too, and must not get it twice."""
-    ours, theirs = pty.openpty()
+def test_ctrl_c_is_recognized_as_coming_from_the_terminal() -> None:
+    """The child command has already received it, and must not get it twice."""
+    master, slave = pty.openpty()
     program = f"import fcntl, termios; fcntl.ioctl(0, termios.TIOCSCTTY, 0){RECEIVER}"
-    with os.fdopen(ours, "wb", 0) as keyboard, os.fdopen(theirs) as terminal, as_from_a_terminal():
+    with os.fdopen(master, "wb", 0) as keyboard, os.fdopen(slave) as terminal, as_from_a_terminal():
         process = subprocess.Popen(
             [sys.executable, "-c", program], stdin=terminal, stdout=subprocess.PIPE, text=True, start_new_session=True
         )

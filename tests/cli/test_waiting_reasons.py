@@ -1,4 +1,4 @@
-"""What `lessor lock` says while names are closed, and `lessor restore` when its disk is full."""
+"""Messages of `lessor lock` while names are closed after a restore, and of `lessor restore` on a full disk."""
 
 import errno
 import os
@@ -25,19 +25,19 @@ def restore(service: str, endpoint: str, run: Run, tmp_path: Path) -> list[str]:
 def test_lock_says_that_the_cluster_was_restored(restore: list[str], endpoint: str, run: Run, tmp_path: Path) -> None:
     assert run(*restore).code == exit_codes.OK
     with Node(NodeConfig(1, {1: endpoint}, tmp_path / "node1")).start():
-        done = run_process("lock", "x", "--timeout", "0", "--endpoints", endpoint, "--", "true")
-    assert done.code == exit_codes.NOT_ACQUIRED
-    assert "'x' is not free: closed for " in done.err
-    assert "restored from a backup" in done.err
+        result = run_process("lock", "x", "--timeout", "0", "--endpoints", endpoint, "--", "true")
+    assert result.code == exit_codes.NOT_ACQUIRED
+    assert "'x' is not free: closed for " in result.err
+    assert "restored from a backup" in result.err
 
 
-def test_restore_onto_a_full_disk_speaks_of_no_node_and_no_request(
+def test_restore_onto_a_full_disk_mentions_neither_a_node_nor_a_request(
     restore: list[str], run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def full(*_: object) -> NoReturn:
+    def no_space(*_: object) -> NoReturn:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    monkeypatch.setattr("lessor.storage.directory._take_lock", full)
-    done = run(*restore)
-    assert done.code == exit_codes.FAILED
-    assert done.err.endswith("No space left on device; nothing was kept. Fix that, or choose another --into\n")
+    monkeypatch.setattr("lessor.storage.directory._take_lock", no_space)
+    result = run(*restore)
+    assert result.code == exit_codes.FAILED
+    assert result.err.endswith("No space left on device; nothing was kept. Fix that, or choose another --into\n")

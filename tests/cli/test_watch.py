@@ -1,4 +1,4 @@
-"""`lessor watch`: events as they happen, earlier events, and outages."""
+"""`lessor watch`: live events, history and outages."""
 
 import datetime as dt
 import json
@@ -37,7 +37,7 @@ def watching(service: str, *arguments: str) -> "Iterator[subprocess.Popen[str]]"
         finish(process)
 
 
-def told_by(process: "subprocess.Popen[str]", count: int) -> list[dict[str, Any]]:
+def read_events(process: "subprocess.Popen[str]", count: int) -> list[dict[str, Any]]:
     assert process.stdout is not None
     return [json.loads(process.stdout.readline()) for _ in range(count)]
 
@@ -46,7 +46,7 @@ def test_watch_prints_the_events_of_a_lease(service: str, client: lessor.Client)
     with watching(service, "--json") as process:
         with client.lock("x", ttl=30) as lease:
             lease.renew()
-        granted, renewed, released = told_by(process, 3)
+        granted, renewed, released = read_events(process, 3)
     assert [event["kind"] for event in (granted, renewed, released)] == ["granted", "renewed", "released"]
     assert {"revision", "namespace", "name", "holder", "token", "session", "clock_ms", "time"} <= set(granted)
     assert (granted["name"], granted["holder"], granted["token"]) == ("x", "tester", lease.token)
@@ -56,52 +56,52 @@ def test_watch_prints_the_events_of_a_lease(service: str, client: lessor.Client)
 def test_watch_prints_only_the_requested_names(service: str, client: lessor.Client) -> None:
     with (
         lessor.connect(service, namespace="other") as elsewhere,
-        watching(service, "wanted", "--json") as one,
+        watching(service, "wanted", "--json") as exact,
         watching(service, "--namespace", "other", "--json") as other,
         watching(service, "--all", "--json") as everything,
     ):
-        for use in (client, elsewhere):
+        for owner in (client, elsewhere):
             for name in ("wanted too", "wanted"):
-                use.acquire(name).release()
-        assert [(event["namespace"], event["name"]) for event in told_by(one, 2)] == [("default", "wanted")] * 2
-        assert [event["name"] for event in told_by(other, 4)] == ["wanted too"] * 2 + ["wanted"] * 2
-        kinds = [event["kind"] for event in told_by(everything, 5)]
+                owner.acquire(name).release()
+        assert [(event["namespace"], event["name"]) for event in read_events(exact, 2)] == [("default", "wanted")] * 2
+        assert [event["name"] for event in read_events(other, 4)] == ["wanted too"] * 2 + ["wanted"] * 2
+        kinds = [event["kind"] for event in read_events(everything, 5)]
         assert kinds == ["session_opened", "granted", "released", "granted", "released"]
 
 
 def test_watch_below_includes_deeper_paths(service: str, client: lessor.Client) -> None:
     with (
-        watching(service, "--path", "users", "--json") as one,
+        watching(service, "--path", "users", "--json") as exact,
         watching(service, "--path", "users", "--below", "--json") as below,
     ):
         for want in (("users", "42"), ("others",), ("users",)):
             client.acquire(want).release()
         client.acquire([write("first"), write("users", "43")]).release()
-        assert [event["path"] for event in told_by(one, 2)] == [["users"]] * 2
-        told = told_by(below, 6)
-        assert [event["path"] for event in told] == [["users", "42"]] * 2 + [["users"]] * 2 + [["first"]] * 2
-        assert told[-1]["others"] == [["users", "43"]]
+        assert [event["path"] for event in read_events(exact, 2)] == [["users"]] * 2
+        events = read_events(below, 6)
+        assert [event["path"] for event in events] == [["users", "42"]] * 2 + [["users"]] * 2 + [["first"]] * 2
+        assert events[-1]["others"] == [["users", "43"]]
 
 
 def test_watch_since_a_revision_prints_each_event_once(service: str, client: lessor.Client) -> None:
     with watching(service, "again", "--json") as process:
         lease = client.acquire("again")
-        (granted,) = told_by(process, 1)
+        (granted,) = read_events(process, 1)
         client.break_lease(lease.token, "out of order")
-        (broken,) = told_by(process, 1)
+        (broken,) = read_events(process, 1)
     assert (broken["kind"], broken["why"]) == ("broken", "out of order")
     with watching(service, "again", "--json", "--since", str(granted["revision"])) as process:
-        assert told_by(process, 1)[0]["revision"] == broken["revision"]
+        assert read_events(process, 1)[0]["revision"] == broken["revision"]
         client.acquire("again").release()
-        assert [event["kind"] for event in told_by(process, 2)] == ["granted", "released"]
+        assert [event["kind"] for event in read_events(process, 2)] == ["granted", "released"]
 
 
 def test_events_have_the_time_at_which_they_happened(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    """P9: once it was the time at which the event was printed."""
-    told_by_it = replace(event(5), wall_ms=1_700_000_000_123)
-    monkeypatch.setattr(cli_watch, "client", lambda _: Scripted(told_by_it))
-    (told,) = [json.loads(line) for line in run("watch", "--since", "4", "--json").out.splitlines()]
-    assert (told["time"], told["time_estimated"]) == ("2023-11-14T22:13:20.123+00:00", False)
+    """P9: an event shows when it happened, not when it was printed."""
+    past_event = replace(event(5), wall_ms=1_700_000_000_123)
+    monkeypatch.setattr(cli_watch, "client", lambda _: ScriptedClient(past_event))
+    (record,) = [json.loads(line) for line in run("watch", "--since", "4", "--json").out.splitlines()]
+    assert (record["time"], record["time_estimated"]) == ("2023-11-14T22:13:20.123+00:00", False)
     (line,) = run("watch", "--since", "4").out.splitlines()
     assert line.startswith("2023-11-1"), "an event of another day has its date"
 
@@ -109,21 +109,21 @@ def test_events_have_the_time_at_which_they_happened(run: Run, monkeypatch: pyte
 def test_event_times_are_not_in_the_future(service: str, client: lessor.Client) -> None:
     client.acquire("timed").release()
     with watching(service, "timed", "--json", "--since", "0") as process:
-        told = told_by(process, 2)
+        events = read_events(process, 2)
         client.acquire("timed").release()
-        told += told_by(process, 2)
+        events += read_events(process, 2)
     now = dt.datetime.now(dt.UTC)
-    assert [one["kind"] for one in told] == ["granted", "released"] * 2
-    assert all(dt.datetime.fromisoformat(one["time"]) <= now for one in told)
+    assert [record["kind"] for record in events] == ["granted", "released"] * 2
+    assert all(dt.datetime.fromisoformat(record["time"]) <= now for record in events)
 
 
 def test_a_missing_event_time_is_estimated_and_marked(service: str, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """Events of release 0.1 have no time. The lease clock gives an estimate."""
-    monkeypatch.setattr(cli_watch, "client", lambda _: Scripted(event(5), event(6)))
+    monkeypatch.setattr(cli_watch, "client", lambda _: ScriptedClient(event(5), event(6)))
     arguments = ("watch", "--since", "4", "--endpoints", service)
-    told = [json.loads(line) for line in run(*arguments, "--json").out.splitlines()]
-    assert [one["time_estimated"] for one in told] == [True] * 2
-    times = [dt.datetime.fromisoformat(one["time"]) for one in told]
+    events = [json.loads(line) for line in run(*arguments, "--json").out.splitlines()]
+    assert [record["time_estimated"] for record in events] == [True] * 2
+    times = [dt.datetime.fromisoformat(record["time"]) for record in events]
     assert all(time <= dt.datetime.now(dt.UTC) for time in times), "estimated from the lease clock"
     assert all(line.lstrip().startswith("~") for line in run(*arguments).out.splitlines())
 
@@ -138,11 +138,11 @@ def test_an_event_of_another_day_has_its_date() -> None:
     assert cli_watch._time_of(replace(event(1), wall_ms=86_400_000 * 365), None).startswith("1971-01-0")
 
 
-class Scripted:
+class ScriptedClient:
     """A client whose watch returns these events, and then raises KeyboardInterrupt."""
 
-    def __init__(self, *told: WatchEvent) -> None:
-        self._told = iter(told)
+    def __init__(self, *events: WatchEvent) -> None:
+        self._events = iter(events)
 
     def __enter__(self) -> Self:
         return self
@@ -156,8 +156,8 @@ class Scripted:
 
     def next(self, timeout: float) -> WatchEvent:
         assert timeout > 0
-        for told in self._told:
-            return told
+        for item in self._events:
+            return item
         raise KeyboardInterrupt
 
     def revision(self) -> int:
@@ -169,19 +169,19 @@ def event(revision: int) -> Event:
 
 
 def test_events_that_are_no_longer_kept_are_reported_as_missed(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cli_watch, "client", lambda _: Scripted(Missed(5, 7), event(8)))
-    done = run("watch", "--since", "4", "--json")
-    missed, told = [json.loads(line) for line in done.out.splitlines()]
+    monkeypatch.setattr(cli_watch, "client", lambda _: ScriptedClient(Missed(5, 7), event(8)))
+    result = run("watch", "--since", "4", "--json")
+    missed, record = [json.loads(line) for line in result.out.splitlines()]
     assert missed == {"kind": "missed", "first": 5, "last": 7, "count": 3}
-    assert told["revision"] == 8
-    assert "lessor watch: missed 3 events, revisions 5 to 7" in done.err
+    assert record["revision"] == 8
+    assert "lessor watch: missed 3 events, revisions 5 to 7" in result.err
 
 
-def test_a_restart_of_the_revisions_is_reported(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cli_watch, "client", lambda _: Scripted(event(8), event(1), event(2)))
-    done = run("watch", "--since", "4", "--json")
-    assert [json.loads(line)["revision"] for line in done.out.splitlines()] == [8, 1, 2]
-    assert done.err.count("the revisions start again") == 1
+def test_revision_reset_is_reported(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cli_watch, "client", lambda _: ScriptedClient(event(8), event(1), event(2)))
+    result = run("watch", "--since", "4", "--json")
+    assert [json.loads(line)["revision"] for line in result.out.splitlines()] == [8, 1, 2]
+    assert result.err.count("the revisions start again") == 1
 
 
 def test_watch_prints_one_readable_line_for_each_event(service: str, client: lessor.Client) -> None:
@@ -190,11 +190,11 @@ def test_watch_prints_one_readable_line_for_each_event(service: str, client: les
             assert process.stdout is not None
             line = process.stdout.readline()
         process.send_signal(signal.SIGINT)
-        done = finish(process)
+        result = finish(process)
     assert line.split()[2:] == ["granted", "x", "token", str(lease.token), "tester", "for", "30.0s"]
     assert "\x1b" not in line, "no colours without a terminal"
-    assert done.code == exit_codes.INTERRUPTED
-    assert without_progress(done.err) == ""
+    assert result.code == exit_codes.INTERRUPTED
+    assert without_progress(result.err) == ""
 
 
 def test_watch_reports_and_waits_for_a_service_that_is_down() -> None:
@@ -214,14 +214,14 @@ def test_watch_continues_after_an_outage(tmp_path: Path) -> None:
         process = lessor_process("watch", "--endpoints", endpoint, "--json")
         read_until(process, "lessor watch: watching")
         client.acquire("before").release()
-        assert [event["name"] for event in told_by(process, 2)] == ["before"] * 2
+        assert [event["name"] for event in read_events(process, 2)] == ["before"] * 2
     read_until(process, f"no node answers at {endpoint}")
     with lessor.embedded(tmp_path, port), lessor.connect(endpoint) as client:
         read_until(process, "lessor watch: watching")
         client.acquire("after").release()
-        told: list[tuple[str, str]] = []
-        while ("released", "after") not in told:
-            told += [(event["kind"], event.get("name", "")) for event in told_by(process, 1)]
-    assert told.count(("granted", "after")) == 1
+        events: list[tuple[str, str]] = []
+        while ("released", "after") not in events:
+            events += [(event["kind"], event.get("name", "")) for event in read_events(process, 1)]
+    assert events.count(("granted", "after")) == 1
     process.kill()
     finish(process)

@@ -1,6 +1,6 @@
-"""Host names with several addresses: a node is reached at any of them, also after it moves."""
+"""Host names with several addresses: a node is reachable at any of them, even after it moves."""
 
-import socket as kernel
+import socket as socketlib
 from collections.abc import Callable
 from threading import Event as Signal
 
@@ -22,23 +22,23 @@ Hosts = dict[str, list[str]]
 
 @pytest.fixture
 def hosts(monkeypatch: pytest.MonkeyPatch) -> Hosts:
-    """The addresses that the resolver knows."""
-    known: Hosts = {}
-    resolve = kernel.getaddrinfo
+    """The fake resolver's records."""
+    records: Hosts = {}
+    resolve = socketlib.getaddrinfo
 
-    def found(host: str, port: None, **options: int) -> list[object]:
-        if host not in known:
-            raise kernel.gaierror(kernel.EAI_NONAME, "no such name")
-        return [entry for address in known[host] for entry in resolve(address, port, **options)]
+    def fake_getaddrinfo(host: str, port: None, **options: int) -> list[object]:
+        if host not in records:
+            raise socketlib.gaierror(socketlib.EAI_NONAME, "no such name")
+        return [entry for address in records[host] for entry in resolve(address, port, **options)]
 
-    monkeypatch.setattr(resolver, "getaddrinfo", found)
+    monkeypatch.setattr(resolver, "getaddrinfo", fake_getaddrinfo)
     monkeypatch.setattr(resolver, "_hosts", {})
-    return known
+    return records
 
 
 def has_ipv6() -> bool:
     try:
-        with kernel.socket(kernel.AF_INET6) as probe:
+        with socketlib.socket(socketlib.AF_INET6) as probe:
             probe.bind(("::1", 0))
     except OSError:
         return False
@@ -48,30 +48,30 @@ def has_ipv6() -> bool:
 # --- real connections ------------------------------------------------------------------------------------------------
 
 
-def reach(context: Context, endpoint: str, port_at: str) -> None:
+def reach(context: Context, endpoint: str, bind_endpoint: str) -> None:
     """Send a message to the name until it arrives at this address."""
-    port = router(context, port_at)
+    port = router(context, bind_endpoint)
     socket = dealer(context, endpoint)
-    until(lambda: send(socket, [b"hello"]), f"{endpoint} to be reached at {port_at}", every=0.01)
+    until(lambda: send(socket, [b"hello"]), f"{endpoint} to be reached at {bind_endpoint}", every=0.01)
     assert until(lambda: receive(port), "what was sent")[0][-1] == b"hello"
 
 
-@pytest.mark.parametrize("listens", ["[::1]", "127.0.0.1", "127.0.0.2"])
-def test_a_node_is_reached_at_any_address_of_its_name(context: Context, hosts: Hosts, listens: str) -> None:
-    if listens == "[::1]" and not has_ipv6():
+@pytest.mark.parametrize("bind_address", ["[::1]", "127.0.0.1", "127.0.0.2"])
+def test_a_node_is_reached_at_any_address_of_its_name(context: Context, hosts: Hosts, bind_address: str) -> None:
+    if bind_address == "[::1]" and not has_ipv6():
         pytest.skip("this machine has no IPv6")
     hosts["node1.invalid"] = ["::1", "127.0.0.1", "127.0.0.2"]
-    number = free_port()
-    reach(context, f"tcp://node1.invalid:{number}", f"tcp://{listens}:{number}")
+    port_number = free_port()
+    reach(context, f"tcp://node1.invalid:{port_number}", f"tcp://{bind_address}:{port_number}")
 
 
-@pytest.mark.parametrize("asked", ["127.0.0.2", "127.0.0.3"])
-def test_a_port_is_bound_at_every_local_address_of_its_name(context: Context, hosts: Hosts, asked: str) -> None:
+@pytest.mark.parametrize("address", ["127.0.0.2", "127.0.0.3"])
+def test_a_port_is_bound_at_every_local_address_of_its_name(context: Context, hosts: Hosts, address: str) -> None:
     hosts["node1.invalid"] = ["127.0.0.2", "203.0.113.1", "127.0.0.3"]
-    number = free_port()
-    port = router(context, f"tcp://node1.invalid:{number}")
-    socket = dealer(context, f"tcp://{asked}:{number}")
-    until(lambda: send(socket, [b"hello"]) and receive(port), f"{asked} to be listened at")
+    port_number = free_port()
+    port = router(context, f"tcp://node1.invalid:{port_number}")
+    socket = dealer(context, f"tcp://{address}:{port_number}")
+    until(lambda: send(socket, [b"hello"]) and receive(port), f"{address} to be listened at")
 
 
 def test_a_name_without_a_local_address_cannot_be_bound(context: Context, hosts: Hosts) -> None:
@@ -82,187 +82,185 @@ def test_a_name_without_a_local_address_cannot_be_bound(context: Context, hosts:
 
 
 def test_a_node_that_moves_to_another_address_is_found_there(context: Context, hosts: Hosts) -> None:
-    number = free_port()
-    endpoint = f"tcp://node1.invalid:{number}"
+    port_number = free_port()
+    endpoint = f"tcp://node1.invalid:{port_number}"
     hosts["node1.invalid"] = ["127.0.0.2", "127.0.0.3"]
-    before = router(context, f"tcp://127.0.0.3:{number}")
+    before = router(context, f"tcp://127.0.0.3:{port_number}")
     socket = dealer(context, endpoint)
     until(lambda: send(socket, [b"hello"]), "the first address", every=0.01)
     before.close()
     hosts["node1.invalid"] = ["127.0.0.2", "127.0.0.4"]
-    after = router(context, f"tcp://127.0.0.4:{number}")
+    after = router(context, f"tcp://127.0.0.4:{port_number}")
     until(lambda: send(socket, [b"again"]) and receive(after), "the next address", every=0.01)
 
 
-def test_a_former_address_that_now_belongs_to_another_node_is_left(context: Context, hosts: Hosts) -> None:
-    """ZeroMQ connects to it again by itself. In Docker and Kubernetes, containers take over each other's addresses."""
-    number = free_port()
+def test_dealer_leaves_an_address_reassigned_to_another_node(context: Context, hosts: Hosts) -> None:
+    """ZeroMQ reconnects to it on its own. Docker and Kubernetes reuse container addresses."""
+    port_number = free_port()
     hosts["node1.invalid"] = ["127.0.0.2"]
-    before = router(context, f"tcp://127.0.0.2:{number}")
-    socket, monitor = watched_dealer(context, f"tcp://node1.invalid:{number}", between_nodes=True)
+    before = router(context, f"tcp://127.0.0.2:{port_number}")
+    socket, monitor = watched_dealer(context, f"tcp://node1.invalid:{port_number}", between_nodes=True)
 
-    def say() -> bool:
+    def try_send() -> bool:
         socket.learn(monitor)
         return send(socket, [b"hello"])
 
-    until(lambda: say() and receive(before), "the first address")
-    del hosts["node1.invalid"]  # the container has ended
+    until(lambda: try_send() and receive(before), "the first address")
+    del hosts["node1.invalid"]  # the container has exited
     before.close()
-    until(lambda: not say(), "the end of the connection", every=0)
-    another = router(context, f"tcp://127.0.0.2:{number}")
-    until(lambda: say() and receive(another), "the connection to the other node")
+    until(lambda: not try_send(), "the end of the connection", every=0)
+    another = router(context, f"tcp://127.0.0.2:{port_number}")
+    until(lambda: try_send() and receive(another), "the connection to the other node")
     hosts["node1.invalid"] = ["127.0.0.3"]
-    after = router(context, f"tcp://127.0.0.3:{number}")
-    until(lambda: say() and receive(after), "the new address")
+    after = router(context, f"tcp://127.0.0.3:{port_number}")
+    until(lambda: try_send() and receive(after), "the new address")
 
 
-@pytest.mark.parametrize("connect", [dealer, lambda *place: watched_dealer(*place)[0]], ids=["node", "client"])
-def test_a_name_that_can_be_resolved_only_later_is_reached_then(
+@pytest.mark.parametrize("connect", [dealer, lambda *args: watched_dealer(*args)[0]], ids=["node", "client"])
+def test_name_is_reached_once_it_becomes_resolvable(
     context: Context, hosts: Hosts, monkeypatch: pytest.MonkeyPatch, connect: Callable[[Context, str], Dealer]
 ) -> None:
-    """In Docker and Kubernetes, the name of a container can be resolved only after its start."""
+    """In Docker and Kubernetes, a container's name resolves only after it has started."""
     monkeypatch.setattr(Dealer, "_attempt_s", 0.0)
-    number = free_port()
-    port = router(context, f"tcp://127.0.0.1:{number}")
-    socket = connect(context, f"tcp://late.invalid:{number}")
+    port_number = free_port()
+    port = router(context, f"tcp://127.0.0.1:{port_number}")
+    socket = connect(context, f"tcp://late.invalid:{port_number}")
     for _ in range(3):
         assert not send(socket, [b"early"])
     hosts["late.invalid"] = ["127.0.0.9", "127.0.0.1"]
     until(lambda: send(socket, [b"hello"]) and receive(port), "the node", every=0.01)
 
 
-def test_a_lookup_whose_answer_is_lost_holds_up_nothing(
-    context: Context, hosts: Hosts, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A resolver waits about five seconds for an answer that was lost."""
+def test_lost_dns_response_blocks_nothing(context: Context, hosts: Hosts, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A resolver takes about five seconds to time out on a lost response."""
     hosts["node1.invalid"] = ["127.0.0.1"]
-    asked, test_ends, resolve = Signal(), Signal(), resolver.getaddrinfo
+    lookup_started, finished, resolve = Signal(), Signal(), resolver.getaddrinfo
 
-    def lose_the_first(*question: object, **options: object) -> list[object]:
-        if not asked.is_set():
-            asked.set()
-            test_ends.wait()
-        return resolve(*question, **options)
+    def drop_first_response(*args: object, **options: object) -> list[object]:
+        if not lookup_started.is_set():
+            lookup_started.set()
+            finished.wait()
+        return resolve(*args, **options)
 
-    monkeypatch.setattr(resolver, "getaddrinfo", lose_the_first)
+    monkeypatch.setattr(resolver, "getaddrinfo", drop_first_response)
     try:
-        number = free_port()
-        reach(context, f"tcp://node1.invalid:{number}", f"tcp://127.0.0.1:{number}")
-        assert asked.is_set()
+        port_number = free_port()
+        reach(context, f"tcp://node1.invalid:{port_number}", f"tcp://127.0.0.1:{port_number}")
+        assert lookup_started.is_set()
     finally:
-        test_ends.set()
+        finished.set()
 
 
 # --- event feeds, whose subscribers send nothing ---------------------------------------------------------------------
 
 
-def hear(reader: FeedSubscriber, publisher: FeedPublisher, revision: int = 1) -> None:
+def publish_until_received(reader: FeedSubscriber, publisher: FeedPublisher, revision: int = 1) -> None:
     """Publish an event until the reader has received it."""
-    told = Event(revision, revision, 0, "granted", "default", ("job",), 1, revision, 2, "me", 10_000)
+    event = Event(revision, revision, 0, "granted", "default", ("job",), 1, revision, 2, "me", 10_000)
 
-    def heard() -> bool:
-        publisher.publish((told,))
-        return told in reader.arrived()[0]
+    def is_received() -> bool:
+        publisher.publish((event,))
+        return event in reader.arrived()[0]
 
-    until(heard, f"event {revision}", every=0.01)
+    until(is_received, f"event {revision}", every=0.01)
 
 
 def test_a_feed_is_found_at_any_address_of_its_name_and_after_it_moves(context: Context, hosts: Hosts) -> None:
-    number = free_port()
+    port_number = free_port()
     hosts["node1.invalid"] = ["::1", "127.0.0.2", "127.0.0.3"]
-    before = FeedPublisher(context, f"tcp://127.0.0.3:{number}")
-    reader = FeedSubscriber(context, f"tcp://node1.invalid:{number}")
-    hear(reader, before)
+    before = FeedPublisher(context, f"tcp://127.0.0.3:{port_number}")
+    reader = FeedSubscriber(context, f"tcp://node1.invalid:{port_number}")
+    publish_until_received(reader, before)
     before.socket.close()
     hosts["node1.invalid"] = ["127.0.0.3", "127.0.0.4"]
-    hear(reader, FeedPublisher(context, f"tcp://127.0.0.4:{number}"), 2)
+    publish_until_received(reader, FeedPublisher(context, f"tcp://127.0.0.4:{port_number}"), 2)
     reader.close()
 
 
 def test_a_waiting_reader_connects_to_the_feeds_of_all_names(context: Context, hosts: Hosts) -> None:
-    number = free_port()
+    port_number = free_port()
     names = [f"node{node}.invalid" for node in (1, 2, 3)]
     hosts.update({name: ["127.0.0.9", f"127.0.0.{node}"] for node, name in enumerate(names, 1)})
-    publishers = [FeedPublisher(context, f"tcp://127.0.0.{node}:{number}") for node in (1, 3)]  # node 2 is down
-    reader = FeedSubscriber(context, *[f"tcp://{name}:{number}" for name in names])
+    publishers = [FeedPublisher(context, f"tcp://127.0.0.{node}:{port_number}") for node in (1, 3)]  # node 2 is down
+    reader = FeedSubscriber(context, *[f"tcp://{name}:{port_number}" for name in names])
     assert reader.wait_connected(60_000)
     for publisher in publishers:
-        hear(reader, publisher)
+        publish_until_received(reader, publisher)
     reader.close()
 
 
-def test_a_silent_feed_stays_connected(context: Context, hosts: Hosts, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Also after a restart of its node."""
-    number = free_port()
+def test_idle_feed_stays_connected(context: Context, hosts: Hosts, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Even after its node restarts."""
+    port_number = free_port()
     hosts["node1.invalid"] = ["127.0.0.1", "127.0.0.2"]
     now = 100.0
     monkeypatch.setattr(resolver, "monotonic", lambda: now)
-    reader = FeedSubscriber(context, f"tcp://node1.invalid:{number}")
+    reader = FeedSubscriber(context, f"tcp://node1.invalid:{port_number}")
     for revision in (1, 2):
-        with make_context() as of_the_node:  # the end of this context frees the port
-            hear(reader, FeedPublisher(of_the_node, f"tcp://127.0.0.1:{number}"), revision)
+        with make_context() as node_context:  # terminating this context frees the port
+            publish_until_received(reader, FeedPublisher(node_context, f"tcp://127.0.0.1:{port_number}"), revision)
             until(reader._subscriptions.check, "the connection to be known")
             for _ in range(10):
                 now += 100
                 reader.arrived()
-                assert reader._subscriptions._names[0].address == f"tcp://127.0.0.1:{number}"
+                assert reader._subscriptions._names[0].address == f"tcp://127.0.0.1:{port_number}"
     reader.close()
 
 
-def test_feeds_whose_names_exchange_their_addresses_are_both_heard(
+def test_feeds_that_swap_addresses_are_both_received(
     context: Context, hosts: Hosts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """ZeroMQ connects to the former addresses by itself."""
+    """ZeroMQ reconnects to the old addresses on its own."""
     monkeypatch.setattr(resolver, "DOUBT_S", 0.0)
-    number = free_port()
-    publishers = [FeedPublisher(context, f"tcp://127.0.0.{node}:{number}") for node in (2, 3)]
+    port_number = free_port()
+    publishers = [FeedPublisher(context, f"tcp://127.0.0.{node}:{port_number}") for node in (2, 3)]
     hosts.update({"node2.invalid": ["127.0.0.2"], "node3.invalid": ["127.0.0.3"]})
-    reader = FeedSubscriber(context, f"tcp://node2.invalid:{number}", f"tcp://node3.invalid:{number}")
+    reader = FeedSubscriber(context, f"tcp://node2.invalid:{port_number}", f"tcp://node3.invalid:{port_number}")
     until(reader._subscriptions.check, "both connections")
     hosts.update({"node2.invalid": ["127.0.0.3"], "node3.invalid": ["127.0.0.2"]})
     names = reader._subscriptions._names
-    until(lambda: reader.arrived() and names[0].address == f"tcp://127.0.0.3:{number}", "the new address")
-    until(lambda: reader.arrived() and names[1].address == f"tcp://127.0.0.2:{number}", "the other one")
+    until(lambda: reader.arrived() and names[0].address == f"tcp://127.0.0.3:{port_number}", "the new address")
+    until(lambda: reader.arrived() and names[1].address == f"tcp://127.0.0.2:{port_number}", "the other one")
     for revision, publisher in enumerate(publishers, 1):
-        hear(reader, publisher, revision)
+        publish_until_received(reader, publisher, revision)
     reader.close()
 
 
-def test_a_feed_is_left_whose_address_now_belongs_to_another_node(
+def test_subscriber_leaves_an_address_reassigned_to_another_node(
     context: Context, hosts: Hosts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(resolver, "DOUBT_S", 0.0)
-    number = free_port()
+    port_number = free_port()
     hosts["node1.invalid"] = ["127.0.0.2"]
-    another = FeedPublisher(context, f"tcp://127.0.0.2:{number}")
-    reader = FeedSubscriber(context, f"tcp://node1.invalid:{number}")
-    hear(reader, another)
+    another = FeedPublisher(context, f"tcp://127.0.0.2:{port_number}")
+    reader = FeedSubscriber(context, f"tcp://node1.invalid:{port_number}")
+    publish_until_received(reader, another)
     hosts["node1.invalid"] = ["127.0.0.3"]
-    hear(reader, FeedPublisher(context, f"tcp://127.0.0.3:{number}"), 2)
+    publish_until_received(reader, FeedPublisher(context, f"tcp://127.0.0.3:{port_number}"), 2)
     reader.close()
 
 
-def test_a_feed_that_refused_a_reader_is_heard_later(context: Context) -> None:
-    """ZeroMQ gives such a connection up."""
+def test_subscriber_reconnects_to_a_feed_that_rejected_it(context: Context) -> None:
+    """ZeroMQ does not retry such a connection."""
     endpoint = f"tcp://127.0.0.1:{free_port()}"
-    with make_context() as of_the_node:
-        refusing = encrypted(of_the_node.socket(zmq.XPUB), endpoint)
+    with make_context() as node_context:
+        refusing = encrypted(node_context.socket(zmq.XPUB), endpoint)
         reader = FeedSubscriber(context, endpoint)
         until(lambda: reader._subscriptions.check() and reader._subscriptions._refused, "the refusal")
         refusing.close()
-    hear(reader, FeedPublisher(context, endpoint))
+    publish_until_received(reader, FeedPublisher(context, endpoint))
     reader.close()
 
 
 # --- the order of attempts -------------------------------------------------------------------------------------------
 
 
-class Tried:
-    """The addresses of one endpoint, with a clock and a resolver that the test controls."""
+class AddressHarness:
+    """One endpoint's address selection, with a fake clock and resolver."""
 
-    def __init__(self, monkeypatch: pytest.MonkeyPatch, *found: str) -> None:
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, *addresses: str) -> None:
         self.now = 100.0
-        self.found = list(found)
+        self.found = list(addresses)
         self.begun = self.found_by = 0
         monkeypatch.setattr(resolver, "monotonic", lambda: self.now)
         monkeypatch.setattr(resolver, "host", lambda _: self)
@@ -276,100 +274,100 @@ class Tried:
 
     first_addresses = addresses
 
-    def answer(self, *found: str) -> str | None:
-        """Let the resolver answer the latest question; return where the connection goes from a place that answers."""
+    def resolve_to(self, *addresses: str) -> str | None:
+        """Complete the latest lookup; return the address that an established connection moves to, if any."""
         self.connection.reached()
-        self.found, self.found_by = list(found), self.begun
+        self.found, self.found_by = list(addresses), self.begun
         return self.connection.reached()
 
-    def turns(self, seconds: float) -> list[tuple[float, str]]:
-        """Let a send fail every 10 ms; return when each address was tried."""
-        begun, turns = self.now, []
+    def attempts(self, seconds: float) -> list[tuple[float, str]]:
+        """Fail a send every 10 ms; return when each address was tried."""
+        begun, attempts = self.now, []
         while self.now - begun < seconds:
-            if place := self.connection.unreached():
-                turns.append((round(self.now - begun, 1), place))
+            if address := self.connection.unreached():
+                attempts.append((round(self.now - begun, 1), address))
             self.now += 0.01
-        return turns
+        return attempts
 
 
 def test_each_address_is_tried_in_turn_with_more_time_in_each_round(monkeypatch: pytest.MonkeyPatch) -> None:
-    tried = Tried(monkeypatch, "10.0.0.1", "[fd::1]")
-    assert tried.connection.address == "tcp://10.0.0.1:1"
-    turns = tried.turns(2.1)
-    assert [place for _, place in turns] == ["tcp://[fd::1]:1", "tcp://10.0.0.1:1"] * 2 + ["tcp://[fd::1]:1"]
-    assert [at for at, _ in turns] == pytest.approx([TIMEOUT_S * times for times in (1, 2, 4, 6, 10)], abs=0.11)
+    harness = AddressHarness(monkeypatch, "10.0.0.1", "[fd::1]")
+    assert harness.connection.address == "tcp://10.0.0.1:1"
+    attempts = harness.attempts(2.1)
+    assert [address for _, address in attempts] == ["tcp://[fd::1]:1", "tcp://10.0.0.1:1"] * 2 + ["tcp://[fd::1]:1"]
+    assert [at for at, _ in attempts] == pytest.approx([TIMEOUT_S * times for times in (1, 2, 4, 6, 10)], abs=0.11)
 
 
-@pytest.mark.parametrize("found", [(), ("10.0.0.1",)])
+@pytest.mark.parametrize("addresses", [(), ("10.0.0.1",)])
 def test_a_name_with_one_address_or_none_has_no_other_to_try(
-    monkeypatch: pytest.MonkeyPatch, found: tuple[str, ...]
+    monkeypatch: pytest.MonkeyPatch, addresses: tuple[str, ...]
 ) -> None:
-    assert Tried(monkeypatch, *found).turns(20) == []
+    assert AddressHarness(monkeypatch, *addresses).attempts(20) == []
 
 
 def test_an_address_that_has_answered_is_kept_during_a_short_outage(monkeypatch: pytest.MonkeyPatch) -> None:
-    tried = Tried(monkeypatch, "10.0.0.1", "[fd::1]")
+    harness = AddressHarness(monkeypatch, "10.0.0.1", "[fd::1]")
     for _ in range(5):
-        tried.connection.reached()
-        assert tried.turns(TIMEOUT_S_MAX - 0.1) == []
-    assert tried.turns(1) == [(0.1, "tcp://[fd::1]:1")]
+        harness.connection.reached()
+        assert harness.attempts(TIMEOUT_S_MAX - 0.1) == []
+    assert harness.attempts(1) == [(0.1, "tcp://[fd::1]:1")]
 
 
 def test_a_host_with_a_new_address_is_tried_there_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    tried = Tried(monkeypatch, "10.0.0.1")
-    tried.connection.reached()
-    tried.turns(1)
-    tried.found = ["10.0.0.2"]
-    assert tried.turns(1) == [(0, "tcp://10.0.0.2:1")]
+    harness = AddressHarness(monkeypatch, "10.0.0.1")
+    harness.connection.reached()
+    harness.attempts(1)
+    harness.found = ["10.0.0.2"]
+    assert harness.attempts(1) == [(0, "tcp://10.0.0.2:1")]
 
 
 def test_a_connected_name_is_looked_up_after_each_connection_and_regularly(monkeypatch: pytest.MonkeyPatch) -> None:
-    tried = Tried(monkeypatch, "10.0.0.1")
+    harness = AddressHarness(monkeypatch, "10.0.0.1")
     for _ in range(3):
-        tried.connection.connected()
-        begun = tried.begun
-        assert tried.answer("10.0.0.1") is None
-        assert tried.begun == begun + 1
-        assert tried.answer("10.0.0.2") is None, "nobody asked again"
-        tried.now += resolver.DOUBT_S
-        assert tried.answer("10.0.0.1") is None
-        assert tried.begun == begun + 2
+        harness.connection.connected()
+        begun = harness.begun
+        assert harness.resolve_to("10.0.0.1") is None
+        assert harness.begun == begun + 1
+        assert harness.resolve_to("10.0.0.2") is None, "nobody asked again"
+        harness.now += resolver.DOUBT_S
+        assert harness.resolve_to("10.0.0.1") is None
+        assert harness.begun == begun + 2
 
 
-def test_an_answer_to_a_question_from_before_the_connection_is_not_believed(monkeypatch: pytest.MonkeyPatch) -> None:
-    tried = Tried(monkeypatch, "10.0.0.1")
-    tried.connection.reached()
-    tried.connection.connected()
-    tried.found, tried.found_by = ["10.0.0.2"], tried.begun
-    assert tried.connection.reached() is None
-    assert tried.answer("10.0.0.3") == "tcp://10.0.0.3:1"
+def test_lookup_started_before_the_connection_is_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
+    harness = AddressHarness(monkeypatch, "10.0.0.1")
+    harness.connection.reached()
+    harness.connection.connected()
+    harness.found, harness.found_by = ["10.0.0.2"], harness.begun
+    assert harness.connection.reached() is None
+    assert harness.resolve_to("10.0.0.3") == "tcp://10.0.0.3:1"
 
 
-def test_a_moved_connection_is_left_in_peace_for_a_while(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The answer may have been an old one. But names of load balancers have another address at each lookup."""
-    tried = Tried(monkeypatch, "10.0.0.1")
-    assert tried.answer("10.0.0.2") == "tcp://10.0.0.2:1"
-    assert tried.connection.unreached() is None, "it is not connected yet"
-    tried.connection.connected()
-    tried.now += resolver.DOUBT_MOVED_S - 1
-    assert tried.answer("10.0.0.3") is None
-    tried.now += 1
-    assert tried.answer("10.0.0.1") == "tcp://10.0.0.1:1"
+def test_connection_does_not_move_again_during_the_cooldown(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The DNS response may have been stale, but a load balancer's name changes address on every lookup."""
+    harness = AddressHarness(monkeypatch, "10.0.0.1")
+    assert harness.resolve_to("10.0.0.2") == "tcp://10.0.0.2:1"
+    assert harness.connection.unreached() is None, "it is not connected yet"
+    harness.connection.connected()
+    harness.now += resolver.DOUBT_MOVED_S - 1
+    assert harness.resolve_to("10.0.0.3") is None
+    harness.now += 1
+    assert harness.resolve_to("10.0.0.1") == "tcp://10.0.0.1:1"
 
 
 def test_the_addresses_of_a_moved_host_are_tried_quickly(monkeypatch: pytest.MonkeyPatch) -> None:
-    tried = Tried(monkeypatch, "10.0.0.1")
-    assert tried.answer("10.0.0.2", "10.0.0.3") == "tcp://10.0.0.2:1"
-    assert tried.turns(1)[0] == (pytest.approx(TIMEOUT_S, abs=0.11), "tcp://10.0.0.3:1")
+    harness = AddressHarness(monkeypatch, "10.0.0.1")
+    assert harness.resolve_to("10.0.0.2", "10.0.0.3") == "tcp://10.0.0.2:1"
+    assert harness.attempts(1)[0] == (pytest.approx(TIMEOUT_S, abs=0.11), "tcp://10.0.0.3:1")
 
 
-def test_a_lookup_without_a_thread_is_tried_again(hosts: Hosts, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A container may be allowed few threads."""
+def test_lookup_is_retried_if_its_thread_cannot_start(hosts: Hosts, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A container may have a low thread limit."""
     hosts["node1.invalid"] = ["127.0.0.2"]
     monkeypatch.setattr(resolver, "EVERY_S", 0.0)
     host = resolver.host("node1.invalid")
-    with monkeypatch.context() as short:
-        short.setattr(resolver.native, "start_thread", refuse_thread)
+    with monkeypatch.context() as patch:
+        patch.setattr(resolver.native, "start_thread", refuse_thread)
         for _ in range(resolver.AT_ONCE_MAX + 1):
             assert host.addresses() == []
     assert until(host.addresses, "the addresses") == ["127.0.0.2"]

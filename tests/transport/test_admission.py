@@ -1,9 +1,9 @@
-"""When file descriptors run short, existing connections stay, and new ones are answered and closed."""
+"""When file descriptors run low, existing connections are kept, and new ones are served briefly and closed."""
 
 import contextlib
 import os
 import resource
-import socket as kernel
+import socket as socketlib
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -21,16 +21,18 @@ from ..support.sockets import HOST, zmtp_frame
 from ..support.waiting import until
 from .test_guard import GuardedPort
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only the kernel of Linux is asked")
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux socket introspection")
 
 PLENTY, SHORT, NOTHING = 1 << 20, 10_000, 5_000
-"""File limits with a reserve of 10,000 descriptors: with SHORT, all are in the reserve, and with NOTHING in its last
-half."""
+"""Descriptor limits, given a reserve of 10,000.
+
+With SHORT, every descriptor is within the reserve; with NOTHING, within its second half.
+"""
 
 
 @pytest.fixture
 def limits(monkeypatch: pytest.MonkeyPatch) -> list[int]:
-    """The limits of the process. Tests change them by appending."""
+    """The process's descriptor limit. Tests change it by appending."""
     limits = [PLENTY]
     monkeypatch.setattr(admission, "limit", lambda: limits[-1])
     monkeypatch.setattr(Admission, "kept", 10_000)
@@ -49,12 +51,16 @@ def test_a_temporary_connection_is_answered_and_closed_and_others_stay(port: Gua
         limits.append(SHORT)
         with port.peer() as late:
             late.send(zmtp_frame(b"how are you"))
-            assert until(port.turn, "the question", every=0.002)[0][1:] == [b"how are you"]
+            assert until(port.turn, "the request", every=0.002)[0][1:] == [b"how are you"]
             assert port.counts["descriptors_short"] == 1
-            until(lambda: port.turn() is not None and port.counts["connections_refused"], "its end", every=0.002)
+            until(
+                lambda: port.turn() is not None and port.counts["connections_refused"],
+                "the connection to be closed",
+                every=0.002,
+            )
             assert late.is_closed()
         early.send(zmtp_frame(b"still here"))
-        assert until(port.turn, "the other", every=0.002)[0][1:] == [b"still here"]
+        assert until(port.turn, "the first peer's message", every=0.002)[0][1:] == [b"still here"]
 
 
 def test_the_end_of_the_descriptor_shortage_is_logged(
@@ -63,16 +69,22 @@ def test_the_end_of_the_descriptor_shortage_is_logged(
     monkeypatch.setattr(admission, "AGAIN_S", 0.1)
     limits.append(SHORT)
     with port.peer():
-        until(lambda: port.turn() is not None and port.counts["connections_refused"], "its end", every=0.002)
+        until(
+            lambda: port.turn() is not None and port.counts["connections_refused"],
+            "the connection to be closed",
+            every=0.002,
+        )
     assert "file descriptors run short" in caplog.text
     assert "enough" not in caplog.text
     limits.append(PLENTY)
-    until(lambda: port.turn() is not None and "enough file descriptors again" in caplog.text, "the good news")
+    until(
+        lambda: port.turn() is not None and "enough file descriptors again" in caplog.text, "the recovery to be logged"
+    )
     assert port.counts["descriptors_short"] == 0
 
 
 def can_connect(port: GuardedPort) -> bool:
-    with kernel.socket() as probe:
+    with socketlib.socket() as probe:
         probe.settimeout(0.2)
         try:
             probe.connect((HOST, port.number))
@@ -86,31 +98,35 @@ def test_without_free_descriptors_new_connections_are_dropped_until_some_are_fre
 ) -> None:
     limits.append(NOTHING)
     with port.peer():
-        until(lambda: port.turn() is not None and port.guard._admission.closed, "the door to be closed")
+        until(lambda: port.turn() is not None and port.guard._admission.closed, "admission to close")
         assert not can_connect(port)
     limits.append(PLENTY)
-    until(lambda: port.turn() is not None and not port.guard._admission.closed, "the door to be opened")
+    until(lambda: port.turn() is not None and not port.guard._admission.closed, "admission to reopen")
     with port.peer() as peer:
         peer.send(zmtp_frame(b"at last"))
-        assert until(port.turn, "the question", every=0.002)[0][1:] == [b"at last"]
+        assert until(port.turn, "the request", every=0.002)[0][1:] == [b"at last"]
 
 
 def test_a_temporary_connection_is_closed_even_without_free_descriptors(port: GuardedPort, limits: list[int]) -> None:
     limits.append(SHORT)
     with port.peer() as late:
-        taken: list[int] = []
+        descriptors: list[int] = []
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         highest = max(int(number.name) for number in Path("/proc/self/fd").iterdir())
         resource.setrlimit(resource.RLIMIT_NOFILE, (highest + 1, hard))
         try:
             with contextlib.suppress(OSError):
                 while True:
-                    taken.append(os.dup(0))
-            until(lambda: port.turn() is not None and port.counts["connections_refused"], "its end", every=0.002)
+                    descriptors.append(os.dup(0))
+            until(
+                lambda: port.turn() is not None and port.counts["connections_refused"],
+                "the connection to be closed",
+                every=0.002,
+            )
         finally:
             resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
-            for one in taken:
-                os.close(one)
+            for descriptor in descriptors:
+                os.close(descriptor)
         assert late.is_closed()
 
 
@@ -118,7 +134,7 @@ def test_a_temporary_connection_is_closed_even_without_free_descriptors(port: Gu
 def test_temporary_connections_are_closed_sooner_while_no_descriptor_is_free(
     free_from: int, closed: list[int], limits: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """ZeroMQ keeps a core busy for as long as it cannot accept a connection that the kernel has queued."""
+    """ZeroMQ spins for as long as it cannot accept a connection that the kernel has queued."""
     times = [0.0]
     monkeypatch.setattr(admission, "time", SimpleNamespace(monotonic=lambda: times[-1]))
     monkeypatch.setattr(admission, "lowest_free", lambda: free_from)
@@ -130,18 +146,18 @@ def test_temporary_connections_are_closed_sooner_while_no_descriptor_is_free(
     assert port.look() == closed
 
 
-# --- the limit of the process ----------------------------------------------------------------------------------------
+# --- the process limit ------------------------------------------------------------------------------------------------
 
 
-def in_a_process(lines: str, soft: int, hard: int) -> str:
-    """Run these lines of Python in a process with this limit of descriptors, and return their output."""
-    begin = f"import resource; resource.setrlimit(resource.RLIMIT_NOFILE, ({soft}, {hard}))\n"
-    begin += "from lessor.transport.fd_limits import *\nfrom lessor.transport import sockets\n"
-    return subprocess.check_output([sys.executable, "-c", begin + lines], text=True, timeout=120).strip()
+def run_with_limits(lines: str, soft: int, hard: int) -> str:
+    """Run Python code in a process with the given descriptor limits, and return its output."""
+    prelude = f"import resource; resource.setrlimit(resource.RLIMIT_NOFILE, ({soft}, {hard}))\n"
+    prelude += "from lessor.transport.fd_limits import *\nfrom lessor.transport import sockets\n"
+    return subprocess.check_output([sys.executable, "-c", prelude + lines], text=True, timeout=120).strip()
 
 
 def test_the_descriptor_limit_is_raised_as_far_as_possible() -> None:
-    assert in_a_process("print(limit(), raise_limit(), limit(), raise_limit())", 200, 300) == "200 300 300 300"
+    assert run_with_limits("print(limit(), raise_limit(), limit(), raise_limit())", 200, 300) == "200 300 300 300"
 
 
 def test_zeromq_is_not_used_when_it_would_abort_the_process() -> None:
@@ -162,9 +178,9 @@ while True:
     try: sockets.watched_dealer(context, "tcp://127.0.0.1:1")
     except NoDescriptors as error: print(refused, error); break
 """
-    refused, words = in_a_process(lines, 100, 100).split(maxsplit=1)
+    refused, message = run_with_limits(lines, 100, 100).split(maxsplit=1)
     assert int(refused) >= 10
-    assert "no file descriptors left" in words
+    assert "no file descriptors left" in message
 
 
 def test_checking_for_free_descriptors_leaves_none_open() -> None:

@@ -19,31 +19,31 @@ NS = 1_000_000_000
 @pytest.mark.parametrize("slewing", [-0.1, 0.0833, 0.1])
 def test_neither_clock_is_slewed(slewing: float) -> None:
     machine = Machine()
-    awake_ns, passed_ns = clocks_of(machine)
+    awake_ns, elapsed_ns = clocks_of(machine)
     machine.slewing = slewing
-    began, awake, passed = machine.truth, awake_ns(), passed_ns()
+    start, awake, initial = machine.truth, awake_ns(), elapsed_ns()
     for _ in range(1_000):
         machine.passes(0.1)
-        passed_ns()
-    went = machine.truth - began
-    assert (awake_ns() - awake) / NS == pytest.approx(went, abs=1e-5)
-    assert (passed_ns() - passed) / NS == pytest.approx(went, abs=1e-5)
+        elapsed_ns()
+    elapsed = machine.truth - start
+    assert (awake_ns() - awake) / NS == pytest.approx(elapsed, abs=1e-5)
+    assert (elapsed_ns() - initial) / NS == pytest.approx(elapsed, abs=1e-5)
 
 
 def test_only_one_clock_advances_while_the_machine_sleeps() -> None:
     machine = Machine()
-    awake_ns, passed_ns = clocks_of(machine)
-    awake, passed = awake_ns(), passed_ns()
+    awake_ns, elapsed_ns = clocks_of(machine)
+    awake, initial = awake_ns(), elapsed_ns()
     machine.sleep(30)
-    assert (passed_ns() - passed) / NS == pytest.approx(30, abs=1e-5), "at the first look"
+    assert (elapsed_ns() - initial) / NS == pytest.approx(30, abs=1e-5), "at the first look"
     assert (awake_ns() - awake) / NS == pytest.approx(0, abs=1e-5)
 
 
 def test_a_clock_returns_a_time_between_the_start_and_the_end_of_the_call() -> None:
-    """Otherwise a request would seem to be sent later than it was, or an ended lease to be held."""
+    """Otherwise a request could appear to have been sent later than it was, or an expired lease to be held."""
     rng = random.Random(7)
     machine = Machine()
-    _, passed_ns = clocks_of(machine)
+    _, elapsed_ns = clocks_of(machine)
     before = 0
     for _ in range(2_000):
         machine.slewing = rng.choice([0.0, 0.0833, -0.0833])
@@ -53,38 +53,38 @@ def test_a_clock_returns_a_time_between_the_start_and_the_end_of_the_call() -> N
             machine.pauses[first + rng.randrange(12)] = rng.choice([0.0001, 0.01, 20.0])
         if rng.random() < 0.2:
             machine.sleeps[first + rng.randrange(12)] = rng.choice([0.05, 1.0, 3_600.0])
-        began = machine.truth
-        shown = passed_ns()
-        assert began - 1e-4 <= shown / NS <= machine.truth + 1e-4
-        assert shown >= before, "it never goes back"
-        before = shown
+        start = machine.truth
+        reading = elapsed_ns()
+        assert start - 1e-4 <= reading / NS <= machine.truth + 1e-4
+        assert reading >= before, "it never goes back"
+        before = reading
 
 
 def test_replacing_the_clocks_of_python_does_not_affect_leases() -> None:
-    """freezegun does this. A clock that stood still once looked like a machine that was suspended again and again."""
+    """freezegun does this. A frozen clock must not look like a machine that is repeatedly suspended."""
     machine = Machine()
     machine.monotonic_ns = lambda: 0  # type: ignore[method-assign]
-    _, passed_ns = clocks_of(machine)
-    began, passed = machine.truth, passed_ns()
+    _, elapsed_ns = clocks_of(machine)
+    start, initial = machine.truth, elapsed_ns()
     machine.passes(30)
-    assert (passed_ns() - passed) / NS == pytest.approx(machine.truth - began, abs=1e-5)
+    assert (elapsed_ns() - initial) / NS == pytest.approx(machine.truth - start, abs=1e-5)
 
 
-def platform(**clocks: Any) -> Any:
-    """Return a module `time` with these clocks; each returns its own number."""
+def fake_time(**clocks: Any) -> Any:
+    """Return a fake `time` module with these clocks and readings. None makes a clock fail."""
     numbers = {name: number for number, name in enumerate(clocks, 1)}
 
     def clock_gettime_ns(number: int) -> int:
-        shown = list(clocks.values())[number - 1]
-        if shown is None:
+        reading = list(clocks.values())[number - 1]
+        if reading is None:
             raise OSError(22, "Invalid argument")
-        return int(shown)
+        return int(reading)
 
     return SimpleNamespace(monotonic_ns=lambda: 11, clock_gettime_ns=clock_gettime_ns, **numbers)
 
 
 @pytest.mark.parametrize(
-    ("has", "awake", "passed"),
+    ("clocks", "awake", "elapsed"),
     [
         ({}, 11, 11),  # Windows
         ({"CLOCK_MONOTONIC_RAW": 5, "CLOCK_UPTIME_RAW": 4}, 4, 5),  # macOS
@@ -94,9 +94,9 @@ def platform(**clocks: Any) -> Any:
         ({"CLOCK_MONOTONIC_RAW": 5, "CLOCK_BOOTTIME": 13}, 5, 5 + 2),  # Linux, after 2 ns of sleep
     ],
 )
-def test_a_platform_without_a_clock_uses_the_next_best_one(has: dict[str, Any], awake: int, passed: int) -> None:
-    awake_ns, passed_ns = clocks_of(platform(**has))
-    assert (awake_ns(), passed_ns()) == (awake, passed)
+def test_a_platform_without_a_clock_uses_the_next_best_one(clocks: dict[str, Any], awake: int, elapsed: int) -> None:
+    awake_ns, elapsed_ns = clocks_of(fake_time(**clocks))
+    assert (awake_ns(), elapsed_ns()) == (awake, elapsed)
 
 
 @pytest.mark.skipif(not hasattr(time, "CLOCK_MONOTONIC_RAW"), reason="this machine has no such clock")
@@ -108,6 +108,6 @@ def test_a_node_uses_the_raw_clock_on_this_machine() -> None:
 
 def test_processes_of_one_machine_share_the_clock() -> None:
     """A keeper and its parent compare deadlines."""
-    read = [clocks_of(time)[1] for _ in range(20)]
-    shown = [each() for each in itertools.chain(*[read] * 20)]
-    assert all(later >= earlier - clock.NOISE_NS for earlier, later in itertools.pairwise(shown))
+    clocks = [clocks_of(time)[1] for _ in range(20)]
+    readings = [read_clock() for read_clock in itertools.chain(*[clocks] * 20)]
+    assert all(later >= earlier - clock.NOISE_NS for earlier, later in itertools.pairwise(readings))

@@ -1,4 +1,4 @@
-"""Endpoints and clusters as users write them: valid ones are parsed, and errors name the wrong part."""
+"""Parsing endpoints and cluster lists: errors must identify the invalid part."""
 
 import pytest
 
@@ -30,7 +30,7 @@ def test_an_endpoint_is_a_host_and_a_base_port(endpoint: str, host: str, port: i
 
 
 @pytest.mark.parametrize(
-    ("endpoint", "fault"),
+    ("endpoint", "reason"),
     [
         ("", r"must look like tcp://HOST:PORT, got ''"),
         ("127.0.0.1:7411", r"must look like tcp://HOST:PORT, got '127.0.0.1:7411'"),
@@ -66,8 +66,8 @@ def test_an_endpoint_is_a_host_and_a_base_port(endpoint: str, host: str, port: i
         ("tcp://" + "h" * 5000 + "!:7411", r"host of an endpoint .*, got 'h{80}…'"),
     ],
 )
-def test_an_invalid_endpoint_is_refused_with_the_reason(endpoint: str, fault: str) -> None:
-    with pytest.raises(BadRequest, match=fault):
+def test_an_invalid_endpoint_is_refused_with_the_reason(endpoint: str, reason: str) -> None:
+    with pytest.raises(BadRequest, match=reason):
         parse(endpoint)
 
 
@@ -76,7 +76,7 @@ def test_a_list_of_endpoints_may_have_spaces_and_extra_commas() -> None:
 
 
 @pytest.mark.parametrize(
-    ("endpoints", "fault"),
+    ("endpoints", "reason"),
     [
         ("", "give at least one endpoint, such as tcp://"),
         (" , ,", "give at least one endpoint"),
@@ -85,8 +85,8 @@ def test_a_list_of_endpoints_may_have_spaces_and_extra_commas() -> None:
         ("tcp://h1:7411;tcp://h2:7411", "host of an endpoint"),
     ],
 )
-def test_an_invalid_list_of_endpoints_is_refused_with_the_reason(endpoints: str, fault: str) -> None:
-    with pytest.raises(BadRequest, match=fault):
+def test_an_invalid_list_of_endpoints_is_refused_with_the_reason(endpoints: str, reason: str) -> None:
+    with pytest.raises(BadRequest, match=reason):
         parse_list(endpoints)
 
 
@@ -103,7 +103,7 @@ def test_the_largest_cluster_and_the_largest_node_number_are_accepted() -> None:
 
 
 @pytest.mark.parametrize(
-    ("cluster", "fault"),
+    ("cluster", "reason"),
     [
         ("", "a member must look like 1=tcp://HOST:PORT, got ''"),
         ("tcp://h1:7411", "a member must look like 1=tcp://HOST:PORT, got 'tcp://h1:7411'"),
@@ -126,8 +126,8 @@ def test_the_largest_cluster_and_the_largest_node_number_are_accepted() -> None:
         ),
     ],
 )
-def test_an_invalid_cluster_is_refused_with_the_reason(cluster: str, fault: str) -> None:
-    with pytest.raises(BadRequest, match=fault):
+def test_an_invalid_cluster_is_refused_with_the_reason(cluster: str, reason: str) -> None:
+    with pytest.raises(BadRequest, match=reason):
         parse_cluster(cluster)
 
 

@@ -31,21 +31,21 @@ def publisher(context: Context, endpoint: str) -> FeedPublisher:
     return FeedPublisher(context, endpoint)
 
 
-def subscribers(publisher: FeedPublisher, count: int) -> None:
-    """Wait until the publisher has subscribers for this number of topics."""
+def wait_for_topics(publisher: FeedPublisher, count: int) -> None:
+    """Wait until the publisher has subscribers for `count` topics."""
 
-    def there() -> bool:
+    def has_topics() -> bool:
         publisher.publish(())
         return len(publisher._topics) == count
 
-    until(there, f"{count} topics with subscribers", every=0.005)
+    until(has_topics, f"{count} topics with subscribers", every=0.005)
 
 
-def heard(subscriber: FeedSubscriber, count: int) -> list[int]:
+def receive_revisions(subscriber: FeedSubscriber, count: int) -> list[int]:
     """Return the revisions of the next events, after checking that no more events follow."""
-    found = [subscriber.next(60_000) for _ in range(count)]
+    events = [subscriber.next(60_000) for _ in range(count)]
     assert subscriber.next(100) is None
-    return [event.revision for event in found if event is not None]
+    return [event.revision for event in events if event is not None]
 
 
 def is_reached(publisher: FeedPublisher, reader: FeedSubscriber) -> bool:
@@ -60,9 +60,9 @@ def test_events_arrive_in_order_without_gaps_in_their_revisions(
     context: Context, endpoint: str, publisher: FeedPublisher
 ) -> None:
     readers = [FeedSubscriber(context, endpoint) for _ in range(3)]
-    subscribers(publisher, 1)  # all subscribe to the same topic, so also wait for the last one
+    wait_for_topics(publisher, 1)  # all subscribe to the same topic, so also wait for the last one
     for reader in readers:
-        until(lambda reader=reader: is_reached(publisher, reader), "the reader to be heard of")  # type: ignore[misc]
+        until(lambda reader=reader: is_reached(publisher, reader), "the subscription to take effect")  # type: ignore[misc]
     publisher.publish((event(0, "default", "mark"),))
     for reader in readers:
         until(lambda reader=reader: reader.next(60_000) == event(0, "default", "mark"), "the mark", every=0)  # type: ignore[misc]
@@ -80,11 +80,11 @@ def test_a_reader_of_several_nodes_gets_the_events_of_each(
     host, _, port = endpoint.rpartition(":")
     second = FeedPublisher(context, f"{host}:{int(port) + 1}")
     reader = FeedSubscriber(context, endpoint, f"{host}:{int(port) + 1}", namespace="default")
-    subscribers(publisher, 1)
-    subscribers(second, 1)
+    wait_for_topics(publisher, 1)
+    wait_for_topics(second, 1)
     publisher.publish((event(1),))
     second.publish((event(1), event(2)))
-    assert sorted(heard(reader, 3)) == [1, 1, 2]
+    assert sorted(receive_revisions(reader, 3)) == [1, 1, 2]
 
 
 def test_a_reader_waits_no_longer_than_its_timeout(context: Context, endpoint: str) -> None:
@@ -110,7 +110,7 @@ def test_a_message_that_is_not_an_event_is_malformed_and_the_next_event_is_read(
     context: Context, endpoint: str, publisher: FeedPublisher, frames: list[bytes]
 ) -> None:  # P11
     reader = FeedSubscriber(context, endpoint)
-    subscribers(publisher, 1)
+    wait_for_topics(publisher, 1)
     publisher.socket.send_multipart(frames)
     publisher.publish((event(3),))
     with pytest.raises(Malformed):
@@ -151,9 +151,9 @@ def test_a_reader_gets_the_events_of_its_path_and_below_and_no_others(
     revisions: list[int],
 ) -> None:
     reader = FeedSubscriber(context, endpoint, namespace=namespace, path=path)
-    subscribers(publisher, 1)
+    wait_for_topics(publisher, 1)
     publisher.publish(EVENTS)
-    assert heard(reader, len(revisions)) == revisions
+    assert receive_revisions(reader, len(revisions)) == revisions
 
 
 def test_the_topic_of_a_path_is_a_prefix_of_the_topics_below() -> None:
@@ -173,19 +173,19 @@ def test_events_are_not_encoded_without_subscribers(
 ) -> None:
     encoded: list[int] = []
 
-    def counted(event: Event) -> tuple[bytes, bytes]:
+    def spy(event: Event) -> tuple[bytes, bytes]:
         encoded.append(event.revision)
         return both_forms(event)
 
-    monkeypatch.setattr(feed, "both_forms", counted)
+    monkeypatch.setattr(feed, "both_forms", spy)
     publisher.publish((event(1), event(2)))
     assert encoded == []
     reader = FeedSubscriber(context, endpoint)
-    subscribers(publisher, 1)
+    wait_for_topics(publisher, 1)
     publisher.publish((event(3),))
     assert encoded == [3]
     reader.close()
-    subscribers(publisher, 0)
+    wait_for_topics(publisher, 0)
     publisher.publish((event(4),))
     assert encoded == [3]
 
@@ -205,14 +205,14 @@ def test_a_reader_that_stops_reading_costs_limited_memory_and_does_not_block_oth
     with RawPeer(int(endpoint.rpartition(":")[2])) as peer:
         peer.greet(b"SUB")
         peer.send(zmtp_frame(b"\x01default\0job\0"))
-        subscribers(publisher, 2)
+        wait_for_topics(publisher, 2)
         before = memory_bytes()
         for revision in range(1, 21):
             publisher.publish((large,) * 1000)
             publisher.publish((event(revision, "default", "mark"),))
-            told = reader.next(60_000)
-            assert told is not None
-            assert told.revision == revision
+            received = reader.next(60_000)
+            assert received is not None
+            assert received.revision == revision
         assert memory_bytes() - before < 40_000_000, "a quarter of what was published"
 
 
@@ -220,18 +220,18 @@ def test_unsubscribing_from_a_topic_never_subscribed_does_not_affect_others(
     context: Context, endpoint: str, publisher: FeedPublisher
 ) -> None:  # P11
     reader = FeedSubscriber(context, endpoint)
-    subscribers(publisher, 1)
+    wait_for_topics(publisher, 1)
     with RawPeer(int(endpoint.rpartition(":")[2])) as peer:
         peer.greet(b"SUB")
         for topic in (b"", b"never joined", b"default\0job\0"):
             peer.send(zmtp_frame(b"\0" + topic) * 20)
         peer.send(zmtp_frame(b"\x01mark"))
-        subscribers(publisher, 2)  # everything that was sent before has been read
+        wait_for_topics(publisher, 2)  # everything that was sent before has been read
         publisher.publish((event(1),))
-        assert heard(reader, 1) == [1]
-    subscribers(publisher, 1)
+        assert receive_revisions(reader, 1) == [1]
+    wait_for_topics(publisher, 1)
     publisher.publish((event(2),))
-    assert heard(reader, 1) == [2]
+    assert receive_revisions(reader, 1) == [2]
 
 
 def test_messages_of_readers_other_than_subscriptions_are_ignored(
@@ -240,12 +240,12 @@ def test_messages_of_readers_other_than_subscriptions_are_ignored(
     reader = FeedSubscriber(context, endpoint)
     with RawPeer(int(endpoint.rpartition(":")[2])) as peer:
         peer.greet(b"SUB")
-        for word in (b"hello", b"\x02", b"", b"\xff" * 200):
-            peer.send(zmtp_frame(word, more=True) * 3 + zmtp_frame(word))
+        for frame in (b"hello", b"\x02", b"", b"\xff" * 200):
+            peer.send(zmtp_frame(frame, more=True) * 3 + zmtp_frame(frame))
         peer.send(zmtp_frame(b"\x01mark"))
-        subscribers(publisher, 2)
+        wait_for_topics(publisher, 2)
         publisher.publish((event(1),))
-        assert heard(reader, 1) == [1]
+        assert receive_revisions(reader, 1) == [1]
 
 
 def test_too_many_topics_do_not_affect_other_readers(
@@ -255,13 +255,13 @@ def test_too_many_topics_do_not_affect_other_readers(
     with RawPeer(int(endpoint.rpartition(":")[2])) as peer:
         peer.greet(b"SUB")
         peer.send(b"".join(zmtp_frame(b"\x01topic %d" % number) for number in range(1000)))
-        subscribers(publisher, 10)
+        wait_for_topics(publisher, 10)
         reader = FeedSubscriber(context, endpoint, namespace="default")
-        until(lambda: is_reached(publisher, reader), "the reader to be heard of")
+        until(lambda: is_reached(publisher, reader), "the subscription to take effect")
         assert len(publisher._topics) == 10
-    subscribers(publisher, 0)
+    wait_for_topics(publisher, 0)
     publisher.publish((event(2),))
-    until(lambda: (told := reader.next(60_000)) is not None and told.revision == 2, "the next event", every=0)
+    until(lambda: (received := reader.next(60_000)) is not None and received.revision == 2, "the next event", every=0)
 
 
 def test_a_topic_that_is_too_long_ends_its_connection(endpoint: str, publisher: FeedPublisher) -> None:  # P10
@@ -269,45 +269,45 @@ def test_a_topic_that_is_too_long_ends_its_connection(endpoint: str, publisher: 
         peer.greet(b"SUB")
         peer.send(zmtp_frame(b"\x01" + bytes(5000)))
         assert peer.is_closed()
-    subscribers(publisher, 0)
+    wait_for_topics(publisher, 0)
 
 
-def test_both_forms_of_an_event_are_the_packets_with_it() -> None:
+def test_event_is_encoded_in_the_current_and_first_release_formats() -> None:
     several = dataclasses.replace(event(2**40, "n", "ä", "b"), others=(("c",), ("d", "e")), wall_ms=2**41)
     broken = dataclasses.replace(several, kind="broken", cause="broken", why="it hangs")
     dropped = dataclasses.replace(broken, cause="namespace_dropped", why="")
-    for one in (event(1), several, broken, dropped, *sample_history().events):
-        assert both_forms(one) == (encode_packet([one]), encode_packet([as_first_release(one)]))
+    for sample in (event(1), several, broken, dropped, *sample_history().events):
+        assert both_forms(sample) == (encode_packet([sample]), encode_packet([as_first_release(sample)]))
 
 
 def test_readers_of_the_first_release_get_events_in_their_format(
     context: Context, endpoint: str, publisher: FeedPublisher
 ) -> None:
-    """They read the last frame, and refuse events with unknown fields."""
+    """They read the last frame, and reject events with unknown fields."""
     reader = subscriber(context)
     reader.connect(endpoint)
-    subscribers(publisher, 1)
-    told = dataclasses.replace(event(1), wall_ms=1_700_000_000_000)
-    publisher.publish((told,))
+    wait_for_topics(publisher, 1)
+    published = dataclasses.replace(event(1), wall_ms=1_700_000_000_000)
+    publisher.publish((published,))
     assert reader.poll(60_000)
     _, newest, first = reader.recv_multipart()
-    assert decode_packet(newest) == [told]
+    assert decode_packet(newest) == [published]
     assert decode_packet(first) == [event(1)]
     assert len(loads(first)[1][0]) == 1 + 13
     reader.close()
 
 
-def test_a_reader_that_ends_while_its_connection_breaks_leaves_others_connected(
+def test_closing_a_reader_during_a_disconnect_does_not_block_others(
     context: Context, endpoint: str, publisher: FeedPublisher
 ) -> None:
-    [elsewhere] = free_endpoints(1).values()
-    publishing = make_context()
-    ending = FeedPublisher(publishing, elsewhere)
-    reader = FeedSubscriber(context, elsewhere)
+    [other_endpoint] = free_endpoints(1).values()
+    publisher_context = make_context()
+    closing_publisher = FeedPublisher(publisher_context, other_endpoint)
+    reader = FeedSubscriber(context, other_endpoint)
     assert reader.wait_connected(60_000)
     reader._subscriptions.close()
-    ending.socket.close()
-    publishing.destroy(linger=0)  # now ZeroMQ would report the end of the connection, and wait for a reader of that
+    closing_publisher.socket.close()
+    publisher_context.destroy(linger=0)  # ZeroMQ would now report the disconnect, and block until the event is read
     other = FeedSubscriber(context, endpoint)
     assert other.wait_connected(60_000)
     reader.close()

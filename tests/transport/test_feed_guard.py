@@ -1,4 +1,4 @@
-"""The thread that watches the readers of the event feed."""
+"""The thread that monitors subscribers of the event feed."""
 
 import threading
 
@@ -10,11 +10,13 @@ from lessor.transport.ingress.guard import Guard
 from lessor.transport.sockets import Context, publisher
 
 from ..support.sockets import RawPeer, zmtp_frame
-from .test_guard import Counts
+from .test_guard import FakeCounters
 
 
-def test_a_reader_that_sends_too_much_is_cut_off_while_nobody_reads(context: Context, endpoint: str) -> None:  # P10
-    counts, failures = Counts(), []
+def test_flooding_subscriber_is_disconnected_while_the_socket_is_not_read(
+    context: Context, endpoint: str
+) -> None:  # P10
+    counts, failures = FakeCounters(), []
     guard = FeedGuard(publisher(context, endpoint), counts, failures.append)
     frame = zmtp_frame(b"\x01" + bytes(400))
     with RawPeer(int(endpoint.rpartition(":")[2])).greet(b"SUB") as peer:
@@ -26,18 +28,20 @@ def test_a_reader_that_sends_too_much_is_cut_off_while_nobody_reads(context: Con
     assert " bytes of subscriptions; the connection is closed" in counts.texts[0]
 
 
-def test_an_error_of_the_thread_is_reported(context: Context, endpoint: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_error_in_the_guard_thread_is_reported(
+    context: Context, endpoint: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     error, failures, reported = RuntimeError("it is broken"), [], threading.Event()
 
-    def look(_: Guard) -> int:
+    def fail(_: Guard) -> int:
         raise error
 
     def report(failure: BaseException) -> None:
         failures.append(failure)
         reported.set()
 
-    monkeypatch.setattr(Guard, "look", look)
-    guard = FeedGuard(publisher(context, endpoint), Counts(), report)
+    monkeypatch.setattr(Guard, "look", fail)
+    guard = FeedGuard(publisher(context, endpoint), FakeCounters(), report)
     assert reported.wait(60)
     guard.close()
     assert failures == [error]

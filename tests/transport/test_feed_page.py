@@ -1,4 +1,4 @@
-"""The subscribers in docs/feed.md work as printed, and its tables are complete."""
+"""The example subscribers in docs/feed.md work as written, and its tables are complete."""
 
 import dataclasses
 import re
@@ -66,15 +66,15 @@ def test_the_subscriber_in_ten_lines_prints_events(node: Embedded, tmp_path: Pat
 
 
 def test_the_subscriber_for_node_js_prints_events(node: Embedded, tmp_path: Path) -> None:
-    found = shutil.which("node")
-    if found is None:
+    node_js = shutil.which("node")
+    if node_js is None:
         pytest.skip("needs Node.js")
-    packages = subprocess.run([found, "-e", "require('zeromq'); require('cbor-x')"], capture_output=True, check=False)
+    packages = subprocess.run([node_js, "-e", "require('zeromq'); require('cbor-x')"], capture_output=True, check=False)
     if packages.returncode:
         pytest.skip("needs `npm install zeromq cbor-x`, and NODE_PATH with the directory node_modules")
     program = tmp_path / "subscriber.js"
     program.write_text(JAVASCRIPT)
-    check_live(node, tmp_path / "output", found, str(program))
+    check_live(node, tmp_path / "output", node_js, str(program))
 
 
 def test_the_complete_subscriber_prints_the_events_that_it_missed(
@@ -106,7 +106,7 @@ def test_the_tables_contain_every_field_kind_and_cause() -> None:
     rows = re.findall(r"^\| (\d+) \| `(\w+)` \|", PAGE, re.MULTILINE)
     assert rows == [(str(item), field.name) for item, field in enumerate(dataclasses.fields(Event), start=1)]
     kinds = PAGE[PAGE.index("## Kinds") : PAGE.index("## Miss nothing")]
-    named = re.findall(r"`(\w+)`", kinds)
+    documented = re.findall(r"`(\w+)`", kinds)
     codes = {value for name, value in vars(causes).items() if name.isupper()}
-    assert {*named} == {*KINDS} | codes - {causes.TAKEN_OVER}, "nobody is taken over without keeping it"
+    assert {*documented} == {*KINDS} | codes - {causes.TAKEN_OVER}, "nobody is taken over without keeping it"
     assert f"{limits.EVENTS_KEPT:,} events" in PAGE

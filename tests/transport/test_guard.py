@@ -1,8 +1,8 @@
-"""The guard of a port: only a connection that sends an endless message is closed."""
+"""The port guard closes connections that send endless messages or floods, and no others."""
 
 import itertools
 import os
-import socket as kernel
+import socket as socketlib
 import struct
 import sys
 import threading
@@ -24,13 +24,13 @@ from lessor.transport.sockets import Context, Socket, publisher, router, send
 from ..support.sockets import RawPeer, free_port, zmtp_frame
 from ..support.waiting import until
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only the kernel of Linux is asked")
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux socket introspection")
 
 PART = zmtp_frame(bytes(100_000), more=True)
 
 
-class Counts:
-    """Counters and log lines of a guard."""
+class FakeCounters:
+    """Records a guard's counters and warnings."""
 
     def __init__(self) -> None:
         self.counts: Counter[str] = Counter()
@@ -48,35 +48,35 @@ class Counts:
 
 
 class GuardedPort:
-    """A port with a guard. It is read only on request."""
+    """A guarded socket that is read only when the test calls `turn`."""
 
     def __init__(self, context: Context, endpoint: str, *, feed_bytes: int | None = None) -> None:
         self.number = int(endpoint.rpartition(":")[2])
         self.socket: Socket = (router if feed_bytes is None else publisher)(context, endpoint)
-        self.counts = Counts()
+        self.counts = FakeCounters()
         self.read = 0
         self.guard = Guard(self.socket, self.counts, total_max=feed_bytes)
 
     def peer(self, kind: bytes = b"DEALER") -> RawPeer:
-        """Return a connection that has completed its handshake, and that the guard knows."""
+        """Return a connection that has completed its handshake and is tracked by the guard."""
         before = self._connections_so_far()
         peer = RawPeer(self.number).greet(kind)
         until(lambda: self.guard.look() and self._connections_so_far() > before, "the connection", every=0.002)
         return peer
 
     def _connections_so_far(self) -> int:
-        """Return the number of all connections so far. The end of an earlier one can be noticed at any time."""
+        """Count open and closed connections together, since a disconnect can be noticed at any time."""
         return self.guard.connections + self.counts["connections_ended"]
 
     def turn(self) -> list[list[bytes]]:
         """Do what an actor does in one turn: read, then check the connections."""
-        arrived = list(self.guard.arriving())
-        self.read += len(arrived)
+        messages = list(self.guard.arriving())
+        self.read += len(messages)
         self.guard.look()
-        return arrived
+        return messages
 
-    def cut_off(self, peer: RawPeer, data: bytes = PART) -> int:
-        """Let `peer` send these bytes repeatedly until the guard closes the connection; return the number of bytes."""
+    def send_until_closed(self, peer: RawPeer, data: bytes = PART) -> int:
+        """Send `data` from `peer` until the guard closes the connection; return the number of bytes sent."""
         sent = [0]
 
         def keep_sending() -> None:
@@ -85,7 +85,7 @@ class GuardedPort:
 
         sender = threading.Thread(target=keep_sending)
         sender.start()
-        until(lambda: self.turn() is not None and not sender.is_alive(), "the connection to be ended", every=0.001)
+        until(lambda: self.turn() is not None and not sender.is_alive(), "the connection to be closed", every=0.001)
         return sent[0]
 
 
@@ -99,11 +99,11 @@ def port(context: Context, endpoint: str) -> Iterator[GuardedPort]:
 def send_in_background(peer: RawPeer, *messages: bytes) -> threading.Thread:
     peer.socket.settimeout(60)
 
-    def say() -> None:
+    def send_all() -> None:
         for message in messages:
             assert peer.send(message)
 
-    sender = threading.Thread(target=say)
+    sender = threading.Thread(target=send_all)
     sender.start()
     return sender
 
@@ -115,10 +115,10 @@ def send_in_background(peer: RawPeer, *messages: bytes) -> threading.Thread:
 def test_the_connection_of_an_endless_message_is_closed(port: GuardedPort, size: int) -> None:  # P10, P11
     part = zmtp_frame(bytes(size), more=True)
     with port.peer() as peer, port.peer() as other:
-        port.cut_off(peer, part * (100_000 // len(part) + 1))
+        port.send_until_closed(peer, part * (100_000 // len(part) + 1))
         assert port.counts["messages_endless"] == 1
         assert "127.0.0.1 port" in port.counts.texts[0]
-        until(lambda: port.turn() is not None and port.guard.connections == 1, "the end to be told", every=0.002)
+        until(lambda: port.turn() is not None and port.guard.connections == 1, "the disconnect", every=0.002)
         assert (port.counts["connections_open"], port.counts["connections_ended"]) == (1, 1)
         other.send(zmtp_frame(b"still served"))
         assert until(port.turn, "the other's message", every=0.002)[0][1:] == [b"still served"]
@@ -127,7 +127,7 @@ def test_the_connection_of_an_endless_message_is_closed(port: GuardedPort, size:
 def test_a_message_without_a_known_source_is_read_while_a_connection_is_suspect(port: GuardedPort) -> None:  # P11
     with port.peer() as suspect, RawPeer(port.number) as old:
         suspect.send(PART * 5)
-        until(lambda: port.turn() is not None and port.guard.suspects, "the suspicion", every=0.002)
+        until(lambda: port.turn() is not None and port.guard.suspects, "the connection to become suspect", every=0.002)
         old.send(b"\x01\x00" + b"\x06\x00hello")  # ZMTP 1.0: no greeting, an empty identity, and a message
         assert until(port.turn, "the message", every=0.002)[0][1:] == [b"hello"]
         assert port.guard.suspects == 1
@@ -138,28 +138,28 @@ def test_an_endless_message_after_whole_messages_is_detected(port: GuardedPort) 
         for _ in range(20):
             peer.send(zmtp_frame(bytes(500_000)))
             until(port.turn, "a whole message", every=0.001)
-        port.cut_off(peer)
+        port.send_until_closed(peer)
         assert port.counts["messages_endless"] == 1
 
 
 def test_an_endless_message_among_whole_messages_of_others_is_detected(port: GuardedPort) -> None:  # P10, P11
-    end = threading.Event()
+    stop = threading.Event()
     with port.peer() as peer, port.peer() as busy:
 
         def work() -> None:
             sent = 0
-            while not end.is_set():
-                if sent - port.read < 1_000:  # like a client, which waits for answers
+            while not stop.is_set():
+                if sent - port.read < 1_000:  # like a client that waits for responses
                     sent += busy.send(zmtp_frame(b"work"))
 
         worker = threading.Thread(target=work)
         worker.start()
-        port.cut_off(peer)
-        end.set()
+        port.send_until_closed(peer)
+        stop.set()
         until(lambda: port.turn() is not None and not worker.is_alive(), "the worker to end", every=0.001)
         assert port.counts["messages_endless"] == 1
         busy.send(zmtp_frame(b"last"))
-        until(lambda: any(b"last" in frames for frames in port.turn()), "the last word", every=0.001)
+        until(lambda: any(b"last" in frames for frames in port.turn()), "the last message", every=0.001)
 
 
 def is_closed_while_sending_slowly(port: GuardedPort, peer: RawPeer) -> bool:
@@ -174,14 +174,14 @@ def is_closed_while_sending_slowly(port: GuardedPort, peer: RawPeer) -> bool:
 
     for _ in range(100):
         peer.send(PART)
-        until(all_read, "ZeroMQ to take it in", every=0.001)
+        until(all_read, "ZeroMQ to read the data", every=0.001)
         port.turn()
         if port.counts["messages_endless"]:
             return True
     return False
 
 
-def test_the_kernel_reports_data_that_was_already_read(
+def test_endless_message_is_detected_after_zeromq_has_read_its_data(
     port: GuardedPort, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P10, P11
     monkeypatch.setattr(guard_module, "ROUND_CONNECTIONS", 0)
@@ -190,10 +190,10 @@ def test_the_kernel_reports_data_that_was_already_read(
 
 
 def test_a_connection_that_reads_nothing_is_also_checked(port: GuardedPort) -> None:  # P10, P11
-    """The kernel reports a connection when it is readable or writable, and this one is never writable."""
+    """epoll reports a connection when it is readable or writable, and this one is never writable."""
     with port.peer() as peer:
         peer.send(zmtp_frame(b"ask"))
-        [[identity, _]] = until(port.turn, "the question", every=0.002)
+        [[identity, _]] = until(port.turn, "the request", every=0.002)
         for _ in range(1_000):
             send(port.socket, [identity, bytes(100_000)])
         assert is_closed_while_sending_slowly(port, peer)
@@ -205,14 +205,14 @@ def test_a_reader_of_the_feed_may_send_only_a_limited_number_of_bytes(
     port = GuardedPort(context, endpoint, feed_bytes=100_000)
     with port.peer(b"SUB") as peer, port.peer(b"SUB") as other:
         other.send(zmtp_frame(b"\x01topic"))
-        # One portion per turn. ZeroMQ does not return from a read while subscriptions come faster than it stores them;
+        # One chunk per turn. ZeroMQ does not return from a read while subscriptions come faster than it stores them;
         # in a node, a `FeedGuard` on a thread of its own ends such a flood.
-        portion = b"".join(zmtp_frame(b"\x01%d" % turn + bytes(1_000)) for turn in range(10))
-        until(lambda: port.turn() is not None and not peer.send(portion), "the connection to be ended", every=0.001)
+        chunk = b"".join(zmtp_frame(b"\x01%d" % index + bytes(1_000)) for index in range(10))
+        until(lambda: port.turn() is not None and not peer.send(chunk), "the connection to be closed", every=0.001)
         assert port.counts["subscriptions_endless"] == 1
         port.socket.send_multipart([b"topic", b"news"])
-        news = zmtp_frame(b"topic", more=True) + zmtp_frame(b"news")
-        assert other.read(len(news)) == news
+        message = zmtp_frame(b"topic", more=True) + zmtp_frame(b"news")
+        assert other.read(len(message)) == message
     port.guard.close()
 
 
@@ -223,7 +223,7 @@ def test_a_connection_with_only_heartbeats_is_renewed_without_a_warning(
     monkeypatch.setattr(limits, "UNFINISHED_BYTES_MAX", 1_000)
     monkeypatch.setattr(limits, "HEARTBEAT_BYTES_S", 10**9)
     with port.peer() as peer:
-        port.cut_off(peer, b"\x04\x07\x04PING\0\0" * 10)
+        port.send_until_closed(peer, b"\x04\x07\x04PING\0\0" * 10)
     assert (port.counts["connections_renewed"], port.counts.texts) == (1, [])
 
 
@@ -234,9 +234,9 @@ def test_the_largest_message_is_accepted_even_if_it_arrives_slowly(port: Guarded
     message = zmtp_frame(bytes(limits.SOCKET_MESSAGE_BYTES_MAX))
     with port.peer() as peer:
         for _ in range(2):
-            for place in range(0, len(message), 50_000):
-                peer.send(message[place : place + 50_000])
-                if place + 50_000 < len(message):
+            for offset in range(0, len(message), 50_000):
+                peer.send(message[offset : offset + 50_000])
+                if offset + 50_000 < len(message):
                     assert port.turn() == []
             [[_, body]] = until(port.turn, "the message", every=0.001)
             assert len(body) == limits.SOCKET_MESSAGE_BYTES_MAX
@@ -245,17 +245,17 @@ def test_the_largest_message_is_accepted_even_if_it_arrives_slowly(port: Guarded
 
 @pytest.mark.parametrize("size", [100, 100_000, 2_000_000])
 def test_a_connection_with_many_whole_messages_is_not_closed(port: GuardedPort, size: int) -> None:
-    """There is a check after each message, so that one would come at a wrong moment if there were any."""
+    """The guard runs after every message, so any bad timing would be hit."""
     messages = [zmtp_frame(struct.pack(">I", number) + bytes(size)) for number in range(50_000_000 // (size + 4_900))]
     with port.peer() as peer:
         sender = send_in_background(peer, *messages)
-        got = 0
+        received = 0
         suspected = False
-        while got < len(messages):
+        while received < len(messages):
             assert port.socket.poll(30_000), port.counts.texts
             for frames in itertools.islice(port.guard.arriving(), 1):
-                assert struct.unpack(">I", frames[-1][:4]) == (got,), "nothing is lost, and nothing out of order"
-                got += 1
+                assert struct.unpack(">I", frames[-1][:4]) == (received,), "nothing is lost, and nothing out of order"
+                received += 1
             port.guard.look()
             suspected |= bool(port.guard.suspects)
         sender.join()
@@ -265,28 +265,28 @@ def test_a_connection_with_many_whole_messages_is_not_closed(port: GuardedPort, 
 
 @pytest.mark.parametrize("size", [1_000, 1_000_000])
 def test_a_connection_that_sends_while_the_reader_is_paused_is_not_closed(port: GuardedPort, size: int) -> None:
-    """After a pause the guard checks before it reads, and data in the buffers of sockets excuses their senders."""
+    """After a pause the guard checks before it reads, and must not count buffered data against the sender."""
     messages = [
         zmtp_frame(zlib.crc32(b"%d" % number).to_bytes(4) + bytes(size)) for number in range(50_000_000 // size)
     ]
     with port.peer() as peer:
         sender = send_in_background(peer, *messages)
-        received = [0]
+        totals = [0]
 
-        def held_back() -> bool:
+        def is_blocked() -> bool:
             for _ in range(50):
                 port.guard.look()
-            received.append(sum(each.received for each in port.guard._connections.values()))
-            return len(received) > 10 and received[-10] == received[-1] > limits.UNSUSPECTED_BYTES_MAX
+            totals.append(sum(connection.received for connection in port.guard._connections.values()))
+            return len(totals) > 10 and totals[-10] == totals[-1] > limits.UNSUSPECTED_BYTES_MAX
 
-        until(held_back, "the sender to be held back, or to have said all")
+        until(is_blocked, "the sender to block or finish")
         assert port.guard.suspects == 1
-        got = [frames[-1][:4] for frames in port.guard.arriving()]
-        while len(got) < len(messages):
+        received = [frames[-1][:4] for frames in port.guard.arriving()]
+        while len(received) < len(messages):
             assert port.socket.poll(30_000), port.counts.texts
-            got += [frames[-1][:4] for frames in port.guard.arriving()]
+            received += [frames[-1][:4] for frames in port.guard.arriving()]
             port.guard.look()
-        assert got == [zlib.crc32(b"%d" % number).to_bytes(4) for number in range(len(messages))]
+        assert received == [zlib.crc32(b"%d" % number).to_bytes(4) for number in range(len(messages))]
         sender.join()
         assert port.counts.texts == []
 
@@ -294,61 +294,61 @@ def test_a_connection_that_sends_while_the_reader_is_paused_is_not_closed(port: 
 def test_data_that_zeromq_has_not_read_does_not_make_a_connection_suspect(
     port: GuardedPort, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """After a pause there is much data in the kernel's buffers, and ZeroMQ's threads do not all start at once."""
+    """After a pause the kernel buffers are full, and ZeroMQ's threads do not all resume at once."""
     unread = [limits.UNFINISHED_BYTES_MAX * 10]
     monkeypatch.setattr(guard_module, "_unread", lambda _: unread[0])
     with port.peer() as peer:
         for _ in range(100):
             peer.send(PART)
             port.turn()
-        until(lambda: port.turn() is not None and port.guard._again, "the suspicion", every=0.002)
+        until(lambda: port.turn() is not None and port.guard._again, "the connection to become suspect", every=0.002)
         assert port.counts.texts == []
         unread[0] = 0
-        until(lambda: port.turn() is not None and port.counts.texts, "the judgement", every=0.002)
+        until(lambda: port.turn() is not None and port.counts.texts, "the connection to be closed", every=0.002)
 
 
 # --- bookkeeping -----------------------------------------------------------------------------------------------------
 
 
-def test_a_thousand_short_connections_leave_nothing_behind_in_the_guard(port: GuardedPort) -> None:  # P10
+def test_short_lived_connections_leak_nothing_in_the_guard(port: GuardedPort) -> None:  # P10
     descriptors = len(list(Path("/proc/self/fd").iterdir()))
-    for turn in range(1_000):
+    for index in range(1_000):
         with RawPeer(port.number) as peer:
-            if turn % 2:
-                peer.greet(b"DEALER").send(PART * (turn % 7))
-        if turn % 50 == 0:
+            if index % 2:
+                peer.greet(b"DEALER").send(PART * (index % 7))
+        if index % 50 == 0:
             port.turn()
-    until(lambda: port.turn() is not None and port.counts["connections_ended"] == 1_000, "the ends", every=0.002)
+    until(lambda: port.turn() is not None and port.counts["connections_ended"] == 1_000, "all disconnects", every=0.002)
     assert (port.guard.connections, port.guard.suspects, port.counts["connections_open"]) == (0, 0, 0)
     port.turn()
     assert port.guard._again == port.guard._round == []
     # one more is the epoll descriptor of the guard; ZeroMQ reports the end of a connection before it closes it
-    until(lambda: len(list(Path("/proc/self/fd").iterdir())) <= descriptors + 1, "the descriptors to be given back")
+    until(lambda: len(list(Path("/proc/self/fd").iterdir())) <= descriptors + 1, "the descriptors to be closed")
 
 
 def test_a_descriptor_that_now_belongs_to_another_file_is_forgotten_and_not_closed(port: GuardedPort) -> None:
     with port.peer():
         read, write = os.pipe()
-        mine, other = kernel.socketpair()
+        mine, other = socketlib.socketpair()
         with (
-            kernel.create_server(("127.0.0.1", 0)) as server,
-            kernel.create_connection(server.getsockname()) as dialled,
+            socketlib.create_server(("127.0.0.1", 0)) as server,
+            socketlib.create_connection(server.getsockname()) as outgoing,
         ):
-            for number in (read, mine.fileno(), dialled.fileno()):
+            for number in (read, mine.fileno(), outgoing.fileno()):
                 port.guard._open(number)
-            far, _ = server.accept()
-            far.sendall(bytes(300_000))
-            far.sendall(bytes(300_000))
-            until(lambda: port.guard.look() and port.guard.connections == 2, "the two to be struck off")
-            connection = port.guard._connections[dialled.fileno()]
-            port.guard._end(dialled.fileno(), connection, "messages_endless")
+            remote, _ = server.accept()
+            remote.sendall(bytes(300_000))
+            remote.sendall(bytes(300_000))
+            until(lambda: port.guard.look() and port.guard.connections == 2, "the two other descriptors to be dropped")
+            connection = port.guard._connections[outgoing.fileno()]
+            port.guard._end(outgoing.fileno(), connection, "messages_endless")
             assert port.guard.connections == 1, "a connection that is not to this port"
-            far.sendall(b"still open")
-            far.close()
-            said = b""
-            while piece := dialled.recv(65_536):
-                said += piece
-            assert said.endswith(b"still open")
+            remote.sendall(b"still open")
+            remote.close()
+            data = b""
+            while chunk := outgoing.recv(65_536):
+                data += chunk
+            assert data.endswith(b"still open")
         os.write(write, b"x")
         assert os.read(read, 1) == b"x"
         other.send(b"x")
@@ -360,7 +360,7 @@ def test_a_descriptor_that_now_belongs_to_another_file_is_forgotten_and_not_clos
         assert port.counts.texts == []
 
 
-# --- how often it checks ---------------------------------------------------------------------------------------------
+# --- check frequency --------------------------------------------------------------------------------------------------
 
 
 def test_checks_are_frequent_while_a_suspect_connection_sends(
@@ -395,12 +395,12 @@ def test_without_suspects_messages_are_read_normally(port: GuardedPort, monkeypa
     monkeypatch.setattr(Guard, "_arriving_checked", None)
     with port.peer() as peer:
         peer.send(zmtp_frame(b"hello") * 3)
-        arrived = 0
-        while arrived < 3:
-            arrived += len(until(port.turn, "three messages", every=0.002))
+        count = 0
+        while count < 3:
+            count += len(until(port.turn, "three messages", every=0.002))
 
 
-# --- messages that nobody reads --------------------------------------------------------------------------------------
+# --- unread messages --------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("body", [b"", b"a usual request, " * 10], ids=["empty", "usual"])
@@ -410,7 +410,7 @@ def test_a_connection_that_sends_much_more_than_is_read_is_closed(
     monkeypatch.setattr(limits, "UNREAD_MEMORY_MAX", 16 * 1024 * 1024)
     with port.peer() as peer, port.peer() as other:
         data, sent = zmtp_frame(body) * 10_000, 0
-        while peer.send(data):  # in step with the turns: a free sender gets millions ahead while this thread stalls
+        while peer.send(data):  # in lockstep: a sender thread would get millions ahead if this one stalled
             sent += len(data)
             assert sent < 4 * limits.UNREAD_MEMORY_MAX, "the connection is not closed"
             port.turn()
@@ -420,49 +420,50 @@ def test_a_connection_that_sends_much_more_than_is_read_is_closed(
         assert port.guard._admission.closed, "nobody can connect and send as much again"
         other.send(zmtp_frame(b"still served"))
         until(lambda: any(b"still served" in frames for frames in port.turn()), "the other's message", every=0)
-        until(lambda: port.turn() == [] and not port.guard._admission.closed, "the port to be read empty", every=0)
+        until(lambda: port.turn() == [] and not port.guard._admission.closed, "the port to be drained", every=0)
     with port.peer() as late:
         late.send(zmtp_frame(b"admitted"))
         assert until(port.turn, "its message", every=0.002)[0][1:] == [b"admitted"]
 
 
-def test_a_port_is_shut_though_a_connection_ends_at_that_moment(
+def test_port_is_shut_even_if_a_connection_closes_concurrently(
     port: GuardedPort, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P10
-    """An error in the gateway's thread would end the node."""
-    with port.peer() as peer, kernel.socket() as ended:
-        [(number, accepted)] = [(each, other.dup()) for each, other in connections_at(port.number)]
+    """An exception in the gateway's thread would stop the node."""
+    with port.peer() as peer, socketlib.socket() as ended:
+        [(number, accepted)] = [(descriptor, other.dup()) for descriptor, other in connections_at(port.number)]
         monkeypatch.setattr(guard_module, "connections_at", lambda _: [(0, ended), (number, accepted)])
         port.guard.shut()
         assert peer.is_closed()
         accepted.close()
 
 
-def test_a_port_at_which_much_arrives_while_nobody_reads_it_is_shut(
+def test_unread_port_is_shut_when_its_backlog_exceeds_the_limit(
     port: GuardedPort, context: Context, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P10
     monkeypatch.setattr(limits, "UNATTENDED_BYTES_MAX", 1_000_000)
-    elsewhere = GuardedPort(context, f"tcp://127.0.0.1:{free_port()}")
-    watch = Unattended([port.guard, elsewhere.guard])
-    with port.peer() as peer, elsewhere.peer() as other:
+    other_port = GuardedPort(context, f"tcp://127.0.0.1:{free_port()}")
+    watchdog = Unattended([port.guard, other_port.guard])
+    with port.peer() as peer, other_port.peer() as other:
         for _ in range(3):
-            watch.look()
-            elsewhere.turn()
+            watchdog.look()
+            other_port.turn()
         peer.send(zmtp_frame(bytes(400_000)))
         other.send(zmtp_frame(bytes(400_000)) * 5)
-        until(lambda: watch.look() and sum(watch._unread.values()) > 400_000, "the first message to be counted")
+        until(lambda: watchdog.look() and sum(watchdog._unread.values()) > 400_000, "the first message to be counted")
         assert port.counts.texts == []
         peer.send(zmtp_frame(bytes(400_000)) * 2)
         until(
-            lambda: elsewhere.turn() is not None and watch.look() and port.counts["ports_shut"], "the port to be shut"
+            lambda: other_port.turn() is not None and watchdog.look() and port.counts["ports_shut"],
+            "the port to be shut",
         )
         assert peer.is_closed()
         assert port.guard._admission.closed
-        assert elsewhere.counts.texts == []
+        assert other_port.counts.texts == []
         until(lambda: port.turn() == [] and not port.guard._admission.closed, "the port to be read again")
         other.send(zmtp_frame(b"still served"))
-        until(lambda: any(b"still served" in frames for frames in elsewhere.turn()), "the other port's message")
+        until(lambda: any(b"still served" in frames for frames in other_port.turn()), "the other port's message")
     with port.peer() as late:
         late.send(zmtp_frame(b"admitted"))
         assert until(port.turn, "its message", every=0.002)[0][1:] == [b"admitted"]
-    elsewhere.guard.close()
+    other_port.guard.close()

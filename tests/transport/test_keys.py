@@ -1,4 +1,4 @@
-"""Files with keys: who can read them, what is refused, and that no error shows a key."""
+"""Key files: permissions, validation, and that errors never reveal a key."""
 
 import errno
 import logging
@@ -54,7 +54,7 @@ def test_a_key_is_not_overwritten_unless_asked_to(keys: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["", "-x", "../x", "a/b", "a b", "ä", "x" * 65, ".hidden"])
-def test_a_name_that_is_no_file_name_is_refused(tmp_path: Path, name: str) -> None:
+def test_invalid_key_name_is_refused(tmp_path: Path, name: str) -> None:
     with pytest.raises(BadRequest, match="the name of a key must have 1 to 64"):
         make_key(tmp_path, name)
     assert not list(tmp_path.iterdir())
@@ -70,7 +70,7 @@ def test_a_client_needs_the_key_of_the_service(tmp_path: Path) -> None:
         read_client(tmp_path / "there/service.key")
 
 
-def test_no_error_shows_what_is_in_a_file(keys: Path) -> None:
+def test_errors_never_reveal_file_contents(keys: Path) -> None:
     file = keys / "alice.key"
     secret = next(line.split()[1] for line in file.read_text().splitlines() if line.startswith("secret"))
     assert secret not in repr(read_private(file))
@@ -91,16 +91,16 @@ def test_no_error_shows_what_is_in_a_file(keys: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("missing", "why"),
+    ("missing", "reason"),
     [
         ("service.key", "no private key 'service'; make it with `lessor keys new service`"),
         ("node-1.key", "no private key 'node-1'; make it with `lessor keys new node-1`"),
         ("node-1.pub", "no public key of node 1, node-1.pub"),
     ],
 )
-def test_a_node_says_which_key_is_missing(keys: Path, missing: str, why: str) -> None:
+def test_a_node_says_which_key_is_missing(keys: Path, missing: str, reason: str) -> None:
     (keys / missing).unlink()
-    with pytest.raises(BadRequest, match=why):
+    with pytest.raises(BadRequest, match=reason):
         KeyDirectory(keys, 1, [1])
 
 
@@ -120,23 +120,23 @@ def test_a_damaged_public_file_makes_only_its_own_keys_invalid(keys: Path, caplo
     assert directory.removals == 1
 
 
-def test_a_zeromq_without_curve_is_named_as_the_cause(keys: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(zmq, "has", lambda what: what != "curve")
+def test_error_reports_a_zeromq_build_without_curve(keys: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(zmq, "has", lambda feature: feature != "curve")
     with pytest.raises(BadRequest, match="keys need CURVE, which this ZeroMQ was built without; install a wheel"):
         read_client(keys / "alice.key")
 
 
-def accepted(directory: KeyDirectory, *public: str) -> list[bool]:
+def are_accepted(directory: KeyDirectory, *public: str) -> list[bool]:
     directory.refresh()
     return [directory.identify(key, client=True) is not None for key in public]
 
 
-def public_of(private: Path) -> str:
+def public_key(private: Path) -> str:
     return read_private(private).public.decode()
 
 
 @pytest.mark.parametrize(
-    ("make", "why"),
+    ("make", "reason"),
     [
         (lambda path: path.symlink_to("gone"), "a link to a file that does not exist"),
         (lambda path: path.symlink_to(path.name), "cannot read the key"),
@@ -146,73 +146,73 @@ def public_of(private: Path) -> str:
     ],
 )
 def test_a_bad_file_is_logged_once_and_affects_no_other(
-    make: Callable[[Path], object], why: str, keys: Path, caplog: pytest.LogCaptureFixture
+    make: Callable[[Path], object], reason: str, keys: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    alice = public_of(keys / "alice.key")
+    alice = public_key(keys / "alice.key")
     make(keys / "bad.pub")
     directory = KeyDirectory(keys, 1, [1])
-    assert accepted(directory, alice) == [True]
+    assert are_accepted(directory, alice) == [True]
     (keys / "alice.pub").unlink()
-    bob = public_of(make_key(keys, "bob")[0])
-    assert accepted(directory, alice, bob) == [False, True]
-    assert (caplog.text.count(why), caplog.text.count("bad.pub")) == (1, 1)
+    bob = public_key(make_key(keys, "bob")[0])
+    assert are_accepted(directory, alice, bob) == [False, True]
+    assert (caplog.text.count(reason), caplog.text.count("bad.pub")) == (1, 1)
 
 
 @pytest.mark.parametrize("name", ["a" * 65, "é" * 33, "latin\udce9"])
-def test_a_key_whose_name_no_node_could_read_from_the_log_is_refused(name: str, keys: Path, caplog) -> None:
-    alice = public_of(keys / "alice.key")
+def test_key_name_that_cannot_be_stored_in_the_log_is_refused(name: str, keys: Path, caplog) -> None:
+    alice = public_key(keys / "alice.key")
     (keys / "alice.pub").rename(keys / f"{name}.pub")
-    assert accepted(KeyDirectory(keys, 1), alice) == [False]
+    assert are_accepted(KeyDirectory(keys, 1), alice) == [False]
     assert "rename the file" in caplog.text
 
 
 def test_a_key_is_valid_only_while_the_file_behind_its_link_exists(keys: Path) -> None:
-    alice, target = public_of(keys / "alice.key"), keys / "target"
+    alice, target = public_key(keys / "alice.key"), keys / "target"
     (keys / "alice.pub").rename(target)
     (keys / "alice.pub").symlink_to(target)
     directory = KeyDirectory(keys, 1)
     target.rename(keys / "away")
-    assert (accepted(directory, alice), directory.removals) == ([False], 1)
+    assert (are_accepted(directory, alice), directory.removals) == ([False], 1)
     (keys / "away").rename(target)
-    assert accepted(directory, alice) == [True]
+    assert are_accepted(directory, alice) == [True]
 
 
-def test_a_shortage_of_descriptors_neither_ends_nor_prolongs_a_key(keys: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_descriptor_shortage_neither_revokes_nor_extends_a_key(keys: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(*_: object) -> None:
         raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
 
-    alice, bob = public_of(keys / "alice.key"), public_of(make_key(keys, "bob")[0])
+    alice, bob = public_key(keys / "alice.key"), public_key(make_key(keys, "bob")[0])
     directory = KeyDirectory(keys, 1)
-    carl = public_of(make_key(keys, "carl")[0])
+    carl = public_key(make_key(keys, "carl")[0])
     with monkeypatch.context() as patch:
         patch.setattr(Path, "open", fail)
-        assert accepted(directory, alice, bob, carl) == [True, True, False]
+        assert are_accepted(directory, alice, bob, carl) == [True, True, False]
         patch.setattr(Path, "iterdir", fail)
         (keys / "bob.pub").unlink()
-        assert accepted(directory, alice, bob, carl) == [True, False, False]
-    assert accepted(directory, alice, bob, carl) == [True, False, True]
+        assert are_accepted(directory, alice, bob, carl) == [True, False, False]
+    assert are_accepted(directory, alice, bob, carl) == [True, False, True]
 
 
 def test_a_directory_that_disappears_is_logged(keys: Path, caplog: pytest.LogCaptureFixture) -> None:
-    alice, directory = public_of(keys / "alice.key"), KeyDirectory(keys, 1)
+    alice, directory = public_key(keys / "alice.key"), KeyDirectory(keys, 1)
     shutil.rmtree(keys)
-    assert accepted(directory, alice) == [False]
+    assert are_accepted(directory, alice) == [False]
     assert f"cannot look for new keys in {keys}" in caplog.text
 
 
-def test_a_key_that_is_overwritten_with_its_old_time_stamp_is_noticed(keys: Path) -> None:
-    """As `cp -p` and `rsync --inplace` may do it; all public files have the same size."""
-    alice, directory, file = public_of(keys / "alice.key"), KeyDirectory(keys, 1), keys / "alice.pub"
+def test_overwritten_key_is_noticed_despite_an_unchanged_mtime(keys: Path) -> None:
+    """`cp -p` and `rsync --inplace` can do this, and all public key files have the same size."""
+    alice, directory, file = public_key(keys / "alice.key"), KeyDirectory(keys, 1), keys / "alice.pub"
     before = file.stat()
     file.write_text("0" * 64 + "\n")
     os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
-    assert accepted(directory, alice) == [False]
+    assert are_accepted(directory, alice) == [False]
 
 
 @pytest.mark.parametrize("copy", ["a-copy.pub", "z-copy.pub"])
 def test_a_key_in_two_files_is_logged(copy: str, keys: Path, caplog: pytest.LogCaptureFixture) -> None:
     shutil.copy(keys / "node-1.pub", keys / copy)
-    assert KeyDirectory(keys, 1).identify(public_of(keys / "node-1.key"), client=False) == Identity("node-1")
+    assert KeyDirectory(keys, 1).identify(public_key(keys / "node-1.key"), client=False) == Identity("node-1")
     assert "it stays valid until both are deleted" in caplog.text
 
 
@@ -226,7 +226,7 @@ def test_only_a_node_without_state_needs_the_keys_of_all_members(keys: Path, cap
     assert "node-2.pub: copy it there, unless that node was removed" in caplog.text
 
 
-def test_a_new_key_trusts_the_present_key_of_the_service_and_not_a_retired_one(
+def test_new_key_trusts_the_current_service_key_but_not_a_retired_one(
     keys: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     make_key(keys / "next", "service")[0].replace(keys / "service.key")
@@ -242,7 +242,7 @@ def test_a_key_made_during_a_rotation_trusts_both_keys_of_the_service(keys: Path
     assert read_client(make_key(keys, "carl")[0]).services == (new, old)
 
 
-def test_a_node_whose_own_public_file_is_outdated_says_so(keys: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_node_warns_if_its_own_public_key_file_is_outdated(keys: Path, caplog: pytest.LogCaptureFixture) -> None:
     old = (keys / "node-1.pub").read_text()
     make_key(keys, "node-1", replace=True)
     (keys / "node-1.pub").write_text(old)

@@ -1,4 +1,4 @@
-"""Finding host names that cannot be resolved: in parallel, and in limited time."""
+"""Detecting unresolvable host names, in parallel and within a timeout."""
 
 import socket
 import threading
@@ -15,39 +15,39 @@ KNOWN = {"h1", "127.0.0.1", "::1"}
 
 
 @pytest.fixture
-def stuck(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[str]]:
-    """A resolver that knows some hosts, does not know most, and hangs for names that start with `slow`."""
-    asked: list[str] = []
-    end = threading.Event()
+def lookups(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[str]]:
+    """A fake resolver that knows a few hosts and hangs on names that start with `slow`. Yields the queries."""
+    queries: list[str] = []
+    unblock = threading.Event()
 
     def look_up(host: str, port: None, **options: int) -> list[Any]:
-        asked.append(host)
+        queries.append(host)
         if host.startswith("slow"):
-            end.wait(60)
+            unblock.wait(60)
         if host in KNOWN:
             return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("192.0.2.1", 0))]
         raise socket.gaierror(socket.EAI_NONAME, "unknown")
 
     monkeypatch.setattr(resolver, "getaddrinfo", look_up)
-    yield asked
-    end.set()
+    yield queries
+    unblock.set()
 
 
-def test_only_names_without_an_address_are_reported(stuck: list[str]) -> None:
+def test_only_names_without_an_address_are_reported(lookups: list[str]) -> None:
     assert unresolved(["tcp://h1:1", "tcp://127.0.0.1:1", "tcp://[::1]:1"], 60) == []
     assert unresolved(["tcp://h1:1", "tcp://h2:1", "tcp://h2:21", "tcp://h3:1"], 60) == ["h2", "h3"]
-    assert stuck.count("h2") == 1
+    assert lookups.count("h2") == 1
     assert why_unresolved(["tcp://h1:1"], 60) == ""
     assert why_unresolved(["tcp://h2:1"], 60) == "the host name 'h2' cannot be resolved"
     assert why_unresolved(["tcp://h2:1", "tcp://h3:1"], 60) == "the host names 'h2', 'h3' cannot be resolved"
 
 
-def test_a_resolver_that_hangs_does_not_block_for_long(stuck: list[str]) -> None:
-    begin = time.monotonic()
-    told = unresolved(["tcp://slow1:1", "tcp://slow2:1", "tcp://h1:1"], timeout_s=0.1)
-    assert time.monotonic() - begin < 30, "it waited for the resolver"
-    assert told[:2] == ["slow1", "slow2"], "and the third, if its thread had no turn in this short time"
+def test_a_resolver_that_hangs_does_not_block_for_long(lookups: list[str]) -> None:
+    start = time.monotonic()
+    hosts = unresolved(["tcp://slow1:1", "tcp://slow2:1", "tcp://h1:1"], timeout_s=0.1)
+    assert time.monotonic() - start < 30, "it waited for the resolver"
+    assert hosts[:2] == ["slow1", "slow2"], "and the third, if its thread had no turn in this short time"
 
 
-def test_a_name_that_no_resolver_takes_is_not_resolved() -> None:
+def test_overlong_name_is_reported_as_unresolved() -> None:
     assert unresolved([f"tcp://{'x' * 70}.invalid:1"]) == [f"{'x' * 70}.invalid"]

@@ -1,4 +1,4 @@
-"""Packets: decoding reverses encoding, and any other bytes are a typed error or single malformed messages."""
+"""Packets round-trip, and invalid bytes yield either a typed error or individual malformed messages."""
 
 import random
 from collections.abc import Callable, Sequence
@@ -30,7 +30,7 @@ SENDER = Sender(cluster=7, node=2, incarnation=INT_MAX)
 GOOD = to_list(Busy(5))
 
 
-def some_values(chance: random.Random, count: int) -> list[Any]:
+def random_messages(chance: random.Random, count: int) -> list[Any]:
     return [random_instance(chance, chance.choice(list(CLASSES.values()))) for _ in range(count)]
 
 
@@ -52,13 +52,13 @@ def test_messages_keep_their_order_and_a_packet_may_be_empty() -> None:
 
 
 @pytest.mark.parametrize("sender", [Sender(0, 0, 0), Sender(1, 2, 3), Sender(INT_MAX, INT_MAX, INT_MAX)])
-def test_the_numbers_of_a_sender_may_be_any_whole_numbers(sender: Sender) -> None:
+def test_sender_fields_accept_the_full_integer_range(sender: Sender) -> None:
     assert decode_peer_packet(encode_peer_packet(sender, [Busy(1)])) == (sender, [Busy(1)])
 
 
 def test_the_largest_allowed_packet_is_accepted() -> None:
-    around = len(encode_packet([Vote(1, Ballot(1, 1), b"x" * 1_000_000)])) - 1_000_000
-    vote = Vote(1, Ballot(1, 1), b"x" * (limits.PACKET_BYTES_MAX - around))
+    overhead = len(encode_packet([Vote(1, Ballot(1, 1), b"x" * 1_000_000)])) - 1_000_000
+    vote = Vote(1, Ballot(1, 1), b"x" * (limits.PACKET_BYTES_MAX - overhead))
     packet = encode_packet([vote])
     assert len(packet) == limits.PACKET_BYTES_MAX
     assert decode_packet(packet) == [vote]
@@ -97,9 +97,9 @@ BAD: dict[str, tuple[Any, str]] = {
 }
 
 
-@pytest.mark.parametrize(("value", "fault"), BAD.values(), ids=BAD)
-def test_an_invalid_client_packet_is_malformed_with_the_reason(value: Any, fault: str) -> None:  # P11
-    with pytest.raises(Malformed, match=fault):
+@pytest.mark.parametrize(("value", "reason"), BAD.values(), ids=BAD)
+def test_an_invalid_client_packet_is_malformed_with_the_reason(value: Any, reason: str) -> None:  # P11
+    with pytest.raises(Malformed, match=reason):
         decode_packet(dumps(value))
 
 
@@ -118,9 +118,9 @@ BAD_PEER: dict[str, tuple[Any, str]] = {
 }
 
 
-@pytest.mark.parametrize(("value", "fault"), BAD_PEER.values(), ids=BAD_PEER)
-def test_an_invalid_peer_packet_is_malformed_with_the_reason(value: Any, fault: str) -> None:  # P11
-    with pytest.raises(Malformed, match=fault):
+@pytest.mark.parametrize(("value", "reason"), BAD_PEER.values(), ids=BAD_PEER)
+def test_an_invalid_peer_packet_is_malformed_with_the_reason(value: Any, reason: str) -> None:  # P11
+    with pytest.raises(Malformed, match=reason):
         decode_peer_packet(dumps(value))
 
 
@@ -134,7 +134,7 @@ def test_a_packet_that_is_too_large_is_refused_before_it_is_decoded(
 
 
 @pytest.mark.parametrize("decode", [decode_packet, decode_peer_packet])
-def test_a_packet_cut_off_anywhere_is_malformed(decode: Callable[[bytes], Any]) -> None:
+def test_truncated_packet_is_malformed(decode: Callable[[bytes], Any]) -> None:
     messages = [Prepare(Ballot(3, 1), 4), Vote(1, Ballot(2, 2), b"entry"), Rejected(7, "because")]
     packet = encode_packet(messages) if decode is decode_packet else encode_peer_packet(SENDER, messages)
     for size in range(len(packet)):
@@ -147,9 +147,9 @@ def test_random_and_damaged_bytes_raise_nothing_but_malformed(
     chance: random.Random, decode: Callable[[bytes], Any]
 ) -> None:
     for _ in range(1500):
-        data = bytearray(encode_peer_packet(SENDER, some_values(chance, chance.randrange(4))))
+        data = bytearray(encode_peer_packet(SENDER, random_messages(chance, chance.randrange(4))))
         if decode is decode_packet or chance.random() < 0.2:
-            data = bytearray(encode_packet(some_values(chance, chance.randrange(4))))
+            data = bytearray(encode_packet(random_messages(chance, chance.randrange(4))))
         if chance.random() < 0.2:
             data = bytearray(chance.randbytes(chance.randrange(200)))
         for _ in range(chance.randrange(1, 4)):
@@ -158,7 +158,7 @@ def test_random_and_damaged_bytes_raise_nothing_but_malformed(
         try:
             decode(bytes(data))
         except Malformed as error:
-            assert str(error)  # noqa: PT017 - the error may be raised, but does not have to be
+            assert str(error)  # noqa: PT017 - decoding may also succeed
 
 
 # --- bad messages in good packets ------------------------------------------------------------------------------------
@@ -179,14 +179,14 @@ BAD_MESSAGES: dict[str, tuple[Any, str]] = {
 }
 
 
-@pytest.mark.parametrize(("raw", "fault"), BAD_MESSAGES.values(), ids=BAD_MESSAGES)
-def test_a_malformed_message_keeps_its_place_among_the_valid_ones(raw: Any, fault: str) -> None:  # P11
+@pytest.mark.parametrize(("raw", "reason"), BAD_MESSAGES.values(), ids=BAD_MESSAGES)
+def test_malformed_message_keeps_its_position_among_valid_ones(raw: Any, reason: str) -> None:  # P11
     packet = dumps([VERSION, [GOOD, raw, to_list(StatusRequest(8))]])
     before, bad, after = decode_packet(packet)
     assert (before, after) == (Busy(5), StatusRequest(8))
     assert isinstance(bad, BadMessage)
     assert bad.raw == raw
-    assert fault in bad.error
+    assert reason in bad.error
     sender, messages = decode_peer_packet(dumps([VERSION, 7, 2, INT_MAX, [raw, GOOD]]))
     assert sender == SENDER
     assert messages == [BadMessage(raw, bad.error), Busy(5)]
@@ -195,13 +195,13 @@ def test_a_malformed_message_keeps_its_place_among_the_valid_ones(raw: Any, faul
 # --- several packets, several frames ---------------------------------------------------------------------------------
 
 
-def packets_of(messages: Sequence[Any]) -> list[bytes]:
+def split_packets(messages: Sequence[Any]) -> list[bytes]:
     return split(messages, lambda part: encode_peer_packet(SENDER, part))
 
 
 def test_messages_that_fit_into_one_packet_are_sent_in_one() -> None:
     messages = [Accepted(Ballot(1, 1), 2, slot) for slot in range(limits.PACKET_MESSAGES_MAX)]
-    assert packets_of(messages) == [encode_peer_packet(SENDER, messages)]
+    assert split_packets(messages) == [encode_peer_packet(SENDER, messages)]
 
 
 @pytest.mark.parametrize(
@@ -209,7 +209,7 @@ def test_messages_that_fit_into_one_packet_are_sent_in_one() -> None:
 )
 def test_messages_that_do_not_fit_are_sent_in_several_packets_in_order(count: int, size: int) -> None:  # P10
     messages = [Vote(slot, Ballot(1, 1), bytes(size)) for slot in range(count)]
-    packets = packets_of(messages)
+    packets = split_packets(messages)
     assert len(packets) > 1
     assert max(map(len, packets)) <= limits.PACKET_BYTES_MAX
     assert [message for packet in packets for message in decode_peer_packet(packet)[1]] == messages
@@ -217,7 +217,7 @@ def test_messages_that_do_not_fit_are_sent_in_several_packets_in_order(count: in
 
 def test_a_message_too_large_for_any_packet_does_not_block_the_others() -> None:
     messages = [Busy(1), Vote(1, Ballot(1, 1), bytes(limits.PACKET_BYTES_MAX)), Busy(2)]
-    packets = packets_of(messages)
+    packets = split_packets(messages)
     assert [len(packet) > limits.PACKET_BYTES_MAX for packet in packets] == [False, True, False]
 
 

@@ -1,4 +1,4 @@
-"""Finding free ports: quickly, without overlap, and outside the kernel's range for outgoing connections."""
+"""Finding free ports quickly, without overlap, and outside the kernel's ephemeral range."""
 
 import os
 import socket
@@ -18,7 +18,7 @@ from lessor.transport.ports import AddressInUse, ReservedPorts, free_base_port, 
 HOST = "127.0.0.1"
 
 
-def test_offered_ports_do_not_overlap_or_lie_in_the_range_for_outgoing_connections() -> None:
+def test_offered_ports_do_not_overlap_and_avoid_the_ephemeral_range() -> None:
     with closing(ReservedPorts(5)) as reserved:
         bases = reserved.bases
     assert all(later - earlier >= limits.PORTS_PER_NODE for earlier, later in pairwise(bases))
@@ -28,7 +28,7 @@ def test_offered_ports_do_not_overlap_or_lie_in_the_range_for_outgoing_connectio
 
 @pytest.fixture
 def base(monkeypatch: pytest.MonkeyPatch) -> Iterator[int]:
-    """Return the only base port that may be offered here. The tests have a separate directory for reservations."""
+    """The only base port that can be offered in this test, which uses a private reservation namespace."""
     with closing(ReservedPorts(1)) as reserved:
         [base] = reserved.bases
         monkeypatch.setattr(ports, "RESERVATION", f"\0test-{os.getpid()}-{{}}")
@@ -39,9 +39,9 @@ def base(monkeypatch: pytest.MonkeyPatch) -> Iterator[int]:
 
 def test_a_base_is_not_offered_while_one_of_its_ports_is_taken(base: int) -> None:
     assert free_base_port() == base
-    for place in range(limits.PORTS_PER_NODE):
+    for offset in range(limits.PORTS_PER_NODE):
         with (
-            socket.create_server((HOST, base + place)),
+            socket.create_server((HOST, base + offset)),
             pytest.raises(AddressInUse, match="1 times 5 consecutive free ports"),
         ):
             free_base_port()
@@ -59,11 +59,11 @@ sys.stdin.read()
 """
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="elsewhere chance alone must do")
+@pytest.mark.skipif(sys.platform != "linux", reason="port reservations need Linux")
 def test_reserved_ports_are_not_offered_to_other_processes_until_the_owner_ends(base: int) -> None:
-    """Two nodes were offered the same ports, and the second one to start found them taken."""
-    words = [ports.RESERVATION.removeprefix("\0"), str(ports.LOWEST_PORT), str(ports.PORT_MAX)]
-    command = [sys.executable, "-c", RESERVE, *words]
+    """Otherwise two nodes could be offered the same ports, and the second would fail to bind."""
+    args = [ports.RESERVATION.removeprefix("\0"), str(ports.LOWEST_PORT), str(ports.PORT_MAX)]
+    command = [sys.executable, "-c", RESERVE, *args]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:
         assert other.stdin is not None
         assert other.stdout is not None
@@ -78,21 +78,21 @@ def test_reserved_ports_are_not_offered_to_other_processes_until_the_owner_ends(
 
 
 def test_the_kernels_range_is_read_once_and_only_offered_ports_are_tried(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The start of a local cluster once took half a second longer, because each candidate was looked up separately."""
+    """Looking up each candidate separately would add half a second to the start of a local cluster."""
     reads: list[Path] = []
     tried: list[int] = []
     read, is_free = Path.read_text, ports._is_free
 
-    def reading(path: Path, encoding: str | None = None) -> str:
+    def spy_read_text(path: Path, encoding: str | None = None) -> str:
         reads.append(path)
         return read(path, encoding)
 
-    def trying(host: str, port: int) -> bool:
+    def spy_is_free(host: str, port: int) -> bool:
         tried.append(port)
         return is_free(host, port)
 
-    monkeypatch.setattr(Path, "read_text", reading)
-    monkeypatch.setattr(ports, "_is_free", trying)
+    monkeypatch.setattr(Path, "read_text", spy_read_text)
+    monkeypatch.setattr(ports, "_is_free", spy_is_free)
     ReservedPorts(3).close()
     assert reads == [ports.PORT_RANGE]
     assert len(tried) < 20 * limits.PORTS_PER_NODE
@@ -101,9 +101,9 @@ def test_the_kernels_range_is_read_once_and_only_offered_ports_are_tried(monkeyp
 def test_ports_are_found_even_if_the_kernels_range_is_unknown_or_covers_all(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    said = tmp_path / "range"
-    monkeypatch.setattr(ports, "PORT_RANGE", said)
+    range_file = tmp_path / "range"
+    monkeypatch.setattr(ports, "PORT_RANGE", range_file)
     assert outgoing_ports() == ports.PORT_RANGE_ELSEWHERE
-    said.write_text("1024\t65535\n")
+    range_file.write_text("1024\t65535\n")
     with closing(ReservedPorts(2)) as reserved:
         assert len(reserved.bases) == 2

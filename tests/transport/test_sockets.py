@@ -1,4 +1,4 @@
-"""Sockets: queues are limited, nothing is queued for an absent peer, and connection events are reported."""
+"""Sockets: queues are bounded, nothing is queued for an absent peer, and connection events are reported."""
 
 import itertools
 import socket as socketlib
@@ -31,16 +31,16 @@ from ..support.shortages import refuse_thread
 from ..support.sockets import GREETING, HOST, RawPeer, free_port, make_context, zmtp_frame
 from ..support.waiting import until
 
-FEW = 20
-KILOBYTES = bytes(64 * 1024)
-LOOK_S = 0.02
+QUEUE_SIZE = 20
+PAYLOAD = bytes(64 * 1024)
+POLL_S = 0.02
 
 
-def arrived(socket: Socket, what: str = "a message") -> list[list[bytes]]:
-    return until(lambda: receive(socket), what, every=0.005)
+def wait_for_messages(socket: Socket, description: str = "a message") -> list[list[bytes]]:
+    return until(lambda: receive(socket), description, every=0.005)
 
 
-def connected(context: Context, endpoint: str) -> Socket:
+def connected_dealer(context: Context, endpoint: str) -> Socket:
     """A dealer whose connection is established."""
     socket = dealer(context, endpoint)
     until(lambda: socket.poll(0, zmq.POLLOUT), "the connection", every=0.005)
@@ -51,12 +51,12 @@ def wait_for(monitor: Socket, *events: int) -> list[int]:
     """Wait until a monitor has reported these events in this order; return all events up to then."""
     seen: list[int] = []
 
-    def look() -> bool:
+    def poll() -> bool:
         seen.extend(event for event, _ in read_events(monitor))
-        left = iter(seen)
-        return all(event in left for event in events)
+        remaining = iter(seen)
+        return all(event in remaining for event in events)
 
-    until(look, f"the events {[zmq.Event(event) for event in events]!r}", every=0.005)
+    until(poll, f"the events {[zmq.Event(event) for event in events]!r}", every=0.005)
     return seen
 
 
@@ -68,7 +68,7 @@ def test_nothing_is_queued_for_an_unreachable_peer(context: Context, endpoint: s
     assert not any(send(socket, [b"early %d" % number]) for number in range(100))
     port = router(context, endpoint)
     until(lambda: send(socket, [b"in time"]), "the connection", every=0.005)
-    assert [frames[-1] for frames in arrived(port)] == [b"in time"]
+    assert [frames[-1] for frames in wait_for_messages(port)] == [b"in time"]
 
 
 def test_nothing_is_queued_for_a_disconnected_peer(context: Context, endpoint: str) -> None:  # P10
@@ -76,14 +76,14 @@ def test_nothing_is_queued_for_a_disconnected_peer(context: Context, endpoint: s
     socket = dealer(context, endpoint)
     monitor = monitor_connection(socket)
     until(lambda: send(socket, [b"hello"]), "the connection", every=0.005)
-    arrived(port)
+    wait_for_messages(port)
     port.close()
     wait_for(monitor, zmq.EVENT_DISCONNECTED)
-    until(lambda: not send(socket, [b"too late"]), "the connection to be given up", every=0.005)
+    until(lambda: not send(socket, [b"too late"]), "the connection to be dropped", every=0.005)
     assert not any(send(socket, [b"too late"]) for _ in range(100))
     port = until(lambda: try_router(context, endpoint), "the port to be free again")
     until(lambda: send(socket, [b"back"]), "the next connection", every=0.005)
-    assert [frames[-1] for frames in arrived(port)] == [b"back"]
+    assert [frames[-1] for frames in wait_for_messages(port)] == [b"back"]
 
 
 def try_router(context: Context, endpoint: str) -> Socket | None:
@@ -96,72 +96,72 @@ def try_router(context: Context, endpoint: str) -> Socket | None:
 def test_a_dealer_drops_packets_for_a_slow_peer_and_never_blocks(
     context: Context, endpoint: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P10
-    monkeypatch.setattr(limits, "SOCKET_QUEUE_MESSAGES", FEW)
+    monkeypatch.setattr(limits, "SOCKET_QUEUE_MESSAGES", QUEUE_SIZE)
     port = router(context, endpoint)
-    socket = connected(context, endpoint)
-    taken = sum(send(socket, [KILOBYTES]) for _ in range(3000))
-    assert FEW <= taken < 1000, "the two queues and what the kernel holds, of 64 KiB each"
-    got = 0
+    socket = connected_dealer(context, endpoint)
+    accepted = sum(send(socket, [PAYLOAD]) for _ in range(3000))
+    assert QUEUE_SIZE <= accepted < 1000, "the two queues and what the kernel holds, of 64 KiB each"
+    received = 0
 
-    def all_of_them() -> bool:
-        nonlocal got
-        got += len(receive(port))
-        return got == taken
+    def has_all() -> bool:
+        nonlocal received
+        received += len(receive(port))
+        return received == accepted
 
-    until(all_of_them, "what was taken to arrive", every=0.001)
+    until(has_all, "all accepted messages", every=0.001)
 
 
 def test_a_router_drops_packets_for_a_slow_client_and_serves_the_others(
     context: Context, endpoint: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P10
-    monkeypatch.setattr(limits, "SOCKET_QUEUE_MESSAGES", FEW)
+    monkeypatch.setattr(limits, "SOCKET_QUEUE_MESSAGES", QUEUE_SIZE)
     port = router(context, endpoint)
-    slow, quick = connected(context, endpoint), connected(context, endpoint)
+    slow, quick = connected_dealer(context, endpoint), connected_dealer(context, endpoint)
     send(slow, [b"slow"])
-    [[slow_identity, _]] = arrived(port)
+    [[slow_identity, _]] = wait_for_messages(port)
     send(quick, [b"quick"])
-    [[quick_identity, _]] = arrived(port)
-    sent = sum(send(port, [slow_identity, KILOBYTES]) for _ in range(3000))
+    [[quick_identity, _]] = wait_for_messages(port)
+    sent = sum(send(port, [slow_identity, PAYLOAD]) for _ in range(3000))
     assert send(port, [quick_identity, b"answer"])
-    assert arrived(quick) == [[b"answer"]]
-    got = 0
+    assert wait_for_messages(quick) == [[b"answer"]]
+    received = 0
 
-    def no_more() -> bool:
-        nonlocal got
-        news = len(receive(slow))
-        got += news
-        return got >= FEW and not news and not slow.poll(200)
+    def is_drained() -> bool:
+        nonlocal received
+        count = len(receive(slow))
+        received += count
+        return received >= QUEUE_SIZE and not count and not slow.poll(200)
 
-    until(no_more, "the slow client to read its queue up", every=0)
-    assert got == sent < 1000, "the sender knows what was dropped"
+    until(is_drained, "the slow client to drain its queue", every=0)
+    assert received == sent < 1000, "the sender knows what was dropped"
 
 
 def test_sending_to_a_disconnected_client_returns_false(context: Context, endpoint: str) -> None:
     port = router(context, endpoint)
-    socket = connected(context, endpoint)
+    socket = connected_dealer(context, endpoint)
     send(socket, [b"question"])
-    [[identity, _]] = arrived(port)
+    [[identity, _]] = wait_for_messages(port)
     socket.close()
-    until(lambda: not send(port, [identity, b"answer"]), "its end to be noticed", every=0.005)
+    until(lambda: not send(port, [identity, b"answer"]), "the disconnect", every=0.005)
     assert not send(port, [b"nobody", b"answer"])
 
 
-def test_a_frame_that_is_too_large_ends_its_connection_and_the_next_one_is_good(
+def test_oversized_frame_closes_the_connection_and_the_client_reconnects(
     context: Context, endpoint: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P10, P11
     monkeypatch.setattr(limits, "SOCKET_MESSAGE_BYTES_MAX", 1000)
     port = router(context, endpoint)
-    socket = connected(context, endpoint)
+    socket = connected_dealer(context, endpoint)
     monitor = monitor_connection(socket)
     send(socket, [bytes(1001)])
     wait_for(monitor, zmq.EVENT_DISCONNECTED, zmq.EVENT_HANDSHAKE_SUCCEEDED)
     until(lambda: send(socket, [bytes(1000)]), "the next connection", every=0.005)
-    assert [frames[1:] for frames in arrived(port)] == [[bytes(1000)]]
+    assert [frames[1:] for frames in wait_for_messages(port)] == [[bytes(1000)]]
 
 
 def test_a_burst_leaves_the_rest_for_the_next_read(context: Context, endpoint: str) -> None:
     port = router(context, endpoint)
-    socket = connected(context, endpoint)
+    socket = connected_dealer(context, endpoint)
     for number in range(50):
         send(socket, [b"%d" % number])
     first: list[bytes] = []
@@ -175,14 +175,14 @@ def test_a_burst_leaves_the_rest_for_the_next_read(context: Context, endpoint: s
 
 def test_only_the_first_frames_of_a_message_with_too_many_are_kept(context: Context, endpoint: str) -> None:  # P11
     port = router(context, endpoint)
-    socket = connected(context, endpoint)
-    most = limits.PACKET_FRAMES_MAX
+    socket = connected_dealer(context, endpoint)
+    frames_max = limits.PACKET_FRAMES_MAX
     send(socket, [b"part"] * 10_000)
-    send(socket, [b"next"] * (most - 1))
-    got = arrived(port)
-    while len(got) < 2:
-        got += arrived(port)
-    assert [frames[1:] for frames in got] == [[b"part"] * most, [b"next"] * (most - 1)]
+    send(socket, [b"next"] * (frames_max - 1))
+    received = wait_for_messages(port)
+    while len(received) < 2:
+        received += wait_for_messages(port)
+    assert [frames[1:] for frames in received] == [[b"part"] * frames_max, [b"next"] * (frames_max - 1)]
 
 
 def test_receiving_nothing_does_not_block(context: Context, endpoint: str) -> None:
@@ -206,7 +206,7 @@ def test_a_monitor_reports_a_failed_a_new_and_a_lost_connection(context: Context
 
 
 @pytest.mark.parametrize(
-    "said",
+    "data",
     [
         b"",
         b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n",
@@ -215,25 +215,25 @@ def test_a_monitor_reports_a_failed_a_new_and_a_lost_connection(context: Context
         GREETING + zmtp_frame(b"a message before the handshake"),
     ],
 )
-def test_a_monitor_reports_failed_handshakes(context: Context, endpoint: str, said: bytes) -> None:  # P11
+def test_a_monitor_reports_failed_handshakes(context: Context, endpoint: str, data: bytes) -> None:  # P11
     monitor = monitor_port(router(context, endpoint))
     seen: list[int] = []
 
-    def told() -> bool:
+    def has_failure() -> bool:
         seen.extend(event for event, _ in read_events(monitor))
         return any(event & sockets.HANDSHAKE_FAILURES for event in seen)
 
     with RawPeer(int(endpoint.rpartition(":")[2])) as peer:
-        peer.send(said)
-    until(told, "the monitor to tell", every=0.005)
+        peer.send(data)
+    until(has_failure, "the handshake failure", every=0.005)
 
 
 def test_a_monitor_reports_no_failure_for_good_connections(context: Context, endpoint: str) -> None:
     port = router(context, endpoint)
     monitor = monitor_port(port)
-    socket = connected(context, endpoint)
+    socket = connected_dealer(context, endpoint)
     send(socket, [b"hello"])
-    arrived(port)
+    wait_for_messages(port)
     socket.close()
     assert wait_for(monitor, zmq.EVENT_DISCONNECTED) == [zmq.EVENT_ACCEPTED, zmq.EVENT_DISCONNECTED]
 
@@ -254,7 +254,7 @@ def test_a_connection_without_a_handshake_is_closed(
     assert receive(port) == []
 
 
-# --- start and end ---------------------------------------------------------------------------------------------------
+# --- binding and closing ----------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("bind", [router, publisher])
@@ -265,25 +265,25 @@ def test_a_port_in_use_is_an_error_and_leaves_no_open_socket(
     port = router(context, endpoint)
     with pytest.raises(zmq.ZMQError, match="in use"):
         bind(other, endpoint)
-    ended = threading.Thread(target=other.term, daemon=True)  # waits for every open socket
-    ended.start()
-    ended.join(60)
-    assert not ended.is_alive()
+    closer = threading.Thread(target=other.term, daemon=True)  # waits for every open socket
+    closer.start()
+    closer.join(60)
+    assert not closer.is_alive()
     assert not port.closed
 
 
-def test_unread_messages_do_not_delay_the_end_of_a_context(context: Context, endpoint: str) -> None:
+def test_unread_messages_do_not_delay_context_termination(context: Context, endpoint: str) -> None:
     other: Context = zmq.Context()
     port = router(context, endpoint)
-    socket = connected(other, endpoint)
+    socket = connected_dealer(other, endpoint)
     for _ in range(500):
-        send(socket, [KILOBYTES])
+        send(socket, [PAYLOAD])
     assert port.poll(60_000)
     socket.close()
-    ended = threading.Thread(target=other.term, daemon=True)
-    ended.start()
-    ended.join(60)
-    assert not ended.is_alive()
+    closer = threading.Thread(target=other.term, daemon=True)
+    closer.start()
+    closer.join(60)
+    assert not closer.is_alive()
 
 
 def test_a_port_is_free_again_once_its_context_has_ended() -> None:
@@ -298,12 +298,12 @@ def test_binding_waits_for_a_port_that_a_stopped_node_of_this_process_still_uses
 ) -> None:
     before = router(context, endpoint)
 
-    class Ending:
+    class ClosingContext:
         def join(self, timeout: float) -> None:
             before.close()
             until(lambda: _is_free(endpoint), "the port to be free", every=0.005)
 
-    monkeypatch.setattr(sockets, "_ending_contexts", [Ending()])
+    monkeypatch.setattr(sockets, "_ending_contexts", [ClosingContext()])
     assert not router(context, endpoint).closed
 
 
@@ -329,16 +329,16 @@ def test_a_subscriber_finds_a_publisher_that_starts_later_or_restarts(context: C
 
             assert until(subscription, "the subscription", every=0.005) == [[b"\x01topic"]]
             port.send_multipart([b"topic", b"news"])
-            assert arrived(feed) == [[b"topic", b"news"]]
+            assert wait_for_messages(feed) == [[b"topic", b"news"]]
 
 
-def test_a_client_connects_anew_behind_a_proxy_that_accepted_it_too_early(
+def test_client_reconnects_if_a_proxy_accepts_but_never_responds(
     context: Context, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The first connection ends at something that never speaks, as a proxy whose node does not run yet."""
-    soon_s = sockets.HANDSHAKE_MS / 2_000
-    monkeypatch.setattr(sockets, "HANDSHAKE_MS", 600_000)  # ZeroMQ itself would connect anew after this time
-    looks = itertools.count(1)
+    """The first connection reaches a proxy whose node is not running yet, so no handshake ever arrives."""
+    deadline_s = sockets.HANDSHAKE_MS / 2_000
+    monkeypatch.setattr(sockets, "HANDSHAKE_MS", 600_000)  # otherwise ZeroMQ itself would reconnect
+    polls = itertools.count(1)
     with socketlib.create_server((HOST, 0)) as proxy:
         client, monitor = watched_dealer(context, f"tcp://{HOST}:{proxy.getsockname()[1]}")
         silent, _ = proxy.accept()
@@ -346,15 +346,15 @@ def test_a_client_connects_anew_behind_a_proxy_that_accepted_it_too_early(
 
         def next_connection() -> socketlib.socket | None:
             assert not send(client, [b"hello"])
-            assert next(looks) * LOOK_S <= soon_s, "it takes too long, even without the time of a stall"
+            assert next(polls) * POLL_S <= deadline_s, "it takes too long, even without the time of a stall"
             try:
                 return proxy.accept()[0]
             except BlockingIOError:
                 return None
 
-        again = until(next_connection, "another connection", every=LOOK_S)
-        again.setblocking(True)
-        with RawPeer(again) as node:
+        second = until(next_connection, "another connection", every=POLL_S)
+        second.setblocking(True)
+        with RawPeer(second) as node:
             node.greet(b"ROUTER")
             until(lambda: client.learn(monitor) and client.is_up, "the connection")
             until(lambda: send(client, [b"hello"]), "the message to be sent", every=0.005)
@@ -362,7 +362,7 @@ def test_a_client_connects_anew_behind_a_proxy_that_accepted_it_too_early(
         silent.close()
 
 
-def test_no_context_is_made_without_threads_for_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_context_creation_fails_cleanly_if_threads_cannot_start(monkeypatch: pytest.MonkeyPatch) -> None:
     """ZeroMQ would abort the whole program."""
     monkeypatch.setattr(threading.Thread, "start", refuse_thread)
     with pytest.raises(NoDescriptors, match="no more threads"):

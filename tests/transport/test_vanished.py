@@ -1,7 +1,7 @@
 """Peers that vanish without closing their connections, as in a power cut, are disconnected."""
 
 import ctypes
-import socket as kernel
+import socket as socketlib
 import struct
 import sys
 from collections.abc import Callable
@@ -28,25 +28,25 @@ from .test_sockets import wait_for
 
 pytestmark = [
     pytest.mark.deep,
-    pytest.mark.skipif(sys.platform != "linux", reason="only the kernel of Linux can be told to drop packets"),
+    pytest.mark.skipif(sys.platform != "linux", reason="needs Linux socket filters"),
 ]
 
 SO_ATTACH_FILTER = 26
 
 
 @pytest.fixture(autouse=True)
-def soon(monkeypatch: pytest.MonkeyPatch) -> None:
+def short_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sockets, "PEER_LOST_S", 2)
 
 
-def vanish(connection: kernel.socket) -> None:
-    """Let the kernel drop every packet to this end, so that nothing is acknowledged."""
+def vanish(connection: socketlib.socket) -> None:
+    """Make the kernel drop all packets for this socket, so that nothing is acknowledged."""
     drop_all = ctypes.create_string_buffer(struct.pack("HBBI", 0x06, 0, 0, 0))
-    connection.setsockopt(kernel.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HL", 1, ctypes.addressof(drop_all)))
+    connection.setsockopt(socketlib.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HL", 1, ctypes.addressof(drop_all)))
 
 
 @pytest.mark.parametrize(("bind", "kind"), [(router, b"DEALER"), (publisher, b"SUB")])
-def test_a_silent_client_that_vanishes_is_disconnected(
+def test_idle_client_that_vanishes_is_disconnected(
     context: Context, endpoint: str, bind: Callable[[Context, str], Socket], kind: bytes
 ) -> None:  # P10
     monitor = monitor_port(bind(context, endpoint))
@@ -55,18 +55,18 @@ def test_a_silent_client_that_vanishes_is_disconnected(
         wait_for(monitor, zmq.EVENT_DISCONNECTED)
 
 
-def test_a_client_that_vanishes_while_it_gets_answers_is_disconnected(context: Context, endpoint: str) -> None:  # P10
+def test_client_that_vanishes_with_a_response_in_flight_is_disconnected(context: Context, endpoint: str) -> None:  # P10
     port = router(context, endpoint)
     monitor = monitor_port(port)
     with RawPeer(int(endpoint.rpartition(":")[2])) as peer:
         peer.greet(b"DEALER").send(b"\0\x05hello")
-        [[identity, _]] = until(lambda: sockets.receive(port), "the question")
+        [[identity, _]] = until(lambda: sockets.receive(port), "the request")
         vanish(peer.socket)
         assert send(port, [identity, b"answer"])
         wait_for(monitor, zmq.EVENT_DISCONNECTED)
 
 
-def test_a_silent_client_that_is_still_there_stays_connected(context: Context, endpoint: str) -> None:
+def test_idle_but_live_client_stays_connected(context: Context, endpoint: str) -> None:
     monitor = monitor_port(router(context, endpoint))
     with RawPeer(int(endpoint.rpartition(":")[2])) as peer, RawPeer(int(endpoint.rpartition(":")[2])) as other:
         peer.greet(b"DEALER")
@@ -76,15 +76,15 @@ def test_a_silent_client_that_is_still_there_stays_connected(context: Context, e
 
 
 def test_a_subscriber_disconnects_from_a_node_that_vanished(context: Context, endpoint: str) -> None:
-    """A subscriber sends nothing, so otherwise it would wait for ever for the events of that node."""
+    """A subscriber never sends, so it would otherwise wait forever for that node's events."""
     port = publisher(context, endpoint)
     connections = monitor_port(port)
     reader = subscriber(context)
     monitor = monitor_connection(reader)
     reader.connect(endpoint)
     assert until(lambda: sockets.receive(port), "the subscription") == [[b"\x01"]]
-    [(_, number)] = read_events(connections)
-    connection = kernel.socket(fileno=number)
+    [(_, descriptor)] = read_events(connections)
+    connection = socketlib.socket(fileno=descriptor)
     vanish(connection)
     connection.detach()  # ZeroMQ owns the descriptor
     wait_for(monitor, zmq.EVENT_DISCONNECTED, zmq.EVENT_HANDSHAKE_SUCCEEDED)

@@ -1,4 +1,4 @@
-"""Both kinds of waker: ringing wakes a poller, and clearing lets it sleep."""
+"""Both waker implementations: ringing wakes a poller, and clearing lets it block again."""
 
 import os
 import select
@@ -23,37 +23,37 @@ def waker(request: pytest.FixtureRequest) -> Iterator[Waker]:
     waker.close()
 
 
-def rings(waker: Waker, timeout: float = 0) -> bool:
+def is_readable(waker: Waker, timeout: float = 0) -> bool:
     return bool(select.select([waker], [], [], timeout)[0])
 
 
 def test_a_waker_is_readable_only_between_ringing_and_clearing(waker: Waker) -> None:
-    assert not rings(waker)
+    assert not is_readable(waker)
     waker.ring()
-    assert rings(waker)
-    assert rings(waker), "looking does not clear"
+    assert is_readable(waker)
+    assert is_readable(waker), "looking does not clear"
     waker.clear()
-    assert not rings(waker)
+    assert not is_readable(waker)
 
 
-def test_clearing_a_silent_waker_neither_blocks_nor_fails(waker: Waker) -> None:
+def test_clearing_an_idle_waker_neither_blocks_nor_fails(waker: Waker) -> None:
     waker.clear()
     waker.clear()
-    assert not rings(waker)
+    assert not is_readable(waker)
 
 
 def test_many_rings_count_as_one_and_never_block(waker: Waker) -> None:  # P10: nothing grows with them
     for _ in range(100_000):
         waker.ring()
-    assert rings(waker)
+    assert is_readable(waker)
     for _ in range(100_000 // 4096 + 1):
         waker.clear()
-    assert not rings(waker)
+    assert not is_readable(waker)
 
 
 def test_a_ring_from_another_thread_wakes_the_poller(waker: Waker) -> None:
     woken: list[bool] = []
-    sleeper = threading.Thread(target=lambda: woken.append(rings(waker, timeout=60)))
+    sleeper = threading.Thread(target=lambda: woken.append(is_readable(waker, timeout=60)))
     sleeper.start()
     assert not woken
     waker.ring()
@@ -71,7 +71,7 @@ def test_a_closed_waker_closes_its_descriptors(waker: Waker) -> None:
 
 
 def test_a_descriptor_is_closed_without_python_code(waker: Waker) -> None:
-    """An exception that a signal handler raises while something is deleted is lost."""
+    """An exception raised by a signal handler inside a finalizer would be lost."""
     called: list[str] = []
     sys.setprofile(lambda frame, event, _: called.append(frame.f_code.co_name) if event == "call" else None)
     waker.close()
@@ -104,21 +104,21 @@ def test_a_waker_that_outlives_its_module_is_closed_without_an_error(
         os.fstat(number)
 
 
-def test_a_ring_after_the_end_writes_to_no_other_file(waker: Waker, tmp_path: Path) -> None:
+def test_ring_after_close_does_not_write_to_a_reused_descriptor(waker: Waker, tmp_path: Path) -> None:
     """The next file that the program opens gets the number of the closed descriptor."""
     waker.close()
     with ExitStack() as files:
-        opened = [files.enter_context((tmp_path / str(each)).open("wb", buffering=0)) for each in range(3)]
+        opened = [files.enter_context((tmp_path / str(index)).open("wb", buffering=0)) for index in range(3)]
         waker.ring()
         assert [os.fstat(file.fileno()).st_size for file in opened] == [0, 0, 0]
 
 
 def test_a_descriptor_is_closed_only_after_the_last_call_that_writes_to_it(waker: Waker) -> None:
-    """Another thread may be making such a call, and has told the system the number already."""
-    written_to = [each for each in vars(waker).values() if isinstance(each, int)].pop()
+    """Another thread may be in the middle of a write with this descriptor number."""
+    write_end = [value for value in vars(waker).values() if isinstance(value, int)].pop()
     waker.close()
-    os.fstat(written_to)
-    number = int(written_to)
-    del written_to
+    os.fstat(write_end)
+    number = int(write_end)
+    del write_end
     with pytest.raises(OSError, match="Bad file descriptor"):
         os.fstat(number)

@@ -1,6 +1,6 @@
-"""Removes from Python what macOS lacks, in every process that has this folder on its PYTHONPATH.
+"""Simulates macOS in any process with this directory on its PYTHONPATH, by removing what macOS lacks.
 
-Each sync is appended to the file that SYNC_LOG names, as `fsync PATH` or `F_FULLFSYNC PATH`.
+Each sync is logged to the file named by SYNC_LOG, as `fsync PATH` or `F_FULLFSYNC PATH`.
 """
 
 import fcntl
@@ -32,7 +32,7 @@ def sync(descriptor: int, kind: str = "fsync") -> None:
             print(kind, os.readlink(f"/proc/self/fd/{descriptor}"), file=file)  # noqa: PTH115
 
 
-def control(descriptor: Any, command: int, *arguments: Any) -> Any:
+def fake_fcntl(descriptor: Any, command: int, *arguments: Any) -> Any:
     return sync(descriptor, "F_FULLFSYNC") if command == F_FULLFSYNC else real_fcntl(descriptor, command, *arguments)
 
 
@@ -41,7 +41,7 @@ def hide_proc(event: str, arguments: tuple[Any, ...]) -> None:
         raise FileNotFoundError(2, "No such file or directory", arguments[0])
 
 
-# These pick native code by the platform when they are loaded.
+# These select platform-specific native code on import, so load them before faking the platform.
 for name in ("asyncio", "ctypes", "urllib.request", "uuid", "zmq"):
     importlib.import_module(name)
 sysconfig.get_config_vars()
@@ -51,7 +51,7 @@ for name, attributes in MISSING.items():
         vars(importlib.import_module(name)).pop(attribute, None)
 vars(selectors).update(DefaultSelector=selectors.PollSelector)
 vars(time).update(CLOCK_UPTIME_RAW=time.CLOCK_MONOTONIC_RAW)
-vars(fcntl).update(F_FULLFSYNC=F_FULLFSYNC, fcntl=control)
+vars(fcntl).update(F_FULLFSYNC=F_FULLFSYNC, fcntl=fake_fcntl)
 vars(os).update(fsync=sync)
 sys.platform = "darwin"
 sys.addaudithook(hide_proc)
