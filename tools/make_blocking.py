@@ -1,11 +1,12 @@
-"""Writes the blocking client from the asyncio one, so that both do the same: `make format` runs it.
+"""Generates the blocking client from the asyncio client, so that the two behave the same. Run by `make format`.
 
     python tools/make_blocking.py           write the files
-    python tools/make_blocking.py --check   change nothing, and fail if one of them is out of date
+    python tools/make_blocking.py --check   write nothing, and fail if any file is out of date
 
-Each file of client/aio becomes the file of the same name in client/sync, except those that are written by hand in both.
-`async` and `await` are dropped, and names and phrases replaced, in docstrings too. A line that ends in `# asyncio only`
-is left out, with the block that it begins. An example that runs a coroutine becomes one that runs by itself.
+Each file in client/aio is converted to the file of the same name in client/sync, except for those in HANDWRITTEN.
+The conversion removes `async` and `await`, and replaces names and phrases, including in docstrings. It omits lines that
+end in `# asyncio only`, along with any block that they open, and docstring paragraphs that start with "In asyncio,".
+Doctests that run a coroutine are unwrapped into top-level statements.
 """
 
 import ast
@@ -20,9 +21,9 @@ from keyword import iskeyword
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
-AWAITED, BLOCKING = ROOT / "client" / "aio", ROOT / "client" / "sync"
+ASYNC_DIR, SYNC_DIR = ROOT / "client" / "aio", ROOT / "client" / "sync"
 
-BY_HAND = {
+HANDWRITTEN = {
     "__init__.py",
     "connection.py",
     "engine.py",
@@ -34,7 +35,7 @@ BY_HAND = {
     "recipes/stable_leadership.py",
     "recipes/workers.py",
 }
-"""What differs in more than words: how a thread waits, is interrupted, and follows what happens."""
+"""Modules that cannot be converted mechanically, because threads wait, get interrupted and watch events differently."""
 
 NAMES = {
     "__aenter__": "__enter__",
@@ -42,7 +43,7 @@ NAMES = {
     "__aiter__": "__iter__",
     "__anext__": "__next__",
     "anext": "next",
-    "asyncio": "threading",  # of which only `Event` is used
+    "asyncio": "threading",  # converted modules use only `asyncio.Event`
     "AsyncConnection": "BlockingConnection",
     "AsyncExitStack": "ExitStack",
     "enter_async_context": "enter_context",
@@ -53,30 +54,30 @@ PHRASES = {
     "lessor.aio.": "lessor.",
     "lessor.recipes.aio": "lessor.recipes",
     "awaited=True": "awaited=False",
-    "an asyncio client": "a blocking client",
     "he asyncio client": "he blocking client",
     "an `async with`": "a `with`",
     "`async with`": "`with`",
-    "by the event loop": "in a thread of its own",
+    "`__aenter__`": "`__enter__`",
+    "`__aexit__`": "`__exit__`",
+    "in the event loop": "in a separate thread",
     "tasks of an event loop": "threads of a process",
-    "each task": "each thread",
-    "its task": "its thread",
+    "any task": "any thread",
+    "current task": "current thread",
     "this task": "this thread",
     "task that": "thread that",
 }
 
 ASYNCIO_ONLY = "# asyncio only"
-OF_A_TASK = re.compile(r"\bthe task that runs the (body|function)\b|^\s*In asyncio,", re.IGNORECASE)
-"""A paragraph of a docstring that says this is left out: a thread cannot be cancelled, and runs no coroutines."""
+ASYNCIO_PARAGRAPH = "In asyncio,"
 
-EXAMPLES = {
+THREADED_EXAMPLES = {
     "waiting": """
         >>> other = threading.Thread(target=lambda: client.acquire("x").release())
         >>> with client.lock("x"):
         ...     other.start()
-        ...     while not (line := client.waiting()):
+        ...     while not (queue := client.waiting()):
         ...         _ = threading.Event().wait(0.01)
-        ...     [(one.name, one.position) for one in line]
+        ...     [(claim.name, claim.position) for claim in queue]
         [('x', 1)]
         >>> other.join()
         """,
@@ -89,21 +90,21 @@ EXAMPLES = {
         >>> other.join()
         """,
     "DoubleBarrier": """
-        >>> double = client.double_barrier("step 1", 2)
+        >>> barrier = client.double_barrier("step 1", 2)
         >>> def work():
-        ...     with double:
+        ...     with barrier:
         ...         pass
         >>> other = threading.Thread(target=work)
         >>> other.start()
-        >>> with double:
-        ...     print("both work")
-        both work
+        >>> with barrier:
+        ...     print("working")
+        working
         >>> other.join()
         """,
 }
-"""Examples that need a second thread where the asyncio client needs a second task, by the name of what they show."""
+"""Replacements for the examples that need a second thread instead of a second task, keyed by function or class name."""
 
-EXAMPLE = re.compile(
+EXAMPLE_PATTERN = re.compile(
     r"""^(?P<indent>\ *)>>>\ async\ def\ example\(\w+\):\n
         (?P<body>(?:\ *\.\.\.\ .*\n)+)
         \ *>>>\ run\(example\)\n
@@ -112,43 +113,48 @@ EXAMPLE = re.compile(
 )
 
 
-def blocking_source(source: str, origin: str) -> str:
-    """Return the source of the blocking client for one file of the asyncio client."""
-    source = without_asyncio_only(source)
-    pieces, at, owner = [], 0, ""
+def convert_module(source: str, origin: str) -> str:
+    """Convert one module of the asyncio client."""
+    source = strip_asyncio_only(source)
+    pieces, cursor, owner = [], 0, ""
     starts = line_starts(source)
     tokens = list(tokenize.generate_tokens(io.StringIO(source).readline))
-    for before, token, after in zip([None, *tokens], tokens, tokens[1:], strict=False):
-        if before is not None and before.string in ("def", "class"):
+    for previous, token, following in zip([None, *tokens], tokens, tokens[1:], strict=False):
+        if previous is not None and previous.string in ("def", "class"):
             owner = token.string
-        alone = before is None or before.type in (tokenize.NEWLINE, tokenize.NL, tokenize.INDENT, tokenize.DEDENT)
-        if token.type == tokenize.STRING and alone and after.type == tokenize.NEWLINE:
-            begin, end = offset(starts, token.start), offset(starts, token.end)
-            pieces += [source[at:begin], blocking_docstring(source[begin:end], owner)]
-            at = end
-    code = blocking_code("".join([*pieces, source[at:]]))
+        starts_statement = previous is None or previous.type in (
+            tokenize.NEWLINE,
+            tokenize.NL,
+            tokenize.INDENT,
+            tokenize.DEDENT,
+        )
+        if token.type == tokenize.STRING and starts_statement and following.type == tokenize.NEWLINE:
+            start, end = offset(starts, token.start), offset(starts, token.end)
+            pieces += [source[cursor:start], convert_docstring(source[start:end], owner)]
+            cursor = end
+    code = convert_code("".join([*pieces, source[cursor:]]))
     tool = Path(__file__).relative_to(ROOT)
-    return f"# Generated from {origin} by {tool}: edit that file, then run `make format`.\n{in_phrases(code)}"
+    return f"# Generated from {origin} by {tool}: edit that file, then run `make format`.\n{replace_phrases(code)}"
 
 
-def without_asyncio_only(source: str) -> str:
-    """Leave out the lines that are marked, each with the block that it begins."""
-    kept: list[str] = []
-    inside = -1  # the indentation of a block that is left out
+def strip_asyncio_only(source: str) -> str:
+    """Remove the marked lines, along with any block that they open."""
+    lines: list[str] = []
+    skip_indent = -1  # the indentation of the block being skipped, or -1
     for line in source.splitlines(keepends=True):
         indent = len(line) - len(line.lstrip())
-        if inside >= 0 and (not line.strip() or indent > inside):
+        if skip_indent >= 0 and (not line.strip() or indent > skip_indent):
             continue
-        inside = -1
+        skip_indent = -1
         if line.rstrip().endswith(ASYNCIO_ONLY):
-            inside = indent if line.split(ASYNCIO_ONLY)[0].rstrip().endswith(":") else -1
+            skip_indent = indent if line.split(ASYNCIO_ONLY)[0].rstrip().endswith(":") else -1
         else:
-            kept.append(line)
-    return "".join(kept)
+            lines.append(line)
+    return "".join(lines)
 
 
-def blocking_code(code: str) -> str:
-    """Drop `async`, `await` and `Awaitable`, and replace the names."""
+def convert_code(code: str) -> str:
+    """Remove `async`, `await` and `Awaitable`, and apply NAMES."""
     starts = line_starts(code)
     tokens = list(tokenize.generate_tokens(io.StringIO(code).readline))
     edits: list[tuple[int, int, str]] = []
@@ -161,94 +167,99 @@ def blocking_code(code: str) -> str:
             continue
         if token.string in ("async", "await"):
             drop(index)
-            if token.string == "await" and is_group_of_one(tokens, index):
+            if token.string == "await" and has_redundant_parentheses(tokens, index):
                 edits.append((offset(starts, tokens[index - 1].start), offset(starts, tokens[index - 1].end), ""))
-                close = closing(tokens, index - 1)
+                close = find_closing_bracket(tokens, index - 1)
                 edits.append((offset(starts, tokens[close].start), offset(starts, tokens[close].end), ""))
         elif token.string == "Awaitable" and tokens[index + 1].string == "[":
-            close = closing(tokens, index + 1)
+            close = find_closing_bracket(tokens, index + 1)
             edits.append((offset(starts, token.start), offset(starts, tokens[index + 1].end), ""))
             edits.append((offset(starts, tokens[close].start), offset(starts, tokens[close].end), ""))
         elif token.string in NAMES:
             edits.append((offset(starts, token.start), offset(starts, token.end), NAMES[token.string]))
-    for begin, end, text in sorted(edits, reverse=True):
-        code = code[:begin] + text + code[end:]
+    for start, end, text in sorted(edits, reverse=True):
+        code = code[:start] + text + code[end:]
     return re.sub(r" *# noqa: ASYNC\d+.*", "", code)
 
 
-def is_group_of_one(tokens: list[tokenize.TokenInfo], index: int) -> bool:
-    """Return whether brackets hold only this `await` and what it waits for, so that nothing needs them without it."""
-    before = tokens[index - 2].string
-    if tokens[index - 1].string != "(" or before in (")", "]") or (before.isidentifier() and not iskeyword(before)):
+def has_redundant_parentheses(tokens: list[tokenize.TokenInfo], index: int) -> bool:
+    """Return whether the `await` at `index` is wrapped in parentheses that become redundant without it."""
+    previous = tokens[index - 2].string
+    if (
+        tokens[index - 1].string != "("
+        or previous in (")", "]")
+        or (previous.isidentifier() and not iskeyword(previous))
+    ):
         return False
-    at, close = index + 1, closing(tokens, index - 1)
-    while at < close:
-        if tokens[at].string in ("(", "["):
-            at = closing(tokens, at)
-        elif tokens[at].string != "." and (tokens[at].type != tokenize.NAME or iskeyword(tokens[at].string)):
+    cursor, close = index + 1, find_closing_bracket(tokens, index - 1)
+    while cursor < close:
+        if tokens[cursor].string in ("(", "["):
+            cursor = find_closing_bracket(tokens, cursor)
+        elif tokens[cursor].string != "." and (
+            tokens[cursor].type != tokenize.NAME or iskeyword(tokens[cursor].string)
+        ):
             return False
-        at += 1
+        cursor += 1
     return True
 
 
-def closing(tokens: list[tokenize.TokenInfo], index: int) -> int:
-    """Return where the bracket at this index is closed."""
+def find_closing_bracket(tokens: list[tokenize.TokenInfo], index: int) -> int:
+    """Return the index of the token that closes the bracket at `index`."""
     depth = 0
-    for at in range(index, len(tokens)):
-        depth += (tokens[at].string in ("(", "[", "{")) - (tokens[at].string in (")", "]", "}"))
+    for cursor in range(index, len(tokens)):
+        depth += (tokens[cursor].string in ("(", "[", "{")) - (tokens[cursor].string in (")", "]", "}"))
         if not depth:
-            return at
-    raise ValueError(f"the bracket in line {tokens[index].start[0]} is not closed")
+            return cursor
+    raise ValueError(f"the bracket on line {tokens[index].start[0]} is not closed")
 
 
-def blocking_docstring(text: str, owner: str) -> str:
-    """Return a docstring for the blocking client: its own paragraphs, and examples that run by themselves."""
-    paragraphs = [paragraph for paragraph in text.split("\n\n") if not OF_A_TASK.search(paragraph)]
+def convert_docstring(text: str, owner: str) -> str:
+    """Remove the asyncio-only paragraphs from a docstring, and convert its examples."""
+    paragraphs = [paragraph for paragraph in text.split("\n\n") if not paragraph.lstrip().startswith(ASYNCIO_PARAGRAPH)]
     text = "\n\n".join(paragraphs)
-    return EXAMPLE.sub(lambda found: blocking_example(found, owner), text)
+    return EXAMPLE_PATTERN.sub(lambda match: convert_example(match, owner), text)
 
 
-def blocking_example(found: re.Match[str], owner: str) -> str:
-    """Return an example as it is typed at a prompt, each statement followed by what it prints."""
-    if owner in EXAMPLES:
-        return textwrap.indent(textwrap.dedent(EXAMPLES[owner]).strip() + "\n", found["indent"])
-    prompt = len(found["indent"]) + len("...     ")
-    code = blocking_code("".join(line[prompt:] or "\n" for line in found["body"].splitlines(keepends=True)))
-    output = [line.strip() for line in found["output"].splitlines()]
+def convert_example(match: re.Match[str], owner: str) -> str:
+    """Unwrap an example coroutine into top-level statements, each followed by its output."""
+    if owner in THREADED_EXAMPLES:
+        return textwrap.indent(textwrap.dedent(THREADED_EXAMPLES[owner]).strip() + "\n", match["indent"])
+    prompt = len(match["indent"]) + len("...     ")
+    code = convert_code("".join(line[prompt:] or "\n" for line in match["body"].splitlines(keepends=True)))
+    output = [line.strip() for line in match["output"].splitlines()]
     lines: list[str] = []
     for statement in ast.parse(code).body:
-        begin = min([statement.lineno, *[each.lineno for each in getattr(statement, "decorator_list", [])]])
-        first, *others = code.splitlines()[begin - 1 : statement.end_lineno]
-        prints = sum(isinstance(each, ast.Name) and each.id == "print" for each in ast.walk(statement))
-        lines += [f">>> {first}", *[f"... {line}" for line in others], *output[:prints]]
-        output = output[prints:]
+        start = min([statement.lineno, *[node.lineno for node in getattr(statement, "decorator_list", [])]])
+        first, *rest = code.splitlines()[start - 1 : statement.end_lineno]
+        print_count = sum(isinstance(node, ast.Name) and node.id == "print" for node in ast.walk(statement))
+        lines += [f">>> {first}", *[f"... {line}" for line in rest], *output[:print_count]]
+        output = output[print_count:]
     if output:
-        raise ValueError(f"the example of {owner} must print each line of its output by a `print` of its own")
-    return textwrap.indent("\n".join(lines) + "\n", found["indent"])
+        raise ValueError(f"the example in {owner} must use a separate `print` for each line of output")
+    return textwrap.indent("\n".join(lines) + "\n", match["indent"])
 
 
-def in_phrases(text: str) -> str:
-    """Replace the phrases that are about tasks."""
-    for phrase, other in PHRASES.items():
-        text = text.replace(phrase, other)
+def replace_phrases(text: str) -> str:
+    for phrase, replacement in PHRASES.items():
+        text = text.replace(phrase, replacement)
     return text
 
 
 def line_starts(source: str) -> list[int]:
-    """Return where each line begins."""
+    """Return the offset at which each line starts."""
     starts = [0]
     for line in source.splitlines(keepends=True):
         starts.append(starts[-1] + len(line))
     return starts
 
 
-def offset(starts: list[int], place: tuple[int, int]) -> int:
-    """Return the position of a line and column."""
-    return starts[place[0] - 1] + place[1]
+def offset(starts: list[int], position: tuple[int, int]) -> int:
+    """Convert a (line, column) position to an offset."""
+    return starts[position[0] - 1] + position[1]
 
 
-def formatted(source: str, path: Path) -> str:
-    """Drop imports that are not needed any more, and format the rest."""
+def format_source(source: str, path: Path) -> str:
+    """Remove unused imports and format the source with ruff."""
     for command in (
         ["check", "--fix", "--select", "F401,I001"],
         ["format", "--config", "format.skip-magic-trailing-comma=true"],
@@ -258,18 +269,17 @@ def formatted(source: str, path: Path) -> str:
     return source
 
 
-def generated() -> Iterator[tuple[Path, str]]:
-    """Give each file of the blocking client that has a source, and what it must hold."""
-    for path in sorted(AWAITED.rglob("*.py")):
-        name = path.relative_to(AWAITED)
-        if name.as_posix() not in BY_HAND:
-            source = blocking_source(path.read_text(encoding="utf-8"), path.relative_to(ROOT).as_posix())
-            yield BLOCKING / name, formatted(source, BLOCKING / name)
+def generate_files() -> Iterator[tuple[Path, str]]:
+    """Yield the path and the expected contents of each generated file."""
+    for path in sorted(ASYNC_DIR.rglob("*.py")):
+        name = path.relative_to(ASYNC_DIR)
+        if name.as_posix() not in HANDWRITTEN:
+            source = convert_module(path.read_text(encoding="utf-8"), path.relative_to(ROOT).as_posix())
+            yield SYNC_DIR / name, format_source(source, SYNC_DIR / name)
 
 
 def main(arguments: list[str]) -> int:
-    """Write the files, or only compare them."""
-    stale = [(path, text) for path, text in generated() if not path.exists() or path.read_text("utf-8") != text]
+    stale = [(path, text) for path, text in generate_files() if not path.exists() or path.read_text("utf-8") != text]
     for path, text in stale:
         if "--check" in arguments:
             print(f"{path.relative_to(ROOT)} is out of date; run `make format`")

@@ -1,4 +1,4 @@
-"""The asyncio client: everything that can be done with leases, and the recipes as methods."""
+"""The asyncio client: the lease API, plus a factory method for each recipe."""
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import ParamSpec, TypeVar, Unpack
@@ -28,46 +28,46 @@ R = TypeVar("R")
 
 
 class Client(LeaseClient):
-    """A client of the service. One is enough: all tasks of an event loop may use it."""
+    """A client of the lock service. A single instance can be shared by all tasks of an event loop."""
 
     def semaphore(self, name: Name, limit: int | None = None, *, ttl: Duration | None = 30.0) -> Semaphore:
-        """Return a semaphore, to acquire and release its units: see `lessor.recipes.Semaphore`."""
+        """Return a counting semaphore. See `lessor.recipes.Semaphore`."""
         return Semaphore(self, name, limit, ttl=ttl)
 
     def reentrant_lock(self, name: Name, *, ttl: Duration | None = 30.0) -> ReentrantLock:
-        """Return a lock that its holder enters again at once: see `lessor.recipes.ReentrantLock`."""
+        """Return a lock that its holder can acquire repeatedly. See `lessor.recipes.ReentrantLock`."""
         return ReentrantLock(self, name, ttl=ttl)
 
     def election(self, name: Name, *, ttl: Duration | None = 30.0) -> Election:
-        """Return an election, to campaign in or to observe: see `lessor.recipes.Election`."""
+        """Return a leader election to campaign in or observe. See `lessor.recipes.Election`."""
         return Election(self, name, ttl=ttl)
 
     def stable_leadership(self, name: Name) -> StableLeadership:
-        """Return a scope that is told when the leadership changes: see `lessor.recipes.StableLeadership`."""
+        """Return a context manager that detects leader changes. See `lessor.recipes.StableLeadership`."""
         return Election(self, name).stable()
 
     def barrier(self, name: Name, parties: int, *, ttl: Duration | None = 30.0) -> Barrier:
-        """Return a barrier for this many parties: see `lessor.recipes.Barrier`."""
+        """Return a barrier for the given number of parties. See `lessor.recipes.Barrier`."""
         return Barrier(self, name, parties, ttl=ttl)
 
     def double_barrier(self, name: Name, parties: int, *, ttl: Duration | None = 30.0) -> DoubleBarrier:
-        """Return a barrier to begin and to end at together: see `lessor.recipes.DoubleBarrier`."""
+        """Return a barrier that parties enter and leave together. See `lessor.recipes.DoubleBarrier`."""
         return DoubleBarrier(self, name, parties, ttl=ttl)
 
     def gate(self, name: Name) -> Gate:
-        """Return a gate, at which all wait until somebody opens it: see `lessor.recipes.Gate`."""
+        """Return a gate, which blocks waiters while it is shut. See `lessor.recipes.Gate`."""
         return Gate(self, name)
 
     def party(self, name: Name, *, ttl: Duration | None = 30.0) -> Party:
-        """Return a party, to join or to look at: see `lessor.recipes.Party`."""
+        """Return a party, which tracks live members. See `lessor.recipes.Party`."""
         return Party(self, name, ttl=ttl)
 
     def group(self, name: Name, *, ttl: Duration | None = 30.0) -> Group:
-        """Return a group, which exists also without members: see `lessor.recipes.Group`."""
+        """Return a persistent group of uniquely named members. See `lessor.recipes.Group`."""
         return Group(self, name, ttl=ttl)
 
     def workers(self, names: Iterable[Name], capacity: int, *, ttl: Duration | None = 30.0) -> Workers:
-        """Return a worker that takes up to `capacity` of the named tasks: see `lessor.recipes.Workers`."""
+        """Return a worker that takes up to `capacity` of the named tasks. See `lessor.recipes.Workers`."""
         return Workers(self, names, capacity, ttl=ttl)
 
     def singleton(
@@ -79,14 +79,14 @@ class Client(LeaseClient):
         ttl: Duration = 30.0,
         on_lost: OnLost | None = None,
     ) -> Callable[[Callable[P, Awaitable[R]]], Callable[P, Awaitable[R | Skipped]]]:
-        """Make a function run on one host at a time: see `lessor.recipes.singleton`."""
+        """Decorate a function so that it runs on only one host at a time. See `lessor.recipes.singleton`."""
         return singleton(name, client=self, timeout=timeout, min_hold=min_hold, ttl=ttl, on_lost=on_lost)
 
 
 def connect(
     endpoints: str | Sequence[str] | None = None, namespace: str = "default", **options: Unpack[Options]
 ) -> Client:
-    """Return a client of the service at `endpoints` (None: those in LESSOR_ENDPOINTS); see `Client` for the options.
+    """Return a client for the service at `endpoints`, which defaults to LESSOR_ENDPOINTS. See `Client` for options.
 
     >>> async def example(_):
     ...     async with connect(node.endpoints, namespace="reports") as client:

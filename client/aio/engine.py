@@ -1,8 +1,8 @@
-"""The engine of the asyncio client. It reads the sockets in the event loop's thread, and starts no thread for that.
+"""The asyncio client's engine. It does all socket I/O in the event loop's thread, without an I/O thread of its own.
 
-Requests that tasks make in one turn of the loop travel together. ZeroMQ's descriptors tell of changes, not of what is
-there: an event that was not looked for is not told of again. So each turn reads all that has come, and looks once more
-after it has sent, since sending may take in what had arrived.
+Requests made during one loop iteration are sent as a batch. ZeroMQ's descriptors are edge-triggered, so an event that
+is not consumed is never signalled again. Each turn therefore drains the sockets, and checks them again after sending,
+because a send can consume the signal for an incoming message.
 """
 
 import asyncio
@@ -18,31 +18,26 @@ from ..sansio.protocol import Protocol
 from ..shared import green
 from ..shared.process_exit import has_ended, wait_at_exit
 from ..shared.sockets import FAIL_AGAIN_S, Pump
-from .loop import Readers, call_soon, running_loop, runs_here
+from .loop import ReaderSet, call_soon, is_current_loop, running_loop
 
 log = logging.getLogger(__name__)
 
 
 class LoopEngine:
-    """Runs a protocol in the event loop that runs now. Whoever calls the protocol then calls `wake`."""
+    """Drives a protocol in the running event loop. Call `wake` after every call into the protocol."""
 
     def __init__(self, protocol: Protocol) -> None:
-        """Start without a socket.
-
-        Raises:
-            RuntimeError: asyncio runs no loop here.
-        """
         self.protocol = protocol
         self.loop = running_loop()
-        self.ended = False  # it takes no turns any more
-        self._over = green.Event()
-        self._turning = False
-        self._retire_ms = 0
+        self.ended = False  # no further turns will run
+        self._stopped = green.Event()
+        self._in_turn = False
+        self._retire_timeout_ms = 0
         self._pump = Pump(protocol, watch=self._watch, unwatch=self._unwatch)
-        self._called = False
-        self._readers = Readers(self.loop, on_readable=self._on_readable)
+        self._turn_scheduled = False
+        self._readers = ReaderSet(self.loop, on_readable=self._on_readable)
         self._timer: asyncio.Handle | None = None
-        self._timer_at = 0.0  # uvloop's handle of a timer that is already due has no `when`
+        self._timer_due = 0.0  # under uvloop, the handle of a timer that is already due has no `when`
         self._closing = False
         self._session_ended = False
 
@@ -53,93 +48,96 @@ class LoopEngine:
     def _unwatch(self, _descriptor: int) -> None:
         if not self.ended and not self.loop.is_closed():
             self._readers.clear()
-            for other in self._pump.descriptors:  # the pump has dropped that one already
+            for other in self._pump.descriptors:  # the pump has already removed `_descriptor`
                 self._watch(other)
 
     def wake(self) -> None:
-        """Have what the protocol has to send be sent in the next turn of the loop."""
-        if not self._called and not self.ended and not self.loop.is_closed():
-            self._called = True
-            self.loop.call_soon(self._turn_as_called)
+        """Schedule a turn, so that pending messages are sent in the next loop iteration."""
+        if not self._turn_scheduled and not self.ended and not self.loop.is_closed():
+            self._turn_scheduled = True
+            self.loop.call_soon(self._run_scheduled_turn)
 
-    def end_session(self, within_ms: int, *, on_ended: Callable[[], object] = lambda: None) -> None:
-        """Begin to end the session, unless that has begun. If the loop stops first, `retire` finishes it."""
+    def end_session(self, timeout_ms: int, *, on_ended: Callable[[], object] = lambda: None) -> None:
+        """Start ending the session. Idempotent. If the loop stops first, `retire` finishes the job."""
         if self._closing:
             return
         self._closing = True
 
-        def done(_: object) -> None:
+        def on_closed(_: object) -> None:
             self._session_ended = True
             on_ended()
 
         now = self.protocol.now_ms = clock.now_ms()
-        self.protocol.close(on_done=done, deadline_ms=now + within_ms)
+        self.protocol.close(on_done=on_closed, deadline_ms=now + timeout_ms)
         self.wake()
 
     def stop(self) -> None:
-        """Close the sockets. What is under way is not waited for."""
+        """Close the sockets without waiting for requests in flight."""
         if self.ended:
             return
-        self._leave_loop()
+        self._detach_from_loop()
         try:
             if (context := self._pump.close()) is not None:
-                sockets.end_context(context, wait_s=0)  # the loop is not to wait
+                sockets.end_context(context, wait_s=0)  # never block the event loop
         finally:
-            self._over.set()
+            self._stopped.set()
 
-    def retire(self, within_ms: int) -> None:
-        """Have the session ended, within this time, and then the engine, by a thread that does only this.
+    def retire(self, timeout_ms: int) -> None:
+        """End the session within `timeout_ms` and then stop the engine, using a dedicated shutdown thread.
 
-        Waits for nothing and takes no lock: the garbage collector calls it, wherever the program happens to be, and so
-        do the interpreter and a client that is closed in another loop. A loop that runs may take no turn any more.
+        This never blocks or takes a lock, because the garbage collector may call it at any point. It is also called at
+        interpreter exit and on a close from another loop. Even if the engine's loop is running, it may never iterate
+        again.
         """
         if self.ended:
             return
-        if self.loop.is_running() and not runs_here(self.loop):
-            if not call_soon(self.loop, partial(self._hand_over, within_ms)):  # it was closed just now
-                self._hand_over(within_ms)
+        if self.loop.is_running() and not is_current_loop(self.loop):
+            if not call_soon(
+                self.loop, partial(self._start_shutdown_thread, timeout_ms)
+            ):  # the loop has just been closed
+                self._start_shutdown_thread(timeout_ms)
         else:
-            self._hand_over(within_ms)
+            self._start_shutdown_thread(timeout_ms)
 
     def join(self, timeout: float) -> None:
-        """Wait for the end of the engine."""
-        self._over.wait(timeout)
+        """Wait for the engine to stop."""
+        self._stopped.wait(timeout)
 
-    def _leave_loop(self) -> None:
+    def _detach_from_loop(self) -> None:
         self.ended = True
         if self._timer is not None:
             self._timer.cancel()
         self._readers.clear()
 
-    def _hand_over(self, within_ms: int) -> None:
+    def _start_shutdown_thread(self, timeout_ms: int) -> None:
         if self.ended:
             return
-        if self._turning:  # the client was collected during a turn, which uses the sockets
-            self._retire_ms = within_ms
+        if self._in_turn:  # the client was collected during a turn, which uses the sockets
+            self._retire_timeout_ms = timeout_ms
             return
-        self._leave_loop()
+        self._detach_from_loop()
         wait_at_exit(self)
         try:
-            # a Thread would take a lock of `threading`, which the collector may have interrupted somebody under
-            native.start_bare_thread(partial(self._end, within_ms))
-        except RuntimeError:  # there is none to be had
-            self._end(within_ms)
+            # `threading.Thread` takes a lock that the code interrupted by the garbage collector may be holding.
+            native.start_bare_thread(partial(self._shut_down, timeout_ms))
+        except RuntimeError:  # cannot start a new thread
+            self._shut_down(timeout_ms)
 
-    def _end(self, within_ms: int) -> None:
+    def _shut_down(self, timeout_ms: int) -> None:
         try:
-            self.end_session(within_ms)
-            self._pump.run(lambda: self._session_ended, within_ms)
+            self.end_session(timeout_ms)
+            self._pump.run(lambda: self._session_ended, timeout_ms)
             self.protocol.end_calls()
         except Exception:
-            log.exception("the end of a client failed")
+            log.exception("client shutdown failed")
         finally:
             if (context := self._pump.close()) is not None:
                 sockets.end_context(context)
-            self._over.set()
+            self._stopped.set()
             has_ended(self)
 
-    def _turn_as_called(self) -> None:
-        self._called = False
+    def _run_scheduled_turn(self) -> None:
+        self._turn_scheduled = False
         self._turn()
 
     def _on_readable(self, *descriptors: int) -> None:
@@ -149,7 +147,7 @@ class LoopEngine:
     def _turn(self) -> None:
         if self.ended:
             return
-        self._turning = True
+        self._in_turn = True
         try:
             self._take_turn()
         except (KeyboardInterrupt, SystemExit):
@@ -161,17 +159,17 @@ class LoopEngine:
                 log.exception("the client's engine failed")
             self._fail(error)
         finally:
-            self._turning = False
-        if self._retire_ms:
-            self._hand_over(self._retire_ms)
+            self._in_turn = False
+        if self._retire_timeout_ms:
+            self._start_shutdown_thread(self._retire_timeout_ms)
 
     def _fail(self, error: BaseException) -> None:
-        """Tell everybody, as soon as there is memory for it."""
+        """Fail all pending requests, retrying for as long as memory is exhausted."""
         try:
-            told = Unavailable(f"the client's engine failed: {error!r}", indefinite=True)
-            told.__cause__ = error
+            unavailable = Unavailable(f"the client's engine failed: {error!r}", indefinite=True)
+            unavailable.__cause__ = error
             self.stop()
-            self.protocol.fail_all(told)
+            self.protocol.fail_all(unavailable)
         except MemoryError:
             self.loop.call_later(FAIL_AGAIN_S, self._fail, error)
 
@@ -187,13 +185,13 @@ class LoopEngine:
             self._set_timer(self._pump.wait_ms())
 
     def _set_timer(self, wait_ms: int | None) -> None:
-        at = None if wait_ms is None else self.loop.time() + wait_ms / 1000
-        if self._timer is not None and (at is None or self._timer_at > at):
+        due = None if wait_ms is None else self.loop.time() + wait_ms / 1000
+        if self._timer is not None and (due is None or self._timer_due > due):
             self._timer.cancel()
             self._timer = None
-        if at is not None and self._timer is None:  # one that comes too early sets the next
-            self._timer, self._timer_at = self.loop.call_at(at, self._ring), at
+        if due is not None and self._timer is None:  # a timer that fires early schedules the next one
+            self._timer, self._timer_due = self.loop.call_at(due, self._on_timer), due
 
-    def _ring(self) -> None:
+    def _on_timer(self) -> None:
         self._timer = None
         self._turn()

@@ -1,4 +1,4 @@
-"""A lease that the asyncio client holds."""
+"""A lease held by the asyncio client."""
 
 import asyncio
 from collections.abc import Callable
@@ -22,14 +22,14 @@ from ..states import LeaseState
 from .connection import AsyncConnection
 
 OnLost = Callable[["Lease"], object] | Literal["terminate", "kill"]
-"""What is done when a lease is lost: a call, by the event loop; or SIGTERM or SIGKILL to this process."""
+"""What to do when a lease is lost: run a callback in the event loop, or send SIGTERM or SIGKILL to this process."""
 
 KEEPER_POLL_S: Final = 0.005
 """How often an acquire checks whether its keeper is ready."""
 
 
 class Lease(BaseLease):
-    """A lease that this client holds. Use it in `async with`, or call `release` when the work is done.
+    """A lease held by this client. Use it with `async with`, or call `release` when the work is done.
 
     >>> async def example(client):
     ...     lease = await client.acquire("x", ttl=30)
@@ -44,11 +44,11 @@ class Lease(BaseLease):
     _connection: AsyncConnection
 
     def __reduce__(self) -> NoReturn:
-        raise pickling_error(self, "hand over lease.ticket(), and go on there with client.resume(ticket)")
+        raise pickling_error(self, "pass lease.ticket() to the other process and call client.resume(ticket) there")
 
     @property
     def lost(self) -> asyncio.Event:
-        """An event that is set when the lease is lost; not when it is released."""
+        """An event that is set when the lease is lost, but not when it is released."""
         return cast(asyncio.Event, self._event())
 
     @property
@@ -57,28 +57,28 @@ class Lease(BaseLease):
         return cast(asyncio.Event, self._end_event())
 
     def on_change(self, callback: Callable[["Lease", LeaseState], object]) -> None:
-        """Have `callback(lease, state)` called with each change of `state` from now on.
+        """Register `callback(lease, state)` to be called on every subsequent change of `state`.
 
-        The calls are made by the event loop, one after the other, in the order of the changes. An error in one is
-        logged. If the lease is over already, the callback is called at once.
+        Callbacks run in the event loop, one at a time and in order. Exceptions that they raise are logged. If the
+        lease has already ended, the callback is called immediately.
 
-        In asyncio, a callback may be a coroutine function. It runs as a task, and the next call waits for its end.
+        In asyncio, the callback may be a coroutine function. It runs as a task, and the next call waits for it.
 
         >>> async def example(client):
-        ...     told = []
+        ...     states = []
         ...     async with client.lock("x") as lease:
-        ...         lease.on_change(lambda lease, state: told.append(state))
+        ...         lease.on_change(lambda lease, state: states.append(state))
         >>> run(example)
         """
         self._on_change(callback)
 
     async def renew(self, ttl: Duration | None = None) -> None:
-        """Extend the lease to `ttl` from now (None: by its own ttl); it never shortens.
+        """Extend the lease to `ttl` from now, which defaults to its own ttl. This never shortens the lease.
 
         Raises:
-            LeaseLost: it is not held any more.
-            Unavailable: no answer came; indefinite, but the lease is held at least as long as before.
-            BadRequest: the ttl is out of bounds, or the lease has none.
+            LeaseLost: the lease is no longer held.
+            Unavailable: there was no response. The outcome is indefinite, but the lease was not shortened.
+            BadRequest: the ttl is out of range, or the lease has no ttl.
         """
         ttl_ms = 0 if ttl is None else ttl_milliseconds(ttl)
         check(Renew(self.token, ttl_ms))
@@ -89,16 +89,16 @@ class Lease(BaseLease):
             raise self._is_lost()
 
     async def release(self, *, wait: bool = True) -> bool:
-        """Give the lease back; True if it was held until now, False if it had been lost or released before.
+        """Release the lease. Return True if it was still held, or False if it was already lost or released.
 
-        The request names the grant by its token, so a late release cannot end the lease of the next holder.
+        The request identifies the grant by its token, so a delayed release cannot affect the next holder.
 
-        With `wait=False` the request is sent in the background, and repeated until it succeeds. That saves a round
-        trip, but others, and this client's own next request, may find the lease held for a moment longer.
+        With `wait=False`, the request is sent in the background and retried until it succeeds. This saves a round trip,
+        but other clients, and even this client's next request, may briefly see the lease as still held.
 
         Raises:
-            Unavailable: no answer came. The client counts the lease as released all the same, and keeps trying in the
-                background; until it succeeds, others may see the lease as held.
+            Unavailable: there was no response. The client still treats the lease as released and keeps retrying in the
+                background. Until it succeeds, other clients may see the lease as held.
         """
         check_flag("wait", wait)
         try:
@@ -108,42 +108,42 @@ class Lease(BaseLease):
             held = self.held
             if not (wait and self._connection.can_wait()):
                 self._let_go |= held
-                self._give_back()
+                self._release_in_background()
                 return held
             result: Result = await self._connection.request(partial(self._protocol.release, self._own_record))
             return held and isinstance(result, Released)
         except BaseException:
-            self._give_back()  # an exception from elsewhere may have come before the request was made
+            self._release_in_background()  # an asynchronous exception may have arrived before the request was sent
             raise
 
-    def _give_back(self) -> None:
-        """Release the lease in the background, unless that has begun."""
+    def _release_in_background(self) -> None:
+        """Release the lease in the background, unless a release is already in progress."""
         self._given_back = True
         if not self._is_not_ours():
-            self._connection.give_back(self._record)
+            self._connection.release_in_background(self._record)
 
     async def _wait_for_keeper(self) -> None:
-        """Wait until the keeper renews: the caller may hold the GIL from its first statement on.
+        """Wait until the keeper process is renewing, because the caller may hog the GIL as soon as it has the lease.
 
         Raises:
-            LeaseLost: the lease was lost meanwhile.
-            Unavailable: the keeper did not start.
+            LeaseLost: the lease was lost while waiting.
+            Unavailable: the keeper failed to start.
         """
         assert self._keeper is not None
         while not self._keeper.ready:
             self.check()
             self._keeper.check_starting()
             if self._record.progress_ms:
-                self.progress()  # the work has not begun, so it cannot be stuck
+                self.progress()  # the work has not started, so it cannot be stuck
             await self._connection.sleep(KEEPER_POLL_S)
         self.check()
 
     async def shrink(self, count: int) -> None:
-        """Keep only `count` units of the semaphore; whoever waits may have the others at once.
+        """Keep `count` units of the semaphore, and make the rest available to waiters immediately.
 
         Raises:
-            CannotGrow: that is not less, or no units are held.
-            NotHeldError: the lease is not held any more.
+            CannotGrow: `count` is not less than the number of units held, or the lease holds no units.
+            NotHeldError: the lease is no longer held.
 
         >>> async def example(client):
         ...     async with client.lock(lessor.units("seats", 3, limit=4)) as lease:
@@ -157,10 +157,10 @@ class Lease(BaseLease):
             self._take_status(await self._run(request))
 
     async def share(self) -> None:
-        """Hold only to read from now on what was held to write; readers who wait are granted at once.
+        """Downgrade the lease from write mode to read mode. Waiting readers are admitted immediately.
 
         Raises:
-            NotHeldError: the lease is not held any more.
+            NotHeldError: the lease is no longer held.
 
         >>> async def example(client):
         ...     async with client.lock("catalogue") as lease:
@@ -174,10 +174,10 @@ class Lease(BaseLease):
             self._take_status(await self._run(request))
 
     async def update(self, data: bytes) -> None:
-        """Replace the data that is kept with the lease, for others to see.
+        """Replace the data that is stored with the lease and visible to other clients.
 
         Raises:
-            NotHeldError: the lease is not held any more.
+            NotHeldError: the lease is no longer held.
 
         >>> async def example(client):
         ...     async with client.lock("x", data=b"step 1") as lease:
@@ -190,17 +190,17 @@ class Lease(BaseLease):
         self._record.data = plain(data)
 
     async def write(self, data: bytes, name: Name | None = None, *, version: int | None = None) -> Register:
-        """Write the fenced register of `name`, which the lease must cover (None: of the lease's own).
+        """Write a fenced register that this lease covers.
 
         Args:
-            data: the new content.
-            name: or path.
-            version: that it must have now, 0 for none yet; None for any.
+            data: the new contents.
+            name: the name or path of the register. Defaults to the lease's own.
+            version: the expected current version, 0 if the register must not exist yet, or None to skip the check.
 
         Raises:
-            VersionConflict: it has another version; nothing was written.
-            NotHeldError: the service says that the lease is not held any more.
-            NotCovered: the lease does not cover `name` with a claim to write.
+            VersionConflict: the register's version is not `version`; nothing was written.
+            NotHeldError: the service reports that the lease is no longer held.
+            NotCovered: the lease does not cover `name` in write mode.
 
         >>> async def example(client):
         ...     async with client.lock("state") as lease:
@@ -214,7 +214,7 @@ class Lease(BaseLease):
         return await self._run(operations.write_register(self.namespace, path, self.token, data, version))
 
     async def erase(self, name: Name | None = None, *, version: int | None = None) -> bool:
-        """Remove the fenced register of `name`; False if there was none. The errors are those of `write`."""
+        """Erase a fenced register. Return False if there was none. See `write` for the arguments and exceptions."""
         path = self._record.path if name is None else name
         return await self._run(operations.erase_register(self.namespace, path, self.token, version))
 
@@ -225,37 +225,38 @@ class Lease(BaseLease):
         return request.parse(result)
 
     async def __aenter__(self) -> Self:
-        """Return the lease itself.
+        """Return the lease.
 
         Raises:
-            LeaseLost: it is not held any more; the body is not entered.
+            LeaseLost: the lease is no longer held, so the block does not run.
         """
         try:
             self.check()
-            self._connection.release_with(self, self._record)
+            self._connection.release_on_collect(self, self._record)
         except BaseException:
-            self._give_back()
+            self._release_in_background()
             raise
         else:
             return self
 
     async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        """Release the lease. An error of the body is not hidden by one of the release.
+        """Release the lease. A failure to release never masks an exception from the block.
 
         Raises:
-            LeaseLost: it was lost while the body ran, so that some of it was done without the lease.
+            LeaseLost: the lease was lost inside the block, so part of the block ran without it.
         """
-        await self._end_body(error, wait=True)
+        await self._exit_block(error, wait=True)
 
-    async def _end_body(self, error: BaseException | None, *, wait: bool) -> None:
+    async def _exit_block(self, error: BaseException | None, *, wait: bool) -> None:
         try:
-            lost = self._lost_before("the body of `with` had ended")
+            lost = self._lost_before("the `with` block ended")
+            # The work is done. If the release fails, the lease still expires with its ttl or its session.
             with suppress(Unavailable, ServiceBusy, ClientClosed):
-                await self.release(wait=wait)  # else it ends by itself with its ttl or its session; the work is done
+                await self.release(wait=wait)
         except BaseException:
-            self._give_back()
+            self._release_in_background()
             raise
         if lost is not None and error is None:
             raise lost

@@ -1,4 +1,4 @@
-"""Client calls for leases, queries, watches and the session. The recipes build on these, and `client.py` adds them."""
+"""Client calls for leases, queries, watches and the session. `client.py` adds the recipes, which build on these."""
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
@@ -27,7 +27,7 @@ from ..shared.process import pickling_error
 from ..shared.waiting import Wait
 from ..states import LeaseState
 from ..ticket import Ticket
-from ..ticket import read as read_ticket_text
+from ..ticket import read as parse_ticket
 from ..views import Description, LeaseView, claim_view, description
 from .admin import AdminClient
 from .connection import AsyncConnection
@@ -39,7 +39,7 @@ from .watch import Watch, WatchSet
 
 
 class LeaseClient(AdminClient):
-    """A client without recipes. All tasks of an event loop may use it."""
+    """A client without the recipes. It can be shared by all tasks of an event loop."""
 
     def __init__(
         self,
@@ -55,27 +55,27 @@ class LeaseClient(AdminClient):
         auto_ping: bool = True,
         key: str | PathLike[str] | None = None,
     ) -> None:
-        """Make a client; it connects when it is first used.
+        """Create a client. It connects on first use.
 
         Args:
-            endpoints: of the nodes, separated by commas or as a list: `tcp://127.0.0.1:7411,tcp://127.0.0.1:7421`;
-                None: those in the environment variable LESSOR_ENDPOINTS.
-            namespace: in which names are looked up.
-            holder: how others see who holds; None for host:pid.
-            session_timeout: how long the service keeps the session of this client when it hears nothing from it.
-            request_timeout: how long a call waits for the service, where it takes no timeout of its own.
-            description: of this client, for operators.
-            detect_deadlocks: an acquire that would wait forever, since each task of a circle waits for the next one,
-                raises DeadlockDetected. Use it only if the task that acquires also releases.
-            session: a ticket from `session_ticket` of an earlier client. This client takes over its session with its
-                timeout, and `recover` returns what it holds.
-            auto_ping: keep the session alive in the background. With False it lasts only as long as the client sends
-                something else, such as `ping`; a task that waits for a lease keeps it alive, too.
-            key: the file with the private key of this client, if the nodes ask for one; None: the file that the
-                environment variable LESSOR_KEY names; an empty text: no key.
+            endpoints: the node endpoints, as a list or a comma-separated string such as
+                `tcp://127.0.0.1:7411,tcp://127.0.0.1:7421`. Defaults to the LESSOR_ENDPOINTS environment variable.
+            namespace: the namespace in which names are resolved.
+            holder: the holder name that other clients see. Defaults to host:pid.
+            session_timeout: how long the service keeps the session alive without hearing from this client.
+            request_timeout: how long to wait for the service in calls that have no timeout of their own.
+            description: a description of this client, shown to operators.
+            detect_deadlocks: raise DeadlockDetected from an acquire that would wait forever in a cycle of waiters.
+                Enable this only if every lease is released by the task that acquired it.
+            session: a ticket from an earlier client's `session_ticket`. This client takes over that session, including
+                its timeout, and `recover` returns its leases.
+            auto_ping: keep the session alive in the background. If False, the session lasts only while the client keeps
+                sending requests, such as `ping`, or is waiting for a lease.
+            key: the path of this client's private key file, if the nodes require one. Defaults to the LESSOR_KEY
+                environment variable. Pass an empty string to use no key.
 
         Raises:
-            BadRequest: an argument is out of bounds; the message says which.
+            BadRequest: an argument is invalid.
         """
         self._config = config = ClientConfig(
             endpoints,
@@ -98,7 +98,7 @@ class LeaseClient(AdminClient):
         return f"<{type(self).__name__} {self.namespace!r} holder={self.holder!r} of {endpoints}>"
 
     def __reduce__(self) -> NoReturn:
-        raise pickling_error(self, "connect in the other process, with lessor.connect(...)")
+        raise pickling_error(self, "call lessor.connect(...) in the other process instead")
 
     @property
     def holder(self) -> str:
@@ -124,13 +124,14 @@ class LeaseClient(AdminClient):
         wait_for_release: bool = True,
         cancel_on_loss: bool = False,  # asyncio only
     ) -> Lock:
-        """Return a lock for `async with`, which waits for its turn and returns the lease.
+        """Return a lock for use in `async with`, which waits for the lease and returns it.
 
-        It also has `acquire` and `release`, as locks of `threading` do, and it decorates functions. The arguments are
-        those of `Client.acquire`. With `wait_for_release=False` it releases as `Lease.release(wait=False)` does.
+        The lock also has `acquire` and `release` methods in the style of `threading.Lock`, and can be used as a
+        decorator. See `Client.acquire` for the arguments. If `wait_for_release` is False, the lock is released as with
+        `Lease.release(wait=False)`.
 
-        With `cancel_on_loss` the task that runs the body is cancelled when the lease is lost, and the `async with`
-        raises LeaseLost.
+        In asyncio, `cancel_on_loss` cancels the body of the `async with` statement if the lease is lost. The statement
+        then raises LeaseLost.
 
         >>> async def example(client):
         ...     async with client.lock("nightly-report", ttl=30) as lease:
@@ -174,11 +175,11 @@ class LeaseClient(AdminClient):
         on_lost: OnLost | None = None,
         cancel_on_loss: bool = False,  # asyncio only
     ) -> Lock:
-        """Return a lock that shares a name or path, and everything below it, with other readers.
+        """Return a shared lock on a name or path and everything below it.
 
         >>> async def example(client):
-        ...     async with client.read_lock("users") as one, client.read_lock("users", "42") as other:
-        ...         print(one.held, other.held, await client.try_acquire("users"))
+        ...     async with client.read_lock("users") as first, client.read_lock("users", "42") as second:
+        ...         print(first.held, second.held, await client.try_acquire("users"))
         >>> run(example)
         True True None
         """
@@ -202,7 +203,7 @@ class LeaseClient(AdminClient):
         on_lost: OnLost | None = None,
         cancel_on_loss: bool = False,  # asyncio only
     ) -> Lock:
-        """Return a lock that holds a name or path, and everything below it, exclusively.
+        """Return an exclusive lock on a name or path and everything below it.
 
         >>> async def example(client):
         ...     async with client.write_lock("users", "42"):
@@ -233,11 +234,11 @@ class LeaseClient(AdminClient):
         on_lost: OnLost | None = None,
         cancel_on_loss: bool = False,  # asyncio only
     ) -> Lock:
-        """Return a lock of several names, paths, `read(...)`, `write(...)` or `units(...)` at once: all or none.
+        """Return a lock that atomically acquires several names, paths, `read(...)`, `write(...)` or `units(...)`.
 
         >>> async def example(client):
         ...     async with client.lock_all(["ledger", read("catalogue")]) as lease:
-        ...         print([(one.path, one.mode.name) for one in lease.resources])
+        ...         print([(resource.path, resource.mode.name) for resource in lease.resources])
         >>> run(example)
         [(('ledger',), 'WRITE'), (('catalogue',), 'READ')]
         """
@@ -256,7 +257,7 @@ class LeaseClient(AdminClient):
         name: Want,
         ttl: Duration | None = 30.0,
         *,
-        timeout: Duration | None = None,  # noqa: ASYNC109 - the service is told of it, and the answer is definite
+        timeout: Duration | None = None,  # noqa: ASYNC109 - enforced by the service, so the outcome is definite
         data: bytes = b"",
         holder: str | None = None,
         detached: bool = False,
@@ -266,30 +267,30 @@ class LeaseClient(AdminClient):
         on_lost: OnLost | None = None,
         keeper: Literal["process"] | None = None,
     ) -> Lease:
-        """Wait in the queue for a lease, and return it.
+        """Acquire a lease, waiting in the queue if necessary.
 
         Args:
-            name: what to hold: a name, a path, what `lessor.read`, `write` or `units` returns, or a list of these.
-            ttl: how long the lease lasts without a renewal; None: as long as this client's session.
-            timeout: how long to wait; None: forever; 0: not at all.
-            data: kept with the lease, for others to see.
-            holder: shown as the holder instead of the client's own name.
-            detached: the lease does not end with this client's session, only by its ttl or when somebody releases its
-                token.
-            auto_renew: renew the lease in the background when a third of its ttl has passed.
-            max_hold: how long the lease may be held in total; then it is lost, and released.
-            progress_timeout: the lease is renewed only while `lease.progress()` is called at least this often.
-            on_lost: what to do when the lease is lost: a function, called with the lease by the event loop; or
-                "terminate" or "kill" for this process.
-            keeper: "process": a helper process renews the lease too, for work that holds the GIL for longer than the
-                ttl. With `on_lost` "terminate" or "kill" it also sends the signal. The call returns once the
-                keeper renews, which takes a few tenths of a second. It needs a POSIX system.
+            name: what to acquire: a name, a path, the result of `lessor.read`, `write` or `units`, or a list of these.
+            ttl: how long the lease lasts without renewal. If None, it lasts as long as this client's session.
+            timeout: how long to wait. None waits forever, and 0 does not wait.
+            data: stored with the lease and visible to other clients.
+            holder: overrides the client's holder name.
+            detached: let the lease outlive this client's session. It ends only when its ttl expires or its token is
+                released.
+            auto_renew: renew the lease in the background whenever a third of its ttl has elapsed.
+            max_hold: the maximum total time to hold the lease. After that, it is considered lost and is released.
+            progress_timeout: renew the lease only as long as `lease.progress()` is called at least this often.
+            on_lost: what to do if the lease is lost. A function is called in the event loop, with the lease as its
+                argument. "terminate" and "kill" send SIGTERM and SIGKILL, respectively, to this process.
+            keeper: if "process", a helper process also renews the lease, for work that holds the GIL for longer than
+                the ttl. The helper also sends the signal for `on_lost`. The call returns once the helper is renewing,
+                which takes a few hundred milliseconds. POSIX only.
 
         Raises:
-            AcquireTimeout: it was not granted in time.
-            Unavailable: the service was not reached in time.
-            ServiceBusy: a limit of the service is reached.
-            BadRequest: an argument is out of bounds; no request was sent.
+            AcquireTimeout: the lease was not granted in time.
+            Unavailable: the service could not be reached in time.
+            ServiceBusy: a service limit has been reached.
+            BadRequest: an argument is invalid; no request was sent.
 
         >>> async def example(client):
         ...     lease = await client.acquire("x", ttl=30, timeout=5)
@@ -327,10 +328,10 @@ class LeaseClient(AdminClient):
         on_lost: OnLost | None = None,
         keeper: Literal["process"] | None = None,
     ) -> Lease | None:
-        """Return the lease if it is free now; None if it is not, and then this call certainly holds nothing.
+        """Acquire a lease if it is available immediately. Otherwise return None: nothing was acquired.
 
         Raises:
-            Unavailable, ServiceBusy, BadRequest: as `acquire`.
+            Unavailable, ServiceBusy, BadRequest: see `acquire`.
 
         >>> async def example(client):
         ...     async with client.lock("x"):
@@ -363,43 +364,40 @@ class LeaseClient(AdminClient):
         progress_timeout: Duration | None = None,
         on_lost: OnLost | None = None,
     ) -> Lease:
-        """Take over the lease of a ticket: renew it in the background from now on, and release it at the end.
+        """Take over a lease from its ticket. From then on, this client renews and releases it.
 
-        The lease belongs to this client from now on, and the former owner is told that it was taken over. For others
-        nothing changes: it is the same grant under the same token. So stop using a lease once you have given its ticket
-        away, or take over from a process that has died. The former owner usually learns of it at once; without a
-        connection, at its deadline or when it is connected again. Until then it still counts the lease as held, and its
-        release would end the lease.
+        The previous owner is notified of the takeover. Other clients see no change: the grant and its token stay the
+        same. Therefore, stop using a lease once you have handed over its ticket, or take over only from a process that
+        has died. The previous owner is normally notified immediately, but if it is disconnected, it only finds out when
+        it reconnects or reaches its deadline. Until then it believes that it holds the lease, and can still release it.
 
-        `max_hold` counts from now. If the call is interrupted, the lease is released.
+        `max_hold` is measured from the takeover. If the call is interrupted, the lease is released.
 
         Raises:
-            LeaseLost: it is not held any more.
+            LeaseLost: the lease is no longer held.
             BadRequest: the ticket is invalid.
-            Unavailable, ServiceBusy: as `acquire`.
+            Unavailable, ServiceBusy: see `acquire`.
 
         >>> async def example(client):
-        ...     held = await client.acquire("x", ttl=30, detached=True)
-        ...     lease = await client.resume(held.ticket())
-        ...     print(lease.token == held.token, await lease.release())
+        ...     original = await client.acquire("x", ttl=30, detached=True)
+        ...     lease = await client.resume(original.ticket())
+        ...     print(lease.token == original.token, await lease.release())
         >>> run(example)
         True True
         """
         check_on_lost(on_lost, awaited=True)
-        read_ticket = read_ticket_text(ticket)
-        terms = lease_terms(
-            read_ticket.ttl_ms, auto_renew=auto_renew, max_hold=max_hold, progress_timeout=progress_timeout
-        )
-        return await self._resume(read_ticket, terms, on_lost=on_lost, adopt=True)
+        parsed = parse_ticket(ticket)
+        terms = lease_terms(parsed.ttl_ms, auto_renew=auto_renew, max_hold=max_hold, progress_timeout=progress_timeout)
+        return await self._resume(parsed, terms, on_lost=on_lost, adopt=True)
 
     async def release(self, token: int | Lease) -> bool:
-        """Release the lease of this token, whoever holds it, such as a detached lease of another client.
+        """Release the lease with this token, regardless of its holder. Return whether it was still held.
 
-        True if it was held until now. Its holder is told. With a lease of this process instead of a token, this is
-        `lease.release()`.
+        Use this to release another client's detached lease, for example. The holder is notified. Passing a `Lease`
+        instead of a token is equivalent to calling `lease.release()`.
 
         Raises:
-            Unavailable, BadRequest: as `acquire`.
+            Unavailable, BadRequest: see `acquire`.
 
         >>> async def example(client):
         ...     token = (await client.acquire("x", ttl=30, detached=True)).token
@@ -412,13 +410,14 @@ class LeaseClient(AdminClient):
         return isinstance(await self._execute(Release(token)), Released)
 
     async def renew_all(self, leases: Iterable[Lease], ttl: Duration | None = None) -> list[Lease]:
-        """Extend many leases to `ttl` from now (None: each by its own ttl) in one request; return those that are lost.
+        """Renew several leases in a single request, and return those that are no longer held.
 
-        It is for leases with `auto_renew=False`. The others are renewed in the background.
+        Each lease is extended to `ttl` from now, which defaults to its own ttl. This is intended for leases with
+        `auto_renew=False`; others are renewed in the background.
 
         Raises:
-            Unavailable: an answer is missing; indefinite, but each lease is held at least as long as before.
-            BadRequest: the ttl is out of bounds, or a lease has none.
+            Unavailable: a response is missing. The outcome is indefinite, but no lease was shortened.
+            BadRequest: the ttl is out of range, or one of the leases has no ttl.
 
         >>> async def example(client):
         ...     leases = [await client.acquire(name, ttl=30, auto_renew=False) for name in ("x", "y")]
@@ -433,13 +432,14 @@ class LeaseClient(AdminClient):
         await self._connection.request(partial(protocol.renew_all, records, ttl_ms))
         return [lease for lease in leases if lease.state in (LeaseState.LOST, LeaseState.RELEASED)]
 
-    async def wait_free(self, name: Name, timeout: Duration | None = None) -> bool:  # noqa: ASYNC109 - as `acquire`
-        """Wait until the present holder of `name` no longer holds it; False if that did not happen in time.
+    async def wait_free(self, name: Name, timeout: Duration | None = None) -> bool:  # noqa: ASYNC109 - see `acquire`
+        """Wait until the current holder of `name` no longer holds it. Return False on timeout.
 
-        It is True even if somebody else holds it by then. This call blocks nobody and takes no place in the queue.
+        The result is True even if the name has a new holder by then. This call does not join the queue or block other
+        clients.
 
         Raises:
-            Unavailable, ServiceBusy, BadRequest: as `acquire`.
+            Unavailable, ServiceBusy, BadRequest: see `acquire`.
 
         >>> async def example(client):
         ...     async with client.lock("x"):
@@ -464,10 +464,10 @@ class LeaseClient(AdminClient):
     # --- queries -----------------------------------------------------------------------------------------------------
 
     async def describe(self, name: Name) -> list[LeaseView]:
-        """Return who holds `name`, then who waits for it, in order, then who holds or wants something that overlaps it.
+        """Return the holders of `name`, then its waiters in queue order, then the claims on overlapping paths.
 
         Raises:
-            Unavailable, BadRequest: as `acquire`.
+            Unavailable, BadRequest: see `acquire`.
 
         >>> async def example(client):
         ...     async with client.lock("x", holder="me"):
@@ -477,13 +477,13 @@ class LeaseClient(AdminClient):
         """
         path = path_of(name)
         views, page = await self._fetch_claims(Describe(self.namespace, path))
-        return views + await self._rest_of_queue(path, page)
+        return views + await self._fetch_remaining_claims(path, page)
 
     async def about(self, name: Name) -> Description:
-        """Return everything about `name`: its leases, semaphore, pins and register, and the last lease that lapsed.
+        """Return a full description of `name`: its leases, semaphore, pins, register and last lapsed lease.
 
         Raises:
-            Unavailable, BadRequest: as `acquire`.
+            Unavailable, BadRequest: see `acquire`.
 
         >>> async def example(client):
         ...     async with client.lock(lessor.units("workers", 3, limit=4)):
@@ -495,15 +495,15 @@ class LeaseClient(AdminClient):
         path = path_of(name)
         views, page = await self._fetch_claims(Describe(self.namespace, path))
         clock_ms = self._connection.protocol.anchor.clock_ms
-        views += await self._rest_of_queue(path, page)
+        views += await self._fetch_remaining_claims(path, page)
         (about,) = page.about
         return description(views, about, clock_ms)
 
     async def leases(self, *, all_namespaces: bool = False) -> list[LeaseView]:
-        """Return every lease and every waiting claim of the namespace, or of all of them, oldest first.
+        """Return the leases and waiting claims in this namespace, or in all namespaces, oldest first.
 
         Raises:
-            Unavailable, BadRequest: as `acquire`.
+            Unavailable, BadRequest: see `acquire`.
 
         >>> async def example(client):
         ...     async with client.lock("x"), client.lock("y"):
@@ -514,28 +514,28 @@ class LeaseClient(AdminClient):
         return await self._list_claims(everywhere(self.namespace, all_namespaces=all_namespaces), 0)
 
     async def waiting(self) -> list[Waiting]:
-        """Return what this client waits for now, in the order of its requests, with the position in each queue.
+        """Return this client's waiting claims and their queue positions, in request order.
 
         Raises:
-            Unavailable: as `acquire`.
+            Unavailable: see `acquire`.
 
         >>> async def example(client):
         ...     async with client.lock("x"):
-        ...         later = asyncio.create_task(client.acquire("x"))
-        ...         while not (line := await client.waiting()):
+        ...         waiter = asyncio.create_task(client.acquire("x"))
+        ...         while not (queue := await client.waiting()):
         ...             await asyncio.sleep(0.01)
-        ...     print([(one.name, one.position) for one in line])
-        ...     await (await later).release()
+        ...     print([(claim.name, claim.position) for claim in queue])
+        ...     await (await waiter).release()
         >>> run(example)
         [('x', 1)]
         """
         return await self._connection.request(self._connection.protocol.waiting)
 
     async def validate(self, token: int) -> LeaseView | None:
-        """Return the lease of this token if it is held, None if it is not (Chubby's CheckSequencer).
+        """Return the lease with this token, or None if it is not held, like Chubby's CheckSequencer.
 
         Raises:
-            Unavailable, BadRequest: as `acquire`.
+            Unavailable, BadRequest: see `acquire`.
 
         >>> async def example(client):
         ...     async with client.lock("x") as lease:
@@ -549,14 +549,14 @@ class LeaseClient(AdminClient):
         return claim_view(result.claim, self._connection.protocol.anchor) if isinstance(result, Valid) else None
 
     def watch(self, name: Name | None = None, *, below: bool = False, since: int | None = None) -> Watch:
-        """Return an iterator over what happens to a name: its owners, its data, its end (`event.kind`).
+        """Return an iterator over the events for a name: changes of owners or data, and deletion (see `event.kind`).
+
+        Events that the service no longer retains are reported as `Missed`.
 
         Args:
-            name: or path; None: everything, in any namespace.
-            below: also what happens to names below it.
-            since: tell what happened after this revision, of an event or of `revision()`; None: from now on.
-
-        Events that the service no longer keeps are reported as `Missed`.
+            name: the name or path to watch, or None for all names in all namespaces.
+            below: also watch the names below it.
+            since: start after this revision, taken from an event or from `revision()`. By default, start from now.
 
         >>> async def example(client):
         ...     async with client.watch("x") as watch:
@@ -569,15 +569,15 @@ class LeaseClient(AdminClient):
         self._watches.add(watch)
         return watch
 
-    # --- the session -------------------------------------------------------------------------------------------------
+    # --- session -----------------------------------------------------------------------------------------------------
 
-    async def ping(self, timeout: Duration | None = None) -> float:  # noqa: ASYNC109 - the error says what was wrong
-        """Check the connection: return how many seconds the service took to answer, through a majority of its nodes.
+    async def ping(self, timeout: Duration | None = None) -> float:  # noqa: ASYNC109 - the error reports the cause
+        """Check the connection, and return the time in seconds for a round trip through a majority of the nodes.
 
-        With `auto_ping=False` this also keeps the client's session alive. `timeout` None: the `request_timeout`.
+        With `auto_ping=False`, this also keeps the session alive. `timeout` defaults to the client's `request_timeout`.
 
         Raises:
-            Unavailable: no answer came in time, or the session had ended; the text says why.
+            Unavailable: there was no response in time, or the session had ended. The message gives the reason.
 
         >>> async def example(client):
         ...     print(await client.ping(timeout=5) < 5)
@@ -585,58 +585,59 @@ class LeaseClient(AdminClient):
         True
         """
         timeout_ms = self._config.request_timeout_ms if timeout is None else milliseconds(timeout, "timeout", 1)
-        protocol, began_ms = self._connection.protocol, now_ms()
+        protocol, start_ms = self._connection.protocol, now_ms()
         await self._connection.request(
             lambda on_done, **_: protocol.ping(on_done=on_done, deadline_ms=protocol.now_ms + timeout_ms)
         )
-        return (now_ms() - began_ms) / 1000
+        return (now_ms() - start_ms) / 1000
 
     def on_session_end(self, callback: Callable[[str], object]) -> None:
-        """Have a callback called with the reason each time the service has ended this client's session.
+        """Register a callback that receives the reason whenever the service ends this client's session.
 
-        It is called by the event loop. Leases without a ttl have ended with the session.
+        The callback runs in the event loop. Leases without a ttl end with the session.
 
-        The client goes on with a new session. It learns of the end when it sends something. `close` is not reported.
+        The client detects the end of a session when it next sends a request, and continues with a new session. `close`
+        does not trigger the callback.
 
         Raises:
-            BadRequest: it is not callable, or this client cannot run it.
+            BadRequest: the callback is not callable, or is of a kind that this client cannot run.
 
         >>> async def example(client):
-        ...     client.on_session_end(lambda why: print("the session ended:", why))
+        ...     client.on_session_end(lambda reason: print("the session ended:", reason))
         >>> run(example)
         """
         self._config.on_session_end.append(teller(self._connection, callback))
 
     async def session_ticket(self) -> str:
-        """Return a short text with which a later client can take over this client's session.
+        """Return a short string that lets a later client take over this client's session.
 
-        Store it as a secret where the next process finds it: `connect(..., session=ticket)`. Each client that takes
-        over the session has a new ticket, and the old one becomes invalid.
+        Store it as a secret, and have the next process pass it to `connect(..., session=ticket)`. Each takeover
+        invalidates the old ticket and issues a new one.
 
         Raises:
-            Unavailable, ServiceBusy: as `acquire`.
+            Unavailable, ServiceBusy: see `acquire`.
         """
         return str(await self._connection.request(self._connection.protocol.session_ticket))
 
     async def recover(self, *, on_lost: OnLost | None = None) -> list[Lease]:
-        """Return the leases that this client took over with the session and that are still held; each only once.
+        """Return the leases that were taken over with the session and are still held. Each is returned only once.
 
-        They are renewed in the background like leases that were acquired here. Claims that still waited were withdrawn.
-        Leases in other namespaces are not returned.
+        They are renewed in the background like any other lease. Claims that were still waiting are withdrawn, and
+        leases in other namespaces are not returned.
 
         Raises:
-            SessionExpired: the session has ended; connect without it, and acquire again.
-            OutOfSequence: another client has taken the session over with this ticket.
-            WrongKey: the ticket is of another session.
-            SessionStolen: another client has taken the session over since.
-            Unavailable, ServiceBusy: as `acquire`.
+            SessionExpired: the session has ended. Connect without the ticket and acquire the leases again.
+            OutOfSequence: another client has already used this ticket.
+            WrongKey: the ticket belongs to a different session.
+            SessionStolen: another client has since taken over the session.
+            Unavailable, ServiceBusy: see `acquire`.
 
         >>> async def example(_):
-        ...     former = lessor.aio.connect(node.endpoints)
-        ...     token = (await former.acquire("x", ttl=30)).token
-        ...     async with lessor.aio.connect(node.endpoints, session=await former.session_ticket()) as successor:
+        ...     previous = lessor.aio.connect(node.endpoints)
+        ...     token = (await previous.acquire("x", ttl=30)).token
+        ...     async with lessor.aio.connect(node.endpoints, session=await previous.session_ticket()) as successor:
         ...         print([lease.token for lease in await successor.recover()] == [token])
-        ...     await former.close()
+        ...     await previous.close()
         >>> run(example)
         True
         """
@@ -650,15 +651,15 @@ class LeaseClient(AdminClient):
             protocol.recover, convert=to_leases, on_abandon=protocol.abandon_recovery
         )
 
-    # --- the end -----------------------------------------------------------------------------------------------------
+    # --- shutdown ----------------------------------------------------------------------------------------------------
 
     async def close(self) -> None:
-        """Release leases, withdraw waiting claims, and end the session, within two seconds. May be called twice.
+        """Release leases, withdraw waiting claims and end the session. Idempotent; takes at most two seconds.
 
         >>> async def example(client):
-        ...     short = lessor.aio.connect(node.endpoints)
-        ...     lease = await short.acquire("x", ttl=30)
-        ...     await short.close()
+        ...     other = lessor.aio.connect(node.endpoints)
+        ...     lease = await other.acquire("x", ttl=30)
+        ...     await other.close()
         ...     print(lease.state.value, await client.describe("x"))
         >>> run(example)
         released []
@@ -667,19 +668,18 @@ class LeaseClient(AdminClient):
         await self._connection.close()
 
     async def __aenter__(self) -> Self:
-        """Return the client itself.
+        """Return the client.
 
         Raises:
-            ClientClosed: it was closed.
+            ClientClosed: the client is closed.
         """
         running_loop()  # asyncio only
         self._connection.check_open()
         return self
 
     async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        """Close the client."""
         await self.close()
 
     # --- internals ---------------------------------------------------------------------------------------------------
@@ -729,9 +729,9 @@ class LeaseClient(AdminClient):
         lease = await self._connection.acquire(self._make_claim(options), options.terms, convert=to_lease, wait=wait)
         if lease is not None and options.keeper:
             try:
-                await lease._wait_for_keeper()  # noqa: SLF001 - internal to the client
+                await lease._wait_for_keeper()  # noqa: SLF001 - package-private
             except BaseException:
-                lease._give_back()  # noqa: SLF001 - internal to the client
+                lease._release_in_background()  # noqa: SLF001 - package-private
                 raise
         return lease
 
@@ -763,7 +763,7 @@ class LeaseClient(AdminClient):
             views += more
         return views
 
-    async def _rest_of_queue(self, path: tuple[str, ...], page: ClaimPage) -> list[LeaseView]:
+    async def _fetch_remaining_claims(self, path: tuple[str, ...], page: ClaimPage) -> list[LeaseView]:
         """Fetch the claims that did not fit on a `Describe` page. The namespace lists them in the same order."""
         if not page.upto:
             return []

@@ -1,4 +1,4 @@
-"""Finds the running event loop, and watches descriptors in it, also where the loop itself cannot."""
+"""Event loop helpers, including descriptor polling for loops that lack `add_reader`."""
 
 import asyncio
 import sys
@@ -12,33 +12,25 @@ import zmq
 from ...transport import native
 from ...transport.waker import make_waker
 
-CHECK_LOOP_S: Final = 1.0
+LOOP_CHECK_INTERVAL_S: Final = 1.0
 """How often a polling thread checks that its loop has not been closed."""
 
 _NEEDS_ASYNCIO: Final = (
-    "no running event loop: lessor.aio needs a loop of asyncio; under another one, such as trio's, call the client of "
-    "lessor.connect in a thread"
+    "no running event loop: lessor.aio requires asyncio; with another framework, such as trio, run the blocking "
+    "client (lessor.connect) in a thread"
 )
 
 
 def running_loop() -> asyncio.AbstractEventLoop:
-    """Return the loop that runs in this thread.
-
-    Raises:
-        RuntimeError: asyncio runs none here.
-    """
+    """Return the running event loop, or raise a RuntimeError that explains the alternative."""
     try:
         return asyncio.get_running_loop()
     except RuntimeError:
         raise RuntimeError(_NEEDS_ASYNCIO) from None
 
 
-def refuse_trio() -> None:
-    """Return unless trio runs the caller instead of asyncio. No loop at all is fine: one may be started later.
-
-    Raises:
-        RuntimeError: it does.
-    """
+def check_not_trio() -> None:
+    """Raise RuntimeError if the caller is running under trio. Having no loop is fine: one may be started later."""
     if (lowlevel := sys.modules.get("trio.lowlevel")) is None:
         return
     try:
@@ -48,47 +40,46 @@ def refuse_trio() -> None:
     running_loop()
 
 
-def runs_here(loop: asyncio.AbstractEventLoop) -> bool:
-    """Return whether a loop is what runs in this thread."""
+def is_current_loop(loop: asyncio.AbstractEventLoop) -> bool:
+    """Return whether `loop` is running in the current thread."""
     try:
         return asyncio.get_running_loop() is loop
     except RuntimeError:
         return False
 
 
-def call_soon(loop: asyncio.AbstractEventLoop, step: Callable[[], object]) -> bool:
-    """Have a loop run a step, from any thread; False if the loop is closed."""
+def call_soon(loop: asyncio.AbstractEventLoop, callback: Callable[[], object]) -> bool:
+    """Schedule a callback from any thread. Return False if the loop is closed."""
     try:
-        loop.call_soon_threadsafe(step)
+        loop.call_soon_threadsafe(callback)
     except RuntimeError:
         return False
     return True
 
 
-class Readers:
-    """Calls a function in a loop with those of some descriptors that are readable, or were a moment ago."""
+class ReaderSet:
+    """Watches descriptors, and calls `on_readable` in the loop with those that are, or recently were, readable."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, *, on_readable: Callable[..., object]) -> None:
         self._loop = loop
         self._on_readable = on_readable
-        self._in_loop: list[int] = []
+        self._registered: list[int] = []
         self._thread: _PollingThread | None = None
 
     def add(self, descriptor: int) -> None:
-        """Watch a descriptor."""
         if self._thread is None:
             try:
                 self._loop.add_reader(descriptor, self._on_readable, descriptor)
             except NotImplementedError:  # the Proactor loop, the default on Windows
                 self._thread = _PollingThread(self._loop, on_readable=self._on_readable)
             else:
-                self._in_loop.append(descriptor)
+                self._registered.append(descriptor)
                 return
         self._thread.add(descriptor)
 
     def clear(self) -> None:
         """Stop watching all descriptors. Call this before closing one."""
-        descriptors, self._in_loop = self._in_loop, []
+        descriptors, self._registered = self._registered, []
         if not self._loop.is_closed():
             for descriptor in descriptors:
                 self._loop.remove_reader(descriptor)
@@ -98,7 +89,7 @@ class Readers:
 
 
 class _PollingThread:
-    """Polls descriptors for a loop. It never reads them, so the sockets stay with the loop's thread."""
+    """Polls descriptors on behalf of a loop. It never reads them, so only the loop's thread uses the sockets."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, *, on_readable: Callable[..., object]) -> None:
         self._loop = loop
@@ -124,7 +115,7 @@ class _PollingThread:
             for descriptor in [waker] if self._pending else [waker, *self._descriptors]:
                 poller.register(descriptor, zmq.POLLIN)
             with suppress(zmq.ZMQError):  # a descriptor was closed after `stop`
-                ready = dict(poller.poll(int(1000 * CHECK_LOOP_S)))
+                ready = dict(poller.poll(int(1000 * LOOP_CHECK_INTERVAL_S)))
                 self._waker.clear()
                 if descriptors := ready.keys() - {waker}:
                     self._pending = True

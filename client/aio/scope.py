@@ -1,4 +1,4 @@
-"""The body of an `async with` that is cancelled when its lease is lost."""
+"""Cancels the body of an `async with` statement when its lease is lost."""
 
 import asyncio
 
@@ -8,36 +8,35 @@ from ..shared.lease import BaseLease
 from ..states import LeaseState
 
 
-class Scope:
-    """Cancels the task that runs a body when the lease is lost, and undoes the cancellation at the end of the body.
+class CancelScope:
+    """Cancels the current task when a lease is lost, and turns the cancellation into LeaseLost on exit.
 
-    Like `asyncio.timeout`, it does not hide a cancellation from elsewhere at the same time.
+    Like `asyncio.timeout`, it does not swallow a concurrent cancellation from another source.
     """
 
     def __init__(self, lease: BaseLease) -> None:
-        """Begin with the task that runs now."""
         task = asyncio.current_task()
-        assert task is not None, "an `async with` is run by a task"
+        assert task is not None, "`async with` must run inside a task"
         self._lease = lease
         self._task = task
-        self._before = task.cancelling()
-        self._fired = False
-        self._over = False
-        lease._tell_first(self._changed)  # noqa: SLF001 - a part of the lease, not a user of it
+        self._initial_cancelling = task.cancelling()
+        self._cancelled = False
+        self._exited = False
+        lease._tell_first(self._on_change)  # noqa: SLF001 - package-private
 
-    def end(self, error: BaseException | None) -> None:
-        """Take the error with which the body ended.
+    def exit(self, error: BaseException | None) -> None:
+        """Exit the scope, given the exception that ended the block, if any.
 
         Raises:
-            LeaseLost: the body was cancelled because of the loss, and for no other reason.
+            LeaseLost: the block was cancelled solely because the lease was lost.
         """
-        self._over = True
-        if not self._fired:
+        self._exited = True
+        if not self._cancelled:
             return
-        if self._task.uncancel() <= self._before and isinstance(error, asyncio.CancelledError):
+        if self._task.uncancel() <= self._initial_cancelling and isinstance(error, asyncio.CancelledError):
             raise LeaseLost(f"{self._lease.name!r} was lost: {self._lease.why_lost}", self._lease.loss) from error
 
-    def _changed(self, record: LeaseRecord) -> None:
-        if record.state is LeaseState.LOST and not self._over and not self._fired:
-            self._fired = True
-            self._task.cancel(f"the lease of {'/'.join(record.path)!r} is lost: {record.reason}")
+    def _on_change(self, record: LeaseRecord) -> None:
+        if record.state is LeaseState.LOST and not self._exited and not self._cancelled:
+            self._cancelled = True
+            self._task.cancel(f"the lease on {'/'.join(record.path)!r} was lost: {record.reason}")

@@ -1,4 +1,4 @@
-"""Tells tasks apart, for what belongs to the task that has asked for it."""
+"""Task IDs, used to track which task owns a lease."""
 
 import asyncio
 import weakref
@@ -6,15 +6,15 @@ import weakref
 from ..shared.task_ids import numbers
 from .loop import running_loop
 
-_tasks: "weakref.WeakKeyDictionary[asyncio.Task[object], int]" = weakref.WeakKeyDictionary()
+_task_ids: "weakref.WeakKeyDictionary[asyncio.Task[object], int]" = weakref.WeakKeyDictionary()
 
 
 def current_task_id() -> int:
-    """Return the number of the task that runs now, which no other one has had or will have; 0 if there is none."""
+    """Return the ID of the current task, or 0 outside a task. IDs are never reused."""
     task = asyncio.current_task(running_loop())
     if task is None:
         return 0
-    number = _tasks.get(task)
-    if number is None:
-        number = _tasks[task] = next(numbers)
-    return number
+    task_id = _task_ids.get(task)
+    if task_id is None:
+        task_id = _task_ids[task] = next(numbers)
+    return task_id

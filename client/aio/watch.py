@@ -1,4 +1,4 @@
-"""The watch of the asyncio client. Any wait for it may be cancelled."""
+"""Watches for the asyncio client. Every wait is safe to cancel."""
 
 import asyncio
 import functools
@@ -16,31 +16,30 @@ from ..sansio.watch import READ_S, RETRY_S, WatchEvent, WatchState
 from ..shared.feed import Feed
 from ..shared.process import check_fork, finalize, leave_to_parent, register_fork_reset
 from .connection import AsyncConnection
-from .loop import Readers, running_loop
+from .loop import ReaderSet, running_loop
 
 
 class _Closed(LessorError):
-    """The watch was closed while somebody waited for it."""
+    """The watch was closed while a reader was waiting."""
 
 
 class Watch:
-    """What happens to a name or a prefix, in order: events, and `Missed` for those that the service no longer keeps.
+    """An ordered stream of events for a name or prefix. Events that are no longer retained are reported as `Missed`.
 
-    It continues when the leader changes or a node fails, however long the service does not answer. It begins when it is
-    entered or first asked. One task reads it; any task may close it.
+    A watch survives leader changes, node failures and outages of any length. It starts when it is entered or first
+    read. Only one task should read it, but any task may close it.
     """
 
     def __init__(self, connection: AsyncConnection, state: WatchState) -> None:
-        """Made by `Client.watch`."""
         self._connection = connection
         self._state = state
         self._feed: Feed | None = None
-        self._readers: Readers | None = None
+        self._readers: ReaderSet | None = None
         self._closed = False
-        self._over: BaseException | None = None
+        self._close_error: BaseException | None = None
         self._interrupt: ResultCallback | None = None
-        self._news = asyncio.Event()
-        self._reading = asyncio.Lock()
+        self._wakeup = asyncio.Event()
+        self._read_lock = asyncio.Lock()
         self._finalizer: weakref.finalize[..., Any] | None = None
         self._look_at = 0.0
         register_fork_reset(self, reset=Watch._reset_after_fork)
@@ -50,18 +49,18 @@ class Watch:
 
     @property
     def revision(self) -> int:
-        """Where to continue: `client.watch(..., since=revision)` tells what happened after what this watch has told."""
+        """The revision to resume from: `client.watch(..., since=revision)` continues where this watch left off."""
         return self._state.revision
 
     @property
     def closed(self) -> bool:
-        """Whether it was closed."""
+        """Whether the watch has been closed."""
         return self._closed
 
-    async def next(self, timeout: Duration | None = None) -> WatchEvent | None:  # noqa: ASYNC109 - as in the blocking API
-        """Return the next event; None if there was none in time, or if the watch was closed.
+    async def next(self, timeout: Duration | None = None) -> WatchEvent | None:  # noqa: ASYNC109 - mirrors the blocking API
+        """Return the next event, or None if the timeout expires or the watch is closed.
 
-        While the service does not answer, a call may take half a second even with a shorter timeout.
+        While the service is unresponsive, a call may take half a second even if the timeout is shorter.
 
         Raises:
             BadRequest: the name is invalid.
@@ -69,143 +68,144 @@ class Watch:
         """
         check_fork()
         now = running_loop().time()
-        until = None if timeout is None else now + milliseconds(timeout) / 1000
-        async with self._reading:
+        deadline = None if timeout is None else now + milliseconds(timeout) / 1000
+        async with self._read_lock:
             try:
-                return await self._next(until)
+                return await self._next(deadline)
             except _Closed:
                 return None
 
     async def close(self) -> None:
-        """End the watch at once, and any wait for its next event. May be called twice."""
-        self._end(None)
+        """Close the watch and wake its reader. Idempotent."""
+        self._close(None)
 
-    def _end(self, error: BaseException | None) -> None:
-        """Close the watch; the reader gets the error."""
+    def _close(self, error: BaseException | None) -> None:
+        """Close the watch, and make the reader raise `error` if one is given."""
         check_fork()
         if self._closed:
             return
-        self._closed, self._over = True, error
+        self._closed, self._close_error = True, error
         if self._interrupt is not None:
             self._interrupt(_Closed())
-        self._news.set()
+        self._wakeup.set()
         if self._readers is not None:
             self._readers.clear()
         feed, self._feed = self._feed, None
-        if feed is not None and self._finalizer is not None and self._finalizer.detach():  # else it was collected
-            _leave(feed)
+        if (
+            feed is not None and self._finalizer is not None and self._finalizer.detach()
+        ):  # otherwise the finalizer has run
+            _close_feed(feed)
 
     def _reset_after_fork(self) -> None:
-        """Continue in the child of a fork, from where the parent's watch was."""
+        """Drop the parent's resources, so that the child resumes independently from the same revision."""
         if self._feed is not None:
             leave_to_parent(self._feed)
         if self._finalizer is not None:
             self._finalizer.detach()
         self._feed = self._readers = self._interrupt = self._finalizer = None
-        self._news, self._reading = asyncio.Event(), asyncio.Lock()
+        self._wakeup, self._read_lock = asyncio.Event(), asyncio.Lock()
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> WatchEvent:
-        """Wait for the next event; only closing ends the watch."""
-        told = await self.next()
-        if told is None:
+        """Wait for the next event. Iteration stops only when the watch is closed."""
+        event = await self.next()
+        if event is None:
             raise StopAsyncIteration
-        return told
+        return event
 
     async def __aenter__(self) -> Self:
-        """Begin: what happens from now on is told.
+        """Start the watch, so that every later event is delivered.
 
         Raises:
-            Unavailable, ServiceBusy, BadRequest: as `Client.acquire`.
+            Unavailable, ServiceBusy, BadRequest: see `Client.acquire`.
         """
         check_fork()
-        async with self._reading:
+        async with self._read_lock:
             try:
                 self._open()
                 if not self._state.begun:
-                    await self._read()
+                    await self._poll()
             except _Closed:
-                pass  # it was closed meanwhile
+                pass  # closed concurrently
         return self
 
     async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        """Close the watch."""
         await self.close()
 
-    async def _next(self, until: float | None) -> WatchEvent | None:
+    async def _next(self, deadline: float | None) -> WatchEvent | None:
         feed = self._open()
         loop = asyncio.get_running_loop()
         while True:
-            told = self._state.next()
-            if told is not None:
-                return told
+            event = self._state.next()
+            if event is not None:
+                return event
             if self._closed:
-                raise self._over or _Closed
+                raise self._close_error or _Closed
             if self._state.due:
                 try:
-                    await self._read(until)
+                    await self._poll(deadline)
                 except (Unavailable, ServiceBusy):
-                    await self._wait(min(loop.time() + RETRY_S, until or loop.time() + RETRY_S))
-                    if until is not None and loop.time() >= until:
+                    await self._wait(min(loop.time() + RETRY_S, deadline or loop.time() + RETRY_S))
+                    if deadline is not None and loop.time() >= deadline:
                         return None
                 continue
-            if until is not None and loop.time() >= until:
+            if deadline is not None and loop.time() >= deadline:
                 return None
-            await self._wait_for(feed, min(self._look_at, until or self._look_at))
+            await self._wait_for_feed(feed, min(self._look_at, deadline or self._look_at))
             if not self._closed:
                 feed.read(self._state)
             if loop.time() >= self._look_at:
                 self._state.look()
 
-    async def _read(self, until: float | None = None) -> None:
+    async def _poll(self, deadline: float | None = None) -> None:
         request = self._state.next_request()
         check(request.operation)
 
         def start(*, on_done: ResultCallback, deadline_ms: int) -> None:
             self._interrupt = on_done
-            if until is not None:
-                left_s = max(READ_S, until - asyncio.get_running_loop().time())
-                deadline_ms = min(deadline_ms, now_ms() + int(1000 * left_s))
+            if deadline is not None:
+                remaining_s = max(READ_S, deadline - asyncio.get_running_loop().time())
+                deadline_ms = min(deadline_ms, now_ms() + int(1000 * remaining_s))
             self._connection.protocol.call(request.operation, on_done=on_done, deadline_ms=deadline_ms)
 
         try:
             self._state.take(request.parse(await self._connection.request(start)))
         except _Closed:
-            raise (self._over or _Closed()) from None
+            raise (self._close_error or _Closed()) from None
         finally:
             self._interrupt = None
         self._look_at = asyncio.get_running_loop().time() + self._state.look_after()
 
-    async def _wait_for(self, feed: Feed, until: float) -> None:
-        """Wait for the feed. Only this method reads its descriptor."""
+    async def _wait_for_feed(self, feed: Feed, deadline: float) -> None:
+        """Wait until the feed is readable or the deadline passes. No other method polls its descriptor."""
         if feed.readable:
             return
-        readers = self._readers = Readers(asyncio.get_running_loop(), on_readable=lambda *_: self._news.set())
+        readers = self._readers = ReaderSet(asyncio.get_running_loop(), on_readable=lambda *_: self._wakeup.set())
         readers.add(feed.fileno())
         try:
-            await self._wait(until)
+            await self._wait(deadline)
         finally:
             readers.clear()
 
-    async def _wait(self, until: float) -> None:
+    async def _wait(self, deadline: float) -> None:
         try:
-            async with asyncio.timeout_at(until):
-                await self._news.wait()
+            async with asyncio.timeout_at(deadline):
+                await self._wakeup.wait()
         except TimeoutError:
             pass
         if not self._closed:
-            self._news.clear()
+            self._wakeup.clear()
 
     def _open(self) -> Feed:
         if self._closed:
-            raise self._over or _Closed
+            raise self._close_error or _Closed
         if self._feed is None:
             self._feed = Feed(self._connection, self._state)
-            self._finalizer = finalize(self, functools.partial(_leave, self._feed))
+            self._finalizer = finalize(self, functools.partial(_close_feed, self._feed))
         return self._feed
 
 
@@ -220,10 +220,10 @@ class WatchSet:
 
     def close_all(self) -> None:
         for watch in list(self._watches):
-            watch._end(ClientClosed("the client was closed"))  # noqa: SLF001 - so that its reader gets the reason
+            watch._close(ClientClosed("the client was closed"))  # noqa: SLF001 - passes the reason to the reader
 
 
-def _leave(feed: Feed) -> None:
+def _close_feed(feed: Feed) -> None:
     context = feed.close()
     if context is not None:
-        sockets.end_context(context, wait_s=0)  # the loop is not to wait
+        sockets.end_context(context, wait_s=0)  # never block the event loop

@@ -35,15 +35,15 @@ class AdminClient:
         self._connection = connection
 
     def create_semaphore(self, name: Name, limit: int, data: bytes = b"") -> None:
-        """Make a semaphore of `limit` units that stays until it is deleted.
+        """Create a semaphore with `limit` units that exists until it is deleted.
 
         Raises:
-            SemaphoreExists: it exists already; nothing was changed.
-            SemaphoreInUse: the name is held or waited for without a semaphore.
+            SemaphoreExists: the semaphore already exists; nothing was changed.
+            SemaphoreInUse: the name has holders or waiters, but no semaphore.
 
         >>> client.create_semaphore("workers", 4)
         >>> with client.lock(lessor.units("workers", 3)):
-        ...     print([(found.name, found.units, found.limit) for found in client.semaphores()])
+        ...     print([(pool.name, pool.units, pool.limit) for pool in client.semaphores()])
         [('workers', 3, 4)]
         >>> print(client.update_semaphore("workers", b"since March"))
         True
@@ -52,21 +52,21 @@ class AdminClient:
         self._run(operations.create_semaphore(self.namespace, name, limit, data))
 
     def update_semaphore(self, name: Name, data: bytes) -> bool:
-        """Replace the data of a semaphore; False if it was the same.
+        """Replace a semaphore's data. Return False if the data was unchanged.
 
         Raises:
-            NoSuchSemaphore: it was not created.
+            NoSuchSemaphore: the semaphore does not exist.
         """
         return self._run(operations.update_semaphore(self.namespace, name, data))
 
     def resize_semaphore(self, name: Name, limit: int) -> bool:
-        """Change how many units a semaphore has; False if it has so many already.
+        """Change a semaphore's limit. Return False if the limit was unchanged.
 
-        Whoever holds units keeps them. After a smaller limit nobody gets more until enough have been released.
+        Current holders keep their units. If the limit is lowered, no more are granted until enough have been released.
 
         Raises:
-            NoSuchSemaphore: it was not created.
-            SemaphoreInUse: somebody waits for more units than that.
+            NoSuchSemaphore: the semaphore does not exist.
+            SemaphoreInUse: a waiter has requested more than `limit` units.
 
         >>> client.create_semaphore("workers", 1)
         >>> with client.semaphore("workers"):
@@ -80,23 +80,25 @@ class AdminClient:
         return self._run(operations.resize_semaphore(self.namespace, name, limit))
 
     def delete_semaphore(self, name: Name, *, force: bool = False) -> None:
-        """Remove a semaphore; with `force` also while it is in use: holders and waiters are told.
+        """Delete a semaphore. With `force`, delete it even if it is in use, and notify its holders and waiters.
 
         Raises:
-            NoSuchSemaphore: it was not created.
-            SemaphoreInUse: it is held or waited for.
+            NoSuchSemaphore: the semaphore does not exist.
+            SemaphoreInUse: the semaphore has holders or waiters.
         """
         self._run(operations.delete_semaphore(self.namespace, name, force=force))
 
     def pin(self, name: Name, entity: str) -> bool:
-        """Keep the leases on a name from expiring until `entity` unpins it; False if it had pinned it already.
+        """Prevent the leases on a name from expiring until `entity` unpins it.
+
+        Return False if `entity` had already pinned the name.
 
         Raises:
-            ServiceBusy: a limit of the service is reached.
+            ServiceBusy: a service limit has been reached.
 
         >>> print(client.pin("x", "upgrade"))
         True
-        >>> print([(found.name, found.entities) for found in client.pins()])
+        >>> print([(pin.name, pin.entities) for pin in client.pins()])
         [('x', ('upgrade',))]
         >>> print(client.unpin("x", "upgrade"))
         True
@@ -104,16 +106,20 @@ class AdminClient:
         return self._run(operations.pin(self.namespace, name, entity))
 
     def unpin(self, name: Name, entity: str) -> bool:
-        """Remove the pin of `entity`; a lease that is past its ttl ends at once. False if there was no such pin."""
+        """Remove `entity`'s pin. Return False if there was no such pin.
+
+        An unpinned lease that is past its ttl expires immediately.
+        """
         return self._run(operations.unpin(self.namespace, name, entity))
 
     def claim(self, name: Name, holder: str, duration: Duration, data: bytes = b"") -> int:
-        """Take or extend the lease on a name for a holder, to `duration` from now; return its token (Juju).
+        """Acquire or extend a lease on behalf of `holder` until `duration` from now, and return its token.
 
-        The lease belongs to no session. Any client can extend it by the holder's name, and it ends by itself.
+        As in Juju, the lease is not tied to a session. Any client that knows the holder's name can extend it, and it
+        expires unless one does.
 
         Raises:
-            ClaimDenied: somebody else holds it; this call certainly holds nothing.
+            ClaimDenied: the name has another holder. The denial is definite: nothing was acquired.
 
         >>> token = client.claim("redis", "redis/0", 60)
         >>> print(client.extend("redis", "redis/0", 120) == token)
@@ -123,36 +129,40 @@ class AdminClient:
         >>> print(client.revoke("redis", "redis/0"))
         True
         """
-        held = self._run_steps(
+        lease = self._run_steps(
             holders.claim(self.namespace, path_of(name), plain(holder), ttl_milliseconds(duration), data)
         )
-        return held.token
+        return lease.token
 
     def extend(self, name: Name, holder: str, duration: Duration) -> int:
-        """Extend the holder's lease to `duration` from now, and never shorten it; return its token (Juju).
+        """Extend `holder`'s lease until `duration` from now, and return its token.
+
+        As in Juju, this never shortens the lease.
 
         Raises:
-            NotHeldError: the holder does not hold it.
+            NotHeldError: `holder` does not hold the lease.
         """
-        held = self._run_steps(holders.extend(self.namespace, path_of(name), plain(holder), ttl_milliseconds(duration)))
-        return held.token
+        lease = self._run_steps(
+            holders.extend(self.namespace, path_of(name), plain(holder), ttl_milliseconds(duration))
+        )
+        return lease.token
 
     def revoke(self, name: Name, holder: str) -> bool:
-        """End the holder's lease; False if nobody holds one (Juju).
+        """Revoke `holder`'s lease, as in Juju. Return False if the name is not held.
 
         Raises:
-            NotHeldError: somebody else holds it.
+            NotHeldError: the name has another holder.
         """
         return self._run_steps(holders.revoke(self.namespace, path_of(name), plain(holder)))
 
     def check_holder(self, name: Name, holder: str) -> int:
-        """Return the token of the holder's lease (Juju's Token.Check).
+        """Return the token of `holder`'s lease, like Juju's Token.Check.
 
         Raises:
-            NotHeldError: the holder does not hold it.
+            NotHeldError: `holder` does not hold the lease.
         """
-        found = self._run_steps(holders.check(self.namespace, path_of(name), plain(holder)))
-        return found.token
+        lease = self._run_steps(holders.check(self.namespace, path_of(name), plain(holder)))
+        return lease.token
 
     def create_namespace(
         self,
@@ -167,24 +177,23 @@ class AdminClient:
         """Create a namespace with its own settings.
 
         Args:
-            name: of the namespace.
+            name: the name of the namespace.
             default_ttl: the ttl of leases that are acquired without one, which would otherwise last as long as their
                 session.
-            ttl_max: the longest that may be asked for.
-            session_grace: how much longer a session lives after a change of leader.
-            lock_delay: how long a name stays closed after its lease ended in any way other than a release by its
-                holder.
-            claims_max: how many claims there may be at once.
+            ttl_max: the longest ttl that clients may request.
+            session_grace: extra time given to sessions after a leader change.
+            lock_delay: how long a name stays unavailable after its lease ends without being released by its holder.
+            claims_max: the maximum number of concurrent claims.
 
         Raises:
-            NamespaceExists: it exists already.
+            NamespaceExists: the namespace already exists.
 
         >>> client.create_namespace("reports", ttl_max=60)
         >>> print(client.alter_namespace("reports", lock_delay=5))
         True
         >>> print(client.describe_namespace("reports").ttl_max)
         60.0
-        >>> print([space.name for space in client.namespaces() if space.created])
+        >>> print([namespace.name for namespace in client.namespaces() if namespace.created])
         ['reports']
         >>> client.drop_namespace("reports")
         """
@@ -208,10 +217,12 @@ class AdminClient:
         lock_delay: Duration | None = None,
         claims_max: int | None = None,
     ) -> bool:
-        """Change the given settings; leases that are held keep theirs. False if nothing changed.
+        """Change the given settings of a namespace. Return False if nothing changed.
+
+        Existing leases are not affected.
 
         Raises:
-            NoSuchNamespace: it was not created.
+            NoSuchNamespace: the namespace was never created.
         """
         config = operations.namespace_config(
             unset=KEEP,
@@ -224,29 +235,29 @@ class AdminClient:
         return self._run(operations.alter_namespace(name, config))
 
     def drop_namespace(self, name: str, *, force: bool = False) -> None:
-        """Remove a namespace; with `force` also what is in it.
+        """Delete a namespace. With `force`, delete its contents too.
 
         Raises:
-            NoSuchNamespace: it was not created, and is empty.
-            NamespaceInUse: it is not empty.
+            NoSuchNamespace: the namespace is empty and was never created.
+            NamespaceInUse: the namespace is not empty.
         """
         self._run(operations.drop_namespace(name, force=force))
 
     def describe_namespace(self, name: str | None = None) -> Namespace:
-        """Return the settings of a namespace (the client's own), and how much is in it."""
+        """Return the settings and usage of a namespace, by default the client's own."""
         return self._run(operations.describe_namespace(self.namespace if name is None else name))
 
     def read_register(self, name: Name) -> Register:
-        """Return the fenced register of a name; it is false if nothing is stored."""
+        """Return a name's fenced register. The result is falsy if nothing is stored."""
         return self._run(operations.read_register(self.namespace, name))
 
     def write_register(self, name: Name, data: bytes, token: int, *, version: int | None = None) -> Register:
-        """Write the fenced register of a name with the token of a lease that covers it, whoever holds that lease.
+        """Write a name's fenced register, using the token of any held lease that covers the name.
 
         Raises:
-            VersionConflict: it has another version than `version`; nothing was written.
-            NotHeldError: no lease of this token is held.
-            NotCovered: the lease does not cover `name` with a claim to write.
+            VersionConflict: the register's version is not `version`; nothing was written.
+            NotHeldError: no lease is held with this token.
+            NotCovered: the lease does not cover `name` in write mode.
 
         >>> with client.lock("state") as lease:
         ...     written = client.write_register("state", b"day 5", lease.token, version=0)
@@ -258,17 +269,18 @@ class AdminClient:
         return self._run(operations.write_register(self.namespace, name, token, data, version))
 
     def erase_register(self, name: Name, token: int, *, version: int | None = None) -> bool:
-        """Remove the fenced register of a name; False if there was none. The errors are those of `write_register`."""
+        """Erase a name's fenced register. Return False if there was none. See `write_register` for the exceptions."""
         return self._run(operations.erase_register(self.namespace, name, token, version))
 
     def purge_registers(self, name: Name, *, below: bool = False, version: int | None = None) -> int:
-        """Erase the register of a name without a lease, with `below` also all under it; return how many there were.
+        """Erase a name's register without holding a lease, and return the number of registers erased.
 
-        This works while the state is full. Many registers take several requests: after an error, call it again.
+        With `below`, also erase all registers below the name. This works even when the replicated state is full. A
+        large purge takes several requests, so call it again if it fails.
 
         Raises:
-            NotAllowed: the key of this client may not manage the name.
-            VersionConflict: a single register has another version than `version`; nothing was erased.
+            NotAllowed: this client's key lacks the `manage` right for the name.
+            VersionConflict: the version of a single register is not `version`; nothing was erased.
 
         >>> with client.lock("jobs") as lease:
         ...     _ = lease.write(b"done", ("jobs", "7"))
@@ -278,24 +290,24 @@ class AdminClient:
         return self._run_steps(operations.purge_registers(self.namespace, path_of(name), below=below, version=version))
 
     def transact(self, transaction: Transaction) -> None:
-        """Carry out a transaction: all of it, or nothing.
+        """Execute a transaction atomically.
 
         Raises:
-            TransactionDeclined: a check did not hold, or a step was impossible; nothing was carried out.
+            TransactionDeclined: a check or a step failed; nothing was changed.
 
         >>> with client.lock("ledger") as lease:
-        ...     parts = client.transaction().if_held(lease.token).if_version("ledger", 0)
-        ...     client.transact(parts.write("ledger", b"day 5", lease.token).release(lease.token))
+        ...     checks = client.transaction().if_held(lease.token).if_version("ledger", 0)
+        ...     client.transact(checks.write("ledger", b"day 5", lease.token).release(lease.token))
         >>> print(client.read_register("ledger").data)
         b'day 5'
         """
         self._run(operations.transact(transaction))
 
     def break_lease(self, token: int, reason: str) -> None:
-        """End the lease of this token as an operator; its holder is told the reason.
+        """Forcibly end the lease with this token. Its holder is notified and receives `reason`.
 
         Raises:
-            NotHeldError: no lease of this token is held.
+            NotHeldError: no lease is held with this token.
 
         >>> lease = client.acquire("x", ttl=30)
         >>> client.break_lease(lease.token, "host h7 is gone")
@@ -306,9 +318,10 @@ class AdminClient:
         self._run(operations.break_lease(token, reason))
 
     def events(self, name: Name | None = None, *, since: int, below: bool = False) -> Events:
-        """Return what happened to a name (with `below` also under it; None: anywhere) after revision `since`.
+        """Return the events for a name after revision `since`.
 
-        One call returns a few hundred events at most; pass `events.revision` as the next `since`.
+        With `below`, include the names below it. If `name` is None, include all names in all namespaces. Each call
+        returns at most a few hundred events; to continue, pass `events.revision` as `since`.
 
         >>> since = client.revision()
         >>> with client.lock("x"):
@@ -320,29 +333,29 @@ class AdminClient:
     def revision(self) -> int:
         """Return the revision of the latest event in any namespace.
 
-        To miss nothing, ask for it first, then call `describe` or `leases`, then `watch(..., since=revision)`. The
-        watch may repeat what these calls have shown.
+        To avoid missing changes, call this first, then `describe` or `leases`, then `watch(..., since=revision)`. The
+        watch may repeat changes that those results already reflect.
         """
         return self._run(operations.latest_revision()).revision
 
     def transaction(self) -> Transaction:
-        """Return an empty transaction of this namespace: fill it with checks and steps, and give it to `transact`."""
+        """Return an empty transaction for this namespace. Add checks and steps to it, then pass it to `transact`."""
         return Transaction(self.namespace)
 
     def semaphores(self, *, all_namespaces: bool = False) -> list[Semaphore]:
-        """Return every semaphore of the namespace that was created, or of all of them."""
+        """Return the explicitly created semaphores in this namespace, or in all namespaces."""
         namespace = operations.everywhere(self.namespace, all_namespaces=all_namespaces)
         return self._run_steps(
             operations.list_records("semaphores", namespace, SemaphoreInfo, view=operations.semaphore)
         )
 
     def pins(self, *, all_namespaces: bool = False) -> list[Pinned]:
-        """Return every name of the namespace that is pinned, and by whom, or of all of them."""
+        """Return the pinned names and the entities that pin them, in this namespace or in all namespaces."""
         namespace = operations.everywhere(self.namespace, all_namespaces=all_namespaces)
         return self._run_steps(operations.list_records("pins", namespace, PinInfo, view=operations.pinned))
 
     def registers(self, *, all_namespaces: bool = False) -> list[RegisterView]:
-        """Return every register of the namespace, without its data, or of all of them.
+        """Return the registers in this namespace, or in all namespaces, without their data.
 
         >>> with client.lock("x") as lease:
         ...     _ = lease.write(b"day 5")
@@ -353,11 +366,11 @@ class AdminClient:
         return self._run_steps(operations.list_records("registers", namespace, RegisterInfo, view=operations.register))
 
     def namespaces(self) -> list[Namespace]:
-        """Return every namespace, also those that are used but were never created."""
+        """Return all namespaces, including those that are in use but were never explicitly created."""
         return self._run_steps(operations.list_records("namespaces", "", NamespaceInfo, view=operations.namespace))
 
     def sessions(self, *, all_namespaces: bool = False) -> list[Session]:
-        """Return every session of the namespace, or of all of them.
+        """Return the sessions in this namespace, or in all namespaces.
 
         >>> with client.lock("x"):
         ...     print([session.held for session in client.sessions()])
@@ -379,21 +392,23 @@ class AdminClient:
         requests: int | None = None,
         bytes: int | None = None,  # noqa: A002 - named like the other quotas
     ) -> bool:
-        """Let a client with this public key connect, and give the keys of a name a right; False if nothing changed.
+        """Authorize a public key, grant a right or set quotas under a key name. Return False if nothing changed.
+
+        For each quota, None keeps the current value and 0 removes the limit.
 
         Args:
-            name: of the client's key. It may have several keys, which all have its rights.
-            key: the public key; empty: none is added.
-            right: `see`, `hold`, `manage` or `operate`; each includes those before it.
-            namespace: where the right holds; None: everywhere.
-            under: the path in the namespace where the right holds, with everything below it; None: all of it.
-            sessions: how many sessions the clients of this name may have open together. None: as before; 0: any number.
-            claims: how many leases they may hold and wait for together, in the same way.
-            requests: how many requests a second they may send together, in the same way.
-            bytes: how much they may store together. 0: a quarter of the state if they have any other quota.
+            name: the key name. Several keys may have the same name, and then share its rights and quotas.
+            key: the public key to add, if any.
+            right: `see`, `hold`, `manage` or `operate`. Each right includes the preceding ones.
+            namespace: the namespace to which the right applies, or None for all namespaces.
+            under: the subtree to which the right applies, or None for the whole namespace.
+            sessions: the maximum number of open sessions.
+            claims: the maximum number of leases held or waited for.
+            requests: the maximum number of requests per second.
+            bytes: the maximum amount of stored data. If 0 while any other quota is set, a quarter of the state limit.
 
         Raises:
-            NotAllowed: the key of this client may not operate the cluster.
+            NotAllowed: this client's key lacks the `operate` right.
 
         >>> print(client.allow_key("ann", "ab" * 32, right="hold", namespace="reports", under=("nightly",)))
         True
@@ -413,14 +428,14 @@ class AdminClient:
         namespace: str | None = None,
         under: Name | None = None,
     ) -> bool:
-        """Remove a public key or a right from a name, at once; without both, remove all that the name has.
+        """Revoke a public key or a right, effective immediately. If neither is given, revoke everything under `name`.
 
-        The arguments are those of `allow_key`, and False means that there was no such key or right.
+        The arguments are the same as for `allow_key`. Return False if there was no such key or right.
         """
         return self._run(access.revoke(name, key, right, namespace, under))
 
     def keys(self) -> list[KeyRule]:
-        """Return the keys that the state knows, and what they may do. Those in files of the nodes may do everything."""
+        """Return the keys stored in the cluster, with their rights. Keys in the nodes' key files have all rights."""
         return self._run_steps(access.rules())
 
     def _execute(self, operation: Operation) -> Result:

@@ -1,4 +1,4 @@
-"""The bridge between user threads and the engine thread, which alone runs the protocol."""
+"""The bridge between user threads and the engine thread, which has exclusive use of the protocol."""
 
 import logging
 import sys
@@ -26,19 +26,19 @@ R = TypeVar("R")
 H = TypeVar("H")
 T = TypeVar("T")
 
-JOIN_S = 5.0
-"""How long whoever closes a client waits for its thread, beyond the time that this has for ending the session."""
+JOIN_TIMEOUT_S = 5.0
+"""How long `close` waits for the engine thread, in addition to the time allowed for ending the session."""
 
 LOOK_S = 0.25 if sys.platform == "win32" else 5.0
-"""How often whoever waits looks whether the client's thread is there: without memory, it could not tell of its end.
+"""How often a waiter checks that the engine thread is alive. If it runs out of memory, it may die without notice.
 
-On Windows, Ctrl-C takes effect only between two waits for a lock."""
+The interval is short on Windows, where Ctrl-C cannot interrupt a wait for a lock."""
 
 log = logging.getLogger("lessor.client.sync.caller")
 
 
 class PendingResult(Waiter, Generic[R]):
-    """A result that one thread waits for. The engine thread sets it, or a thread that closes a watch."""
+    """A result that one thread waits for. It is set by the engine thread, or by a thread that closes a watch."""
 
     __slots__ = ("value",)
     value: R | Exception
@@ -50,7 +50,7 @@ class PendingResult(Waiter, Generic[R]):
     def wait(self, engine: Engine) -> R:
         """Return the result, or raise it if it is an error."""
         while not self.wait_open(LOOK_S):
-            if engine.gone:
+            if engine.is_dead:
                 self.value = Unavailable("the client's thread has failed", indefinite=True)
                 break
         self.awake = True
@@ -95,14 +95,9 @@ class RequestJob(PendingResult[R], Generic[R, H]):
 
 
 class BlockingConnection(BaseConnection):
-    """Sends requests for any thread. The first request starts the engine."""
+    """Sends requests on behalf of any thread. The first request starts the engine."""
 
     def __init__(self, *, make_protocol: Callable[[], Protocol], request_timeout_ms: int) -> None:
-        """Start without a thread or a socket.
-
-        Raises:
-            LessorError: threads are no threads in this process.
-        """
         green.check_threads()
         super().__init__(make_protocol=make_protocol, request_timeout_ms=request_timeout_ms)
         self._ending = False
@@ -114,20 +109,20 @@ class BlockingConnection(BaseConnection):
         return self._run(RequestJob(self, start), convert=_identity)
 
     def request_leases(self, start: Starter[R, H], *, convert: Callable[[R], T], on_abandon: Callable[[H], None]) -> T:
-        """Like `request`, for a result that must be given back if it does not reach the caller.
+        """Like `request`, but for a result that must be released if it never reaches the caller.
 
         Args:
             start: starts the request, in the engine thread.
             convert: turns the result into the return value.
-            on_abandon: receives the handle from `start`, in the engine thread, if this call or `convert` raises. That
-                includes exceptions from signal handlers.
+            on_abandon: called in the engine thread with the handle from `start` if this call or `convert` raises, even
+                from a signal handler.
         """
         return self._run(RequestJob(self, start, on_abandon=on_abandon), convert=convert)
 
     def acquire(
         self, claim: Claim, terms: Terms, *, convert: Callable[[AcquireResult], T], wait: Wait | None = None
     ) -> T:
-        """Acquire, and return the converted result. If this raises, the claim is withdrawn or released."""
+        """Send a claim and return the converted result. If this raises, the claim is withdrawn or released."""
         return self._run(self._acquire_job(claim, terms, wait or Wait()), convert=convert)
 
     def acquire_each(
@@ -138,12 +133,12 @@ class BlockingConnection(BaseConnection):
         engine = self._running()
         try:
             for job in jobs:
-                engine.hand_over(job)
+                engine.submit(job)
             return convert([self._result_or_error(job) for job in jobs])
         except BaseException:
             for job in jobs:
                 job.abandoned = True
-                engine.hand_over(job)
+                engine.submit(job)
             raise
 
     def _acquire_job(self, claim: Claim, terms: Terms, wait: Wait) -> RequestJob[AcquireResult, Wait]:
@@ -159,16 +154,16 @@ class BlockingConnection(BaseConnection):
         engine = self._running()
         job.wake = engine.wake_waiter
         try:
-            engine.hand_over(job)
+            engine.submit(job)
             return convert(self.wait(job, engine))
         except BaseException:
             # Ctrl-C must leave neither a claim in the queue nor a grant without an owner.
             job.abandoned = True
-            engine.hand_over(job)
+            engine.submit(job)
             raise
 
     def can_wait(self) -> bool:
-        """Return whether this is not the thread of a client or node: see `own_threads`."""
+        """Return whether the current thread may block. Internal threads may not: see `internal_threads`."""
         return not in_own_thread()
 
     def do(self, step: Callable[[], object]) -> None:
@@ -178,56 +173,55 @@ class BlockingConnection(BaseConnection):
             super().do(step)
             return
         job: RequestJob[object, None] = RequestJob(self, lambda on_done, **_: on_done(step()))
-        engine.hand_over(job)
+        engine.submit(job)
         if self.can_wait():
             self.wait(job)
 
     def tell(self, step: Callable[[], object]) -> None:
-        """Have the client's thread do something soon, which cannot fail."""
-        self._engine.hand_over(step)
+        """Run a protocol step in the engine thread without waiting for it. The step must not raise."""
+        self._engine.submit(step)
 
-    def give_back(self, record: LeaseRecord) -> None:
-        """Have a lease released if it is not over, and wait for nothing."""
+    def release_in_background(self, record: LeaseRecord) -> None:
+        """Release a lease in the background, unless it has already ended."""
         protocol = self.protocol
-        self._engine.hand_over(lambda: protocol.give_back(record))
+        self._engine.submit(lambda: protocol.give_back(record))
 
-    def release_with(self, entered: object, record: LeaseRecord) -> None:
-        """Have a lease released if it is not over once nothing refers to `entered` any more."""
-        self._engine.release_with(entered, record)
+    def release_on_collect(self, owner: object, record: LeaseRecord) -> None:
+        """Release a lease when `owner` is garbage collected, unless it has ended by then."""
+        self._engine.release_on_collect(owner, record)
 
     def sleep(self, seconds: float) -> None:
         """Block the calling thread or greenlet."""
         green.sleep(seconds)
 
     def post(self, callbacks: Callbacks) -> bool:
-        """Run user code in a thread of its own, or in a greenlet if the program's threads are greenlets."""
-        # such a program's sockets and queues do not work in other real threads
+        """Run user callbacks in a new thread, or in a greenlet if threading is monkey-patched."""
+        # Monkey-patched sockets and queues do not work in other native threads.
         if self._hub is not None and green.spawn(self._hub, partial(run_callbacks, callbacks)):
             return True
         try:
             native.start_thread(partial(run_callbacks, callbacks), "lessor-tell")
         except RuntimeError:
-            log.exception("a change of a lease cannot be told now: there is no thread for it")
+            log.exception("cannot start a thread to run lease callbacks")
             return False
         return True
 
     def make_event(self) -> threading.Event:
-        """Return an event for threads and greenlets."""
         return green.Event()
 
     def close(self) -> None:
-        """End the session, within two seconds; later calls raise ClientClosed. May be called twice."""
+        """End the session within two seconds. Later requests raise ClientClosed. Idempotent."""
         self._closed = True
         self._engine.retire(CLOSE_TIMEOUT_MS)
-        self._engine.join(CLOSE_TIMEOUT_MS / 1000 + JOIN_S)
+        self._engine.join(CLOSE_TIMEOUT_MS / 1000 + JOIN_TIMEOUT_S)
 
     def begin_end(self) -> None:
-        """Begin to end, as the interpreter does."""
+        """Start shutting down because the interpreter is exiting."""
         self._ending = True
         self._engine.retire(END_TIMEOUT_MS)
 
     def wait_end(self, timeout_ms: int) -> None:
-        """Wait for the end to be over, but no longer than this."""
+        """Wait up to `timeout_ms` for the shutdown to finish."""
         self._engine.join(timeout_ms / 1000)
 
     def wait(self, pending: PendingResult[R], engine: Engine | None = None) -> R:
@@ -236,15 +230,15 @@ class BlockingConnection(BaseConnection):
             return pending.wait(engine or self._engine)
         except ClientClosed:
             if self._ending and threading.current_thread().daemon:
-                # it stands still until it is gone, instead of complaining; what atexit calls, though, is told
+                # Park daemon threads until exit to avoid spurious tracebacks. Exit handlers still get the error.
                 green.Event().wait()
             raise
 
     def _running(self) -> Engine:
         self.check_open()
         if not self.can_wait():
-            raise Unavailable("the garbage collector has called this in a thread of a client or node", indefinite=False)
-        engine = self._own_engine  # `check_open` has looked for a fork, which costs a system call
+            raise Unavailable("cannot block: called by the garbage collector in an internal thread", indefinite=False)
+        engine = self._current_engine  # `check_open` has already checked for a fork, which costs a system call
         if not engine.started:
             green.check_threads()
             self._hub = green.main_hub()
@@ -254,17 +248,17 @@ class BlockingConnection(BaseConnection):
 
     def _make_engine(self) -> None:
         self._hub = None
-        self._own_engine = Engine(self.protocol)
-        self._finalizer = finalize(self, partial(self._own_engine.retire, END_TIMEOUT_MS))
+        self._current_engine = Engine(self.protocol)
+        self._finalizer = finalize(self, partial(self._current_engine.retire, END_TIMEOUT_MS))
 
     @property
     def _engine(self) -> Engine:
-        """The engine of this process."""
+        """This process's engine."""
         check_fork()
-        return self._own_engine
+        return self._current_engine
 
     def reset_after_fork(self) -> None:
-        """Be the client of a new process, with a thread of its own."""
+        """Leave the old engine to the parent, and create a new one for the child."""
         self._finalizer.detach()
         leave_to_parent((self._engine, self.protocol))
         super().reset_after_fork()

@@ -1,5 +1,5 @@
 # Generated from client/aio/lock.py by tools/make_blocking.py: edit that file, then run `make format`.
-"""A lock by name: `with` and `acquire` wait for its lease, and any task may release it."""
+"""A named lock. `with` and `acquire` wait for its lease, and any thread may release it."""
 
 import functools
 import logging
@@ -39,74 +39,71 @@ class AcquireFunction(Protocol):
 
 
 class Entered:
-    """A lease that was acquired through a lock; `place`: where, if it was by a `with`.
+    """One acquisition of a lock, by `acquire` or by a `with` statement at `place`.
 
-    Such a lease is released when nothing refers to this any more.
+    In the latter case, the lease is released when this object is garbage collected.
     """
 
     def __init__(self, place: Place | None = None, *, by_hand: bool = False) -> None:
-        """Begin in this thread, without the lease. `by_hand`: see `With`."""
         self.task_id = current_task_id()
         self.place = place
-        self.by_hand = by_hand
-        self.left = False
+        self.by_hand = by_hand  # `__enter__` was called directly
+        self.exited = False
         self._lease: Lease | None = None
-        self._releases = [None]  # one may be taken; whoever takes it is the only one
-        self._ends: list[int] = []  # what wanted to end the body; the first one does
+        self._release_ticket = [None]  # a one-shot ticket: `list.pop` is atomic
+        self._exit_claims: list[int] = []  # IDs of the competing exit calls; the first one wins
 
     @property
     def scoped(self) -> bool:
-        """Whether a `with` has acquired it."""
+        """Whether the lease was acquired by a `with` statement."""
         return self.place is not None
 
     @property
     def lease(self) -> Lease:
-        """The lease."""
-        assert self._lease is not None, "it was entered"
+        assert self._lease is not None, "the lease has not been granted yet"
         return self._lease
 
     @property
-    def inside(self) -> bool:
-        """Whether it is not left yet, by the end of the body or by `release`."""
-        return self._lease is not None and not self.left
+    def is_active(self) -> bool:
+        """Whether the lease was granted and its owner has not exited yet."""
+        return self._lease is not None and not self.exited
 
     @property
-    def to_release(self) -> bool:
-        """Whether nobody has released the lease, which may be lost."""
-        return self.inside and bool(self._releases) and not gone(self.lease)
+    def is_releasable(self) -> bool:
+        """Whether the lease still has to be released. It may have been lost."""
+        return self.is_active and bool(self._release_ticket) and not gone(self.lease)
 
-    def take_release(self) -> bool:
-        """Return whether the caller is to release it; True only once, though several threads may ask at a time."""
+    def claim_release(self) -> bool:
+        """Atomically claim the right to release the lease. Only one caller gets True."""
         try:
-            self._releases.pop()
+            self._release_ticket.pop()
         except IndexError:
             return False
         return True
 
-    def may_end(self, this: With) -> bool:
-        """Return whether nothing else ends the body."""
-        return not self._ends or self._ends[0] == id(this)
+    def can_exit(self, this: With) -> bool:
+        """Return whether no other `__exit__` call has claimed this acquisition."""
+        return not self._exit_claims or self._exit_claims[0] == id(this)
 
     def take_end(self, this: With) -> bool:
-        """Return whether this is to end the body; True for one only, though several threads may ask at a time."""
-        self._ends.append(id(this))
-        return self.may_end(this)
+        """Atomically claim this acquisition for an `__exit__` call. Only one caller gets True."""
+        self._exit_claims.append(id(this))
+        return self.can_exit(this)
 
-    def keep(self, lease: Lease) -> None:
-        """Have the lease."""
+    def set_lease(self, lease: Lease) -> None:
         self._lease = lease
         if self.scoped:
-            lease._connection.release_with(self, lease._record)  # noqa: SLF001 - a part of the lease
+            lease._connection.release_on_collect(self, lease._record)  # noqa: SLF001 - package-private
 
-    def leave(self) -> None:
-        """End with an error: the lease is released in the background, if it is not yet."""
-        self.left = True
+    def abort(self) -> None:
+        """Give up after an error, releasing the lease in the background if necessary."""
+        self.exited = True
         if self._lease is not None:
-            self._lease._give_back()  # noqa: SLF001 - a part of the lease
+            self._lease._release_in_background()  # noqa: SLF001 - package-private
 
 
 class Lock:
-    """A lock by name. Use it in `with`, which returns the lease, or call `acquire` and `release`.
+    """A named lock. Use it with `with`, which returns the lease, or call `acquire` and `release`.
 
     >>> lock = client.lock("x", ttl=30)
     >>> with lock as lease:
@@ -128,26 +125,25 @@ class Lock:
         is_held: Callable[[Sequence[Resource]], bool],
         wait_for_release: bool = True,
     ) -> None:
-        """Made by `Client.lock`."""
         self._connection = connection
         self._acquire = acquire
         self._is_held = is_held
         self._options = options
         self._wait_for_release = wait_for_release
-        self._entered: list[Entered] = []
+        self._acquisitions: list[Entered] = []
         self._waits: list[Wait] = []
 
     def __repr__(self) -> str:
         return f"<Lock {format_resources(self._options.resources)}>"
 
     def __reduce__(self) -> NoReturn:
-        raise pickling_error(self, "make it in the other process, with client.lock(...) of a client there")
+        raise pickling_error(self, "connect in the other process and call client.lock(...) there")
 
     def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
-        """Decorate a function, so that each call runs in a `with` of this lock.
+        """Decorate a function so that every call holds this lock.
 
         Raises:
-            BadRequest: the body of the function would not run within the call, as that of a generator.
+            BadRequest: the function's body would not run during the call, as with a generator function.
 
         >>> @client.lock("x")
         ... def holders():
@@ -158,36 +154,36 @@ class Lock:
         check_decorated(function, awaited=False)
 
         @functools.wraps(function)
-        def locked(*arguments: P.args, **options: P.kwargs) -> R:
+        def wrapper(*args: P.args, **kwargs: P.kwargs) -> R:
             with self:
-                return finished(function, function(*arguments, **options))
+                return finished(function, function(*args, **kwargs))
 
-        return locked
+        return wrapper
 
     @property
     def lease(self) -> Lease | None:
-        """The lease that `release` would release, with its fencing token; None if there is none."""
-        entered = self._last()
-        return None if entered is None else entered.lease
+        """The lease that `release` would release, or None. Use it to get the fencing token."""
+        acquisition = self._latest()
+        return None if acquisition is None else acquisition.lease
 
-    def acquire(  # the arguments of `threading.Lock`
+    def acquire(  # same signature as `threading.Lock.acquire`
         self,
         blocking: bool = True,  # noqa: FBT001, FBT002
         timeout: Duration | None = -1,
     ) -> bool:
-        """Wait for the lease; return whether it was acquired. It is renewed in the background until `release`.
+        """Acquire the lock, and return whether that succeeded. The lease is renewed in the background until `release`.
 
-        If the program forgets this object without a release, the lease is held until the client is closed.
+        If the lock object is discarded without being released, the lease is held until the client is closed.
 
         Args:
-            blocking: False: do not wait for a holder.
-            timeout: how long to wait; None: forever; -1: as long as `Client.lock` was told, by default forever.
+            blocking: if False, do not wait for the current holder.
+            timeout: how long to wait. None waits forever, and -1 uses the timeout that was passed to `Client.lock`.
 
         Raises:
-            LockMisused: this thread holds the lock already, and would wait for itself forever.
-            AcquireTimeout: the service did not answer in time, so the claim may still be granted: `indefinite` is true.
-            AcquireCancelled: `cancel` was called meanwhile.
-            Unavailable, ServiceBusy, BadRequest: as `Client.acquire`.
+            LockMisused: this thread already holds the lock and would deadlock.
+            AcquireTimeout: the service did not respond in time. The claim may still be granted: `indefinite` is true.
+            AcquireCancelled: `cancel` was called while waiting.
+            Unavailable, ServiceBusy, BadRequest: see `Client.acquire`.
 
         >>> lock, other = client.lock("x"), client.lock("x")
         >>> print(lock.acquire(), other.acquire(blocking=False), other.acquire(timeout=0.1))
@@ -195,45 +191,47 @@ class Lock:
         >>> lock.release()
         """
         options = self._options.with_timeout(blocking=blocking, timeout=timeout)
-        self._check_not_held_here(forever=options.wait_ms == FOREVER)
-        entered, wait = Entered(), Wait()
+        self._check_self_deadlock(forever=options.wait_ms == FOREVER)
+        acquisition, wait = Entered(), Wait()
         try:
-            self._enter(entered, wait, options)
+            self._acquire_lease(acquisition, wait, options)
         except BaseException as error:
-            self._leave(entered, wait)
+            self._abort(acquisition, wait)
             if isinstance(error, AcquireTimeout) and not error.indefinite:
                 return False
             raise
-        else:  # nothing is called after this, so no signal handler can run in between
+        else:  # no calls follow, so a signal handler cannot raise and leak the lease
             return True
 
     def release(self, *, wait: bool | None = None) -> None:
-        """Release what was acquired last through this object, and not released yet.
+        """Release the most recently acquired lease that was not yet released through this object.
 
-        What this thread has acquired comes first; if it has nothing, what another one has.
+        Leases acquired by the current thread take precedence over those acquired by others.
 
-        If the service does not answer, the client keeps trying in the background, or the lease ends by itself.
-        `wait` is as for `Lease.release`; by default, what `Client.lock` was told.
+        If the service does not respond, the client keeps retrying in the background, and failing that, the lease
+        expires. See `Lease.release` for `wait`, which defaults to the `wait_for_release` argument of `Client.lock`.
 
         Raises:
-            LockMisused: nothing is acquired that was not released.
-            LeaseLost: it had been lost, so some of the work was done without it.
+            LockMisused: there is nothing to release.
+            LeaseLost: the lease had been lost, so part of the work ran without it.
         """
         if wait is not None:
             check_flag("wait", wait)
-        entered: Entered | None = None
+        acquisition: Entered | None = None
         try:
-            entered = self._to_release()
-            while not entered.take_release():  # another thread was faster
-                entered = self._to_release()
-            if entered.scoped and entered.task_id != current_task_id():
-                log.warning("%r was released while somebody else is in its `with`, which goes on without it", self)
-            lost = entered.lease._lost_before("it was released")  # noqa: SLF001 - a part of the lease
+            acquisition = self._find_for_release()
+            while not acquisition.claim_release():  # lost the race to another thread
+                acquisition = self._find_for_release()
+            if acquisition.scoped and acquisition.task_id != current_task_id():
+                log.warning(
+                    "%r was released while another caller is inside its `with` block, which now runs unlocked", self
+                )
+            lost = acquisition.lease._lost_before("it was released")  # noqa: SLF001 - package-private
             with suppress(Unavailable, ServiceBusy, ClientClosed):
-                entered.lease.release(wait=self._wait_for_release if wait is None else wait)
-        except BaseException:  # it may come from a signal handler, before anything was done
-            if entered is not None:
-                entered.lease._give_back()  # noqa: SLF001 - a part of the lease
+                acquisition.lease.release(wait=self._wait_for_release if wait is None else wait)
+        except BaseException:  # a signal handler may have raised before the release was sent
+            if acquisition is not None:
+                acquisition.lease._release_in_background()  # noqa: SLF001 - package-private
             raise
         finally:
             self._forget()
@@ -241,21 +239,22 @@ class Lock:
             raise lost
 
     def locked(self) -> bool:
-        """Return whether anybody holds the lock now, in whatever way: a reader or one unit of a semaphore counts too.
+        """Return whether any client holds the lock, in any mode: readers and semaphore units count too.
 
         Raises:
-            Unavailable: as `Client.acquire`.
+            Unavailable: see `Client.acquire`.
         """
         return self._is_held(self._options.resources)
 
     def owned(self) -> bool:
-        """Return whether a lease acquired through this object is certainly held now. The service is not asked."""
-        return any(entered.inside and entered.lease.held for entered in list(self._entered))
+        """Return whether a lease acquired through this object is known to be held, without contacting the service."""
+        return any(acquisition.is_active and acquisition.lease.held for acquisition in list(self._acquisitions))
 
     def cancel(self) -> bool:
-        """End the waits of this object, from any thread; False if nobody waits now.
+        """Cancel all pending acquires of this object. Return False if there were none. Thread-safe.
 
-        Whoever waits gets AcquireCancelled. What was granted just before is held, and a later `with` waits again.
+        The waiters raise AcquireCancelled. A lease that has just been granted stays held, and later acquires are not
+        affected.
 
         >>> lock = client.lock("x")
         >>> print(lock.cancel())
@@ -267,134 +266,139 @@ class Lock:
         return bool(waits)
 
     def __enter__(self) -> Lease:
-        """Wait for the lease, and return it.
+        """Acquire the lock and return its lease.
 
         Raises:
-            LockMisused: this thread holds the lock already, and would wait for itself forever.
-            AcquireTimeout, Unavailable, ServiceBusy, BadRequest: as `Client.acquire`; the body is not entered.
-            AcquireCancelled: `cancel` was called meanwhile.
+            LockMisused: this thread already holds the lock and would deadlock.
+            AcquireTimeout, Unavailable, ServiceBusy, BadRequest: see `Client.acquire`. The block does not run.
+            AcquireCancelled: `cancel` was called while waiting.
         """
         return self._begin(*entering())
 
     def _begin(self, this: With, place: Place) -> Lease:
-        self._check_not_held_here(forever=self._options.wait_ms == FOREVER, scoped=True)
-        entered, wait = Entered(place, by_hand=this.by_hand), Wait()
-        this.begun = entered
+        self._check_self_deadlock(forever=self._options.wait_ms == FOREVER, scoped=True)
+        acquisition, wait = Entered(place, by_hand=this.by_hand), Wait()
+        this.begun = acquisition
         try:
-            lease = self._enter(entered, wait, self._options)
+            lease = self._acquire_lease(acquisition, wait, self._options)
         except BaseException:
-            self._leave(entered, wait)
+            self._abort(acquisition, wait)
             raise
-        else:  # nothing is called after this, so no signal handler can run in between
+        else:  # no calls follow, so a signal handler cannot raise and leak the lease
             return lease
 
     def _end(
-        self, _kind: type[BaseException] | None, error: BaseException | None, _trace: TracebackType | None, this: With
+        self,
+        _exc_type: type[BaseException] | None,
+        error: BaseException | None,
+        _traceback: TracebackType | None,
+        this: With,
     ) -> None:
         """Release the lease.
 
         Raises:
-            LeaseLost: it was lost while the body ran.
-            LockMisused: without a `with`, it is unclear which lease is meant; nothing is released.
+            LeaseLost: the lease was lost inside the block.
+            LockMisused: this was called outside a `with` statement and the lease is ambiguous; none is released.
         """
         try:
-            entered = self._body(this)
-            entered.lease._end_body(error, wait=self._wait_for_release)  # noqa: SLF001 - a part of the lease
-        except BaseException as problem:  # it may come from a signal handler, before anything was done
-            if this.begun is not None or not isinstance(problem, LockMisused):
-                self._body(this).leave()
+            acquisition = self._find_for_exit(this)
+            acquisition.lease._exit_block(error, wait=self._wait_for_release)  # noqa: SLF001 - package-private
+        except BaseException as failure:  # a signal handler may have raised before the release was sent
+            if this.begun is not None or not isinstance(failure, LockMisused):
+                self._find_for_exit(this).abort()
                 self._forget()
             raise
         finally:
-            this.begun = None  # it may be called again, if not by a `with`
-        entered.left = True
+            this.begun = None  # a direct caller may reuse the bound `__exit__`
+        acquisition.exited = True
         self._forget()
 
     __exit__ = for_each_with(_end)
 
-    def _enter(self, entered: Entered, wait: Wait, options: AcquireOptions[Lease]) -> Lease:
+    def _acquire_lease(self, acquisition: Entered, wait: Wait, options: AcquireOptions[Lease]) -> Lease:
         self._waits.append(wait)
-        self._entered.append(entered)
-        lease = self._acquire(options, on_acquired=entered.keep, wait=wait)
+        self._acquisitions.append(acquisition)
+        lease = self._acquire(options, on_acquired=acquisition.set_lease, wait=wait)
         self._forget()
         return lease
 
-    def _leave(self, entered: Entered, wait: Wait) -> None:
+    def _abort(self, acquisition: Entered, wait: Wait) -> None:
         wait.over = True
-        entered.leave()
+        acquisition.abort()
         self._forget()
 
-    def _body(self, this: With) -> Entered:
-        """Return what this `with` has entered.
+    def _find_for_exit(self, this: With) -> Entered:
+        """Return the acquisition that belongs to this `with` statement.
 
-        Without one: what this thread has entered last without one; if it has nothing, what another one has.
+        If `__exit__` was called directly, match it to the current thread's latest direct call of `__enter__`, or
+        failing that, to the only such call made elsewhere.
 
         Raises:
-            LockMisused: there is nothing, or several others have entered.
+            LockMisused: there is no match, or the match is ambiguous.
         """
         while this.begun is None:
-            bodies = [each for each in list(self._entered) if each.by_hand and each.inside and each.may_end(this)]
-            mine = [each for each in bodies if each.task_id == current_task_id()]
-            if not mine and len(bodies) != 1:
+            candidates = [
+                entry
+                for entry in list(self._acquisitions)
+                if entry.by_hand and entry.is_active and entry.can_exit(this)
+            ]
+            own = [entry for entry in candidates if entry.task_id == current_task_id()]
+            if not own and len(candidates) != 1:
                 name = format_resources(self._options.resources)
                 raise LockMisused(
-                    f"{name} was entered {len(bodies)} times without a `with`, and "
-                    "not by whoever leaves it now, so nothing was released; use a lock object for each time"
+                    f"{name} was entered {len(candidates)} times without a `with`, but never by this caller, "
+                    "so nothing was released; use a separate lock object for each acquisition"
                 )
-            last = (mine or bodies)[-1]
-            if last.take_end(this):
-                this.begun = last
-        entered: Entered = this.begun
-        return entered
+            match = (own or candidates)[-1]
+            if match.take_end(this):
+                this.begun = match
+        acquisition: Entered = this.begun
+        return acquisition
 
-    def _to_release(self) -> Entered:
-        """Return what `release` releases.
-
-        Raises:
-            LockMisused: there is nothing.
-        """
-        found = self._last()
-        if found is None:
+    def _find_for_release(self) -> Entered:
+        """Return the acquisition that `release` applies to, or raise LockMisused."""
+        acquisition = self._latest()
+        if acquisition is None:
             name = format_resources(self._options.resources)
-            raise LockMisused(f"{name} is not acquired through this lock, or was released before")
-        return found
+            raise LockMisused(f"{name} was not acquired through this lock, or has already been released")
+        return acquisition
 
-    def _last(self) -> Entered | None:
-        """Return what can be released: the last entry of this thread, else of another one, bodies last."""
-        found = [each for each in list(self._entered) if each.to_release]
-        mine = [each for each in found if each.task_id == current_task_id()]
-        return next(reversed(mine or [each for each in found if not each.scoped] or found), None)
+    def _latest(self) -> Entered | None:
+        """Return the latest releasable acquisition. Prefer the current thread's, then those made by `acquire`."""
+        candidates = [entry for entry in list(self._acquisitions) if entry.is_releasable]
+        own = [entry for entry in candidates if entry.task_id == current_task_id()]
+        return next(reversed(own or [entry for entry in candidates if not entry.scoped] or candidates), None)
 
-    def _check_not_held_here(self, *, forever: bool, scoped: bool = False) -> None:
-        """Refuse to wait for this thread itself; `scoped`: by a `with`.
+    def _check_self_deadlock(self, *, forever: bool, scoped: bool = False) -> None:
+        """Raise LockMisused if the current thread would wait forever for a lease that it holds itself.
 
-        That one may wait for a body that this thread has begun but does not run now, since another one may end it.
-
-        Raises:
-            LockMisused: it would wait forever.
+        An `with` statement (`scoped`) may wait for a block that this thread entered but is not currently
+        running, because that block may be exited from elsewhere.
         """
-        mine = [each for each in list(self._entered) if each.to_release and each.task_id == current_task_id()]
-        alone = Mode.WRITE in [resource.mode for resource in self._options.resources]
-        for entered in mine:
-            if not entered.lease.held:
-                if not entered.scoped and not scoped:
-                    entered.leave()  # it was lost, and this thread begins anew
-            elif alone and forever and not (scoped and entered.place and not entered.place.is_around()):
+        own = [
+            entry for entry in list(self._acquisitions) if entry.is_releasable and entry.task_id == current_task_id()
+        ]
+        exclusive = Mode.WRITE in [resource.mode for resource in self._options.resources]
+        for acquisition in own:
+            if not acquisition.lease.held:
+                if not acquisition.scoped and not scoped:
+                    acquisition.abort()  # the lease was lost, and this thread is starting over
+            elif exclusive and forever and not (scoped and acquisition.place and not acquisition.place.is_around()):
                 name = format_resources(self._options.resources)
                 raise LockMisused(
-                    f"{name} is acquired already by whoever asks, who would wait forever; "
-                    "release it first, or use client.reentrant_lock if the same caller is to enter again"
+                    f"{name} is already held by the caller, which would wait forever; "
+                    "release it first, or use client.reentrant_lock"
                 )
 
     def _forget(self) -> None:
-        # one by one, since other threads may add theirs at the same time
-        for entered in [each for each in self._entered if each.left or _is_released(each)]:
+        # Remove items in place, because other threads may be appending concurrently.
+        for acquisition in [entry for entry in self._acquisitions if entry.exited or _is_released(entry)]:
             with suppress(ValueError):
-                self._entered.remove(entered)
-        for wait in [each for each in self._waits if each.over]:
+                self._acquisitions.remove(acquisition)
+        for wait in [wait for wait in self._waits if wait.over]:
             with suppress(ValueError):
                 self._waits.remove(wait)
 
 
-def _is_released(entered: Entered) -> bool:
-    return not entered.scoped and entered.inside and not entered.to_release
+def _is_released(acquisition: Entered) -> bool:
+    return not acquisition.scoped and acquisition.is_active and not acquisition.is_releasable

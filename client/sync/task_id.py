@@ -1,4 +1,4 @@
-"""Tells threads and greenlets apart, for what belongs to the one that has asked for it."""
+"""Thread and greenlet IDs, used to track which of them owns a lease."""
 
 import threading
 import weakref
@@ -7,17 +7,16 @@ from ..shared.green import spawned_greenlet
 from ..shared.task_ids import numbers
 
 
-class _Thread(threading.local):
+class _ThreadLocal(threading.local):
     def __init__(self) -> None:
-        """Called once by each thread that asks for its number."""
-        self.number = next(numbers)
+        self.task_id = next(numbers)
 
 
-_thread = _Thread()
-_greenlets: "weakref.WeakKeyDictionary[object, int]" = weakref.WeakKeyDictionary()
+_local = _ThreadLocal()
+_greenlet_ids: "weakref.WeakKeyDictionary[object, int]" = weakref.WeakKeyDictionary()
 
 
 def current_task_id() -> int:
-    """Return the number of this thread or greenlet, which no other one of this process has had or will have."""
+    """Return the ID of the current thread or greenlet. IDs are never reused within a process."""
     greenlet = spawned_greenlet()
-    return _thread.number if greenlet is None else _greenlets.setdefault(greenlet, next(numbers))
+    return _local.task_id if greenlet is None else _greenlet_ids.setdefault(greenlet, next(numbers))

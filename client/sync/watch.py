@@ -1,4 +1,4 @@
-"""The watch of the blocking client: an iterator over the events of a name or a prefix."""
+"""Watches for the blocking client."""
 
 import _thread
 import time
@@ -21,25 +21,24 @@ from .connection import BlockingConnection
 
 
 class _Closed(LessorError):
-    """The watch was closed while somebody waited for it."""
+    """The watch was closed while a reader was waiting."""
 
 
 class Watch:
-    """What happens to a name or a prefix, in order: events, and `Missed` for those that the service no longer keeps.
+    """An ordered stream of events for a name or prefix. Events that are no longer retained are reported as `Missed`.
 
-    It continues when the leader changes or a node fails, however long the service does not answer. It begins when it is
-    entered or first asked. One thread reads it; any thread may close it.
+    A watch survives leader changes, node failures and outages of any length. It starts when it is entered or first
+    read. Only one thread should read it, but any thread may close it.
     """
 
     def __init__(self, connection: BlockingConnection, state: WatchState) -> None:
-        """Made by `Client.watch`."""
         self._connection = connection
         self._state = state
-        self._line: _Line | None = None
+        self._line: _WakeableFeed | None = None
         self._closed = False
-        self._over: BaseException | None = None
+        self._close_error: BaseException | None = None
         self._interrupt: ResultCallback | None = None
-        self._reading = native.allocate_lock()
+        self._read_lock = native.allocate_lock()
         self._lock = native.allocate_rlock()
         self._finalizer: weakref.finalize[..., Any] | None = None
         self._look_at = 0.0
@@ -50,132 +49,131 @@ class Watch:
 
     @property
     def revision(self) -> int:
-        """Where to continue: `client.watch(..., since=revision)` tells what happened after what this watch has told."""
+        """The revision to resume from: `client.watch(..., since=revision)` continues where this watch left off."""
         return self._state.revision
 
     @property
     def closed(self) -> bool:
-        """Whether it was closed."""
+        """Whether the watch has been closed."""
         return self._closed
 
     def next(self, timeout: Duration | None = None) -> WatchEvent | None:
-        """Return the next event; None if there was none in time, or if the watch was closed.
+        """Return the next event, or None if the timeout expires or the watch is closed.
 
-        While the service does not answer, a call may take half a second even with a shorter timeout.
+        While the service is unresponsive, a call may take half a second even if the timeout is shorter.
 
         Raises:
             BadRequest: the name is invalid.
             ClientClosed: the client was closed.
         """
-        until = None if timeout is None else time.monotonic() + milliseconds(timeout) / 1000
-        with self._turn_to_read():
+        deadline = None if timeout is None else time.monotonic() + milliseconds(timeout) / 1000
+        with self._reader_lock():
             try:
-                return self._next(until)
+                return self._next(deadline)
             except _Closed:
                 return None
             finally:
                 if self._closed:
-                    self._free()
+                    self._close_feed()
 
     def close(self) -> None:
-        """End the watch at once, and any wait for its next event. May be called twice."""
-        self._end(None)
+        """Close the watch and wake its reader. Idempotent."""
+        self._close(None)
 
-    def _end(self, error: BaseException | None) -> None:
-        """Close the watch; the reader gets the error."""
+    def _close(self, error: BaseException | None) -> None:
+        """Close the watch, and make the reader raise `error` if one is given."""
         check_fork()
         with self._lock:
             if self._closed:
                 return
-            self._closed, self._over = True, error
+            self._closed, self._close_error = True, error
             interrupt = self._interrupt
             if self._line is not None:
                 self._line.waker.ring()
         if interrupt is not None:
             interrupt(_Closed())
-        if self._reading.acquire(blocking=False):  # else whoever reads does it
+        if self._read_lock.acquire(blocking=False):  # otherwise the reader cleans up
             try:
-                self._free()
+                self._close_feed()
             finally:
-                self._reading.release()
+                self._read_lock.release()
 
-    def _turn_to_read(self) -> _thread.LockType:
-        """Return the lock of the reader, which must be taken at once: a greenlet has waited for it to be free."""
+    def _reader_lock(self) -> _thread.LockType:
+        """Return the reader lock, yielding to other greenlets until it is free. The caller must acquire it at once."""
         check_fork()
-        green.yield_while(self._reading.locked)
-        return self._reading
+        green.yield_while(self._read_lock.locked)
+        return self._read_lock
 
     def _reset_after_fork(self) -> None:
-        """Continue in the child of a fork, from where the parent's watch was."""
+        """Drop the parent's resources, so that the child resumes independently from the same revision."""
         if self._line is not None:
             leave_to_parent(self._line)
         if self._finalizer is not None:
             self._finalizer.detach()
         self._line = self._interrupt = self._finalizer = None
-        self._reading, self._lock = native.allocate_lock(), native.allocate_rlock()
+        self._read_lock, self._lock = native.allocate_lock(), native.allocate_rlock()
 
     def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> WatchEvent:
-        """Wait for the next event; only closing ends the watch."""
-        told = self.next()
-        if told is None:
+        """Wait for the next event. Iteration stops only when the watch is closed."""
+        event = self.next()
+        if event is None:
             raise StopIteration
-        return told
+        return event
 
     def __enter__(self) -> Self:
-        """Begin: what happens from now on is told.
+        """Start the watch, so that every later event is delivered.
 
         Raises:
-            Unavailable, ServiceBusy, BadRequest: as `Client.acquire`.
+            Unavailable, ServiceBusy, BadRequest: see `Client.acquire`.
         """
-        with self._turn_to_read():
+        with self._reader_lock():
             try:
                 self._open()
                 if not self._state.begun:
-                    self._read()
+                    self._poll()
             except _Closed:
-                pass  # it was closed meanwhile
+                pass  # closed concurrently
         return self
 
     def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        """Close the watch."""
         self.close()
 
-    def _next(self, until: float | None) -> WatchEvent | None:
-        line = self._open()
+    def _next(self, deadline: float | None) -> WatchEvent | None:
+        source = self._open()
         while True:
-            told = self._state.next()
-            if told is not None:
-                return told
+            event = self._state.next()
+            if event is not None:
+                return event
             if self._closed:
-                raise self._over or _Closed
+                raise self._close_error or _Closed
             if self._state.due:
                 try:
-                    self._read(until)
+                    self._poll(deadline)
                 except (Unavailable, ServiceBusy):
-                    if line.waits_for_end(RETRY_S, until):
+                    if source.back_off(RETRY_S, deadline):
                         return None
                 continue
-            if until is not None and time.monotonic() >= until:
+            if deadline is not None and time.monotonic() >= deadline:
                 return None
-            line.wait(min(self._look_at, until or self._look_at))
-            line.feed.read(self._state)
+            source.wait(min(self._look_at, deadline or self._look_at))
+            source.feed.read(self._state)
             if time.monotonic() >= self._look_at:
                 self._state.look()
 
-    def _read(self, until: float | None = None) -> None:
+    def _poll(self, deadline: float | None = None) -> None:
         request = self._state.next_request()
         check(request.operation)
 
         def start(*, on_done: ResultCallback, deadline_ms: int) -> None:
             with self._lock:
                 self._interrupt, closed = on_done, self._closed
-            if until is not None:
-                deadline_ms = min(deadline_ms, now_ms() + int(1000 * max(READ_S, until - time.monotonic())))
+            if deadline is not None:
+                deadline_ms = min(deadline_ms, now_ms() + int(1000 * max(READ_S, deadline - time.monotonic())))
             if closed:
                 on_done(_Closed())
             else:
@@ -184,33 +182,33 @@ class Watch:
         try:
             self._state.take(request.parse(self._connection.request(start)))
         except _Closed:
-            raise (self._over or _Closed()) from None
+            raise (self._close_error or _Closed()) from None
         finally:
             self._interrupt = None
         self._look_at = time.monotonic() + self._state.look_after()
 
-    def _open(self) -> "_Line":
+    def _open(self) -> "_WakeableFeed":
         with self._lock:
             if self._closed:
-                raise self._over or _Closed
+                raise self._close_error or _Closed
             if self._line is None:
-                self._line = _Line(Feed(self._connection, self._state))
-                # not at the interpreter's end: a daemon thread may still be reading
+                self._line = _WakeableFeed(Feed(self._connection, self._state))
+                # This does not run at interpreter exit, when a daemon thread may still be reading.
                 self._finalizer = finalize(self, self._line.close)
             return self._line
 
-    def _free(self) -> None:
+    def _close_feed(self) -> None:
         with self._lock:
-            line, self._line = self._line, None
-        if line is not None:
-            line.close()
+            source, self._line = self._line, None
+        if source is not None:
+            source.close()
 
 
-_watches_lock = native.allocate_rlock()  # the collector may close a client meanwhile
+_watches_lock = native.allocate_rlock()  # reentrant: the garbage collector may close a client while it is held
 
 
 def _replace_lock() -> None:
-    global _watches_lock  # noqa: PLW0603 - a thread of the parent may have held it
+    global _watches_lock  # noqa: PLW0603 - another thread may have held it during the fork
     _watches_lock = native.allocate_rlock()
 
 
@@ -231,31 +229,31 @@ class WatchSet:
         with _watches_lock:
             watches = list(self._watches)
         for watch in watches:
-            watch._end(ClientClosed("the client was closed"))  # noqa: SLF001 - so that its reader gets the reason
+            watch._close(ClientClosed("the client was closed"))  # noqa: SLF001 - passes the reason to the reader
 
 
-class _Line:
-    """The feed, and what wakes whoever waits for it."""
+class _WakeableFeed:
+    """A feed, paired with a waker that interrupts waits for it."""
 
     def __init__(self, feed: Feed) -> None:
         self.feed = feed
         self.waker = make_waker()
 
-    def wait(self, until: float) -> None:
-        """Wait for the feed, or to be woken."""
-        left = until - time.monotonic()
-        if left > 0 and not self.feed.readable:
-            green.wait_readable([self.feed.fileno(), self.waker.fileno()], left)
+    def wait(self, deadline: float) -> None:
+        """Wait until the feed is readable, the waker rings or the deadline passes."""
+        remaining = deadline - time.monotonic()
+        if remaining > 0 and not self.feed.readable:
+            green.wait_readable([self.feed.fileno(), self.waker.fileno()], remaining)
 
-    def waits_for_end(self, seconds: float, until: float | None) -> bool:
-        """Wait to be woken; True once there is no time left."""
+    def back_off(self, seconds: float, deadline: float | None) -> bool:
+        """Sleep for up to `seconds`, or until woken. Return whether the deadline has passed."""
         now = time.monotonic()
-        end = min(now + seconds, until or now + seconds)
+        end = min(now + seconds, deadline or now + seconds)
         green.wait_readable([self.waker.fileno()], max(0.0, end - now))
-        return until is not None and time.monotonic() >= until
+        return deadline is not None and time.monotonic() >= deadline
 
     def close(self) -> None:
-        """Leave the feed. May be called again, also if it was interrupted."""
+        """Close the feed and the waker. Safe to call again, even after an interrupted call."""
         context = self.feed.close()
         if context is not None:
             sockets.end_context(context)

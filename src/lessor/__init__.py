@@ -1,4 +1,4 @@
-"""lessor: a distributed lock and lease service that can be trusted with the answer.
+"""lessor: a distributed lock and lease service.
 
 >>> import lessor
 >>> with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
@@ -10,7 +10,7 @@
 import atexit
 import sys
 
-TYPE_CHECKING = False  # as type checkers know it, without `typing` itself
+TYPE_CHECKING = False  # recognized by type checkers, and avoids importing `typing`
 if TYPE_CHECKING:
     from pathlib import Path
 
@@ -142,7 +142,7 @@ __all__ = [
     "write",
 ]
 
-_HOMES = {
+_LAZY_IMPORTS = {
     "actors.embedded": "Embedded",
     "client.access": "KeyRight KeyRule",
     "client.operations": "Events Namespace Pinned Register RegisterView Semaphore Session Transaction",
@@ -169,43 +169,42 @@ _HOMES = {
     "transport.ports": "AddressInUse",
 }
 
-if not TYPE_CHECKING:  # to a type checker, a module with this function would have every name there is
+if not TYPE_CHECKING:  # type checkers would accept any attribute of a module that defines `__getattr__`
 
     def __getattr__(name: str) -> object:
-        """Load a name when it is first used: the command must heed Ctrl-C long before all of it could be loaded."""
+        """Import names lazily, so that the CLI can handle Ctrl-C without waiting for the whole package to load."""
         from importlib import import_module  # noqa: PLC0415 - see above
 
         if name in ("aio", "recipes"):
             return import_module(f".{name}", __name__)
-        for home, names in _HOMES.items():
+        for module, names in _LAZY_IMPORTS.items():
             if name in names.split():
-                globals()[name] = found = getattr(import_module(f".{home}", __name__), name)
-                return found
+                globals()[name] = value = getattr(import_module(f".{module}", __name__), name)
+                return value
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
     def __dir__() -> list[str]:
-        """Return the names that are here, loaded or not."""
         return sorted({*globals(), *__all__})
 
 
 def _end_clients() -> None:
-    """Have the clients that are open when the interpreter ends give back what they hold."""
+    """Release the leases of all clients that are still open at interpreter exit."""
     process_exit = sys.modules.get("lessor.client.shared.process_exit")
     if process_exit is not None:
         process_exit.end_all()
 
 
-# As early as can be, so that it runs late: exit handlers that the program registers from now on may need its leases.
+# Exit handlers run in reverse order. Register early, because the application's own handlers may still need its leases.
 atexit.register(_end_clients)
 
 
 def embedded(data: "str | Path | None" = None, port: int | None = None, *, secure: bool = False) -> "Embedded":
-    """Start a one-node service in this process; needs the extra `lessor[server]`.
+    """Start a single-node service in this process. Requires the `lessor[server]` extra.
 
     Args:
-        data: the directory that keeps its state over restarts; None for a temporary one.
-        port: its base port on the loopback interface; None for a free one.
-        secure: encrypt all connections. Clients need its key: `lessor.connect(node.endpoints, key=node.key)`.
+        data: the directory in which state persists across restarts. Defaults to a temporary directory.
+        port: the base port on the loopback interface. Defaults to a free port.
+        secure: encrypt all connections. Clients then need the key: `lessor.connect(node.endpoints, key=node.key)`.
     """
     try:
         from .actors.embedded import Embedded  # noqa: PLC0415 - the base install has no pykka

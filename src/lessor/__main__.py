@@ -1,4 +1,4 @@
-"""Makes `python -m lessor` the same as the command `lessor`."""
+"""Entry point for `python -m lessor`."""
 
 import sys
 

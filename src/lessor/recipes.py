@@ -1,4 +1,4 @@
-"""Recipes for the blocking client, which also offers them as methods. `aio` has the same ones for `lessor.aio`."""
+"""Recipes for the blocking client, also available as `Client` methods. `aio` holds their asyncio counterparts."""
 
 from .client.aio.recipes import names as aio
 from .client.shared.recipes import (

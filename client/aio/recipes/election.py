@@ -1,4 +1,4 @@
-"""An election: one of many candidates leads at a time."""
+"""Leader election."""
 
 import asyncio
 from types import TracebackType
@@ -14,63 +14,60 @@ from .stable_leadership import StableLeadership
 
 
 class Leadership:
-    """The leadership of one candidate, until it resigns or loses it. `async with` raises at its end if it was lost."""
+    """A candidate's term as leader, which lasts until it resigns or loses its lease."""
 
     def __init__(self, lease: Lease) -> None:
-        """Made by `Election.campaign`."""
         self.lease = lease
 
     @property
     def token(self) -> int:
-        """The fencing token: larger than that of every leader before."""
+        """The fencing token, which is greater than that of every previous leader."""
         return self.lease.token
 
     @property
     def held(self) -> bool:
-        """Whether this candidate is certainly still the leader."""
+        """Whether this candidate is known to still be the leader."""
         return self.lease.held
 
     @property
     def lost(self) -> asyncio.Event:
-        """An event that is set when the leadership is lost; not when it is resigned."""
+        """An event that is set when leadership is lost, but not on resignation."""
         return self.lease.lost
 
     def check(self) -> None:
-        """Return if this candidate is the leader.
-
-        Raises:
-            LeaseLost: it no longer is.
-        """
+        """Raise LeaseLost if this candidate is no longer the leader."""
         self.lease.check()
 
     async def proclaim(self, value: bytes) -> None:
-        """Replace the value that others see.
+        """Replace the leader's published value.
 
         Raises:
-            NotHeldError: this candidate no longer leads.
+            NotHeldError: this candidate is no longer the leader.
         """
         await self.lease.update(value)
 
     async def resign(self) -> bool:
-        """Let the next candidate lead; False if the leadership was lost before."""
+        """Step down in favour of the next candidate. Return False if leadership had already been lost."""
         return await self.lease.release()
 
     async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         """Resign.
 
         Raises:
-            LeaseLost: the leadership was lost while the body ran.
+            LeaseLost: leadership was lost inside the block.
         """
-        await self.lease.__aexit__(kind, error, trace)
+        await self.lease.__aexit__(exc_type, error, traceback)
 
 
 class Election:
-    """One of many candidates leads: the first in the queue, until it resigns, dies, or loses its lease.
+    """An election among all clients that use the same name.
+
+    The first candidate in the queue is the leader until it resigns, dies or loses its lease.
 
     >>> async def example(client):
     ...     election = client.election("primary")
@@ -84,7 +81,6 @@ class Election:
     """
 
     def __init__(self, client: LeaseClient, name: Name, *, ttl: Duration | None = 30.0) -> None:
-        """Make an election, in which all who use its name take part."""
         checked(name, ttl)
         self._client = client
         self._name, self._ttl = name, ttl
@@ -96,12 +92,12 @@ class Election:
         self,
         value: bytes = b"",
         *,
-        timeout: Duration | None = None,  # noqa: ASYNC109 - the service is told of it
+        timeout: Duration | None = None,  # noqa: ASYNC109 - enforced by the service
         holder: str | None = None,
         auto_renew: bool = True,
         on_lost: OnLost | None = None,
     ) -> Leadership:
-        """Wait in the queue to lead, with `value` for others to see. The errors are those of `Client.acquire`."""
+        """Wait to become the leader, and publish `value`. See `Client.acquire` for the exceptions."""
         lease = await self._client.acquire(
             self._name, self._ttl, timeout=timeout, data=value, holder=holder, auto_renew=auto_renew, on_lost=on_lost
         )
@@ -115,7 +111,7 @@ class Election:
         auto_renew: bool = True,
         on_lost: OnLost | None = None,
     ) -> Leadership | None:
-        """Lead if nobody else leads or waits to; else return None at once.
+        """Become the leader if there are no other candidates. Otherwise return None immediately.
 
         >>> async def example(client):
         ...     election = client.election("primary")
@@ -130,17 +126,17 @@ class Election:
         return None if lease is None else Leadership(lease)
 
     async def leader(self) -> Leader | None:
-        """Return who leads now, None if nobody does."""
+        """Return the current leader, or None if there is none."""
         return leader_of(await self._client.describe(self._name), self._name)
 
     async def candidates(self) -> list[Leader]:
-        """Return who leads, and then who waits to lead, in order; the `token` of those who wait is 0."""
+        """Return the leader, followed by the waiting candidates in queue order. Their `token` is 0."""
         return candidates_of(await self._client.describe(self._name), self._name)
 
     def observe(self) -> Observation[Leader | None]:
-        """Return an iterator over the leaders and their values from now on (None: nobody leads); close it after use."""
+        """Return an iterator that yields the leader, or None, now and after each change. Close it after use."""
         return Observation(self._client, self._name, fetch=self.leader)
 
     def stable(self) -> StableLeadership:
-        """Return a scope in which the leadership does not change: see `StableLeadership`."""
+        """Return a context manager that detects leader changes. See `StableLeadership`."""
         return StableLeadership(self)

@@ -1,4 +1,4 @@
-"""A gate: a barrier that stays shut until somebody opens it."""
+"""A gate: a barrier that is shut and opened explicitly."""
 
 import time
 
@@ -10,9 +10,9 @@ from ..lease_client import LeaseClient
 
 
 class Gate:
-    """Holds everybody up who waits at it, from when one process shuts it until any process opens it.
+    """Blocks all waiters from the time one process shuts it until any process opens it.
 
-    It is open at first. It stays as it is when processes end: no lease holds it shut.
+    A gate is initially open. It is not tied to a lease, so it keeps its state when processes exit.
 
     >>> async def example(client):
     ...     gate = client.gate("migration")
@@ -24,41 +24,41 @@ class Gate:
     """
 
     def __init__(self, client: LeaseClient, name: Name) -> None:
-        """Make an object for the gate of this name."""
         self._client = client
-        self._shut = under(name, "shut")  # a semaphore that exists while the gate is shut: one request changes that
-        checked(self._shut, None)
+        # This semaphore exists only while the gate is shut, so opening and shutting each take a single request.
+        self._marker = under(name, "shut")
+        checked(self._marker, None)
 
     def __repr__(self) -> str:
-        return f"<Gate {'/'.join(self._shut[:-1])!r}>"
+        return f"<Gate {'/'.join(self._marker[:-1])!r}>"
 
     async def shut(self) -> bool:
-        """Shut the gate; False if it was shut already."""
+        """Shut the gate. Return False if it was already shut."""
         try:
-            await self._client.create_semaphore(self._shut, 1)
+            await self._client.create_semaphore(self._marker, 1)
         except SemaphoreExists:
             return False
         return True
 
     async def open(self) -> bool:
-        """Open the gate for all who wait and all who come later; False if it was open already."""
+        """Open the gate for current and future waiters. Return False if it was already open."""
         try:
-            await self._client.delete_semaphore(self._shut)
+            await self._client.delete_semaphore(self._marker)
         except NoSuchSemaphore:
             return False
         return True
 
     async def is_shut(self) -> bool:
-        """Return whether the gate is shut now."""
-        return (await self._client.about(self._shut)).created
+        """Return whether the gate is currently shut."""
+        return (await self._client.about(self._marker)).created
 
-    async def wait(self, timeout: Duration | None = None) -> bool:  # noqa: ASYNC109 - as that of a barrier
-        """Wait until the gate is open; False if that did not happen in time."""
+    async def wait(self, timeout: Duration | None = None) -> bool:  # noqa: ASYNC109
+        """Wait until the gate is open. Return False on timeout."""
         deadline = Deadline(time.monotonic, timeout)
         since = await self._client.revision()
         if not await self.is_shut():
             return True
-        async with self._client.watch(self._shut, since=since) as watch:
+        async with self._client.watch(self._marker, since=since) as watch:
             while not deadline.over:
                 await watch.next(timeout=deadline.left())
                 if not await self.is_shut():

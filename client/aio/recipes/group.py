@@ -1,4 +1,4 @@
-"""A group: it exists until it is deleted, also without members, and no two members have the same name."""
+"""Group membership with unique member names."""
 
 from ...durations import Duration
 from ...errors import AcquireTimeout, NoSuchSemaphore, SemaphoreExists, SemaphoreInUse
@@ -20,7 +20,9 @@ from .observation import Observation
 
 
 class Group:
-    """The members of a group that was created. Whoever only wants to know who is here can use a party.
+    """A group of uniquely named members. It exists from `create` until `delete`, even while it is empty.
+
+    If you only need to know who is present, use a `Party`.
 
     >>> async def example(client):
     ...     group = client.group("web-servers")
@@ -36,7 +38,6 @@ class Group:
     """
 
     def __init__(self, client: LeaseClient, name: Name, *, ttl: Duration | None = 30.0) -> None:
-        """Make an object for a group, which may not exist yet."""
         self._client = client
         self._members, self._names = under(name, "members"), under(name, "names")
         checked(self._members, ttl)
@@ -46,7 +47,7 @@ class Group:
         return f"<Group {'/'.join(self._members[:-1])!r}>"
 
     async def create(self) -> bool:
-        """Create the group; False if it exists already."""
+        """Create the group. Return False if it already exists."""
         try:
             await self._client.create_semaphore(self._members, GROUP_SIZE_MAX)
         except SemaphoreExists:
@@ -57,8 +58,8 @@ class Group:
         """Delete the group.
 
         Raises:
-            NoSuchGroup: it does not exist.
-            GroupNotEmpty: it has members.
+            NoSuchGroup: the group does not exist.
+            GroupNotEmpty: the group still has members.
         """
         try:
             await self._client.delete_semaphore(self._members)
@@ -75,28 +76,28 @@ class Group:
         auto_renew: bool = True,
         on_lost: OnLost | None = None,
     ) -> Lease:
-        """Become the member of this name, with data for others to see, until the lease is released or lost.
+        """Join the group as `member`, and publish `data`. Membership lasts until the lease is released or lost.
 
         Raises:
             NoSuchGroup: the group does not exist.
-            MemberExists: there is a member of this name. That of a process that has died stays for up to a ttl.
-            AcquireTimeout: somebody holds the name of the group, such as by a lock.
+            MemberExists: the member name is taken. A dead process keeps its name for up to one ttl.
+            AcquireTimeout: the group's own name is held, for example by a lock.
         """
         member = plain(member)
-        wanted = [units(self._members), write(*self._names, member)]
+        resources = [units(self._members), write(*self._names, member)]
         try:
             return await self._client.acquire(
-                wanted, self._ttl, timeout=0, data=data, holder=member, auto_renew=auto_renew, on_lost=on_lost
+                resources, self._ttl, timeout=0, data=data, holder=member, auto_renew=auto_renew, on_lost=on_lost
             )
         except NoSuchSemaphore:
             raise NoSuchGroup(f"{self!r} does not exist") from None
         except AcquireTimeout as error:
-            if error.indefinite or all(each.holder != member for each in await self.members()):
+            if error.indefinite or all(other.holder != member for other in await self.members()):
                 raise
-            raise MemberExists(f"{member!r} is a member of {self!r} already") from None
+            raise MemberExists(f"{member!r} is already a member of {self!r}") from None
 
     async def members(self) -> list[Member]:
-        """Return the present members, in the order in which they joined; `holder` is the name of each.
+        """Return the current members in the order in which they joined. A member's name is its `holder`.
 
         Raises:
             NoSuchGroup: the group does not exist.
@@ -107,5 +108,5 @@ class Group:
         return members_of(about.leases, self._members)
 
     def observe(self) -> Observation[list[Member]]:
-        """Return an iterator over the lists of members from now on; close it after use."""
+        """Return an iterator that yields the member list now and after each change. Close it after use."""
         return Observation(self._client, self._members, fetch=self.members)

@@ -1,4 +1,4 @@
-"""An iterator over changes of something that is looked at: who leads, or who is in a party."""
+"""An iterator over the changes of an election's leader, or of the members of a party or group."""
 
 from collections.abc import Awaitable, Callable
 from types import TracebackType
@@ -12,29 +12,28 @@ T = TypeVar("T")
 
 
 class Observation(Generic[T]):
-    """Yields what a function returns, now and after each change. It may leave out what lasted only for a moment."""
+    """Yields the current value, and then each new value as it changes. Short-lived values may be skipped."""
 
     def __init__(self, client: LeaseClient, name: Name, *, fetch: Callable[[], Awaitable[T]]) -> None:
-        """Made by `Election.observe` and `Party.observe`."""
         self._watch = client.watch(name)
         self._fetch = fetch
-        self._seen: list[T] = []
+        self._last: list[T] = []  # empty until the first value, which may be None
         self._stale = True
 
     async def close(self) -> None:
-        """End it, and any wait for it, at once."""
+        """Stop observing and wake the reader."""
         await self._watch.close()
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> T:
-        """Return the present value, then wait for a different one.
+        """Return the current value on the first call. On later calls, wait for a different one.
 
         Raises:
-            Unavailable, ServiceBusy: the service was not reached; call it again, and nothing is missed.
+            Unavailable, ServiceBusy: the service could not be reached. The call can be retried without missing changes.
         """
-        if not self._seen:
+        if not self._last:
             await self._watch.__aenter__()
             if self._watch.closed:
                 raise StopAsyncIteration
@@ -42,17 +41,16 @@ class Observation(Generic[T]):
             if not self._stale:
                 self._stale = owners_may_differ(await anext(self._watch))
                 continue
-            found = await self._fetch()
+            value = await self._fetch()
             self._stale = False
-            if [found] != self._seen:
-                self._seen = [found]
-                return found
+            if [value] != self._last:
+                self._last = [value]
+                return value
 
     async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        """Close it."""
         await self.close()

@@ -1,4 +1,4 @@
-"""A function that runs on one host at a time, such as a job that many hosts start."""
+"""Singleton jobs: functions that are started on many hosts but run on only one at a time."""
 
 import functools
 import os
@@ -23,9 +23,12 @@ _job_lease: Final[ContextVar[Lease]] = ContextVar("lessor_job_lease")
 
 
 def job_lease() -> Lease:
-    """Return the lease of the singleton that runs now: to pass on its token, or to check that it is still held.
+    """Return the lease of the running singleton job, for example to pass on its token or check that it is held.
 
-    The functions that the job calls can ask, too.
+    This also works in functions that the job calls.
+
+    Raises:
+        LockMisused: no singleton job is running in this task.
 
     >>> async def example(client):
     ...     @client.singleton("nightly-report")
@@ -34,13 +37,10 @@ def job_lease() -> Lease:
     ...     print(await report())
     >>> run(example)
     nightly-report
-
-    Raises:
-        LockMisused: no singleton runs in this task.
     """
     lease = _job_lease.get(None)
     if lease is None:
-        raise LockMisused("job_lease was called, but no singleton runs here")
+        raise LockMisused("job_lease() was called outside a singleton job")
     return lease
 
 
@@ -53,19 +53,20 @@ def singleton(
     ttl: Duration = 30.0,
     on_lost: OnLost | None = None,
 ) -> Callable[[Callable[P, Awaitable[R]]], Callable[P, Awaitable[R | Skipped]]]:
-    """Make a function run on one host at a time, such as a job that many hosts start.
+    """Decorate a function so that it runs on only one host at a time, such as a cron job installed on many hosts.
+
+    In asyncio, the function is cancelled if the lease is lost.
 
     Args:
-        name: of the job, and of its lease while it runs. A second lease, of the name with ".started", marks the start.
-        client: None: one for each call, to the endpoints in LESSOR_ENDPOINTS.
-        timeout: how long to wait if it runs elsewhere, or has just run. After that it is skipped, and SKIPPED is
-            returned. If the service is lost meanwhile, the call raises AcquireTimeout or Unavailable instead.
-        min_hold: the least time between two starts, however soon the job ends or dies. Choose more than the difference
-            between the clocks of the hosts, and less than the time between two runs.
-        ttl: of the lease, which is renewed while the function runs.
-        on_lost: as in `Client.acquire`. If the lease is lost, the call also raises LeaseLost at its end.
-
-    The task that runs the function is cancelled if the lease is lost.
+        name: the name of the job, and of the lease held while it runs. A second lease, with the suffix ".started",
+            records the start.
+        client: the client to use. By default, each call opens its own connection to LESSOR_ENDPOINTS.
+        timeout: how long to wait if the job is running elsewhere or has just run. After that, the call is skipped and
+            returns SKIPPED. If the service becomes unreachable, it raises AcquireTimeout or Unavailable instead.
+        min_hold: the minimum time between two starts, even if the job finishes or dies sooner. Choose a value greater
+            than the clock skew between hosts and less than the interval between runs.
+        ttl: the ttl of the lease, which is renewed while the function runs.
+        on_lost: see `Client.acquire`. If the lease is lost, the call also raises LeaseLost when it ends.
 
     >>> async def example(client):
     ...     @client.singleton("nightly-report", min_hold=60)
@@ -81,20 +82,20 @@ def singleton(
         check_decorated(function, awaited=True)
 
         @functools.wraps(function)
-        async def run(*arguments: P.args, **options: P.kwargs) -> R | Skipped:
-            return finished(function, await alone(lambda: function(*arguments, **options)))
+        async def wrapper(*args: P.args, **kwargs: P.kwargs) -> R | Skipped:
+            return finished(function, await run_job(lambda: function(*args, **kwargs)))
 
-        return run
+        return wrapper
 
-    async def alone(job: Callable[[], Awaitable[R]]) -> R | Skipped:
+    async def run_job(job: Callable[[], Awaitable[R]]) -> R | Skipped:
         if client is None:
-            async with LeaseClient(os.environ.get(*ENDPOINTS)) as own:
-                return await held(own, job)
-        return await held(client, job)
+            async with LeaseClient(os.environ.get(*ENDPOINTS)) as temporary_client:
+                return await run_locked(temporary_client, job)
+        return await run_locked(client, job)
 
-    async def held(using: LeaseClient, job: Callable[[], Awaitable[R]]) -> R | Skipped:
+    async def run_locked(job_client: LeaseClient, job: Callable[[], Awaitable[R]]) -> R | Skipped:
         deadline = Deadline(time.monotonic, timeout)
-        running = using.lock(
+        lock = job_client.lock(
             under(name),
             ttl,
             timeout=timeout,
@@ -103,18 +104,18 @@ def singleton(
         )
         async with AsyncExitStack() as stack:
             try:
-                lease = await stack.enter_async_context(running)
+                lease = await stack.enter_async_context(lock)
                 if milliseconds(min_hold):
-                    # only its ttl ends it: it outlives the job, this client and this process
-                    await using.acquire(
+                    # This lease ends only when its ttl expires, so it outlives the job, the client and the process.
+                    await job_client.acquire(
                         started(name), min_hold, timeout=deadline.left(), detached=True, auto_renew=False
                     )
             except AcquireTimeout as error:
-                if error.indefinite:  # the service is lost, so nothing says that another host runs the job
+                if error.indefinite:  # the service is unreachable, so the job may not be running anywhere
                     raise
                 return SKIPPED
             stack.callback(_job_lease.reset, _job_lease.set(lease))
             return await job()
-        raise AssertionError("the stack hides no error")
+        raise AssertionError("unreachable: the exit stack never suppresses exceptions")
 
     return decorate

@@ -1,4 +1,4 @@
-"""A scope that ends when the leadership changes."""
+"""A context manager that detects leader changes."""
 
 import asyncio
 from types import TracebackType
@@ -10,18 +10,20 @@ from .observation import Observation
 
 
 class Observable(Protocol):
-    """An election, as far as this scope needs it."""
+    """The part of `Election` that `StableLeadership` depends on."""
 
     def observe(self) -> Observation[Leader | None]:
-        """Return an iterator over who leads."""
+        """Return an iterator over the leaders."""
 
 
 class StableLeadership:
-    """A scope that notices when another candidate leads, or nobody (Juju's WithStableLeadership).
+    """A context manager that detects when the leader changes or disappears, like Juju's WithStableLeadership.
 
-    Then `changed` is set, `check` raises LeadershipChanged, the task that runs the body is cancelled, and the `async
-    with` raises LeadershipChanged. A new value that the leader proclaims is no change. The scope needs the service to
-    notice a change; the leader itself has `lost`, which works without it.
+    When that happens, `changed` is set, `check` raises LeadershipChanged, and the block is cancelled, so that the
+    `async with` statement raises LeadershipChanged too.
+
+    A new value proclaimed by the same leader does not count as a change. Detection depends on the service being
+    reachable. The leader itself should use `Leadership.lost`, which does not.
 
     >>> async def example(client):
     ...     leadership = await client.election("primary").campaign()
@@ -32,78 +34,73 @@ class StableLeadership:
     """
 
     def __init__(self, election: Observable) -> None:
-        """Made by `Election.stable`."""
         self._election = election
         self._observation: Observation[Leader | None] | None = None
-        self._why: LeadershipChanged | None = None
+        self._change: LeadershipChanged | None = None
         self.changed = asyncio.Event()
         self.leader: Leader | None = None
-        self._follower: asyncio.Task[None] | None = None
-        self._body: asyncio.Task[object] | None = None
-        self._before = 0
-        self._fired = False
+        self._monitor_task: asyncio.Task[None] | None = None
+        self._body_task: asyncio.Task[object] | None = None
+        self._initial_cancelling = 0
+        self._cancelled = False
 
     def check(self) -> None:
-        """Return if the same candidate leads.
-
-        Raises:
-            LeadershipChanged: another one leads, or nobody, or the service can no longer be asked.
-        """
-        if self._why is not None:
-            raise self._why
+        """Raise LeadershipChanged if the leader has changed or can no longer be determined."""
+        if self._change is not None:
+            raise self._change
 
     async def __aenter__(self) -> Self:
-        """Find out who leads now."""
+        """Record the current leader and start watching for changes."""
         observation = self._election.observe()
-        self._why, self.changed, self._fired = None, asyncio.Event(), False
+        self._change, self.changed, self._cancelled = None, asyncio.Event(), False
         try:
             self.leader = await anext(observation)
         except BaseException:
             await observation.close()
             raise
         self._observation = observation
-        self._body = asyncio.current_task()
-        self._before = self._body.cancelling() if self._body else 0
-        self._follower = asyncio.create_task(self._follow(observation))
+        self._body_task = asyncio.current_task()
+        self._initial_cancelling = self._body_task.cancelling() if self._body_task else 0
+        self._monitor_task = asyncio.create_task(self._monitor(observation))
         return self
 
     async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        """End the scope.
+        """Stop watching.
 
         Raises:
-            LeadershipChanged: the leadership changed while the body ran; an error of the body takes precedence.
+            LeadershipChanged: the leader changed during the block. An exception from the block takes precedence.
         """
-        body, self._body = self._body, None  # from now on nothing cancels it
-        if self._follower is not None:
-            self._follower.cancel()
+        task, self._body_task = self._body_task, None  # prevents any further cancellation
+        if self._monitor_task is not None:
+            self._monitor_task.cancel()
         if self._observation is not None:
             await self._observation.close()
-        # a cancellation from elsewhere at the same time is not swallowed
-        alone = self._fired and body is not None and body.uncancel() <= self._before
-        if alone and isinstance(error, asyncio.CancelledError):
-            raise self._why or changed(self.leader) from error
+        # Do not swallow a concurrent cancellation from another source.
+        only_cause = self._cancelled and task is not None and task.uncancel() <= self._initial_cancelling
+        if only_cause and isinstance(error, asyncio.CancelledError):
+            raise self._change or changed(self.leader) from error
         if error is None:
             self.check()
 
-    async def _follow(self, observation: Observation[Leader | None]) -> None:
-        while self._why is None:
+    async def _monitor(self, observation: Observation[Leader | None]) -> None:
+        while self._change is None:
             try:
-                found = await anext(observation)
+                leader = await anext(observation)
             except (Unavailable, ServiceBusy):
                 continue
             except StopAsyncIteration:
                 return
-            except Exception as error:  # noqa: BLE001 - the scope says so
-                self._end(untold(error))
+            except Exception as error:  # noqa: BLE001 - reported as LeadershipChanged
+                self._report_change(untold(error))
                 return
-            if not same_leader(found, self.leader):
-                self._end(changed(self.leader))
+            if not same_leader(leader, self.leader):
+                self._report_change(changed(self.leader))
 
-    def _end(self, why: LeadershipChanged) -> None:
-        self._why = why
+    def _report_change(self, change: LeadershipChanged) -> None:
+        self._change = change
         self.changed.set()
-        if self._body is not None:
-            self._fired = True
-            self._body.cancel(str(why))
+        if self._body_task is not None:
+            self._cancelled = True
+            self._body_task.cancel(str(change))

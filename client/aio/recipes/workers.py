@@ -1,4 +1,4 @@
-"""Workers that share out many tasks, each task held by one of them."""
+"""Distributes named tasks among workers, so that each is held by one worker at a time."""
 
 import asyncio
 import functools
@@ -15,11 +15,13 @@ from ..lease_client import LeaseClient
 
 
 class Workers:
-    """Takes up to `capacity` of the named tasks, and leaves the others to other workers.
+    """Takes up to `capacity` of the named tasks, and leaves the rest to other workers that use the same names.
 
-    It tries all tasks that may be free at the same time, and releases at once what is granted beyond the capacity.
-    Iterating yields the lease of each task that it has won, waits while it has no capacity left, and continues when a
-    lease was released or lost, here or elsewhere. One asyncio task takes them. (After YDB's example.)
+    The worker tries all potentially free tasks concurrently, and immediately releases any grants beyond its capacity.
+    Iterating yields the lease of each task that it wins. Iteration blocks while the worker is at capacity, and resumes
+    when this or another worker releases or loses a lease. Only one coroutine should take tasks from a worker.
+
+    Based on an example from YDB.
 
     >>> async def example(client):
     ...     async with client.workers([f"job-{number}" for number in range(10)], capacity=4) as workers:
@@ -34,72 +36,71 @@ class Workers:
     def __init__(
         self, client: LeaseClient, names: Iterable[Name], capacity: int, *, ttl: Duration | None = 30.0
     ) -> None:
-        """Share these tasks with all workers that name them."""
         check_ttl(ttl)
         self._client = client
         self._ttl = ttl
         self._share: Share[Lease] = Share(names, capacity)
         self._watch = client.watch((), below=True)
-        self._begun = False
+        self._started = False
 
     @property
     def held(self) -> list[Lease]:
-        """The leases of the tasks that this worker has."""
+        """The leases of the tasks that this worker currently holds."""
         return [lease for lease in self._share.held if lease.held]
 
     async def take(self, timeout: Duration | None = None) -> Lease | None:  # noqa: ASYNC109
-        """Return the lease of the next task that this worker wins; None if there is none in time, or after `close`.
+        """Return the lease of the next task that this worker wins, or None on timeout or after `close`.
 
         Raises:
-            Unavailable, ServiceBusy: as `Client.acquire`; ask again.
+            Unavailable, ServiceBusy: see `Client.acquire`. The call can be retried.
         """
         deadline = Deadline(time.monotonic, timeout)
-        if not self._begun:
+        if not self._started:
             await self._watch.__aenter__()
-            self._begun = True
-        again = Deadline(time.monotonic, TRY_AGAIN_S)
+            self._started = True
+        rescan = Deadline(time.monotonic, TRY_AGAIN_S)
         while not self._is_closed():
             self._share.prune()
-            await self._try(self._share.to_try())
+            await self._try_tasks(self._share.to_try())
             if self._is_closed():
                 break
             if self._share.won:
                 return self._share.won.popleft()
-            told = await self._watch.next(timeout=deadline.left_at_most(again.left_at_most(TRY_AGAIN_S)))
-            if told is not None:
-                self._share.told(told)
+            event = await self._watch.next(timeout=deadline.left_at_most(rescan.left_at_most(TRY_AGAIN_S)))
+            if event is not None:
+                self._share.told(event)
             elif deadline.over:
                 return None
-            if again.over:
+            if rescan.over:
                 self._share.told(None)
-                again = Deadline(time.monotonic, TRY_AGAIN_S)
-        await _release_all(self._share.held)  # also what was granted after `close` had looked
+                rescan = Deadline(time.monotonic, TRY_AGAIN_S)
+        await _release_all(self._share.held)  # including grants that arrived after `close`
         return None
 
     def _is_closed(self) -> bool:
         return self._watch.closed
 
-    async def _try(self, names: list[Name]) -> None:
+    async def _try_tasks(self, names: list[Name]) -> None:
         if not names:
             return
-        tries = [asyncio.ensure_future(self._client.try_acquire(name, self._ttl)) for name in names]
+        attempts = [asyncio.ensure_future(self._client.try_acquire(name, self._ttl)) for name in names]
         try:
-            await asyncio.wait(tries)
-        except BaseException:  # such as a cancellation
-            for one in tries:
-                one.cancel()
-            await _release_all(_granted(tries))
+            await asyncio.wait(attempts)
+        except BaseException:  # typically cancellation
+            for attempt in attempts:
+                attempt.cancel()
+            await _release_all(_granted_leases(attempts))
             raise
-        got = _granted(tries)
-        await _release_all(self._share.take(got))
-        failed = [error for one in tries if (error := one.exception())]
-        if failed:
-            self._share.told(None)  # tasks without an answer are tried again
-            if not got:
-                raise failed[0]
+        leases = _granted_leases(attempts)
+        await _release_all(self._share.take(leases))
+        errors = [error for attempt in attempts if (error := attempt.exception())]
+        if errors:
+            self._share.told(None)  # retry the tasks whose requests failed
+            if not leases:
+                raise errors[0]
 
     async def close(self) -> None:
-        """Release all tasks at once, and end any wait for one."""
+        """Release all tasks and wake any pending `take`."""
         try:
             await self._watch.close()
         finally:
@@ -109,7 +110,7 @@ class Workers:
         return self
 
     async def __anext__(self) -> Lease:
-        """Wait for the next task; it ends only by `close`."""
+        """Wait for the next task. Iteration stops only when the worker is closed."""
         lease = await self.take()
         if lease is None:
             raise StopAsyncIteration
@@ -119,29 +120,30 @@ class Workers:
         return self
 
     async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        """Release all tasks."""
         await self.close()
 
 
-def _granted(tries: Iterable["asyncio.Future[Lease | None]"]) -> list[Lease]:
-    done = [one for one in tries if one.done() and not one.cancelled() and one.exception() is None]
-    return [lease for one in done if (lease := one.result()) is not None]
+def _granted_leases(attempts: Iterable["asyncio.Future[Lease | None]"]) -> list[Lease]:
+    done = [
+        attempt for attempt in attempts if attempt.done() and not attempt.cancelled() and attempt.exception() is None
+    ]
+    return [lease for attempt in done if (lease := attempt.result()) is not None]
 
 
 async def _release_all(leases: Iterable[Lease]) -> None:
-    """Begin all releases before waiting for the first, so that a cancellation cannot prevent one."""
+    """Start all releases before waiting for any, so that cancellation cannot skip one."""
     loop = asyncio.get_running_loop()
-    answers: list[asyncio.Future[object]] = []
+    responses: list[asyncio.Future[object]] = []
     for lease in list(leases):
-        answers.append(loop.create_future())
-        lease._begin_release(on_done=functools.partial(_set, answers[-1]))  # noqa: SLF001 - internal to the client
-    if answers:
-        # without an answer, the client keeps trying in the background, or the lease ends by itself
-        await asyncio.wait(answers)
+        responses.append(loop.create_future())
+        lease._begin_release(on_done=functools.partial(_resolve, responses[-1]))  # noqa: SLF001 - package-private
+    if responses:
+        # Without a response, the client keeps retrying in the background, or the lease expires.
+        await asyncio.wait(responses)
 
 
-def _set(answer: "asyncio.Future[object]", value: object) -> None:
-    if not answer.done():
-        answer.set_result(value)
+def _resolve(future: "asyncio.Future[object]", value: object) -> None:
+    if not future.done():
+        future.set_result(value)

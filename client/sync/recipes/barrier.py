@@ -1,5 +1,5 @@
 # Generated from client/aio/recipes/barrier.py by tools/make_blocking.py: edit that file, then run `make format`.
-"""Barriers: parties that wait for each other, to begin or to end together."""
+"""Barriers, which let a fixed number of parties start or finish together."""
 
 import time
 from types import TracebackType
@@ -14,10 +14,10 @@ from ..lease_client import LeaseClient
 
 
 class Barrier:
-    """Makes each party wait until all have come, and then lets them all go on. It can be used again and again.
+    """A reusable barrier that blocks each party until all have arrived. All parties must pass the same `parties`.
 
-    A party that dies while it waits counts as present until its lease expires. Nothing is left in the service once all
-    have gone. If the last one gave up while the service did not answer, the next round clears up.
+    A party that dies while waiting counts as present until its lease expires. Once all parties have left, no state
+    remains in the service. If the last one gave up during an outage, the next round cleans up.
 
     >>> barrier = client.barrier("loaded", 2)
     >>> other = threading.Thread(target=barrier.wait)
@@ -28,108 +28,105 @@ class Barrier:
     """
 
     def __init__(self, client: LeaseClient, name: Name, parties: int, *, ttl: Duration | None = 30.0) -> None:
-        """Make a barrier for this many parties; all of them must give the same number."""
         self._client = client
         self._parties = check_count("the parties of a barrier are", parties)
         self._ttl = ttl
-        self._gate, self._here = under(name, "gate"), under(name, "here")
+        self._gate, self._presence = under(name, "gate"), under(name, "here")
         checked(self._gate, ttl)
 
     def wait(self, timeout: Duration | None = None) -> int:
-        """Wait until all have come; return how many had come before.
+        """Wait until all parties have arrived, and return the number that arrived before this one.
 
         Raises:
-            AcquireTimeout: not all came in time; this party no longer counts as present.
-            LeaseLost: the service has not heard from this party for too long, and does not count it.
+            AcquireTimeout: not all parties arrived in time. This party no longer counts as present.
+            LeaseLost: the service lost contact with this party and no longer counts it.
         """
         deadline = Deadline(time.monotonic, timeout)
-        with self._client.acquire(read(*self._here), self._ttl, timeout=timeout) as place:
+        with self._client.acquire(read(*self._presence), self._ttl, timeout=timeout) as presence:
             with self._client.lock(self._gate, self._ttl, timeout=deadline.left()) as gate:
-                round_ = self._client.read_register(self._gate).data or str(gate.token).encode()
-                before = self._arrived(round_)
-                if not before:  # the first party of a round writes down which round it is; the last one erases that
-                    gate.write(round_)
+                round_id = self._client.read_register(self._gate).data or str(gate.token).encode()
+                index = self._count_arrivals(round_id)
+                if not index:  # the first party to arrive records the round ID, and the last one erases it
+                    gate.write(round_id)
                 since = self._client.revision()
-                place.update(round_)
-                if before + 1 >= self._parties:
+                presence.update(round_id)
+                if index + 1 >= self._parties:
                     gate.erase()
-                    return before
-            self._wait_for(round_, place, since, deadline)
-        return before
+                    return index
+            self._wait_until_open(round_id, presence, since, deadline)
+        return index
 
-    def _wait_for(self, round_: bytes, place: Lease, since: int, deadline: Deadline) -> None:
+    def _wait_until_open(self, round_id: bytes, presence: Lease, since: int, deadline: Deadline) -> None:
         with self._client.watch(self._gate, since=since) as watch:
             while True:
-                told = watch.next(timeout=deadline.left_at_most(LOOK_S))
-                if may_open(told) and self._opened(round_):
-                    return  # if this party was not counted to the end, `with place` raises
-                place.check()
-                if told is None and deadline.over:
-                    self._leave(round_, place)
+                event = watch.next(timeout=deadline.left_at_most(LOOK_S))
+                if may_open(event) and self._has_opened(round_id):
+                    return  # if this party lost its presence lease, `wait` raises on releasing it
+                presence.check()
+                if event is None and deadline.over:
+                    self._withdraw(round_id, presence)
                     return
 
-    def _leave(self, round_: bytes, place: Lease) -> None:
+    def _withdraw(self, round_id: bytes, presence: Lease) -> None:
         gate: Lease | None
         try:
             gate = self._client.acquire(self._gate, self._ttl, timeout=LEAVE_S)
         except (AcquireTimeout, Unavailable):
             gate = self._client.try_acquire(self._gate, self._ttl)
         if gate is None:
-            opened = self._opened(round_)
+            opened = self._has_opened(round_id)
         else:
             with gate:
-                opened = self._opened(round_)
+                opened = self._has_opened(round_id)
                 if not opened:
-                    place.release()
-                    if not self._arrived(round_):
+                    presence.release()
+                    if not self._count_arrivals(round_id):
                         gate.erase()
         if opened:
             return
-        # whoever holds the gate may have counted this party, and may open the gate for the others
-        raise AcquireTimeout(f"not all {self._parties} parties came in time", indefinite=gate is None)
+        # Without the gate the outcome is indefinite: its holder may have counted this party and let the others through.
+        raise AcquireTimeout(f"not all {self._parties} parties arrived in time", indefinite=gate is None)
 
-    def _opened(self, round_: bytes) -> bool:
-        return self._client.read_register(self._gate).data != round_
+    def _has_opened(self, round_id: bytes) -> bool:
+        return self._client.read_register(self._gate).data != round_id
 
-    def _arrived(self, round_: bytes) -> int:
-        return arrived(self._client.describe(self._here), self._here, round_)
+    def _count_arrivals(self, round_id: bytes) -> int:
+        return arrived(self._client.describe(self._presence), self._presence, round_id)
 
 
 class DoubleBarrier:
-    """All parties begin together, and none goes on before all have ended. Use `with`, or `enter` and `leave`.
+    """A barrier that all parties enter together and leave together. Use `with`, or `enter` and `leave`.
 
-    >>> double = client.double_barrier("step 1", 2)
+    >>> barrier = client.double_barrier("step 1", 2)
     >>> def work():
-    ...     with double:
+    ...     with barrier:
     ...         pass
     >>> other = threading.Thread(target=work)
     >>> other.start()
-    >>> with double:
-    ...     print("both work")
-    both work
+    >>> with barrier:
+    ...     print("working")
+    working
     >>> other.join()
     """
 
     def __init__(self, client: LeaseClient, name: Name, parties: int, *, ttl: Duration | None = 30.0) -> None:
-        """Make a double barrier for this many parties."""
-        self._begin = Barrier(client, under(name, "begin"), parties, ttl=ttl)
-        self._end = Barrier(client, under(name, "end"), parties, ttl=ttl)
+        self._entry = Barrier(client, under(name, "begin"), parties, ttl=ttl)
+        self._exit = Barrier(client, under(name, "end"), parties, ttl=ttl)
 
     def enter(self, timeout: Duration | None = None) -> int:
-        """Wait until all want to begin; as `Barrier.wait`."""
-        return self._begin.wait(timeout)
+        """Wait until all parties are ready to start. See `Barrier.wait`."""
+        return self._entry.wait(timeout)
 
     def leave(self, timeout: Duration | None = None) -> int:
-        """Wait until all have ended; as `Barrier.wait`."""
-        return self._end.wait(timeout)
+        """Wait until all parties have finished. See `Barrier.wait`."""
+        return self._exit.wait(timeout)
 
     def __enter__(self) -> Self:
-        """Wait until all want to begin."""
         self.enter()
         return self
 
     def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        """Wait until all have ended, with an error or without."""
+        """Wait until all parties have finished, even if the block raised an exception."""
         self.leave()

@@ -1,5 +1,5 @@
 # Generated from client/aio/recipes/gate.py by tools/make_blocking.py: edit that file, then run `make format`.
-"""A gate: a barrier that stays shut until somebody opens it."""
+"""A gate: a barrier that is shut and opened explicitly."""
 
 import time
 
@@ -11,9 +11,9 @@ from ..lease_client import LeaseClient
 
 
 class Gate:
-    """Holds everybody up who waits at it, from when one process shuts it until any process opens it.
+    """Blocks all waiters from the time one process shuts it until any process opens it.
 
-    It is open at first. It stays as it is when processes end: no lease holds it shut.
+    A gate is initially open. It is not tied to a lease, so it keeps its state when processes exit.
 
     >>> gate = client.gate("migration")
     >>> print(gate.shut(), gate.wait(timeout=0))
@@ -23,41 +23,41 @@ class Gate:
     """
 
     def __init__(self, client: LeaseClient, name: Name) -> None:
-        """Make an object for the gate of this name."""
         self._client = client
-        self._shut = under(name, "shut")  # a semaphore that exists while the gate is shut: one request changes that
-        checked(self._shut, None)
+        # This semaphore exists only while the gate is shut, so opening and shutting each take a single request.
+        self._marker = under(name, "shut")
+        checked(self._marker, None)
 
     def __repr__(self) -> str:
-        return f"<Gate {'/'.join(self._shut[:-1])!r}>"
+        return f"<Gate {'/'.join(self._marker[:-1])!r}>"
 
     def shut(self) -> bool:
-        """Shut the gate; False if it was shut already."""
+        """Shut the gate. Return False if it was already shut."""
         try:
-            self._client.create_semaphore(self._shut, 1)
+            self._client.create_semaphore(self._marker, 1)
         except SemaphoreExists:
             return False
         return True
 
     def open(self) -> bool:
-        """Open the gate for all who wait and all who come later; False if it was open already."""
+        """Open the gate for current and future waiters. Return False if it was already open."""
         try:
-            self._client.delete_semaphore(self._shut)
+            self._client.delete_semaphore(self._marker)
         except NoSuchSemaphore:
             return False
         return True
 
     def is_shut(self) -> bool:
-        """Return whether the gate is shut now."""
-        return self._client.about(self._shut).created
+        """Return whether the gate is currently shut."""
+        return self._client.about(self._marker).created
 
     def wait(self, timeout: Duration | None = None) -> bool:
-        """Wait until the gate is open; False if that did not happen in time."""
+        """Wait until the gate is open. Return False on timeout."""
         deadline = Deadline(time.monotonic, timeout)
         since = self._client.revision()
         if not self.is_shut():
             return True
-        with self._client.watch(self._shut, since=since) as watch:
+        with self._client.watch(self._marker, since=since) as watch:
             while not deadline.over:
                 watch.next(timeout=deadline.left())
                 if not self.is_shut():

@@ -1,5 +1,5 @@
 # Generated from client/aio/recipes/observation.py by tools/make_blocking.py: edit that file, then run `make format`.
-"""An iterator over changes of something that is looked at: who leads, or who is in a party."""
+"""An iterator over the changes of an election's leader, or of the members of a party or group."""
 
 from collections.abc import Callable
 from types import TracebackType
@@ -13,29 +13,28 @@ T = TypeVar("T")
 
 
 class Observation(Generic[T]):
-    """Yields what a function returns, now and after each change. It may leave out what lasted only for a moment."""
+    """Yields the current value, and then each new value as it changes. Short-lived values may be skipped."""
 
     def __init__(self, client: LeaseClient, name: Name, *, fetch: Callable[[], T]) -> None:
-        """Made by `Election.observe` and `Party.observe`."""
         self._watch = client.watch(name)
         self._fetch = fetch
-        self._seen: list[T] = []
+        self._last: list[T] = []  # empty until the first value, which may be None
         self._stale = True
 
     def close(self) -> None:
-        """End it, and any wait for it, at once."""
+        """Stop observing and wake the reader."""
         self._watch.close()
 
     def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> T:
-        """Return the present value, then wait for a different one.
+        """Return the current value on the first call. On later calls, wait for a different one.
 
         Raises:
-            Unavailable, ServiceBusy: the service was not reached; call it again, and nothing is missed.
+            Unavailable, ServiceBusy: the service could not be reached. The call can be retried without missing changes.
         """
-        if not self._seen:
+        if not self._last:
             self._watch.__enter__()
             if self._watch.closed:
                 raise StopIteration
@@ -43,17 +42,16 @@ class Observation(Generic[T]):
             if not self._stale:
                 self._stale = owners_may_differ(next(self._watch))
                 continue
-            found = self._fetch()
+            value = self._fetch()
             self._stale = False
-            if [found] != self._seen:
-                self._seen = [found]
-                return found
+            if [value] != self._last:
+                self._last = [value]
+                return value
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        """Close it."""
         self.close()

@@ -1,5 +1,5 @@
 # Generated from client/aio/recipes/party.py by tools/make_blocking.py: edit that file, then run `make format`.
-"""A party: a group whose present members are known, such as the servers that are up."""
+"""A party: an ad hoc set of live members, such as the servers that are up."""
 
 from ...durations import Duration
 from ...resources import Name, read
@@ -10,7 +10,7 @@ from .observation import Observation
 
 
 class Party:
-    """The members that are present.
+    """Tracks which members are currently present.
 
     >>> party = client.party("web-servers")
     >>> with party.join(b"10.0.0.1:80"):
@@ -21,19 +21,18 @@ class Party:
     """
 
     def __init__(self, client: LeaseClient, name: Name, *, ttl: Duration | None = 30.0) -> None:
-        """Make a party, to join or to look at."""
         checked(name, ttl)
         self._client = client
         self._name, self._ttl = name, ttl
 
     def join(self, data: bytes = b"", *, on_lost: OnLost | None = None) -> Lease:
-        """Become a member, with data for others to see, until the lease is released or lost."""
+        """Join the party and publish `data`. Membership lasts until the lease is released or lost."""
         return self._client.acquire(read(*under(self._name)), self._ttl, data=data, on_lost=on_lost)
 
     def members(self) -> list[Member]:
-        """Return the present members, in the order in which they joined."""
+        """Return the current members in the order in which they joined."""
         return members_of(self._client.describe(self._name), self._name)
 
     def observe(self) -> Observation[list[Member]]:
-        """Return an iterator over the lists of members from now on; close it after use."""
+        """Return an iterator that yields the member list now and after each change. Close it after use."""
         return Observation(self._client, self._name, fetch=self.members)

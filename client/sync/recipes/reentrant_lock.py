@@ -1,5 +1,5 @@
 # Generated from client/aio/recipes/reentrant_lock.py by tools/make_blocking.py: edit that file, then run `make format`.
-"""A lock that its holder can enter again."""
+"""A reentrant lock."""
 
 from types import TracebackType
 
@@ -15,7 +15,10 @@ from ..task_id import current_task_id
 
 
 class ReentrantLock:
-    """A lock that a thread that holds it enters again at once, with the same lease. The last exit releases the lease.
+    """A lock that can be acquired again by the thread that holds it.
+
+    Nested acquisitions return the same lease immediately, and the outermost release ends it. Reentrancy applies only to
+    acquisitions made through the same object.
 
     >>> lock = client.reentrant_lock("ledger")
     >>> with lock as outer, lock as inner:
@@ -26,59 +29,61 @@ class ReentrantLock:
     """
 
     def __init__(self, client: LeaseClient, name: Name, *, ttl: Duration | None = 30.0) -> None:
-        """Make a lock; only what goes through this object can enter again."""
         checked(name, ttl)
         self._client = client
         self._name, self._ttl = name, ttl
         self._stack: LeaseStack[Lease] = LeaseStack(is_released=gone)
 
     def acquire(self, *, timeout: Duration | None = None) -> Lease:
-        """Return the lease that this thread holds, or wait in the queue for it.
+        """Return the lease if this thread already holds it. Otherwise wait for it in the queue.
 
-        Call `release` once for each `acquire`. The lease's own `with` or `release` ends it at once, however often
-        this thread has acquired it.
+        Call `release` once for each `acquire`. Releasing the lease itself, directly or with `with`, ends it
+        immediately regardless of the nesting depth.
 
         Raises:
-            LeaseLost: this thread had acquired it and has lost it, so the outer body runs without it, too.
+            LeaseLost: this thread acquired the lease earlier and has lost it, so the outer block is unprotected too.
         """
         return self._enter(timeout)
 
     def release(self) -> bool:
-        """Undo one `acquire`; True if that released the lease.
+        """Undo one `acquire`. Return True if this released the lease.
 
         Raises:
-            BadRequest: this thread has not acquired it.
+            LockMisused: this thread has not acquired the lock.
         """
         entry = self._stack.acquired(current_task_id())
         try:
             return self._stack.leave(entry) and entry.lease.release()
         except BaseException:
             if self._stack.leave(entry):
-                entry.lease._give_back()  # noqa: SLF001 - a part of the client
+                entry.lease._release_in_background()  # noqa: SLF001 - package-private
             raise
 
     def __enter__(self) -> Lease:
-        """Acquire."""
         this, _ = entering()
         return self._enter(None, this)
 
     def _end(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None, this: With
+        self,
+        exc_type: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+        this: With,
     ) -> None:
-        """Leave; only the last exit releases the lease.
+        """Exit one level of nesting. Only the outermost exit releases the lease.
 
         Raises:
-            LeaseLost: it was lost while the body ran.
+            LeaseLost: the lease was lost inside the block.
         """
         entry: Entry[Lease] | None = this.begun
         try:
             entry = entry or self._stack.entered(current_task_id())
             if self._stack.leave(entry):
-                entry.lease.__exit__(kind, error, trace)
-        except BaseException:  # it may come from a signal handler, before anything was done
+                entry.lease.__exit__(exc_type, error, traceback)
+        except BaseException:  # a signal handler may have raised before the release was sent
             entry = entry or self._stack.entered(current_task_id())
             if self._stack.leave(entry):
-                entry.lease._give_back()  # noqa: SLF001 - a part of the client
+                entry.lease._release_in_background()  # noqa: SLF001 - package-private
             raise
         finally:
             this.begun = None
@@ -89,26 +94,26 @@ class ReentrantLock:
         entries: list[Entry[Lease]] = []
         outermost = False
 
-        def keep(lease: Lease) -> None:
+        def push(lease: Lease) -> None:
             entries.append(Entry(current_task_id(), lease, scoped=this is not None))
             self._stack.add(entries[0])
             if this is not None:
                 this.begun = entries[0]
                 if outermost:
-                    self._client._connection.release_with(entries[0], lease._record)  # noqa: SLF001 - parts of the client
+                    self._client._connection.release_on_collect(entries[0], lease._record)  # noqa: SLF001 - package-private
 
         try:
             lease = self._stack.top(current_task_id())
             outermost = lease is None
             if lease is None:
                 options: AcquireOptions[Lease] = acquire_options(self._name, self._ttl, timeout, awaited=False)
-                lease = self._client._acquire(options, on_acquired=keep)  # noqa: SLF001 - a part of the client
+                lease = self._client._acquire(options, on_acquired=push)  # noqa: SLF001 - package-private
             else:
                 lease.check()
-                keep(lease)
+                push(lease)
         except BaseException:
             for entry in entries:
                 entry.left = True
             raise
-        else:  # nothing is called after this, so no signal handler can run in between
+        else:  # no calls follow, so a signal handler cannot raise and leak the lease
             return lease

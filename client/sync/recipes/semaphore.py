@@ -1,5 +1,5 @@
 # Generated from client/aio/recipes/semaphore.py by tools/make_blocking.py: edit that file, then run `make format`.
-"""A semaphore whose units a client acquires and releases."""
+"""A counting semaphore."""
 
 from types import TracebackType
 
@@ -18,7 +18,10 @@ from ..task_id import current_task_id
 
 
 class Semaphore:
-    """A semaphore with `limit` units; with limit None, one that was created before.
+    """A counting semaphore with `limit` units.
+
+    With a limit, the semaphore exists for as long as it has holders or waiters. If `limit` is None, it must have been
+    created with `Client.create_semaphore`.
 
     >>> pool = client.semaphore("licences", 3)
     >>> with pool as lease:                        # one unit
@@ -33,13 +36,12 @@ class Semaphore:
     def __init__(
         self, client: LeaseClient, name: Name, limit: int | None = None, *, ttl: Duration | None = 30.0
     ) -> None:
-        """Use a semaphore; one with a limit exists from its first claim to its last one."""
         checked(name, ttl)
-        units(name, 1, limit)  # refuses invalid units
+        units(name, 1, limit)  # validates the limit
         self._client = client
         self._name, self._limit, self._ttl = name, plain(limit), ttl
         self._stack: LeaseStack[Lease] = LeaseStack(is_released=gone)
-        self._one = client.lock(units(name, 1, limit), ttl)
+        self._unit_lock = client.lock(units(name, 1, limit), ttl)
 
     def __repr__(self) -> str:
         limit = "" if self._limit is None else f" limit={self._limit}"
@@ -54,25 +56,25 @@ class Semaphore:
         max_hold: Duration | None = None,
         on_lost: OnLost | None = None,
     ) -> Lease:
-        """Wait in the queue for `count` units. The errors are those of `Client.acquire`."""
+        """Acquire `count` units, waiting in the queue if necessary. See `Client.acquire` for the exceptions."""
         resource = units(self._name, count, self._limit)
         options = acquire_options(
             resource, self._ttl, timeout, data=data, max_hold=max_hold, on_lost=on_lost, awaited=False
         )
-        return self._client._acquire(options, on_acquired=self._keep)  # noqa: SLF001 - a part of the client
+        return self._client._acquire(options, on_acquired=self._push)  # noqa: SLF001 - package-private
 
     def try_acquire(
         self, count: int = 1, *, data: bytes = b"", max_hold: Duration | None = None, on_lost: OnLost | None = None
     ) -> Lease | None:
-        """Return `count` units if they are free now, else None."""
+        """Acquire `count` units if they are available immediately. Otherwise return None."""
         resource = units(self._name, count, self._limit)
         options = acquire_options(resource, self._ttl, 0, data=data, max_hold=max_hold, on_lost=on_lost, awaited=False)
-        return self._client._try_acquire(options, on_acquired=self._keep)  # noqa: SLF001 - a part of the client
+        return self._client._try_acquire(options, on_acquired=self._push)  # noqa: SLF001 - package-private
 
     def try_acquire_free(
         self, *, data: bytes = b"", max_hold: Duration | None = None, on_lost: OnLost | None = None
     ) -> Lease | None:
-        """Return a lease of all units that are free now, in one step; None if there are none, or others wait for them.
+        """Atomically acquire all free units. Return None if there are none, or if others are waiting for them.
 
         >>> pool = client.semaphore("seats", 5)
         >>> with pool, pool.try_acquire_free() as lease:
@@ -81,58 +83,62 @@ class Semaphore:
         """
         return self.try_acquire(ALL_FREE, data=data, max_hold=max_hold, on_lost=on_lost)
 
-    def _keep(self, lease: Lease) -> None:
+    def _push(self, lease: Lease) -> None:
         self._stack.push(current_task_id(), lease)
 
     def release(self) -> bool:
-        """Release what this thread has acquired last through this object; False if it was not held any more.
+        """Release the last lease that this thread acquired through this object. Return whether it was still held.
 
-        If this thread has acquired nothing, release what another one has.
+        If the current thread has no such lease, release one that was acquired elsewhere.
 
         Raises:
-            LockMisused: nothing is acquired; or only others have acquired, and different numbers of units.
+            LockMisused: there is nothing to release, or all leases were acquired elsewhere and differ in size.
         """
         entry: Entry[Lease] | None = None
         releaser = object()
         try:
-            entry = self._to_release()
-            while not entry.take_release(releaser):  # another thread was faster
-                entry = self._to_release()
+            entry = self._find_for_release()
+            while not entry.take_release(releaser):  # lost the race to another thread
+                entry = self._find_for_release()
             return entry.lease.release()
-        except BaseException:  # it may come from a signal handler, before anything was done
+        except BaseException:  # a signal handler may have raised before the release was sent
             if entry is not None and entry.take_release(releaser):
-                entry.lease._give_back()  # noqa: SLF001 - a part of the client
+                entry.lease._release_in_background()  # noqa: SLF001 - package-private
             raise
 
-    def _to_release(self) -> Entry[Lease]:
+    def _find_for_release(self) -> Entry[Lease]:
         entries = self._stack.releasable()
-        if mine := [entry for entry in entries if entry.task_id == current_task_id()]:
-            return mine[-1]
+        if own := [entry for entry in entries if entry.task_id == current_task_id()]:
+            return own[-1]
         if not entries:
-            raise LockMisused("nothing was acquired here that could be released")
-        # It is unknown whose work has ended, so never free more units than that work may have held.
+            raise LockMisused("there is nothing to release: no units were acquired through this object")
+        # We cannot tell whose work has finished, so never free more units than that work could have held.
         if lost := [entry for entry in entries if not entry.lease.held]:
             return lost[-1]
         if len({entry.lease.resources[0].count for entry in entries}) > 1:
             raise LockMisused(
                 f"others hold different numbers of units of {self!r}, so it is unclear which to release; "
-                "call release() of the lease that acquire() returned"
+                "call release() on the lease that acquire() returned"
             )
         return entries[-1]
 
     def __enter__(self) -> Lease:
-        """Wait in the queue for one unit."""
-        return self._one._begin(*entering())  # noqa: SLF001 - a part of the semaphore
+        """Acquire one unit, waiting in the queue if necessary."""
+        return self._unit_lock._begin(*entering())  # noqa: SLF001 - package-private
 
     def _end(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None, this: With
+        self,
+        exc_type: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+        this: With,
     ) -> None:
-        """Release it.
+        """Release the unit.
 
         Raises:
-            LeaseLost: it was lost while the body ran.
-            LockMisused: without a `with`, it is unclear which lease is meant; nothing is released.
+            LeaseLost: the lease was lost inside the block.
+            LockMisused: this was called outside a `with` statement and the lease is ambiguous; none is released.
         """
-        self._one._end(kind, error, trace, this)  # noqa: SLF001 - a part of the semaphore
+        self._unit_lock._end(exc_type, error, traceback, this)  # noqa: SLF001 - package-private
 
     __exit__ = for_each_with(_end)

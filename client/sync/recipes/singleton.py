@@ -1,5 +1,5 @@
 # Generated from client/aio/recipes/singleton.py by tools/make_blocking.py: edit that file, then run `make format`.
-"""A function that runs on one host at a time, such as a job that many hosts start."""
+"""Singleton jobs: functions that are started on many hosts but run on only one at a time."""
 
 import functools
 import os
@@ -24,22 +24,22 @@ _job_lease: Final[ContextVar[Lease]] = ContextVar("lessor_job_lease")
 
 
 def job_lease() -> Lease:
-    """Return the lease of the singleton that runs now: to pass on its token, or to check that it is still held.
+    """Return the lease of the running singleton job, for example to pass on its token or check that it is held.
 
-    The functions that the job calls can ask, too.
+    This also works in functions that the job calls.
+
+    Raises:
+        LockMisused: no singleton job is running in this thread.
 
     >>> @client.singleton("nightly-report")
     ... def report():
     ...     return job_lease().name
     >>> print(report())
     nightly-report
-
-    Raises:
-        LockMisused: no singleton runs in this thread.
     """
     lease = _job_lease.get(None)
     if lease is None:
-        raise LockMisused("job_lease was called, but no singleton runs here")
+        raise LockMisused("job_lease() was called outside a singleton job")
     return lease
 
 
@@ -52,17 +52,18 @@ def singleton(
     ttl: Duration = 30.0,
     on_lost: OnLost | None = None,
 ) -> Callable[[Callable[P, R]], Callable[P, R | Skipped]]:
-    """Make a function run on one host at a time, such as a job that many hosts start.
+    """Decorate a function so that it runs on only one host at a time, such as a cron job installed on many hosts.
 
     Args:
-        name: of the job, and of its lease while it runs. A second lease, of the name with ".started", marks the start.
-        client: None: one for each call, to the endpoints in LESSOR_ENDPOINTS.
-        timeout: how long to wait if it runs elsewhere, or has just run. After that it is skipped, and SKIPPED is
-            returned. If the service is lost meanwhile, the call raises AcquireTimeout or Unavailable instead.
-        min_hold: the least time between two starts, however soon the job ends or dies. Choose more than the difference
-            between the clocks of the hosts, and less than the time between two runs.
-        ttl: of the lease, which is renewed while the function runs.
-        on_lost: as in `Client.acquire`. If the lease is lost, the call also raises LeaseLost at its end.
+        name: the name of the job, and of the lease held while it runs. A second lease, with the suffix ".started",
+            records the start.
+        client: the client to use. By default, each call opens its own connection to LESSOR_ENDPOINTS.
+        timeout: how long to wait if the job is running elsewhere or has just run. After that, the call is skipped and
+            returns SKIPPED. If the service becomes unreachable, it raises AcquireTimeout or Unavailable instead.
+        min_hold: the minimum time between two starts, even if the job finishes or dies sooner. Choose a value greater
+            than the clock skew between hosts and less than the interval between runs.
+        ttl: the ttl of the lease, which is renewed while the function runs.
+        on_lost: see `Client.acquire`. If the lease is lost, the call also raises LeaseLost when it ends.
 
     >>> @client.singleton("nightly-report", min_hold=60)
     ... def report():
@@ -76,32 +77,34 @@ def singleton(
         check_decorated(function, awaited=False)
 
         @functools.wraps(function)
-        def run(*arguments: P.args, **options: P.kwargs) -> R | Skipped:
-            return finished(function, alone(lambda: function(*arguments, **options)))
+        def wrapper(*args: P.args, **kwargs: P.kwargs) -> R | Skipped:
+            return finished(function, run_job(lambda: function(*args, **kwargs)))
 
-        return run
+        return wrapper
 
-    def alone(job: Callable[[], R]) -> R | Skipped:
+    def run_job(job: Callable[[], R]) -> R | Skipped:
         if client is None:
-            with LeaseClient(os.environ.get(*ENDPOINTS)) as own:
-                return held(own, job)
-        return held(client, job)
+            with LeaseClient(os.environ.get(*ENDPOINTS)) as temporary_client:
+                return run_locked(temporary_client, job)
+        return run_locked(client, job)
 
-    def held(using: LeaseClient, job: Callable[[], R]) -> R | Skipped:
+    def run_locked(job_client: LeaseClient, job: Callable[[], R]) -> R | Skipped:
         deadline = Deadline(time.monotonic, timeout)
-        running = using.lock(under(name), ttl, timeout=timeout, on_lost=on_lost)
+        lock = job_client.lock(under(name), ttl, timeout=timeout, on_lost=on_lost)
         with ExitStack() as stack:
             try:
-                lease = stack.enter_context(running)
+                lease = stack.enter_context(lock)
                 if milliseconds(min_hold):
-                    # only its ttl ends it: it outlives the job, this client and this process
-                    using.acquire(started(name), min_hold, timeout=deadline.left(), detached=True, auto_renew=False)
+                    # This lease ends only when its ttl expires, so it outlives the job, the client and the process.
+                    job_client.acquire(
+                        started(name), min_hold, timeout=deadline.left(), detached=True, auto_renew=False
+                    )
             except AcquireTimeout as error:
-                if error.indefinite:  # the service is lost, so nothing says that another host runs the job
+                if error.indefinite:  # the service is unreachable, so the job may not be running anywhere
                     raise
                 return SKIPPED
             stack.callback(_job_lease.reset, _job_lease.set(lease))
             return job()
-        raise AssertionError("the stack hides no error")
+        raise AssertionError("unreachable: the exit stack never suppresses exceptions")
 
     return decorate

@@ -1,4 +1,4 @@
-"""A scope that ends when the leadership changes."""
+"""A context manager that detects leader changes."""
 
 import threading
 from functools import partial
@@ -13,18 +13,20 @@ from .observation import Observation
 
 
 class Observable(Protocol):
-    """An election, as far as this scope needs it."""
+    """The part of `Election` that `StableLeadership` depends on."""
 
     def observe(self) -> Observation[Leader | None]:
-        """Return an iterator over who leads."""
+        """Return an iterator over the leaders."""
 
 
 class StableLeadership:
-    """A scope that notices when another candidate leads, or nobody (Juju's WithStableLeadership).
+    """A context manager that detects when the leader changes or disappears, like Juju's WithStableLeadership.
 
-    Then `changed` is set, and `check` and the end of the `with` raise LeadershipChanged. A new value that the leader
-    proclaims is no change. The scope needs the service to notice a change; the leader itself has `lost`, which works
-    without it.
+    When that happens, `changed` is set, and LeadershipChanged is raised by `check` and at the end of the `with`
+    block.
+
+    A new value proclaimed by the same leader does not count as a change. Detection depends on the service being
+    reachable. The leader itself should use `Leadership.lost`, which does not.
 
     >>> leadership = client.election("primary").campaign()
     >>> with client.stable_leadership("primary") as scope:
@@ -33,63 +35,58 @@ class StableLeadership:
     """
 
     def __init__(self, election: Observable) -> None:
-        """Made by `Election.stable`."""
         self._election = election
         self._observation: Observation[Leader | None] | None = None
-        self._why: LeadershipChanged | None = None
+        self._change: LeadershipChanged | None = None
         self.changed: threading.Event = green.Event()
         self.leader: Leader | None = None
 
     def check(self) -> None:
-        """Return if the same candidate leads.
-
-        Raises:
-            LeadershipChanged: another one leads, or nobody, or the service can no longer be asked.
-        """
-        if self._why is not None:
-            raise self._why
+        """Raise LeadershipChanged if the leader has changed or can no longer be determined."""
+        if self._change is not None:
+            raise self._change
 
     def __enter__(self) -> Self:
-        """Find out who leads now."""
+        """Record the current leader and start watching for changes."""
         observation = self._election.observe()
-        self._why, self.changed = None, green.Event()
+        self._change, self.changed = None, green.Event()
         try:
             self.leader = next(observation)
         except BaseException:
             observation.close()
             raise
         self._observation = observation
-        native.start_thread(partial(self._follow, observation), "lessor-stable")
+        native.start_thread(partial(self._monitor, observation), "lessor-stable")
         return self
 
     def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        """End the scope.
+        """Stop watching.
 
         Raises:
-            LeadershipChanged: the leadership changed while the body ran; an error of the body takes precedence.
+            LeadershipChanged: the leader changed during the block. An exception from the block takes precedence.
         """
         if self._observation is not None:
             self._observation.close()
         if error is None:
             self.check()
 
-    def _follow(self, observation: Observation[Leader | None]) -> None:
+    def _monitor(self, observation: Observation[Leader | None]) -> None:
         while observation is self._observation:
             try:
-                found = next(observation)
+                leader = next(observation)
             except (Unavailable, ServiceBusy):
                 continue
             except StopIteration:
                 return
-            except Exception as error:  # noqa: BLE001 - the scope says so
-                why = untold(error)
+            except Exception as error:  # noqa: BLE001 - reported as LeadershipChanged
+                change = untold(error)
             else:
-                if same_leader(found, self.leader):
+                if same_leader(leader, self.leader):
                     continue
-                why = changed(self.leader)
-            if observation is self._observation:  # otherwise that scope has ended
-                self._why = why
+                change = changed(self.leader)
+            if observation is self._observation:  # otherwise the object has been reused for a new block
+                self._change = change
                 self.changed.set()
             return

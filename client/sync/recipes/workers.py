@@ -1,4 +1,4 @@
-"""Workers that share out many tasks, each task held by one of them."""
+"""Distributes named tasks among workers, so that each is held by one worker at a time."""
 
 import time
 from collections.abc import Callable, Iterable, Sequence
@@ -17,16 +17,18 @@ from ..connection import PendingResult
 from ..lease import Lease
 from ..lease_client import LeaseClient
 
-Found = Lease | LessorError | None
-"""The result of a try for one task; None: it is not free."""
+Outcome = Lease | LessorError | None
+"""The outcome of trying to acquire one task. None means that it is held elsewhere."""
 
 
 class Workers:
-    """Takes up to `capacity` of the named tasks, and leaves the others to other workers.
+    """Takes up to `capacity` of the named tasks, and leaves the rest to other workers that use the same names.
 
-    It tries all tasks that may be free at the same time, and releases at once what is granted beyond the capacity.
-    Iterating yields the lease of each task that it has won, waits while it has no capacity left, and continues when a
-    lease was released or lost, here or elsewhere. One thread takes the tasks. (After YDB's example.)
+    The worker tries all potentially free tasks concurrently, and immediately releases any grants beyond its capacity.
+    Iterating yields the lease of each task that it wins. Iteration blocks while the worker is at capacity, and resumes
+    when this or another worker releases or loses a lease. Only one thread should take tasks from a worker.
+
+    Based on an example from YDB.
 
     >>> with client.workers([f"job-{number}" for number in range(10)], capacity=4) as workers:
     ...     leases = [next(workers) for _ in range(4)]
@@ -39,70 +41,71 @@ class Workers:
     def __init__(
         self, client: LeaseClient, names: Iterable[Name], capacity: int, *, ttl: Duration | None = 30.0
     ) -> None:
-        """Share these tasks with all workers that name them."""
         check_ttl(ttl)
         self._client = client
         self._ttl = ttl
         self._share: Share[Lease] = Share(names, capacity)
         self._watch = client.watch((), below=True)
-        self._begun = False
+        self._started = False
         self._entered = False
-        self._marks: dict[int, _Mark] = {}
+        self._guards: dict[int, _ReleaseGuard] = {}
 
     @property
     def held(self) -> list[Lease]:
-        """The leases of the tasks that this worker has."""
+        """The leases of the tasks that this worker currently holds."""
         return [lease for lease in self._share.held if lease.held]
 
     def take(self, timeout: Duration | None = None) -> Lease | None:
-        """Return the lease of the next task that this worker wins; None if there is none in time, or after `close`.
+        """Return the lease of the next task that this worker wins, or None on timeout or after `close`.
 
         Raises:
-            Unavailable, ServiceBusy: as `Client.acquire`; ask again.
+            Unavailable, ServiceBusy: see `Client.acquire`. The call can be retried.
         """
         deadline = Deadline(time.monotonic, timeout)
-        if not self._begun:
+        if not self._started:
             self._watch.__enter__()
-            self._begun = True
-        again = Deadline(time.monotonic, TRY_AGAIN_S)
+            self._started = True
+        rescan = Deadline(time.monotonic, TRY_AGAIN_S)
         while not self._is_closed():
             self._share.prune()
-            self._try(self._share.to_try())
+            self._try_tasks(self._share.to_try())
             if self._is_closed():
                 break
             if self._share.won:
                 return self._share.won.popleft()
-            told = self._watch.next(timeout=deadline.left_at_most(again.left_at_most(TRY_AGAIN_S)))
-            if told is not None:
-                self._share.told(told)
+            event = self._watch.next(timeout=deadline.left_at_most(rescan.left_at_most(TRY_AGAIN_S)))
+            if event is not None:
+                self._share.told(event)
             elif deadline.over:
                 return None
-            if again.over:
+            if rescan.over:
                 self._share.told(None)
-                again = Deadline(time.monotonic, TRY_AGAIN_S)
-        _release_all(self._share.held)  # also what was granted after `close` had looked
+                rescan = Deadline(time.monotonic, TRY_AGAIN_S)
+        _release_all(self._share.held)  # including grants that arrived after `close`
         return None
 
     def _is_closed(self) -> bool:
         return self._watch.closed
 
-    def _try(self, names: list[Name]) -> None:
+    def _try_tasks(self, names: list[Name]) -> None:
         if not names:
             return
-        found = _try_each(self._client, names, self._ttl, on_results=self._take)
-        failed = [each for each in found if isinstance(each, LessorError)]
-        if failed:
-            self._share.told(None)  # tasks without an answer are tried again
-            if not any(isinstance(each, Lease) for each in found):
-                raise failed[0]
+        outcomes = _try_each(self._client, names, self._ttl, on_results=self._accept_grants)
+        errors = [outcome for outcome in outcomes if isinstance(outcome, LessorError)]
+        if errors:
+            self._share.told(None)  # retry the tasks whose requests failed
+            if not any(isinstance(outcome, Lease) for outcome in outcomes):
+                raise errors[0]
 
-    def _take(self, found: Sequence[Found]) -> None:
-        _release_all(self._share.take([each for each in found if isinstance(each, Lease)]))
+    def _accept_grants(self, outcomes: Sequence[Outcome]) -> None:
+        _release_all(self._share.take([outcome for outcome in outcomes if isinstance(outcome, Lease)]))
         if self._entered:
-            self._marks = {lease.token: self._marks.get(lease.token) or _Mark(lease) for lease in self._share.held}
+            self._guards = {
+                lease.token: self._guards.get(lease.token) or _ReleaseGuard(lease) for lease in self._share.held
+            }
 
     def close(self) -> None:
-        """Release all tasks at once, and end any wait for one."""
+        """Release all tasks and wake any pending `take`."""
         try:
             self._watch.close()
         finally:
@@ -112,7 +115,7 @@ class Workers:
         return self
 
     def __next__(self) -> Lease:
-        """Wait for the next task; it ends only by `close`."""
+        """Wait for the next task. Iteration stops only when the worker is closed."""
         lease = self.take()
         if lease is None:
             raise StopIteration
@@ -123,32 +126,35 @@ class Workers:
         return self
 
     def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        """Release all tasks."""
         self.close()
 
 
-class _Mark:
-    """Lives as long as a `with` has the lease, which is released after it even if `__exit__` could not run."""
+class _ReleaseGuard:
+    """Releases a lease when garbage collected, in case an asynchronous exception prevents `__exit__` from running."""
 
     def __init__(self, lease: Lease) -> None:
-        lease._connection.release_with(self, lease._record)  # noqa: SLF001 - a part of the lease
+        lease._connection.release_on_collect(self, lease._record)  # noqa: SLF001 - package-private
 
 
 def _try_each(
-    client: LeaseClient, names: Sequence[Name], ttl: Duration | None, *, on_results: Callable[[Sequence[Found]], object]
-) -> Sequence[Found]:
+    client: LeaseClient,
+    names: Sequence[Name],
+    ttl: Duration | None,
+    *,
+    on_results: Callable[[Sequence[Outcome]], object],
+) -> Sequence[Outcome]:
     """Try to acquire all names concurrently. If `on_results` fails or is interrupted, every grant is released."""
-    connection = client._connection  # noqa: SLF001 - internal to the client
+    connection = client._connection  # noqa: SLF001 - package-private
     claims = [client._make_claim(acquire_options(name, ttl, 0, awaited=False)) for name in names]  # noqa: SLF001
 
-    def to_lease(result: AcquireResult | LessorError) -> Found:
+    def to_lease(result: AcquireResult | LessorError) -> Outcome:
         if isinstance(result, LeaseRecord):
             return Lease(connection, result)
         return None if isinstance(result, Denied) else to_error(result)
 
-    def convert(results: list[AcquireResult | LessorError]) -> Sequence[Found]:
+    def convert(results: list[AcquireResult | LessorError]) -> Sequence[Outcome]:
         outcomes = [to_lease(result) for result in results]
         on_results(outcomes)
         return outcomes
@@ -157,20 +163,20 @@ def _try_each(
 
 
 def _release_all(leases: Iterable[Lease]) -> None:
-    """Begin all releases before waiting for the first, so that Ctrl-C cannot prevent one."""
+    """Start all releases before waiting for any, so that Ctrl-C cannot skip one."""
     leases = list(leases)
-    answers = []
+    responses = []
     try:
         for lease in leases:
-            answer: PendingResult[Result] = PendingResult()
-            lease._begin_release(on_done=answer.set)  # noqa: SLF001 - which users have no need of
-            if lease._connection.can_wait():  # noqa: SLF001 - a part of the lease
-                answers.append((lease, answer))
-        for lease, answer in answers:
-            # without an answer, the client keeps trying in the background, or the lease ends by itself
+            response: PendingResult[Result] = PendingResult()
+            lease._begin_release(on_done=response.set)  # noqa: SLF001 - package-private
+            if lease._connection.can_wait():  # noqa: SLF001 - package-private
+                responses.append((lease, response))
+        for lease, response in responses:
+            # Without a response, the client keeps retrying in the background, or the lease expires.
             with suppress(Unavailable, ServiceBusy, ClientClosed):
-                lease._connection.wait(answer)  # noqa: SLF001 - a part of the lease
+                lease._connection.wait(response)  # noqa: SLF001 - package-private
     except BaseException:
         for lease in leases:
-            lease._give_back()  # noqa: SLF001 - a part of the lease
+            lease._release_in_background()  # noqa: SLF001 - package-private
         raise
