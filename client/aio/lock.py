@@ -390,8 +390,8 @@ class Lock:
     def _check_self_deadlock(self, *, forever: bool, scoped: bool = False) -> None:
         """Raise LockMisused if the current task would wait forever for a lease that it holds itself.
 
-        An `async with` statement (`scoped`) may wait for a block that this task entered but is not currently
-        running, because that block may be exited from elsewhere.
+        If `scoped`, the caller is an `async with` statement. It may wait for a block that this task entered but is
+        not currently running, because that block may be exited from elsewhere.
         """
         own = [
             entry for entry in list(self._acquisitions) if entry.is_releasable and entry.task_id == current_task_id()

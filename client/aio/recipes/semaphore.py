@@ -119,7 +119,7 @@ class Semaphore:
         if own := [entry for entry in entries if entry.task_id == current_task_id()]:
             return own[-1]
         if not entries:
-            raise LockMisused("there is nothing to release: no units were acquired through this object")
+            raise LockMisused("nothing was acquired through this object, so there is nothing to release")
         # We cannot tell whose work has finished, so never free more units than that work could have held.
         if lost := [entry for entry in entries if not entry.lease.held]:
             return lost[-1]
