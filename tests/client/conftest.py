@@ -1,6 +1,6 @@
-"""What client tests share: a node for each file, a client for each test, and ample time to release at the end.
+"""Shared fixtures: a node per module, a client per test, and generous close timeouts.
 
-Each test that defines a coroutine runs on uvloop, too.
+Every test that defines a coroutine also runs on uvloop.
 """
 
 import inspect
@@ -15,20 +15,20 @@ from lessor.actors.embedded import Embedded
 from ..support.patience import unhurried_ends
 from .loops import LOOPS
 
-READ_SOCKETS = ("test_aio.py", "test_event_loops.py", "test_watches.py")
+SOCKET_READING_TESTS = ("test_aio.py", "test_event_loops.py", "test_watches.py")
 """These also run on a loop without `add_reader`, which changes only how sockets are watched."""
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     if _defines_coroutine(metafunc.function.__code__):
-        others = ["uvloop", "no-readers"] if metafunc.definition.path.name in READ_SOCKETS else ["uvloop"]
+        others = ["uvloop", "no-readers"] if metafunc.definition.path.name in SOCKET_READING_TESTS else ["uvloop"]
         kinds = ["asyncio", *[pytest.param(name, marks=pytest.mark.deep) for name in others]]
         metafunc.parametrize("loop_kind", kinds, indirect=True)
 
 
 def _defines_coroutine(code: CodeType) -> bool:
-    inner = [each for each in code.co_consts if isinstance(each, CodeType)]
-    return any(each.co_flags & inspect.CO_COROUTINE or _defines_coroutine(each) for each in inner)
+    inner = [constant for constant in code.co_consts if isinstance(constant, CodeType)]
+    return any(constant.co_flags & inspect.CO_COROUTINE or _defines_coroutine(constant) for constant in inner)
 
 
 @pytest.fixture(autouse=True)
@@ -39,7 +39,7 @@ def loop_kind(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -
 
 
 @pytest.fixture(autouse=True)
-def unhurried() -> Iterator[None]:
+def long_close_timeouts() -> Iterator[None]:
     with unhurried_ends():
         yield
 
@@ -54,5 +54,5 @@ def node() -> Iterator[Embedded]:
 @pytest.fixture
 def client(node: Embedded, request: pytest.FixtureRequest) -> Iterator[lessor.Client]:
     """Return a client of a namespace that no other test uses."""
-    with lessor.connect(node.endpoints, request.node.name[:200]) as connected:
-        yield connected
+    with lessor.connect(node.endpoints, request.node.name[:200]) as connection:
+        yield connection

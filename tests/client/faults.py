@@ -13,10 +13,9 @@ class Fault:
 
     name: str
     delays: tuple[float, ...]
-    breaks: bool = False  # its connection
+    breaks: bool = False  # whether the connection breaks too
 
     def __str__(self) -> str:
-        """Name the test."""
         return self.name
 
 

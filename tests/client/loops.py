@@ -16,7 +16,7 @@ TIMEOUT_S = 50.0
 
 
 class LoopWithoutReaders(asyncio.SelectorEventLoop):
-    """Lacks what the Proactor loop of Windows lacks."""
+    """A loop without `add_reader` and `add_writer`, like the Windows proactor loop."""
 
     def add_reader(self, *_: Any) -> Any:
         raise NotImplementedError
@@ -27,23 +27,23 @@ class LoopWithoutReaders(asyncio.SelectorEventLoop):
 LOOPS = {"asyncio": asyncio.SelectorEventLoop, "uvloop": uvloop.new_event_loop, "no-readers": LoopWithoutReaders}
 
 
-async def until(ask: Callable[[], Awaitable[Any]], what: str) -> None:
-    """Repeat until the answer is true."""
+async def until(condition: Callable[[], Awaitable[Any]], description: str) -> None:
+    """Poll until the condition holds."""
     async with asyncio.timeout(TIMEOUT_S):
-        while not await ask():
+        while not await condition():
             pass
-    assert what
+    assert description
 
 
 def play(node: Embedded, namespace: str, body: Body) -> None:
     """Run a body with a client; afterwards nothing may be held or waiting in its namespace."""
 
-    async def whole() -> None:
+    async def main() -> None:
         async with asyncio.timeout(TIMEOUT_S):
             async with lessor.aio.connect(node.endpoints, namespace) as client:
                 await body(client)
 
-    asyncio.run(whole(), debug=True)
+    asyncio.run(main(), debug=True)
     with lessor.connect(node.endpoints, namespace) as observer:
         assert observer.leases() == [], "nothing held and nobody waiting"
     assert node.failure is None

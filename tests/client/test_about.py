@@ -1,4 +1,4 @@
-"""`about` shows everything known about a name; registers can be written with a token alone. Both APIs."""
+"""`about` reports everything known about a name, and a token alone can write a register, in both APIs."""
 
 from collections.abc import Callable
 

@@ -1,4 +1,4 @@
-"""Both APIs refuse invalid arguments at the call itself and send nothing."""
+"""Both APIs reject invalid arguments at the call site, before sending anything."""
 
 import asyncio
 import functools

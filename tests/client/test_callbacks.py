@@ -1,4 +1,4 @@
-"""A callback is run, or refused where it is passed. It is never accepted and dropped (P8)."""
+"""A callback is either run or rejected on registration, never silently dropped (P8)."""
 
 import asyncio
 import functools

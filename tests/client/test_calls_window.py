@@ -1,4 +1,4 @@
-"""More requests than the service keeps answers for: all are served, and urgent ones do not wait (P4, P10)."""
+"""Requests beyond the service's response window are all served, and urgent ones do not queue (P4, P10)."""
 
 from typing import Any
 

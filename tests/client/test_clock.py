@@ -1,4 +1,4 @@
-"""The anchor: the client's own clock tells when a lease is over, never too late (P3, P4, P8)."""
+"""The clock anchor: the client detects expiry on its own clock, and never too late (P3, P4, P8)."""
 
 import bisect
 import math

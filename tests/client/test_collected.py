@@ -1,6 +1,6 @@
-"""The garbage collector ends what a program has forgotten, in any thread, also in that of a client.
+"""Garbage collection cleans up abandoned objects on any thread, including a client's own.
 
-It closes generators that nobody has finished, and so ends each `with` in them.
+It closes unfinished generators, which exits every `with` block inside them.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ def in_with(make: Callable[[lessor.Client], AbstractContextManager[Any]]) -> Job
     return job
 
 
-def released_by_hand(client: lessor.Client) -> Iterator[object]:
+def released_manually(client: lessor.Client) -> Iterator[object]:
     lease = client.acquire("x", ttl=600, timeout=60)
     try:
         yield
@@ -39,7 +39,7 @@ def released_by_hand(client: lessor.Client) -> Iterator[object]:
         lease.release()
 
 
-def lock_released_by_hand(client: lessor.Client) -> Iterator[object]:
+def lock_released_manually(client: lessor.Client) -> Iterator[object]:
     lock = client.lock("x", ttl=600, timeout=60)
     lock.acquire()
     try:
@@ -59,8 +59,8 @@ JOBS: dict[str, Job] = {
     "semaphore": in_with(lambda client: client.semaphore("x", 1)),
     "reentrant lock": in_with(lambda client: client.reentrant_lock("x")),
     "leadership": in_with(lambda client: client.election("x").campaign()),
-    "released by hand": released_by_hand,
-    "lock released by hand": lock_released_by_hand,
+    "released by hand": released_manually,
+    "lock released by hand": lock_released_manually,
     "workers": tasks,
 }
 

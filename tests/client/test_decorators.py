@@ -1,4 +1,4 @@
-"""A function under `lock` or `singleton` runs while the lease is held, or is refused (P3)."""
+"""A function decorated with `lock` or `singleton` runs while the lease is held, or is rejected (P3)."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""Describing a queue that does not fit into one answer."""
+"""Describing a queue that does not fit in one response."""
 
 import contextlib
 import threading

@@ -28,7 +28,7 @@ def test_the_examples_run(page: str, count: int) -> None:
         names["client"].close()
 
 
-def test_the_register_example_prints_what_the_page_says(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_register_example_prints_the_documented_output(capsys: pytest.CaptureFixture[str]) -> None:
     (block,) = (block for block in blocks("docs/client.md") if "read_register" in block)
     with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
         exec(block, {"client": client})

@@ -1,4 +1,4 @@
-"""How an unclosed client ends: garbage collection, interpreter exit, the child of a fork."""
+"""Cleanup of an unclosed client on garbage collection, at interpreter exit and in a forked child."""
 
 import asyncio
 import gc

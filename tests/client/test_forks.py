@@ -1,4 +1,4 @@
-"""A fork that runs no Python hooks, as that of uWSGI, is noticed by the process ID (P3)."""
+"""A fork that bypasses Python's hooks, as uWSGI's does, is detected by the change of PID (P3)."""
 
 import os
 import subprocess

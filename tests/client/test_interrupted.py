@@ -1,4 +1,4 @@
-"""An exception raised by a signal handler at any place in the client, such as a time limit, leaves nothing held."""
+"""An exception from a signal handler, such as a time limit, leaks no lease wherever it interrupts the client."""
 
 import dis
 import itertools

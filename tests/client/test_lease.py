@@ -1,4 +1,4 @@
-"""The times a lease shows: to its holder how long it may work, to others when it is over (P8, docs/leases.md)."""
+"""Lease timing: how long the holder may work, and when observers see it expire (P8, docs/leases.md)."""
 
 import datetime as dt
 import time

@@ -58,7 +58,9 @@ def test_a_change_is_delivered_later_when_no_thread_can_start(
     assert [state for state in told if state is not LeaseState.HELD] == [LeaseState.JEOPARDY, LeaseState.LOST]
 
 
-def test_a_loss_is_told_once_threads_can_start_again(client: lessor.Client, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_loss_is_reported_once_threads_can_start_again(
+    client: lessor.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
     told: list[object] = []
     lease = client.acquire("x", ttl=60, on_lost=lambda lease: told.append(lease.name))
     lease.on_change(lambda _, state: told.append(state))

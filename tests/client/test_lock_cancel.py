@@ -23,12 +23,12 @@ def holder(node: Embedded, request: pytest.FixtureRequest) -> Iterator[lessor.Cl
 
 
 @pytest.fixture
-def _patient_cancels(monkeypatch: pytest.MonkeyPatch) -> None:
+def _long_cancel_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     """Give the service ample time to confirm a cancel, even on a slow machine. Without an answer, it is indefinite."""
     monkeypatch.setattr(waiting, "WITHDRAW_GRACE_MS", 60_000)
 
 
-def until_somebody_waits(client: lessor.Client) -> None:
+def wait_for_waiter(client: lessor.Client) -> None:
     until(lambda: any(view.waiting for view in client.describe("x")), "somebody waits")
 
 
@@ -47,7 +47,7 @@ def test_entering_a_lock_while_another_thread_leaves_it_works(holder: lessor.Cli
         assert lease.held
 
 
-@pytest.mark.usefixtures("_patient_cancels")
+@pytest.mark.usefixtures("_long_cancel_timeout")
 def test_cancel_fails_waiting_threads_and_frees_their_queue_places(node: Embedded, holder: lessor.Client) -> None:
     told: list[AcquireCancelled] = []
     with lessor.connect(node.endpoints, holder.namespace) as client:
@@ -93,7 +93,7 @@ def test_a_wait_for_an_unreachable_service_can_be_cancelled() -> None:
         assert not told[0].indefinite, "nothing was ever asked"
 
 
-@pytest.mark.usefixtures("_patient_cancels")
+@pytest.mark.usefixtures("_long_cancel_timeout")
 def test_tasks_and_threads_can_cancel_a_waiting_task(node: Embedded, holder: lessor.Client) -> None:
     async def main() -> None:
         async with lessor.aio.connect(node.endpoints, holder.namespace) as client:
@@ -106,7 +106,7 @@ def test_tasks_and_threads_can_cancel_a_waiting_task(node: Embedded, holder: les
             for from_a_thread in (False, True):
                 with holder.lock("x"):
                     waits = asyncio.create_task(wait())
-                    await asyncio.to_thread(until_somebody_waits, holder)
+                    await asyncio.to_thread(wait_for_waiter, holder)
                     assert await asyncio.to_thread(lock.cancel) if from_a_thread else lock.cancel()
                     with pytest.raises(AcquireCancelled) as caught:
                         await waits

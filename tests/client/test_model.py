@@ -1,6 +1,6 @@
-"""The whole lease model in both clients against one real node: every call and every refusal.
+"""The full lease model in both clients against a real node: every call and every rejection.
 
-Each test is written once, for asyncio; the blocking client runs in threads, so that it waits as in a real program.
+Each test is written once, for asyncio. The blocking client runs in threads, so it blocks as in a real program.
 """
 
 import asyncio
@@ -494,7 +494,7 @@ def _deadlock_of_threads(client: lessor.Client, looker: lessor.Client) -> Any:
     return caught
 
 
-def test_a_deadlock_too_large_to_report_says_how_much_is_left_out() -> None:
+def test_a_truncated_deadlock_report_states_how_much_is_omitted() -> None:
     own = ChainLink("me", "n", ("a", "b"), 1)
     with pytest.raises(lessor.DeadlockDetected, match="for ever: 7 more <- 'a/b' of me") as caught:
         check_result(DeadlockDetected((own,), 7))

@@ -1,4 +1,4 @@
-"""A client learns from redirects which nodes are members, and forgets those that are not."""
+"""A client learns the cluster's membership from redirects and forgets removed nodes."""
 
 from lessor.client.sansio.protocol import Protocol
 from lessor.core.wire.requests import Redirect

@@ -1,4 +1,4 @@
-"""The two clients have the same names in the same order, the same parameters and the same first lines of docs."""
+"""Both clients have the same members in the same order, with the same parameters and docstring summaries."""
 
 import dataclasses
 import inspect

@@ -1,4 +1,4 @@
-"""A client logs what it is waiting for while the service does not answer, and only then."""
+"""A client logs what it is waiting for only while the service is unresponsive."""
 
 import asyncio
 import logging

@@ -1,4 +1,4 @@
-"""Both clients work in a Python without what macOS or Windows lacks. This is a simulation on Linux."""
+"""Both clients work without the features that macOS and Windows lack, simulated on Linux."""
 
 import os
 import select

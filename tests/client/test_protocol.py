@@ -34,7 +34,7 @@ def requests_lost(hop: Hop) -> Sequence[float]:
     return () if hop.up else (1.0,)
 
 
-def answers_lost(hop: Hop) -> Sequence[float]:
+def responses_lost(hop: Hop) -> Sequence[float]:
     return (1.0,) if hop.up else ()
 
 
@@ -231,7 +231,7 @@ def test_a_rejected_request_stays_indefinite_because_of_its_copies(reply: str) -
     assert world.claims(waiting.tag)
 
 
-@pytest.mark.parametrize("fate", [requests_lost, answers_lost])
+@pytest.mark.parametrize("fate", [requests_lost, responses_lost])
 def test_a_request_without_an_answer_is_indefinite(fate: object) -> None:
     world = World()
     client = world.client()
@@ -345,7 +345,7 @@ def test_a_release_whose_answer_was_lost_gets_the_same_answer_again() -> None:
     world = World()
     client = world.client()
     lease = held_by(client).lease
-    world.fate = answers_lost
+    world.fate = responses_lost
     released = client.release(lease)
     world.run(500)
     assert not world.claims()

@@ -166,7 +166,7 @@ def test_request_numbers_of_the_new_owner_do_not_repeat_the_old_ones() -> None: 
     assert numbers[-1] > ATTACH_STEP
 
 
-def test_the_old_client_is_told_of_the_takeover_and_loses_its_leases() -> None:  # P8
+def test_the_old_client_is_notified_of_the_takeover_and_loses_its_leases() -> None:  # P8
     world = World()
     old = world.client()
     leases = [acquired(old, "a", 0), acquired(old, "b")]

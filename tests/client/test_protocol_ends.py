@@ -1,4 +1,4 @@
-"""A client that ends one of its own leases in any way stops counting it as held, in virtual time (P3)."""
+"""A client stops treating a lease as held however it ends that lease, in virtual time (P3)."""
 
 from collections.abc import Callable
 

@@ -355,7 +355,7 @@ def test_an_expired_grant_is_released_and_requested_again_without_a_busy_loop() 
 # --- observers -------------------------------------------------------------------------------------------------------
 
 
-def test_an_observer_is_told_when_the_name_is_free() -> None:
+def test_an_observer_is_notified_when_the_name_is_free() -> None:
     world = World()
     holder, client = world.client(), world.client()
     lease = acquired(holder)
@@ -417,7 +417,7 @@ def test_a_finished_observer_leaves_nothing_behind(*, abandon: bool) -> None:
 # --- resuming with a ticket ------------------------------------------------------------------------------------------
 
 
-def test_resuming_a_lease_moves_it_and_tells_the_former_owner() -> None:
+def test_resuming_a_lease_moves_it_and_notifies_the_former_owner() -> None:
     world = World()
     owner, heir = world.client(), world.client()
     lease = acquired(owner, ttl_ms=3_000)

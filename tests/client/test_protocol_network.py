@@ -1,4 +1,4 @@
-"""Which node a client asks, how often and in how many packets: redirects, silence, Busy, broken connections."""
+"""Request routing, retries and batching: redirects, unresponsive nodes, Busy and broken connections."""
 
 import itertools
 import random
@@ -52,7 +52,7 @@ def test_a_redirect_is_followed_at_once_and_the_leader_is_remembered() -> None:
     assert asked(world) == [1, 3, 3, 3]
 
 
-def test_every_request_that_is_sent_to_a_dead_leader_is_soon_asked_elsewhere() -> None:
+def test_requests_to_a_dead_leader_are_soon_retried_elsewhere() -> None:
     """P5: a node that has not missed the leader yet sends clients back to it, all of them in one packet."""
     dead, late, new = endpoints = ["tcp://dead:1", "tcp://late:1", "tcp://new:1"]
     ignored: Any = lambda *_: None  # noqa: E731

@@ -253,7 +253,7 @@ def test_ending_a_session_loses_its_leases_without_a_ttl() -> None:  # P8
     assert client.holds(kept)
 
 
-def test_a_lease_without_a_ttl_lost_while_nobody_led_is_released() -> None:
+def test_a_lease_without_a_ttl_lost_while_leaderless_is_released() -> None:
     world = World()
     client = world.client(session_timeout_ms=SESSION_MS)
     lease = acquired(client, ttl_ms=0).lease
@@ -457,7 +457,7 @@ def test_closing_around_the_grant_of_a_detached_claim_leaves_nothing_behind(afte
 
 
 @pytest.mark.parametrize(("after_ms", "indefinite"), [(0.0, False), (3.5, True), (50.0, True)])
-def test_close_says_whether_a_waiting_acquire_may_have_taken_effect(after_ms: float, *, indefinite: bool) -> None:
+def test_close_reports_whether_a_waiting_acquire_may_have_taken_effect(after_ms: float, *, indefinite: bool) -> None:
     world = World()
     acquired(world.client(), "y")
     client = world.client()

@@ -1,4 +1,4 @@
-"""What the service tells a lease holder: why the lease ended, that it was extended, that it is pinned (P3, P8)."""
+"""Notifications to a lease holder: why the lease ended, and that it was extended or pinned (P3, P8)."""
 
 from collections.abc import Callable
 

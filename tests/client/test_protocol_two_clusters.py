@@ -1,4 +1,4 @@
-"""A client whose endpoints belong to two clusters begins nothing new, keeps its leases, and recovers by itself."""
+"""A client whose endpoints span two clusters starts nothing new, keeps its leases and recovers unaided."""
 
 from dataclasses import replace
 from typing import Any
@@ -212,7 +212,7 @@ def test_a_lease_outlives_a_leader_that_comes_back_as_another_cluster() -> None:
 
 
 @pytest.mark.parametrize(("stopped", "left"), [(A, 1), (C, 0)])
-def test_the_client_goes_on_with_the_cluster_that_is_left(stopped: str, left: int) -> None:
+def test_the_client_continues_with_the_remaining_cluster(stopped: str, left: int) -> None:
     clusters = cluster(7, 1), cluster(8, 3)
     network = Network(a=clusters[0], c=clusters[1])
     network.acquire()

@@ -1,4 +1,4 @@
-"""Each refusal of the service has its own error, which says that nothing was changed (P9)."""
+"""Each rejection by the service maps to its own error, which states that nothing changed (P9)."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Threads that get their responses together wake each other, and none depends on another one to do so."""
+"""Threads whose responses arrive together wake each other, but none relies on being woken by another."""
 
 import weakref
 

@@ -1,4 +1,4 @@
-"""A session can be kept alive by hand, and its client is told when it has ended."""
+"""A session can be kept alive manually, and its client is notified when it ends."""
 
 import asyncio
 import threading
@@ -32,7 +32,7 @@ def pings(world: World) -> list[Ping]:
 # --- in virtual time -------------------------------------------------------------------------------------------------
 
 
-def test_a_session_kept_alive_by_hand_lasts_as_long_as_its_pings() -> None:
+def test_a_manually_pinged_session_lasts_as_long_as_its_pings() -> None:
     world, told = World(), list[str]()
     client = world.client(SESSION_MS, auto_ping=False)
     client.protocol.on_session_end.append(told.append)
@@ -71,7 +71,7 @@ def test_a_client_that_waits_for_a_lease_needs_no_manual_pings() -> None:
 # --- with a node -----------------------------------------------------------------------------------------------------
 
 
-def test_a_client_is_told_that_its_session_was_taken_over() -> None:
+def test_a_client_is_notified_that_its_session_was_taken_over() -> None:
     told: list[tuple[str, str]] = []
     with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
         client.on_session_end(lambda why: told.append((why, threading.current_thread().name)))
@@ -86,7 +86,7 @@ def test_a_client_is_told_that_its_session_was_taken_over() -> None:
             lessor.connect(node.endpoints, auto_ping=0)  # type: ignore[arg-type]
 
 
-def test_a_task_is_told_in_its_event_loop_and_not_after_a_close() -> None:
+def test_a_task_is_notified_in_its_event_loop_but_not_after_close() -> None:
     async def use(endpoints: str) -> None:
         told = asyncio.Event()
         other = lessor.aio.connect(endpoints)

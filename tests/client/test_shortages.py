@@ -1,6 +1,6 @@
-"""A temporary lack of file descriptors or threads costs a program neither its client nor its leases.
+"""Temporarily running out of file descriptors or threads loses neither the client nor its leases.
 
-One of memory may cost both, but then everybody is told.
+Running out of memory may lose both, but then every caller is notified.
 """
 
 import asyncio
@@ -92,7 +92,7 @@ def let_fail(monkeypatch: pytest.MonkeyPatch, protocol: Protocol, error: type[Ba
 
 
 @pytest.mark.parametrize("error", [MemoryError, Panic])
-def test_a_client_that_fails_for_lack_of_memory_tells_everybody_once_there_is_some(
+def test_an_out_of_memory_failure_reaches_all_callers_once_memory_is_available(
     client: lessor.Client, monkeypatch: pytest.MonkeyPatch, error: type[BaseException]
 ) -> None:
     lease = client.acquire("x", ttl=600, timeout=60)
@@ -104,7 +104,7 @@ def test_a_client_that_fails_for_lack_of_memory_tells_everybody_once_there_is_so
         client.describe("x")
 
 
-def test_nobody_waits_for_a_client_whose_thread_has_ended_and_told_nobody(
+def test_callers_do_not_hang_when_the_client_thread_dies_silently(
     client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(connection, "LOOK_S", 0.05)
@@ -144,7 +144,7 @@ def test_an_asyncio_client_closes_without_a_thread(
     asyncio.run(body())
 
 
-def test_an_asyncio_client_that_fails_without_a_thread_tells_everybody(
+def test_an_asyncio_client_that_fails_without_a_thread_notifies_all_callers(
     node: Embedded,
     monkeypatch: pytest.MonkeyPatch,
     no_threads: Callable[[], AbstractContextManager[None]],

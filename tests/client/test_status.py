@@ -1,4 +1,4 @@
-"""`ask_status` with nodes that answer, that cannot be reached, and that are not lessor nodes."""
+"""`ask_status` against healthy nodes, unreachable nodes and servers that are not lessor."""
 
 import socket
 import threading

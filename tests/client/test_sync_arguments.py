@@ -1,4 +1,4 @@
-"""The blocking client refuses invalid arguments before it sends anything; the examples in the docstrings run."""
+"""The blocking client rejects invalid arguments before sending anything; the docstring examples run."""
 
 import asyncio
 import datetime as dt

@@ -1,4 +1,4 @@
-"""Nodes whose own addresses are not reachable for clients, as behind published ports or a tunnel."""
+"""Nodes whose advertised addresses are unreachable from clients, such as behind published ports or a tunnel."""
 
 from random import Random
 
@@ -203,7 +203,7 @@ def test_a_silent_endpoint_is_skipped_for_one_round() -> None:
     assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken) == B
 
 
-def test_a_node_that_was_elected_meanwhile_is_not_taken_for_the_one_that_was_looked_for() -> None:
+def test_a_newly_elected_node_is_not_mistaken_for_the_leader_being_located() -> None:
     targets = LeaderLocator([A, B, C])
     assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken) == B
     targets.answered(C)  # the client went there by itself, and that node leads now

@@ -1,4 +1,4 @@
-"""Threads and tasks get numbers that are never reused, unlike Python's own ids."""
+"""Threads and tasks get IDs that are never reused, unlike Python's own."""
 
 import asyncio
 import runpy
@@ -13,7 +13,7 @@ from lessor.client.sync.task_id import current_task_id as thread_number
 from ..support.waiting import until
 
 
-def in_a_thread(work: object) -> None:
+def run_in_thread(work: object) -> None:
     thread = threading.Thread(target=work)  # type: ignore[arg-type]
     thread.start()
     thread.join(60)
@@ -22,7 +22,7 @@ def in_a_thread(work: object) -> None:
 def test_thread_numbers_are_stable_and_never_reused() -> None:
     found: list[tuple[int, int]] = []
     for _ in range(50):
-        in_a_thread(lambda: found.append((thread_number(), thread_number())))
+        run_in_thread(lambda: found.append((thread_number(), thread_number())))
     assert len({one for one, _ in found}) == 50
     assert all(one == two for one, two in found)
 
@@ -84,7 +84,7 @@ def test_a_new_thread_does_not_inherit_the_reentrant_lock_of_a_finished_one(node
     entered: list[object] = []
     with lessor.connect(node.endpoints, "threads") as client:
         lock = client.reentrant_lock("x")
-        in_a_thread(lock.acquire)
+        run_in_thread(lock.acquire)
 
         def enter() -> None:
             try:
@@ -93,6 +93,6 @@ def test_a_new_thread_does_not_inherit_the_reentrant_lock_of_a_finished_one(node
                 entered.append(None)
 
         for _ in range(10):
-            in_a_thread(enter)
+            run_in_thread(enter)
         until(lambda: len(entered) == 10, "all have tried")
     assert entered == [None] * 10

@@ -1,4 +1,4 @@
-"""Real clients whose endpoints belong to two clusters, and what the check costs those with one."""
+"""Real clients whose endpoints span two clusters, and the cost of that check with a single cluster."""
 
 import asyncio
 from collections.abc import Iterator
@@ -22,7 +22,7 @@ CONFLICT = "belong to different clusters"
 
 
 @pytest.fixture(autouse=True)
-def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
+def _long_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a machine that stalls, a live node must not count as silent."""
     for name in ("CONNECT_WAIT_MS", "RESPONSE_WAIT_MS", "ROUND_MS"):
         monkeypatch.setattr(f"lessor.client.sansio.endpoint_probes.{name}", 30_000)

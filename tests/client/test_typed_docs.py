@@ -48,7 +48,7 @@ node: lessor.Embedded = lessor.embedded()
 """
 
 
-def program_of(page: Path) -> str:
+def build_program(page: Path) -> str:
     """Return the examples of a page as one program."""
     return GIVEN + GIVEN_BY_PAGE.get(page.name, "") + "\n".join(BLOCK.findall(page.read_text(encoding="utf-8")))
 
@@ -58,7 +58,7 @@ def test_the_examples_pass_mypy(tmp_path: Path) -> None:
     pages = [page for page in [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")] if "```python" in page.read_text()]
     assert len(pages) > 10
     for page in pages:
-        (tmp_path / f"page_{page.stem.replace('-', '_')}.py").write_text(program_of(page), encoding="utf-8")
+        (tmp_path / f"page_{page.stem.replace('-', '_')}.py").write_text(build_program(page), encoding="utf-8")
     (tmp_path / "narrowing.py").write_text(GIVEN + NARROWING, encoding="utf-8")
     (tmp_path / "mypy.ini").write_text(CONFIG, encoding="utf-8")
     done = subprocess.run(

@@ -1,4 +1,4 @@
-"""`Client.waiting` shows the client's own queue places."""
+"""`Client.waiting` reports the client's own queue positions."""
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor

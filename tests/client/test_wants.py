@@ -1,4 +1,4 @@
-"""How callers describe the resources they want, and what is refused before anything is sent."""
+"""How callers specify resources, and which specifications are rejected before anything is sent."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Each `with` releases the lease that it acquired, though others share the lock, and any thread or task may end it."""
+"""Each `with` block releases the lease it acquired, even on a shared lock, and any thread or task may exit it."""
 
 import asyncio
 import threading

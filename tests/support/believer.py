@@ -2,7 +2,7 @@
 
     believer.py API ENDPOINTS NAME TTL FILE
 
-It reports on stdout what happens to the lease, and ends when stdin does. It records what it saw in FILE: see `Look`.
+It reports lease events on stdout, appends `Probe` records to FILE, and exits when stdin is closed.
 """
 
 import asyncio
@@ -19,10 +19,10 @@ import lessor
 from lessor.transport.clock import passed_ns
 
 FORMAT: Final = struct.Struct("<qqqqb?")
-QUIET_NS: Final = 500_000
-"""Minimum interval between equal records: nearly a million looks per second are too many to keep."""
+MIN_INTERVAL_NS: Final = 500_000
+"""Minimum interval between identical records: nearly a million probes per second are too many to store."""
 
-INHERITED_LOOKS: Final = 200
+INHERITED_PROBES: Final = 200
 
 SESSION_TIMEOUT: Final = 60
 """Long enough that the ttl ends the lease, not the session."""
@@ -30,9 +30,9 @@ SESSION_TIMEOUT: Final = 60
 
 @dataclass(frozen=True, slots=True)
 class Look:
-    """One look at a lease: when it started and ended (`now_ns`), and the result.
+    """One probe of a lease: when it started and ended (`now_ns`), and the result.
 
-    `until`: the earliest end of the time in `remaining()`. `kind`: the question, as its index in `ASKS`.
+    `until`: the earliest deadline implied by `remaining()`. `kind`: the index of the query in `QUERIES`.
     """
 
     before: int
@@ -44,13 +44,13 @@ class Look:
 
 
 def looks(path: Path) -> list[Look]:
-    """Return the looks recorded so far."""
+    """Return the probes recorded so far."""
     data = path.read_bytes() if path.exists() else b""
     return [Look(*fields) for fields in FORMAT.iter_unpack(data[: len(data) // FORMAT.size * FORMAT.size])]
 
 
 def passes_check(lease: Any) -> bool:
-    """Ask with `check()`."""
+    """Return whether `lease.check()` succeeds."""
     try:
         lease.check()
     except lessor.LeaseLost:
@@ -72,90 +72,89 @@ def now_ns() -> int:
     return passed_ns()
 
 
-class LookRecorder:
-    """Looks at a lease and records the result without buffering, so that a killed process loses nothing."""
+class ProbeRecorder:
+    """Probes a lease and records the result without buffering, so that a killed process loses nothing."""
 
     def __init__(self, path: str) -> None:
-        """Append to the file."""
         self._file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
-        self._written = [0] * len(ASKS)
-        self._said = [False] * len(ASKS)
+        self._last_written_ns = [0] * len(ASKS)
+        self._last_held = [False] * len(ASKS)
 
-    def look(self, lease: Any) -> None:
-        """Ask in every way. Record each change, and the first result after a pause."""
-        told = b""
-        for kind, ask in enumerate(ASKS):
+    def probe(self, lease: Any) -> None:
+        """Run every query. Record each change, and the first result after a pause."""
+        records = b""
+        for kind, query in enumerate(ASKS):
             before = now_ns()
-            answer = ask(lease)
+            result = query(lease)
             after = now_ns()
-            said = answer > 0
-            if said != self._said[kind] or before - self._written[kind] > QUIET_NS:
-                until = before + int(answer * 1e9) if kind == 0 and said else 0
-                told += FORMAT.pack(before, after, lease.token, until, kind, said)
-                self._said[kind], self._written[kind] = said, before
-        if told:  # only now: writing lets other threads run, which could notice a loss first
-            os.write(self._file, told)
+            held = result > 0
+            if held != self._last_held[kind] or before - self._last_written_ns[kind] > MIN_INTERVAL_NS:
+                until = before + int(result * 1e9) if kind == 0 and held else 0
+                records += FORMAT.pack(before, after, lease.token, until, kind, held)
+                self._last_held[kind], self._last_written_ns[kind] = held, before
+        if records:  # write last: I/O lets other threads run, which could notice a loss first
+            os.write(self._file, records)
 
 
-def tell(*words: object) -> None:
-    """Print one line at once."""
+def report(*words: object) -> None:
+    """Print one line, unbuffered."""
     os.write(1, (" ".join(map(str, words)) + "\n").encode())
 
 
-def ending() -> threading.Event:
-    """Return an event that is set when stdin ends."""
-    over = threading.Event()
+def watch_stdin() -> threading.Event:
+    """Return an event that is set when stdin is closed."""
+    stop = threading.Event()
 
     def wait() -> None:
         while os.read(0, 1024):
             pass
-        over.set()
+        stop.set()
 
     threading.Thread(target=wait, daemon=True).start()
-    return over
+    return stop
 
 
 def announce(lease: Any) -> None:
-    """Print since when it is held, its token, this process and the keeper's process."""
+    """Print the current time, the lease's token, and the PIDs of this process and its keeper."""
     keeper = lease._keeper
     if keeper is not None:
         while not keeper._shared[0] and lease.held:
             pass  # it has not renewed yet
-    tell("held", now_ns(), lease.token, os.getpid(), *([keeper.pid] if keeper is not None else []))
+    report("held", now_ns(), lease.token, os.getpid(), *([keeper.pid] if keeper is not None else []))
 
 
-def hold(lock: Any, book: LookRecorder) -> None:
+def hold(lock: Any, recorder: ProbeRecorder) -> None:
     """Hold the lease in a thread."""
-    over = ending()
+    stop = watch_stdin()
     try:
         with lock as lease:
             announce(lease)
-            while not over.is_set():
-                book.look(lease)
+            while not stop.is_set():
+                recorder.probe(lease)
     except lessor.LeaseLost as lost:
-        tell("lost", lost)
+        report("lost", lost)
     else:
-        tell("released")
+        report("released")
 
 
-async def hold_in_a_task(endpoints: str, name: str, ttl: float, book: LookRecorder) -> None:
-    """Hold the lease in a task, which lets the event loop run between looks."""
-    over = ending()
+async def hold_in_task(endpoints: str, name: str, ttl: float, recorder: ProbeRecorder) -> None:
+    """Hold the lease in a task, which lets the event loop run between probes."""
+    stop = watch_stdin()
     async with lessor.aio.connect(endpoints, session_timeout=SESSION_TIMEOUT) as client:
         try:
             async with client.lock(name, ttl) as lease:
                 announce(lease)
-                while not over.is_set():
-                    book.look(lease)
+                while not stop.is_set():
+                    recorder.probe(lease)
                     await asyncio.sleep(0)
         except lessor.LeaseLost as lost:
-            tell("lost", lost)
+            report("lost", lost)
         else:
-            tell("released")
+            report("released")
 
 
-def in_a_fork(work: Callable[[], None]) -> None:
-    """Run it in a child process and wait for its end."""
+def run_in_fork(work: Callable[[], None]) -> None:
+    """Run `work` in a child process and wait for it to exit."""
     pid = os.fork()
     if pid == 0:
         work()
@@ -164,37 +163,37 @@ def in_a_fork(work: Callable[[], None]) -> None:
 
 
 def main(api: str, endpoints: str, name: str, ttl: float, file: str) -> None:
-    """Hold the lease with this client."""
-    sys.setswitchinterval(0.05)  # the looking thread continues before one that could tell it of a loss
+    """Hold the lease through the given API."""
+    sys.setswitchinterval(0.05)  # let the probing thread run ahead of any that could report a loss
     if api == "asyncio":
-        asyncio.run(hold_in_a_task(endpoints, name, ttl, LookRecorder(file)))
+        asyncio.run(hold_in_task(endpoints, name, ttl, ProbeRecorder(file)))
         return
     with lessor.connect(endpoints, session_timeout=SESSION_TIMEOUT) as client:
         if api == "forked":  # the client is in use when the process forks
             with client.lock(f"{name} of the parent"):
-                in_a_fork(lambda: hold(client.lock(name, ttl), LookRecorder(file)))
+                run_in_fork(lambda: hold(client.lock(name, ttl), ProbeRecorder(file)))
         elif api == "forks":
             with client.lock(name, ttl) as lease:
                 if os.fork() == 0:
-                    # the child looks at its parent's lease, then waits for its own
-                    theirs = LookRecorder(file + ".child")
-                    for _ in range(INHERITED_LOOKS):
-                        theirs.look(lease)
-                    hold(client.lock(name, 60), theirs)  # it must hold until it is told to end
+                    # the child probes its parent's lease, then waits for its own
+                    child_recorder = ProbeRecorder(file + ".child")
+                    for _ in range(INHERITED_PROBES):
+                        child_recorder.probe(lease)
+                    hold(client.lock(name, 60), child_recorder)  # it must hold until stdin is closed
                     os._exit(0)
                 announce(lease)
-                over, book = ending(), LookRecorder(file)
-                while not over.is_set():
-                    book.look(lease)
+                stop, recorder = watch_stdin(), ProbeRecorder(file)
+                while not stop.is_set():
+                    recorder.probe(lease)
         else:
-            hold(client.lock(name, ttl, keeper="process" if api == "keeper" else None), LookRecorder(file))
+            hold(client.lock(name, ttl, keeper="process" if api == "keeper" else None), ProbeRecorder(file))
 
 
-def spans(seen: list[Look]) -> Iterator[tuple[int, int, int]]:
+def spans(samples: list[Look]) -> Iterator[tuple[int, int, int]]:
     """Return the spans in which each token definitely counted as held: start, end and token."""
-    for token in dict.fromkeys(look.token for look in seen):
-        # `before` is also the start of the last look: what it reported as held was held all the time
-        times = [look.before for look in seen if look.token == token and look.said]
+    for token in dict.fromkeys(probe.token for probe in samples):
+        # `before` is also the start of the last probe, so a lease reported as held was held throughout
+        times = [probe.before for probe in samples if probe.token == token and probe.said]
         if times:
             yield min(times), max(times), token
 

@@ -1,4 +1,4 @@
-"""Clients of one node for one test, closed at its end."""
+"""A client factory that closes its clients when the test ends."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -10,13 +10,13 @@ from lessor.actors.embedded import Embedded
 
 @contextmanager
 def clients(node: Embedded, namespace: str) -> Iterator[Callable[..., lessor.Client]]:
-    """Give a function that connects clients to a namespace."""
-    made: list[lessor.Client] = []
+    """Yield a function that connects clients to a namespace."""
+    opened: list[lessor.Client] = []
 
     def connect(**options: Any) -> lessor.Client:
-        made.append(lessor.connect(node.endpoints, namespace, **options))
-        return made[-1]
+        opened.append(lessor.connect(node.endpoints, namespace, **options))
+        return opened[-1]
 
     yield connect
-    for client in made:
+    for client in opened:
         client.close()

@@ -1,9 +1,9 @@
-"""A service, a network and clients in virtual time: the production protocol with the production lease state.
+"""A simulated service, network and clients in virtual time, running the production protocol and state machine.
 
-The service consists of real gateways and the real lease state. Instead of consensus, there is a log to which the only
-leader appends at once; while commits are held up, the next leader may adopt or lose the proposals. The fate of a packet
-is a function of the packet, so that a test can try every packet of a conversation. After every event, the world checks
-P3, P8 and P9 (`World.check`).
+The gateways and the state machine are real. Consensus is replaced by a log that the single leader appends to
+immediately; while commits are stalled, the next leader may adopt or drop the pending proposals. Delivery is a function
+of the packet, so a test can inject a fault at every packet of a conversation. `World.check` verifies P3, P8 and P9
+after every event.
 """
 
 import heapq
@@ -28,16 +28,16 @@ from lessor.transport.packets import decode_packet, encode_packet
 from .fake_nodes import Service
 
 LATENCY_MS = 1.0
-"""The default duration of a packet's journey or a connection attempt."""
+"""The default latency of a packet or a connection attempt."""
 
 CONNECT_TIMEOUT_MS = 2_000.0
-"""A connection attempt to a silent node is abandoned after this time."""
+"""A connection attempt to an unresponsive node times out after this long."""
 
 RECONNECT_MS = 100.0
-"""A failed connection attempt is repeated after this time."""
+"""A failed connection attempt is retried after this delay."""
 
-TURNS_MAX = 2_000
-"""A client with more turns than this at the same time is in a busy loop."""
+MAX_TURNS = 2_000
+"""A client with more turns than this at one instant is busy-looping."""
 
 DEFINITE = "certainly not held"
 
@@ -58,17 +58,16 @@ class Hop:
 
     @property
     def messages(self) -> list[Any]:
-        """Its messages without announcements."""
+        """The decoded messages, excluding announcements."""
         return [message for message in decode_packet(self.frame) if not isinstance(message, Announce)]
 
     def __str__(self) -> str:
-        """Describe it for a failure's message."""
         arrow = "->" if self.up else "<-"
         return f"#{self.index} {self.at:g} ms: client {self.client} {arrow} node {self.node}: {self.messages}"
 
 
 Fate = Callable[[Hop], Sequence[float]]
-"""Returns the delay of each copy of the packet; without any, it is lost."""
+"""Returns the delay of each copy of the packet; an empty sequence drops it."""
 
 
 def delivered(hop: Hop) -> Sequence[float]:
@@ -77,7 +76,7 @@ def delivered(hop: Hop) -> Sequence[float]:
 
 @dataclass(slots=True)
 class Outcome:
-    """A caller's result and its time; a second result is an error."""
+    """The result of a call and when it arrived. Completing a call twice is an error."""
 
     tag: bytes
     value: Any = None
@@ -92,14 +91,14 @@ class Outcome:
 
     @property
     def definite_failure(self) -> bool:
-        """Whether it says that the claim is definitely not held (P9)."""
+        """Whether the result guarantees that the claim is definitely not held (P9)."""
         if isinstance(self.value, AcquireTimeout | ClientClosed | Unavailable):
             return not self.value.indefinite
         return isinstance(self.value, Denied | ServiceBusy)
 
 
 class FakeClient:
-    """A protocol driven like by `client/sync/engine.py`, with its own clock."""
+    """Drives a `Protocol` as `client/sync/engine.py` does, on its own clock."""
 
     def __init__(
         self,
@@ -124,14 +123,14 @@ class FakeClient:
         self._wake_at = -1.0
         self._turns = (-1.0, 0)
         keys = random.Random(f"keys of {number}")
-        luck = random.Random(f"luck of {number}")
+        rng = random.Random(f"luck of {number}")
         endpoints = list(world.service.endpoints.values())
         self.protocol = Protocol(
             endpoints,
             generate_key=lambda: keys.randbytes(16),
             session_timeout_ms=session_timeout_ms,
             description="",
-            random=luck.random,
+            random=rng.random,
             auto_ping=auto_ping,
         )
         self.protocol.now_ms = self.now_ms
@@ -150,26 +149,26 @@ class FakeClient:
 
     # --- user actions ------------------------------------------------------------------------------------------------
 
-    def begin(self, do: Callable[[Callable[[Any], None]], Any], tag: bytes = b"") -> Outcome:
+    def begin(self, action: Callable[[Callable[[Any], None]], Any], tag: bytes = b"") -> Outcome:
         outcome = Outcome(tag)
 
         def done(value: Any) -> None:
-            assert not outcome.done, f"{tag!r} was told {outcome.value!r} and then {value!r}"
+            assert not outcome.done, f"{tag!r} completed with {outcome.value!r} and then {value!r}"
             outcome.value, outcome.at, outcome.done = value, self.world.now, True
             if isinstance(value, LeaseRecord):
-                value.on_change = self._changed
+                value.on_change = self._on_change
             if outcome.definite_failure and tag:
                 self.world.gone[tag] = DEFINITE
 
         self.protocol.now_ms = self.now_ms
-        begun = do(done)
-        if isinstance(begun, Acquire):
-            outcome.acquire = begun
+        operation_state = action(done)
+        if isinstance(operation_state, Acquire):
+            outcome.acquire = operation_state
             self.world.acquires.append(outcome)
         self.turn()
         return outcome
 
-    def _changed(self, lease: LeaseRecord) -> None:
+    def _on_change(self, lease: LeaseRecord) -> None:
         self.states.append((self.now_ms, lease.token, lease.state))
         self.changes += [(self.now_ms, lease)] * lease.over
 
@@ -213,7 +212,7 @@ class FakeClient:
         return self.begin(lambda done: self.protocol.close(on_done=done, deadline_ms=self.now_ms + within_ms))
 
     def die(self) -> None:
-        """Stop without a message, like a killed process."""
+        """Stop silently, like a killed process."""
         self.dead = True
 
     def believes(self) -> list[LeaseRecord]:
@@ -226,12 +225,12 @@ class FakeClient:
     # --- the engine --------------------------------------------------------------------------------------------------
 
     def turn(self, *, force: bool = False) -> None:
-        """Run a turn like `Engine._turn`, after the protocol was told of new events."""
+        """Run a turn like `Engine._turn`, after new events were fed to the protocol."""
         if self.dead:
             return
         at, turns = self._turns
         self._turns = (self.world.now, turns + 1 if at == self.world.now else 0)
-        assert turns < TURNS_MAX, f"client {self.number} spins at {self.world.now} ms"
+        assert turns < MAX_TURNS, f"client {self.number} spins at {self.world.now} ms"
         wake_at = self.protocol.wake_at_ms()
         if force or (wake_at is not None and self.now_ms >= wake_at):
             self.protocol.tick(self.now_ms)
@@ -245,9 +244,9 @@ class FakeClient:
                 if node not in self.connected:
                     self.connected[node] = False
                     self.world.at(self.world.now + LATENCY_MS, lambda node=node: self._connect(node))  # type: ignore[misc]
-        self._plan_wake()
+        self._schedule_wake()
 
-    def _plan_wake(self) -> None:
+    def _schedule_wake(self) -> None:
         wake_at = self.protocol.wake_at_ms()
         if self.tick_every_ms:
             at = self.world.now - self.world.now % 1 + self.tick_every_ms
@@ -257,16 +256,16 @@ class FakeClient:
             return
         if self._wake_at <= self.world.now or at < self._wake_at:  # an earlier wake-up checks again by itself
             self._wake_at = at
-            self.world.at(at, lambda: self._woken(at), after=self.number)
+            self.world.at(at, lambda: self._on_wake(at), after=self.number)
 
-    def _woken(self, at: float) -> None:
+    def _on_wake(self, at: float) -> None:
         if at == self._wake_at:
             self._wake_at = -1.0
             self.turn(force=bool(self.tick_every_ms))
 
-    def _connect(self, node: int, *, given_up: bool = False) -> None:
-        if node in self.world.silent and not given_up:
-            self.world.at(self.world.now + CONNECT_TIMEOUT_MS, lambda: self._connect(node, given_up=True))
+    def _connect(self, node: int, *, timed_out: bool = False) -> None:
+        if node in self.world.silent and not timed_out:
+            self.world.at(self.world.now + CONNECT_TIMEOUT_MS, lambda: self._connect(node, timed_out=True))
             return
         up = node in self.world.up and node not in self.world.silent
         self.connected[node] = up
@@ -286,7 +285,7 @@ class FakeClient:
             self.turn()
 
     def lose_notices(self) -> None:
-        """From now on, lose all messages that the service sends without a request."""
+        """From now on, drop all unsolicited messages from the service."""
         self.protocol._requests._hooks = replace(self.protocol._requests._hooks, on_notice=lambda _: None)
 
     def lose_connection(self, node: int) -> None:
@@ -310,38 +309,38 @@ class World:
         self.clients: list[FakeClient] = []
         self.acquires: list[Outcome] = []
         self.gone: dict[bytes, str] = {}
-        self.broken: set[int] = set()  # tokens of leases ended by somebody else
-        self.outdated: dict[LeaseRecord, int] = {}  # of a replaced cluster, with their latest end
+        self.broken: set[int] = set()  # tokens of leases ended by a third party
+        self.outdated: dict[LeaseRecord, int] = {}  # leases of a replaced cluster and their deadlines
         self.hops: list[Hop] = []
-        self._happenings: list[tuple[float, int, int, Callable[[], None]]] = []
+        self._events: list[tuple[float, int, int, Callable[[], None]]] = []
         self._sequence = 0
-        self._services = 1  # packets to or from a replaced one are lost
+        self._generation = 1  # packets to or from a replaced service are dropped
         self._expiry: object = None
         if leader:
             self.elect(leader)
 
     # --- time --------------------------------------------------------------------------------------------------------
 
-    def at(self, time: float, do: Callable[[], None], after: int = 0) -> None:
-        """Do something at a time; among simultaneous events, client timers run last, in their order."""
+    def at(self, time: float, action: Callable[[], None], after: int = 0) -> None:
+        """Schedule an action; among simultaneous events, client timers run last, in their order."""
         self._sequence += 1
-        heapq.heappush(self._happenings, (time, after, self._sequence, do))
+        heapq.heappush(self._events, (time, after, self._sequence, action))
 
     def run(self, ms: float) -> None:
         """Run all events of the next `ms`."""
         until = self.now + ms
-        while self._happenings and self._happenings[0][0] <= until:
-            at, _, _, do = heapq.heappop(self._happenings)
+        while self._events and self._events[0][0] <= until:
+            at, _, _, action = heapq.heappop(self._events)
             self.now = max(self.now, at)
-            do()
+            action()
             self.check()
         self.now = until
 
-    def until(self, asked: Callable[[], Any], within_ms: float = 60_000) -> None:
+    def until(self, condition: Callable[[], Any], within_ms: float = 60_000) -> None:
         """Run events until a condition holds."""
         end = self.now + within_ms
-        while not asked():
-            next_at = self._happenings[0][0] if self._happenings else end + 1
+        while not condition():
+            next_at = self._events[0][0] if self._events else end + 1
             assert next_at <= end, f"timed out: {self.story()}"
             self.run(max(0.0, next_at - self.now))
 
@@ -364,20 +363,20 @@ class World:
         return client
 
     def node_at(self, endpoint: str) -> int:
-        return next((node for node, found in self.service.endpoints.items() if found == endpoint), 0)
+        return next((node for node, address in self.service.endpoints.items() if address == endpoint), 0)
 
     # --- faults and elections ----------------------------------------------------------------------------------------
 
     def elect(self, node: int, *, adopt: bool = False, tell: bool = True) -> None:
-        """Elect a node, and tell all running nodes (or only the leader)."""
+        """Elect a node, and notify all running nodes, or only the winner."""
         self.service.elect(node, self.now, adopt=adopt)
         for other in sorted(self.up):
             if tell or other == node:
                 self.believe(other, node)
-        self._plan_expiry()
+        self._schedule_expiry()
 
     def depose(self) -> None:
-        """Remove the leader and tell every node."""
+        """Depose the leader and notify every node."""
         self.service.depose(self.now)
         for node in sorted(self.up):
             self.believe(node, 0)
@@ -399,28 +398,28 @@ class World:
         self.service.restart(node)
 
     def replace(self, clock_ms: int, identity: int, *, noticed: bool = True) -> None:
-        """Replace this cluster with another one; the clients' connections break, which not all of them notice."""
-        self._begin_anew(lambda: self.service.replace(clock_ms, identity), noticed=noticed)
+        """Replace this cluster with another one; connections break, but clients see that only if `noticed`."""
+        self._swap_service(lambda: self.service.replace(clock_ms, identity), noticed=noticed)
 
     def restore(self, entries: int, *, noticed: bool = True) -> None:
         """Restore the cluster's disks to the state after this number of log entries.
 
         A client that knows nothing about the lost entries cannot notice it and assumes that the lease clock was paused.
         """
-        self._begin_anew(lambda: self.service.restore(entries), noticed=noticed)
+        self._swap_service(lambda: self.service.restore(entries), noticed=noticed)
 
-    def _begin_anew(self, how: Callable[[], None], *, noticed: bool) -> None:
-        believed = [(client, lease) for client in self.clients for lease in client.believes()]
+    def _swap_service(self, swap: Callable[[], None], *, noticed: bool) -> None:
+        held = [(client, lease) for client in self.clients for lease in client.believes()]
         clock_ms = self.service.clock_ms(self.now)
-        how()
-        lacks_ms = max(0, clock_ms - self.service.state.clock_ms) if self.service.log else 0
-        for client, lease in believed:
+        swap()
+        rollback_ms = max(0, clock_ms - self.service.state.clock_ms) if self.service.log else 0
+        for client, lease in held:
             claims = self.service.state.claims
             claim = claims.granted(lease.token)
             if claim is None or claim.data != lease.data or claims.expires_at_ms(claim) != lease.expires_at_ms:
-                self.outdated.setdefault(lease, client.protocol.safe_until_ms(lease) + lacks_ms)
+                self.outdated.setdefault(lease, client.protocol.safe_until_ms(lease) + rollback_ms)
         self.gone.clear()
-        self._services += 1
+        self._generation += 1
         if noticed:
             for client in self.clients:
                 for node in self.service.endpoints:
@@ -428,14 +427,14 @@ class World:
         self.elect(1)
 
     def commit(self) -> None:
-        """Commit what was held up."""
+        """Commit the stalled proposals."""
         self.service.held_up = False
         self.speak(self.service.leader, self.service.commit(self.now))
-        self._plan_expiry()
+        self._schedule_expiry()
 
     def stand_still(self, ms: float) -> None:
         self.service.stand_still(self.now, ms)
-        self._plan_expiry()
+        self._schedule_expiry()
 
     def heal(self) -> None:
         """Repair the network, start all nodes, and elect a leader if there is none."""
@@ -456,20 +455,20 @@ class World:
         hop = Hop(len(self.hops), self.now, up, client.number, node, frame)
         self.hops.append(hop)
         for delay in self.fate(hop):
-            self.at(self.now + delay, partial(self._arrive, self._services, client, node, frame, up=up))
+            self.at(self.now + delay, partial(self._arrive, self._generation, client, node, frame, up=up))
 
     def _arrive(self, service: int, client: FakeClient, node: int, frame: bytes, *, up: bool) -> None:
-        if service == self._services:
+        if service == self._generation:
             (self._at_node if up else self._at_client)(client, node, frame)
 
     def _at_node(self, client: FakeClient, node: int, frame: bytes) -> None:
         if node in self.up and node not in self.silent:
             connection = Connection(str(client.number).encode())
             self.speak(node, self.service.handle(node, connection, frame, self.now))
-            self._plan_tick(node)
-            self._plan_expiry()
+            self._schedule_tick(node)
+            self._schedule_expiry()
 
-    def _plan_tick(self, node: int) -> None:
+    def _schedule_tick(self, node: int) -> None:
         wake_at_ms = self.service.gateways[node].wake_at_ms
         if wake_at_ms is not None:
             self.at(max(self.now, wake_at_ms), partial(self._tick, node))
@@ -477,7 +476,7 @@ class World:
     def _tick(self, node: int) -> None:
         if node in self.up:
             self.speak(node, self.service.tick(node, self.now))
-            self._plan_tick(node)
+            self._schedule_tick(node)
 
     def _at_client(self, client: FakeClient, node: int, frame: bytes) -> None:
         if node not in self.silent:
@@ -493,21 +492,21 @@ class World:
             client = self.clients[int(connection.identity) - 1]
             self.send(client, node, encode_packet(messages), up=False)
 
-    def _plan_expiry(self) -> None:
+    def _schedule_expiry(self) -> None:
         wait_ms = self.service.due_in_ms(self.now)
         if wait_ms is not None:
-            self._expiry = mark = object()
-            self.at(self.now + wait_ms, lambda: self._expire(mark))
+            self._expiry = timer = object()
+            self.at(self.now + wait_ms, lambda: self._expire(timer))
 
-    def _expire(self, mark: object) -> None:
+    def _expire(self, timer: object) -> None:
         service = self.service
-        if mark is not self._expiry or not service.leader or service.held_up:
+        if timer is not self._expiry or not service.leader or service.held_up:
             return
         if service.clock_ms(self.now) >= service.state.next_deadline_ms():
             self.speak(service.leader, service.commit(self.now))
-            self._plan_expiry()
+            self._schedule_expiry()
         else:
-            self.at(self.now + 0.001, lambda: self._expire(mark))  # rounding
+            self.at(self.now + 0.001, lambda: self._expire(timer))  # rounding
 
     # --- invariants --------------------------------------------------------------------------------------------------
 
@@ -518,31 +517,31 @@ class World:
         for client in self.clients:
             for lease in client.believes():
                 if lease in self.outdated:
-                    left_ms = self.outdated[lease] - client.now_ms
-                    assert left_ms > 0, f"P3: {lease}, of a cluster that is gone, is over: {self.story()}"
+                    remaining_ms = self.outdated[lease] - client.now_ms
+                    assert remaining_ms > 0, f"P3: {lease}, from a replaced cluster, has expired: {self.story()}"
                     continue
                 if lease.token in self.broken:
                     continue
                 claim = state.claims.granted(lease.token)
                 assert claim is not None, f"P3: client {client.number} counts {lease} as held: {self.story()}"
-                left_ms = state.claims.expires_at_ms(claim) - clock_ms
-                assert left_ms > 0, f"P3: {lease} was over {-left_ms} ms ago: {self.story()}"
+                remaining_ms = state.claims.expires_at_ms(claim) - clock_ms
+                assert remaining_ms > 0, f"P3: {lease} expired {-remaining_ms} ms ago: {self.story()}"
             for lease in client.protocol.leases.values():
-                over_ms = client.now_ms - client.protocol.safe_until_ms(lease)
-                assert over_ms <= 0 or client.dead, f"P8: {lease} is not lost after {over_ms} ms: {self.story()}"
+                overdue_ms = client.now_ms - client.protocol.safe_until_ms(lease)
+                assert overdue_ms <= 0 or client.dead, f"P8: {lease} is not lost after {overdue_ms} ms: {self.story()}"
         for claim in self.claims():
-            assert claim.data not in self.gone, f"P9: {claim} was said to be {DEFINITE}: {self.story()}"
+            assert claim.data not in self.gone, f"P9: {claim} was reported as {DEFINITE}: {self.story()}"
 
     def claims(self, tag: bytes = b"") -> list[ClaimRecord]:
         """Return the claims in the service, or those of one acquire."""
         return [claim for claim in self.service.state.claims.records() if not tag or claim.data == tag]
 
     def leftovers(self) -> list[ClaimRecord]:
-        """Return claims in the service that no living client holds or waits for."""
+        """Return claims in the service that no live client holds or waits for."""
         alive = [client for client in self.clients if not client.dead]
         tokens = {lease.token for client in alive for lease in client.protocol.leases.values()}
-        waited = {outcome.tag for outcome in self.acquires if not outcome.done}
-        return [claim for claim in self.claims() if claim.token not in tokens and claim.data not in waited]
+        pending = {outcome.tag for outcome in self.acquires if not outcome.done}
+        return [claim for claim in self.claims() if claim.token not in tokens and claim.data not in pending]
 
     def story(self) -> str:
         return f"at {self.now:g} ms, after:\n" + "\n".join(str(hop) for hop in self.hops[-60:])

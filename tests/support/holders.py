@@ -38,7 +38,7 @@ os._exit(0)
 
 @dataclass(frozen=True, slots=True)
 class Overtaken:
-    """The result of both holders: their tokens, and the output of the first after it woke."""
+    """Both holders' tokens, and what the first one printed after it resumed."""
 
     first: int
     second: int
@@ -46,14 +46,14 @@ class Overtaken:
 
     @property
     def refused(self) -> bool:
-        """Whether the first was refused and told both tokens."""
+        """Whether the first holder's write was rejected with an error naming both tokens."""
         return self.said == f"refused {self.first} {self.second}"
 
 
 def overtake(
     endpoints: str, write: str, arguments: Sequence[object], write_as_second: Callable[[Lease], None]
 ) -> Overtaken:
-    """Let a child hold, write and be paused; take over the expired lease, write, and wake the child.
+    """Pause a child that holds the lease, take over once the lease expires, write, and resume the child.
 
     `write` is the source of the child's `write(lease, *arguments)`.
     """

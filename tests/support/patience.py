@@ -1,4 +1,4 @@
-"""Short times for tests on real nodes, and longer ones for machines that stall."""
+"""Timeouts for tests against real nodes: short at first, longer if the machine stalls."""
 
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from lessor import AcquireTimeout, Unavailable
-from lessor.client.aio import connection as loop_caller
+from lessor.client.aio import connection as aio_connection
 from lessor.client.shared import process_exit
 from lessor.client.sync import connection
 from lessor.transport.clock import passed_ns
@@ -15,79 +15,78 @@ from lessor.transport.clock import passed_ns
 from .waiting import until
 
 ENDS_S = 60
-"""Time for a client to close in tests. For users it is a second or two; then the session ends by itself, later."""
+"""The close timeout in tests. In production it is a second or two, after which the session is left to expire."""
 
 
 def longer(shortest: float) -> tuple[float, float, float]:
-    """Return a time that is enough unless the machine stalls, and two longer ones."""
+    """Return a timeout that suffices unless the machine stalls, and two longer fallbacks."""
     return shortest, max(10 * shortest, 6.0), max(100 * shortest, 30.0)
 
 
 def timed_out(acquire: Callable[[float], object], shortest: float = 0.2) -> AcquireTimeout:
-    """Acquire something held, with a timeout, and return the error, which must be definite (P9).
+    """Let an acquire of a held resource time out and return the error, which must be definite (P9).
 
-    Without an answer in time, the error is indefinite. Then a longer timeout is tried.
+    If no response arrives in time, the error is indefinite, so retry with a longer timeout.
     """
-    told: list[Exception] = []
+    errors: list[Exception] = []
     for timeout in longer(shortest):
         with pytest.raises((AcquireTimeout, Unavailable)) as caught:
             acquire(timeout)
         if isinstance(caught.value, AcquireTimeout) and not caught.value.indefinite:
             return caught.value
-        told.append(caught.value)
-    raise AssertionError(f"no timeout was definite: {told}")
+        errors.append(caught.value)
+    raise AssertionError(f"no timeout was definite: {errors}")
 
 
 async def timed_out_awaited(acquire: Callable[[float], Awaitable[object]], shortest: float = 0.2) -> AcquireTimeout:
-    """Do the same with an asyncio client."""
-    told: list[Exception] = []
+    """Like `timed_out`, for an asyncio client."""
+    errors: list[Exception] = []
     for timeout in longer(shortest):
         with pytest.raises((AcquireTimeout, Unavailable)) as caught:
             await acquire(timeout)
         if isinstance(caught.value, AcquireTimeout) and not caught.value.indefinite:
             return caught.value
-        told.append(caught.value)
-    raise AssertionError(f"no timeout was definite: {told}")
+        errors.append(caught.value)
+    raise AssertionError(f"no timeout was definite: {errors}")
 
 
 async def free_in_time(client: Any, name: str, shortest: float) -> bool:
-    """Wait a short time for a free name, or longer if that was not even enough for an answer."""
+    """Wait briefly for a name to become free; retry with a longer timeout if no response arrives."""
     for timeout in longer(shortest):
         try:
             return bool(await client.wait_free(name, timeout))
         except Unavailable:
             continue
-    raise AssertionError("there was never an answer")
+    raise AssertionError("the service never responded")
 
 
 def outlives(lease: Any, seconds: float) -> bool:
-    """Wait until renewals have extended a lease by this time; return False if it was lost before."""
-    first = lease.expire_time_unsafe()
-    until(lambda: not lease.held or lease.expire_time_unsafe() > first + 1_000 * seconds, "it is renewed")
+    """Wait until renewals have extended a lease by `seconds`; return False if it is lost first."""
+    initial_expiry = lease.expire_time_unsafe()
+    until(lambda: not lease.held or lease.expire_time_unsafe() > initial_expiry + 1_000 * seconds, "it is renewed")
     return bool(lease.held)
 
 
 class Since:
-    """Bounds the remaining part of a time that starts after this object was created."""
+    """Checks the time remaining in an interval that starts after the stopwatch was created."""
 
     def __init__(self) -> None:
-        """Start now."""
-        self._began = passed_ns() / 1e9
+        self._started_at = passed_ns() / 1e9
 
-    def left(self, seconds: float, look: Callable[[], float], within: float = 1.0) -> bool:
-        """Return whether `look` returns a plausible remainder of this time, with a tolerance of `within`."""
-        found = look()
-        gone = passed_ns() / 1e9 - self._began
-        return seconds - gone - within < found <= seconds
+    def left(self, seconds: float, measure: Callable[[], float], within: float = 1.0) -> bool:
+        """Return whether `measure` returns a plausible remainder of `seconds`, with a tolerance of `within`."""
+        actual = measure()
+        elapsed = passed_ns() / 1e9 - self._started_at
+        return seconds - elapsed - within < actual <= seconds
 
 
 @contextmanager
 def unhurried_ends() -> Iterator[None]:
     """Give closed and collected clients ample time to release their leases, even on a slow machine."""
-    with pytest.MonkeyPatch.context() as patched:
-        for module in (connection, loop_caller, process_exit):
+    with pytest.MonkeyPatch.context() as patch:
+        for module in (connection, aio_connection, process_exit):
             for name in {"CLOSE_TIMEOUT_MS", "END_TIMEOUT_MS"} & set(vars(module)):
-                patched.setattr(module, name, 1_000 * ENDS_S)
+                patch.setattr(module, name, 1_000 * ENDS_S)
         yield
 
 
@@ -95,7 +94,7 @@ UNHURRIED = f"""
 from lessor.client.aio import connection as _3
 from lessor.client.shared import process_exit as _2
 from lessor.client.sync import connection as _1
-for _each in (_1, _2, _3):
-    _each.CLOSE_TIMEOUT_MS = _each.END_TIMEOUT_MS = {1_000 * ENDS_S}
+for _module in (_1, _2, _3):
+    _module.CLOSE_TIMEOUT_MS = _module.END_TIMEOUT_MS = {1_000 * ENDS_S}
 """
-"""The same for a program in its own process."""
+"""Source code that applies the same timeouts in a subprocess."""

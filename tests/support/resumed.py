@@ -8,18 +8,18 @@ from lessor import LeaseLost
 from .patience import longer
 
 
-async def is_renewed(owner: Any, heir: Any) -> bool:
+async def is_renewed(owner: Any, successor: Any) -> bool:
     """Return whether the client that resumes a lease renews it in the background.
 
-    A lease may be lost because the machine stalls. Then one with a longer ttl is tried.
+    If the lease is lost because the machine stalls, retry with a longer ttl.
     """
     for ttl in longer(1.0):
         lease = await owner.acquire("renewed", ttl=ttl)
         with suppress(LeaseLost):
-            taken = await heir.resume(lease.ticket())
-            before = taken.expire_time_unsafe()
-            while taken.held and taken.expire_time_unsafe() < before + 100:
-                await heir.validate(taken.token)
-            if await taken.release():
+            resumed = await successor.resume(lease.ticket())
+            before = resumed.expire_time_unsafe()
+            while resumed.held and resumed.expire_time_unsafe() < before + 100:
+                await successor.validate(resumed.token)
+            if await resumed.release():
                 return True
     return False

@@ -1,4 +1,4 @@
-"""A node that gets hostile input: a separate process, with a working client and a reader of its feed."""
+"""A node under hostile input, in its own process, with a well-behaved client and a feed subscriber."""
 
 import hashlib
 import os
@@ -43,29 +43,29 @@ ENDED = "connections_ended"
 
 
 class Worker:
-    """A well-behaved client that acquires and releases all the time, and counts."""
+    """A well-behaved client that acquires and releases in a loop and counts the pairs."""
 
     def __init__(self, endpoint: str) -> None:
         self.client = lessor.connect(endpoint, request_timeout=60, session_timeout=60)
         self.pairs = 0
         self.error: BaseException | None = None
-        self._go = threading.Event()
+        self._running = threading.Event()
         self._idle = threading.Event()
-        self._end = False
+        self._stopping = False
         self._thread = threading.Thread(target=self._run, daemon=True)
         self._thread.start()
 
     def _run(self) -> None:
-        last = 0
+        last_token = 0
         try:
-            while not self._end:
-                if not self._go.is_set():
+            while not self._stopping:
+                if not self._running.is_set():
                     self._idle.set()
-                    self._go.wait()
+                    self._running.wait()
                     continue
                 with self.client.lock("work", ttl=30) as lease:
-                    assert lease.token > last
-                    last = lease.token
+                    assert lease.token > last_token
+                    last_token = lease.token
                 self.pairs += 1
         except BaseException as error:  # noqa: BLE001 - the test's thread raises it
             self.error = error
@@ -73,10 +73,10 @@ class Worker:
 
     def work(self) -> None:
         self._idle.clear()
-        self._go.set()
+        self._running.set()
 
     def rest(self) -> None:
-        self._go.clear()
+        self._running.clear()
         assert self._idle.wait(60)
         self.check()
 
@@ -86,23 +86,23 @@ class Worker:
 
     def wait_for_more_pairs(self) -> None:
         """Wait until some more leases were acquired and released."""
-        wanted = self.pairs + 5
+        goal = self.pairs + 5
 
-        def served() -> bool:
+        def has_progressed() -> bool:
             self.check()
-            return self.pairs >= wanted
+            return self.pairs >= goal
 
-        until(served, "the node to go on serving", every=0.005)
+        until(has_progressed, "the node to keep serving", every=0.005)
 
     def close(self) -> None:
-        self._end = True
-        self._go.set()
+        self._stopping = True
+        self._running.set()
         self._thread.join(60)
         self.client.close()
 
 
 class Target:
-    """A node in its own process, with a client that uses it and a reader of its feed."""
+    """A node in its own process, with a client that uses it and a feed subscriber."""
 
     def __init__(self, cluster: LocalCluster, context: Context) -> None:
         self.cluster = cluster
@@ -116,7 +116,7 @@ class Target:
         """Read the feed: it must contain only what the client has acquired and released."""
         while self.revision < 1 + 2 * self.worker.pairs:
             event = self.feed.next(60_000)
-            assert event is not None, "the feed has fallen silent"
+            assert event is not None, "the feed has stalled"
             # the first events may have passed before the feed was joined: the client opened its session and worked
             assert event.revision == self.revision + 1 or not self.revision
             self.revision = event.revision
@@ -172,7 +172,7 @@ def working_target() -> Iterator[Target]:
 
 def check_node_unchanged(target: Target) -> None:
     target.check_the_feed()
-    until(lambda: target.status().revision == target.revision, "the state to be told")
+    until(lambda: target.status().revision == target.revision, "the status to reach the feed's revision")
     status = target.status()
     assert (status.sessions, status.held, status.waiting) == (1, 0, 0)
     assert target.memory() < 50 * MB + MEMORY_KEPT_MAX
@@ -186,26 +186,26 @@ def check_node_unchanged(target: Target) -> None:
 Attack = Callable[[Target, random.Random], Any]
 
 
-def attack(target: Target, name: str, carry_out: Attack, *counters: str) -> None:
+def attack(target: Target, name: str, send_input: Attack, *counters: str) -> None:
     """Send hostile input while the client works, and check that it has no effect except on the counters."""
     worker = target.worker
     before = target.status()
     pairs, memory = worker.pairs, target.memory()
     target.forget_peak()
     worker.work()
-    with ExitStack() as open_:
-        held = carry_out(target, seeded(name))
+    with ExitStack() as stack:
+        held = send_input(target, seeded(name))
         if held is not None:
-            open_.enter_context(held)
+            stack.enter_context(held)
         worker.wait_for_more_pairs()
     worker.wait_for_more_pairs()
     worker.rest()
 
-    def counted() -> bool:
+    def counters_increased() -> bool:
         after = target.status()
         return all(counter(after, name) > counter(before, name) for name in counters)
 
-    until(counted, f"the counters {counters} to go up")
+    until(counters_increased, f"the counters {counters} to go up")
     target.check_the_feed()
     after = target.status()
     assert (after.role, after.ballot, after.leader) == (before.role, before.ballot, before.leader)

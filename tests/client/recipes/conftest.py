@@ -18,8 +18,8 @@ def make(node: Embedded, request: pytest.FixtureRequest) -> Iterator[Callable[..
     with clients(node, request.node.name[:200]) as connect:
         yield connect
     with lessor.connect(node.endpoints, request.node.name[:200]) as observer:
-        left = [lease for lease in observer.leases() if not lease.detached]
-        assert (left, observer.registers()) == ([], []), "nothing is left behind"
+        leftovers = [lease for lease in observer.leases() if not lease.detached]
+        assert (leftovers, observer.registers()) == ([], []), "nothing is left behind"
     assert node.failure is None
 
 
@@ -37,16 +37,16 @@ def other(make: Callable[..., lessor.Client]) -> lessor.Client:
 def background() -> Callable[..., "Future[Any]"]:
     """Runs calls in daemon threads, which do not delay the end of the tests."""
 
-    def begin(call: Callable[..., Any], *arguments: Any) -> "Future[Any]":
-        outcome: Future[Any] = Future()
+    def submit(call: Callable[..., Any], *arguments: Any) -> "Future[Any]":
+        future: Future[Any] = Future()
 
         def run() -> None:
             try:
-                outcome.set_result(call(*arguments))
+                future.set_result(call(*arguments))
             except BaseException as error:  # noqa: BLE001 - the caller gets it from the future
-                outcome.set_exception(error)
+                future.set_exception(error)
 
         threading.Thread(target=run, daemon=True).start()
-        return outcome
+        return future
 
-    return begin
+    return submit

@@ -1,4 +1,4 @@
-"""The asyncio recipes with a real node: what awaiting and cancelling add to the blocking ones."""
+"""The asyncio recipes against a real node, focusing on awaiting and cancellation."""
 
 import asyncio
 from collections.abc import Awaitable, Callable

@@ -1,4 +1,4 @@
-"""The Python examples in docs/recipes.md run and print what the page says."""
+"""The Python examples in docs/recipes.md run and print the documented output."""
 
 import re
 import subprocess

@@ -1,4 +1,4 @@
-"""A gate stays shut until somebody opens it, also when the process that shut it is gone."""
+"""A gate stays closed until it is opened, even if the process that closed it has exited."""
 
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -8,7 +8,7 @@ import lessor
 from lessor.actors.embedded import Embedded
 
 
-def test_all_wait_until_somebody_opens_the_gate(
+def test_all_waiters_block_until_the_gate_opens(
     node: Embedded, one: lessor.Client, other: lessor.Client, background: Callable[..., "Future[Any]"]
 ) -> None:
     gate, same = one.gate("migration"), other.gate("migration")

@@ -1,4 +1,4 @@
-"""Groups exist without members and give each name once; elections list candidates and can be tried."""
+"""Groups may be empty and member names are unique; elections list candidates and support non-blocking campaigns."""
 
 from collections.abc import Callable
 from concurrent.futures import Future

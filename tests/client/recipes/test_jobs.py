@@ -1,4 +1,4 @@
-"""Singleton jobs of the blocking client with a real node: one run at a time, and none too soon."""
+"""Blocking singleton jobs against a real node: runs never overlap or start early."""
 
 import threading
 import time
@@ -89,7 +89,7 @@ def test_a_job_that_fails_or_loses_its_lease_raises(one: lessor.Client, other: l
     assert one.singleton("job")(lambda: "ran")() == "ran"
 
 
-def test_a_job_can_ask_for_its_lease(one: lessor.Client, background: Callable[..., "Future[Any]"]) -> None:
+def test_a_job_can_access_its_lease(one: lessor.Client, background: Callable[..., "Future[Any]"]) -> None:
     def ask() -> tuple[str, bool]:
         lease = job_lease()
         return lease.name, lease.held

@@ -21,7 +21,7 @@ from ...support.waiting import until
 SOON_S = 60.0
 
 
-def until_somebody_waits(client: lessor.Client, name: lessor.client.resources.Name) -> None:
+def wait_for_waiter(client: lessor.Client, name: lessor.client.resources.Name) -> None:
     until(lambda: [view for view in client.describe(name) if view.waiting], "somebody waits")
 
 
@@ -75,7 +75,7 @@ def test_a_reentrant_lock_admits_its_own_thread_again_and_no_other(
             assert inner is outer
         assert outer.held, "only the last exit releases"
         waiting = background(enter)
-        until_somebody_waits(one, "x")
+        wait_for_waiter(one, "x")
     assert waiting.result(SOON_S) > outer.token
 
 
@@ -147,7 +147,7 @@ def test_candidates_lead_in_turn_and_observers_see_each_leader(
         leading.proclaim(b"one:2")
         assert getattr(next(seen), "value", None) == b"one:2"
         following = background(theirs.campaign, b"other:1")
-        until_somebody_waits(one, "e")
+        wait_for_waiter(one, "e")
         assert leading.resign()
         second = following.result(SOON_S)
         assert getattr(next(seen), "value", None) == b"other:1"
