@@ -1,4 +1,4 @@
-"""Whose packets a node reads, where it sends its own, and when it gives way to an older cluster (P1, P11)."""
+"""Peer admission: whose packets a node accepts, where it sends, and when it yields to an older cluster (P1, P11)."""
 
 from itertools import product
 
@@ -24,7 +24,7 @@ def node1(members=None, *, roster=None, joined=False, cluster=OURS, endpoints=EN
     return admission
 
 
-def test_only_the_recorded_directory_of_a_member_is_a_member_whoever_was_met_first():
+def test_only_the_recorded_data_directory_counts_as_a_member_regardless_of_first_contact():
     admission = node1(RECORDED, roster={2: 23})
     for node, incarnation, cluster, joined, alike in product(
         range(5), (0, 11, 22, 23), (0, OURS, 6), *[(False, True)] * 2
@@ -42,7 +42,7 @@ def test_first_contact_counts_only_for_a_founder_that_is_not_on_record():
     assert admission.judge(Origin(2, 0)) is Verdict.STRANGER
     assert admission.judge(Origin(2, 22)) is Verdict.FIRST_CONTACT
     roster[2] = 22
-    assert [admission.judge(Origin(2, each)) for each in (22, 23)] == [Verdict.MEMBER, Verdict.STRANGER]
+    assert [admission.judge(Origin(2, item)) for item in (22, 23)] == [Verdict.MEMBER, Verdict.STRANGER]
 
 
 def test_the_new_node_of_a_planned_change_may_copy_the_log_but_not_vote():
@@ -59,7 +59,7 @@ def test_the_new_node_of_a_planned_change_may_copy_the_log_but_not_vote():
     assert admission.judge(new) is Verdict.STRANGER
 
 
-def test_a_waiting_node_listens_to_the_first_cluster_only_also_after_a_restart():
+def test_a_joining_node_stays_bound_to_the_first_cluster_across_a_restart():
     admission = node1(joined=True, cluster=0)
     assert admission.judge(Origin(2, 22)) is Verdict.UNFOUNDED
     assert admission.judge(Origin(7, 77, OURS, alike=False)) is Verdict.SOURCE
@@ -79,7 +79,7 @@ def test_an_invalid_address_that_an_earlier_release_has_stored_is_skipped():
     assert node1(Members(1, (Voter(1, "tcp://a:1"), Voter(2, "b:1", 22, 1)))).routes == {2: ("tcp://b:1",)}
 
 
-def test_a_cluster_that_was_just_founded_gives_way_to_an_older_one_only():
+def test_a_newly_founded_cluster_yields_only_to_an_older_one():
     admission = node1(Members(0, (Voter(1, "", 11),)), endpoints={1: "tcp://a:1"})
     admission.clock_ms = 900
     assert [admission.gives_way(age_ms) for age_ms in (899, 901, ESTABLISHED)] == [False, True, True]
@@ -94,7 +94,7 @@ def test_a_cluster_that_was_just_founded_gives_way_to_an_older_one_only():
         pytest.param(Members(), True, 0, id="waits"),
     ],
 )
-def test_nothing_that_a_stranger_says_stops_an_established_cluster(members, joined, clock_ms):
+def test_no_message_from_a_non_member_stops_an_established_cluster(members, joined, clock_ms):
     admission = node1(members, joined=joined)
     admission.clock_ms = clock_ms
     assert not admission.gives_way(ESTABLISHED)
@@ -103,7 +103,7 @@ def test_nothing_that_a_stranger_says_stops_an_established_cluster(members, join
 def test_a_removed_node_may_still_copy_the_change_that_removed_it():
     admission = node1(RECORDED)
     admission.change_members(resolve_membership(Members(1, RECORDED.voters[:2]), (), 1, 11, joined=False))
-    assert [admission.judge(Origin(3, each, OURS)) for each in (33, 34)] == [Verdict.CANDIDATE, Verdict.FOREIGN]
+    assert [admission.judge(Origin(3, item, OURS)) for item in (33, 34)] == [Verdict.CANDIDATE, Verdict.FOREIGN]
 
 
 @pytest.mark.parametrize(
@@ -114,13 +114,13 @@ def test_a_removed_node_may_still_copy_the_change_that_removed_it():
         pytest.param(StateHeader(version=3), False, id="of an earlier release"),
     ],
 )
-def test_a_single_node_that_was_just_initialized_gives_way_too(header, gives_way):
+def test_a_newly_initialized_single_node_also_yields(header, gives_way):
     admission = node1(Members(1, (Voter(1, "tcp://a:1", 11, 1),)), joined=True)
     admission.follow(header)
     assert admission.gives_way(ESTABLISHED) is gives_way
 
 
-def test_a_founder_without_an_identity_hears_a_known_peer_whose_members_have_changed():
+def test_a_founder_without_an_identity_accepts_a_known_peer_whose_membership_has_changed():
     admission = node1(roster={2: 22}, cluster=0)
     assert admission.judge(Origin(2, 22, OURS, alike=False)) is Verdict.MEMBER
     for other in (Origin(2, 22, alike=False), Origin(2, 23, OURS, alike=False), Origin(3, 33, OURS, alike=False)):

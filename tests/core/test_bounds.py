@@ -1,4 +1,4 @@
-"""What one client or one packet could do to a node without limits (P10, P11)."""
+"""Bounds that stop a single client or packet from exhausting a node (P10, P11)."""
 
 import pytest
 
@@ -24,8 +24,8 @@ from ..support.leases import Leases
 def test_the_gateway_refuses_a_request_number_without_a_successor(number: int) -> None:
     gateway = Gateway(NodeFacts(1, "lessor", "0", {1: "tcp://h:1"}))
     gateway.step(Leadership("leader", Ballot(1, 1), 1))
-    found = gateway.step(FromClient(Connection(b"c"), Request(1, number, 0, Release(1)))).sends
-    assert [type(send.message) for send in found] == [Rejected]
+    listed = gateway.step(FromClient(Connection(b"c"), Request(1, number, 0, Release(1)))).sends
+    assert [type(send.message) for send in listed] == [Rejected]
 
 
 def test_a_state_with_the_largest_numbers_can_be_stored() -> None:
@@ -36,7 +36,7 @@ def test_a_state_with_the_largest_numbers_can_be_stored() -> None:
     assert LeaseState.restore(leases.state.snapshot()).snapshot() == leases.state.snapshot()
 
 
-def test_a_listing_examines_a_limited_number_of_claims_for_each_page_and_still_ends(
+def test_a_listing_examines_a_bounded_number_of_claims_per_page_and_terminates(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limits, "LIST_SEARCH_MAX", 4)
@@ -53,21 +53,21 @@ def test_a_listing_examines_a_limited_number_of_claims_for_each_page_and_still_e
     assert (seen, pages) == (["x0", "x7", "x14"], 5)
 
 
-def test_a_ping_counts_a_limited_number_of_queue_places_even_if_it_repeats_claims(
+def test_a_ping_counts_a_limited_number_of_queue_positions_even_if_it_repeats_claims(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limits, "WAITERS_COUNTED_MAX", 5)
     leases = Leases()
     session = leases.session()
     claims = [leases.claim(session, "x", wait_ms=FOREVER).claim for _ in range(6)]
-    found = leases.batch(leases.command(session, Ping((claims[4], claims[4], claims[3], claims[5]))))[0]
-    assert isinstance(found, Pong)
-    assert [(status.claim, status.waiters_ahead) for status in found.claims] == [
+    listed = leases.batch(leases.command(session, Ping((claims[4], claims[4], claims[3], claims[5]))))[0]
+    assert isinstance(listed, Pong)
+    assert [(status.claim, status.waiters_ahead) for status in listed.claims] == [
         (claims[4], 3),
         (claims[3], 5),
         (claims[5], 5),
     ]
-    assert all(isinstance(status, ClaimStatus) for status in found.claims)
+    assert all(isinstance(status, ClaimStatus) for status in listed.claims)
 
 
 def test_a_ballot_too_high_for_a_successor_is_malformed() -> None:
@@ -79,20 +79,20 @@ def test_a_ballot_too_high_for_a_successor_is_malformed() -> None:
 def test_an_accept_far_ahead_of_the_applied_slots_is_dropped() -> None:
     acceptor = Acceptor(1, (1, 2, 3))
     assert acceptor.step(Accept(Ballot(1, 2), limits.SLOTS_AHEAD_MAX + 1, b"v", 0)).writes == []
-    found = acceptor.step(Accept(Ballot(1, 2), limits.SLOTS_AHEAD_MAX, b"v", 0))
-    assert found.writes
-    assert found.sends[0].to == Address(1, Role.LEARNER)
+    listed = acceptor.step(Accept(Ballot(1, 2), limits.SLOTS_AHEAD_MAX, b"v", 0))
+    assert listed.writes
+    assert listed.sends[0].to == Address(1, Role.LEARNER)
 
 
 def test_a_later_page_of_a_listing_does_not_examine_earlier_claims() -> None:
     leases = Leases()
     last = leases.claim(leases.session(), "x").claim
-    found = leases.batch(leases.command(0, ListClaims("", last, 10)))[0]
-    assert found == ClaimPage((), 0, 0)
+    listed = leases.batch(leases.command(0, ListClaims("", last, 10)))[0]
+    assert listed == ClaimPage((), 0, 0)
 
 
-def test_time_does_not_count_for_leases_while_nothing_gets_chosen() -> None:
-    """P4: pings wait behind the slot that is stuck. Their sessions must not end for it (docs/protocol.md, "Time")."""
+def test_lease_time_stands_still_while_nothing_is_chosen() -> None:
+    """P4: pings queue behind the stuck slot, which must not expire their sessions (docs/protocol.md, "Time")."""
     proposer = Proposer(1, (1,), NO_BALLOT, 0, versions.LATEST)
     proposer.step(Tick(1_000))
     ballot = proposer.ballot
@@ -102,8 +102,8 @@ def test_time_does_not_count_for_leases_while_nothing_gets_chosen() -> None:
     for now_ms in range(1_200, 6_000, 100):
         proposer.step(Tick(now_ms))
     assert proposer.term.elapsed_ms <= 200 + limits.LEADER_STALL_MS + 100
-    stood_at = proposer.term.elapsed_ms
+    stalled_at = proposer.term.elapsed_ms
     proposer.step(Progress(2, 0, ballot))
     proposer.step(Tick(6_100))
     proposer.step(Tick(6_200))
-    assert proposer.term.elapsed_ms - stood_at >= 100, "it goes on when something is chosen"
+    assert proposer.term.elapsed_ms - stalled_at >= 100, "it goes on when something is chosen"

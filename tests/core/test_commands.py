@@ -1,4 +1,4 @@
-"""The check of operations: values up to each limit are accepted, and beyond it the error names the limit."""
+"""Operation validation: values up to each limit are accepted, and the error for a larger one names the limit."""
 
 import re
 import typing
@@ -71,7 +71,7 @@ DESCRIBE = Describe("default", ("nightly",))
 LISTING = ListClaims("default", 0, 100)
 PLACE = ("default", ("nightly", "report"))
 CONFIG = NamespaceConfig(default_ttl_ms=1000, lock_delay_ms=KEEP)
-EVERY = [
+ALL_OPERATIONS = [
     *(OPEN, CloseSession(), EndSession(1), Ping((1,)), CLAIM, DETACHED, Cancel(1), RENEW, Release(1)),
     *(DESCRIBE, LISTING),
     *(AttachSession(1, KEY, 1, 10_000, "again"), Amend(1, 2), Break(1, "it hangs"), Adopt(1), Validate(1)),
@@ -101,18 +101,18 @@ RANGES: list[tuple[Any, str, int, int]] = [
 ]
 
 
-def ranged(case: Any) -> str:
+def range_case_id(case: Any) -> str:
     return f"{type(case[0]).__name__}.{case[1]}"
 
 
-@pytest.mark.parametrize("case", RANGES, ids=ranged)
+@pytest.mark.parametrize("case", RANGES, ids=range_case_id)
 def test_a_number_within_its_limits_is_accepted(case: tuple[Any, str, int, int]) -> None:
     operation, name, low, high = case
     for value in (low, low + 1, (low + high) // 2, high - 1, high):
         check(replace(operation, **{name: value}))
 
 
-@pytest.mark.parametrize("case", RANGES, ids=ranged)
+@pytest.mark.parametrize("case", RANGES, ids=range_case_id)
 def test_a_number_out_of_range_is_refused_with_both_limits_in_the_error(case: tuple[Any, str, int, int]) -> None:
     operation, name, low, high = case
     for value in (-1, low - 1, high + 1, INT_MAX - 1):
@@ -120,7 +120,7 @@ def test_a_number_out_of_range_is_refused_with_both_limits_in_the_error(case: tu
             continue  # has a special meaning, tested below
         with pytest.raises(BadRequest) as refused:
             check(replace(operation, **{name: value}))
-        named = [in_seconds(each) if name.endswith("_ms") else str(each) for each in (low, high, value)]
+        named = [in_seconds(item) if name.endswith("_ms") else str(item) for item in (low, high, value)]
         assert "between {} and {}, got {}".format(*named) in str(refused.value)
 
 
@@ -128,7 +128,7 @@ def test_a_lease_without_a_ttl_lives_as_long_as_its_session() -> None:
     check(replace(CLAIM, ttl_ms=0))
 
 
-def test_all_free_units_are_asked_for_alone_and_without_waiting() -> None:
+def test_a_claim_for_all_free_units_must_be_alone_and_must_not_wait() -> None:
     free = Resource(("s",), Mode.COUNT, ALL_FREE)
     check(replace(CLAIM, resources=(free,)))
     for wrong in (replace(CLAIM, resources=(free,), wait_ms=1), replace(CLAIM, resources=(Resource(("x",)), free))):
@@ -141,11 +141,11 @@ def test_a_detached_lease_without_a_ttl_is_refused() -> None:
         check(replace(DETACHED, ttl_ms=0))
 
 
-def test_a_renewal_without_a_ttl_uses_the_leases_own() -> None:
+def test_a_renewal_may_omit_the_ttl() -> None:
     check(replace(RENEW, ttl_ms=0))
 
 
-def test_an_endless_wait_has_its_own_value() -> None:
+def test_waiting_forever_has_a_sentinel_value() -> None:
     check(replace(CLAIM, wait_ms=FOREVER))
     with pytest.raises(BadRequest, match="wait must be between"):
         check(replace(CLAIM, wait_ms=FOREVER - 1))
@@ -177,7 +177,7 @@ EACH_TEXT = pytest.mark.parametrize("case", TEXTS, ids=lambda case: f"{case[0]} 
 
 
 @EACH_TEXT
-def test_a_text_may_reach_its_limit_in_utf_8(case: tuple[str, Any, int]) -> None:
+def test_a_string_may_reach_its_limit_in_utf_8(case: tuple[str, Any, int]) -> None:
     _, operation, bound = case
     for text in (
         "x",
@@ -190,34 +190,34 @@ def test_a_text_may_reach_its_limit_in_utf_8(case: tuple[str, Any, int]) -> None
 
 
 @EACH_TEXT
-def test_a_text_above_its_limit_is_refused_with_the_limit_in_the_error(case: tuple[str, Any, int]) -> None:
-    what, operation, bound = case
+def test_a_string_above_its_limit_is_refused_with_the_limit_in_the_error(case: tuple[str, Any, int]) -> None:
+    field, operation, bound = case
     for text in ("x" * (bound + 1), "x" * (bound - 1) + "é", "é" * (bound // 2 + 1), "😀" * bound):
         with pytest.raises(
-            BadRequest, match=f"{what} must have at most {bound} bytes in UTF-8, got {len(text.encode())}"
+            BadRequest, match=f"{field} must have at most {bound} bytes in UTF-8, got {len(text.encode())}"
         ):
             check(operation(text))
 
 
 @EACH_TEXT
-def test_a_text_must_not_be_empty(case: tuple[str, Any, int]) -> None:
-    what, operation, _ = case
-    with pytest.raises(BadRequest, match=f"{what} must not be empty"):
+def test_a_string_must_not_be_empty(case: tuple[str, Any, int]) -> None:
+    field, operation, _ = case
+    with pytest.raises(BadRequest, match=f"{field} must not be empty"):
         check(operation(""))
 
 
 @EACH_TEXT
 @pytest.mark.parametrize("text", ["a\nb", "\0", "tab\t", "\x1b[31m", "\x7f", "\u202eb", "\u2028", "\ufeff"])
-def test_a_text_must_be_printable(case: tuple[str, Any, int], text: str) -> None:
-    what, operation, _ = case
-    with pytest.raises(BadRequest, match=f"{what} must be printable"):
+def test_a_string_must_be_printable(case: tuple[str, Any, int], text: str) -> None:
+    field, operation, _ = case
+    with pytest.raises(BadRequest, match=f"{field} must be printable"):
         check(operation(text))
 
 
 @EACH_TEXT
-def test_a_text_must_be_unicode(case: tuple[str, Any, int]) -> None:
-    what, operation, _ = case
-    with pytest.raises(BadRequest, match=f"{what} must be valid Unicode"):
+def test_a_string_must_be_valid_unicode(case: tuple[str, Any, int]) -> None:
+    field, operation, _ = case
+    with pytest.raises(BadRequest, match=f"{field} must be valid Unicode"):
         check(operation("half a pair \ud83d"))
 
 
@@ -227,14 +227,14 @@ def test_a_name_may_have_any_printable_characters(text: str) -> None:  # Juju re
     check_holder(text)
 
 
-def test_a_holders_name_is_checked_alone_in_the_same_way() -> None:
+def test_a_holder_name_on_its_own_is_validated_the_same_way() -> None:
     check_holder("x" * limits.HOLDER_BYTES_MAX)
     for text in ("", "\n", "x" * (limits.HOLDER_BYTES_MAX + 1)):
         with pytest.raises(BadRequest, match="a holder's name"):
             check_holder(text)
 
 
-def test_a_refusal_never_repeats_a_long_text() -> None:
+def test_an_error_never_echoes_a_long_string() -> None:
     with pytest.raises(BadRequest) as refused:
         check(named("\n" * limits.NAME_BYTES_MAX))
     assert len(str(refused.value)) < 200
@@ -243,18 +243,18 @@ def test_a_refusal_never_repeats_a_long_text() -> None:
 # --- paths and resources ---------------------------------------------------------------------------------------------
 
 
-def at(path: tuple[str, ...]) -> list[Any]:
+def operations_at(path: tuple[str, ...]) -> list[Any]:
     return [replace(CLAIM, resources=(Resource(path),)), replace(DESCRIBE, path=path), Pin("default", path, "e")]
 
 
 @pytest.mark.parametrize("path", [(), ("a", "b"), ("a",) * limits.PATH_SEGMENTS_MAX, ("x" * 1024,) * 4])
 def test_a_path_may_reach_its_limits(path: tuple[str, ...]) -> None:
-    for operation in at(path):
+    for operation in operations_at(path):
         check(operation)
 
 
 @pytest.mark.parametrize(
-    ("path", "what"),
+    ("path", "field"),
     [
         (("a",) * 33, "a path must have at most 32 segments, got 33"),
         (("x" * 1024,) * 4 + ("x",), "a path must have at most 4096 bytes in UTF-8, got 4097"),
@@ -264,21 +264,21 @@ def test_a_path_may_reach_its_limits(path: tuple[str, ...]) -> None:
         (("a", "x" * 1025), "a name must have at most 1024 bytes in UTF-8, got 1025"),
     ],
 )
-def test_a_path_above_its_limits_is_refused_with_the_limit_in_the_error(path: tuple[str, ...], what: str) -> None:
-    for operation in at(path):
-        with pytest.raises(BadRequest, match=what):
+def test_a_path_above_its_limits_is_refused_with_the_limit_in_the_error(path: tuple[str, ...], field: str) -> None:
+    for operation in operations_at(path):
+        with pytest.raises(BadRequest, match=field):
             check(operation)
 
 
-def of(*resources: Resource) -> Claim:
+def claim_for(*resources: Resource) -> Claim:
     return replace(CLAIM, resources=resources)
 
 
 @pytest.mark.parametrize("count", [0, limits.RESOURCES_PER_CLAIM_MAX + 1])
-def test_a_claim_needs_a_resource_and_must_not_have_too_many(count: int) -> None:
-    check(of(*(Resource((str(number),)) for number in range(limits.RESOURCES_PER_CLAIM_MAX))))
+def test_a_claim_needs_at_least_one_resource_and_not_too_many(count: int) -> None:
+    check(claim_for(*(Resource((str(number),)) for number in range(limits.RESOURCES_PER_CLAIM_MAX))))
     with pytest.raises(BadRequest, match=f"1 to {limits.RESOURCES_PER_CLAIM_MAX} resources, got {count}"):
-        check(of(*(Resource((str(number),)) for number in range(count))))
+        check(claim_for(*(Resource((str(number),)) for number in range(count))))
 
 
 MOST = limits.SEMAPHORE_LIMIT_MAX
@@ -286,7 +286,7 @@ A = ("a",)
 
 
 @pytest.mark.parametrize(
-    ("resources", "what"),
+    ("resources", "field"),
     [
         ([Resource(A, 4)], "4 is not a mode"),
         ([Resource(A, Mode.COUNT, 0)], f"count must be between 1 and {MOST}, got 0"),
@@ -301,16 +301,16 @@ A = ("a",)
         ([Resource(A, Mode.COUNT, 1, 3), Resource(A, Mode.READ)], "must not name a semaphore twice"),
     ],
 )
-def test_an_impossible_claim_is_refused(resources: list[Resource], what: str) -> None:
-    with pytest.raises(BadRequest, match=what):
-        check(of(*resources))
+def test_an_impossible_claim_is_refused(resources: list[Resource], field: str) -> None:
+    with pytest.raises(BadRequest, match=field):
+        check(claim_for(*resources))
 
 
 def test_a_claim_may_name_a_resource_that_another_one_covers() -> None:  # Locktopus: duplicates bring no deadlock
-    check(of(Resource(A), Resource(A)))
-    check(of(Resource(A, Mode.COUNT, 1, 3), Resource(())))
-    check(of(Resource(A, Mode.COUNT, 1, 3), Resource(("b",), Mode.COUNT, 1, 3)))
-    check(of(Resource(A, Mode.COUNT, MOST, MOST), Resource(("b",), Mode.READ)))
+    check(claim_for(Resource(A), Resource(A)))
+    check(claim_for(Resource(A, Mode.COUNT, 1, 3), Resource(())))
+    check(claim_for(Resource(A, Mode.COUNT, 1, 3), Resource(("b",), Mode.COUNT, 1, 3)))
+    check(claim_for(Resource(A, Mode.COUNT, MOST, MOST), Resource(("b",), Mode.READ)))
 
 
 # --- namespaces, transactions, listings ------------------------------------------------------------------------------
@@ -325,13 +325,13 @@ CONFIGS = [
 ]
 
 
-@pytest.mark.parametrize(("name", "low", "high", "what"), CONFIGS)
-def test_each_setting_of_a_namespace_has_limits(name: str, low: int, high: int, what: str) -> None:
+@pytest.mark.parametrize(("name", "low", "high", "field"), CONFIGS)
+def test_each_setting_of_a_namespace_has_limits(name: str, low: int, high: int, field: str) -> None:
     for value in (0, KEEP, low, high):
         check(CreateNamespace("n", NamespaceConfig(**{name: value})))
     for value in (-1, high + 1):
-        named = [in_seconds(each) if name.endswith("_ms") else str(each) for each in (low, high, value)]
-        with pytest.raises(BadRequest, match=re.escape("{} {} and {}, got {}".format(what, *named))):
+        named = [in_seconds(operation) if name.endswith("_ms") else str(operation) for operation in (low, high, value)]
+        with pytest.raises(BadRequest, match=re.escape("{} {} and {}, got {}".format(field, *named))):
             check(AlterNamespace("n", NamespaceConfig(**{name: value})))
 
 
@@ -342,7 +342,7 @@ def test_a_default_ttl_is_no_longer_than_the_maximum() -> None:
 
 
 @pytest.mark.parametrize(
-    ("checks", "steps", "what"),
+    ("checks", "steps", "field"),
     [
         ((), (), "needs a check or a step"),
         ((TokenHeld(1),) * 65, (), "at most 64 checks, got 65"),
@@ -358,8 +358,8 @@ def test_a_default_ttl_is_no_longer_than_the_maximum() -> None:
         ((), (UpdateSemaphore("n", A, b"1"),) * 2, "must not change the same thing"),
     ],
 )
-def test_an_invalid_transaction_is_refused(checks: Any, steps: Any, what: str) -> None:
-    with pytest.raises(BadRequest, match=what):
+def test_an_invalid_transaction_is_refused(checks: Any, steps: Any, field: str) -> None:
+    with pytest.raises(BadRequest, match=field):
         check(Transact(checks, steps))
 
 
@@ -368,7 +368,7 @@ def test_steps_that_change_different_things_can_be_combined() -> None:
 
 
 @pytest.mark.parametrize(
-    ("operation", "what"),
+    ("operation", "field"),
     [
         (Break(1, ""), "a reason must not be empty"),
         (Break(1, "x" * 1025), "a reason must have at most 1024 bytes"),
@@ -395,15 +395,15 @@ def test_steps_that_change_different_things_can_be_combined() -> None:
         (KeepAlive((1, 1, 0, 0)), "only a gateway merges pings"),
     ],
 )
-def test_every_other_limit_has_a_clear_error(operation: Any, what: str) -> None:
-    with pytest.raises(BadRequest, match=what):
+def test_every_other_limit_has_a_clear_error(operation: Any, field: str) -> None:
+    with pytest.raises(BadRequest, match=field):
         check(operation)
 
 
 # --- all operations --------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("operation", EVERY, ids=lambda operation: type(operation).__name__)
+@pytest.mark.parametrize("operation", ALL_OPERATIONS, ids=lambda operation: type(operation).__name__)
 def test_a_valid_operation_is_accepted_and_can_be_encoded(operation: Operation) -> None:
     check(operation)
     assert decode(encode(operation)) == operation
@@ -412,7 +412,7 @@ def test_a_valid_operation_is_accepted_and_can_be_encoded(operation: Operation) 
 
 
 def test_these_tests_cover_every_kind_of_operation() -> None:
-    assert {type(operation) for operation in EVERY} | {KeepAlive} == set(typing.get_args(Operation))
+    assert {type(operation) for operation in ALL_OPERATIONS} | {KeepAlive} == set(typing.get_args(Operation))
     assert set(SESSIONLESS) <= set(REPEATABLE) <= set(typing.get_args(Operation))
 
 
@@ -423,8 +423,8 @@ ODD: dict[str, Operation] = {
     "a ping for too many claims": Ping((1,) * (limits.CLAIMS_PER_PING_MAX + 1)),
     "a ping for a negative number": Ping((-1,)),
     "a claim for too many resources": replace(CLAIM, resources=(Resource(("a",)),) * 65),
-    "a claim of a negative count": of(Resource(A, Mode.COUNT, -1)),
-    "a claim of a negative limit": of(Resource(A, Mode.COUNT, 1, -1)),
+    "a claim of a negative count": claim_for(Resource(A, Mode.COUNT, -1)),
+    "a claim of a negative limit": claim_for(Resource(A, Mode.COUNT, 1, -1)),
     "a path with too many segments": replace(DESCRIBE, path=("a",) * 33),
     "a pin of a long entity": Pin("n", A, LONG),
     "a break with a long reason": Break(1, LONG),
@@ -450,7 +450,7 @@ ODD: dict[str, Operation] = {
 
 @pytest.mark.parametrize("operation", ODD.values(), ids=ODD.keys())
 def test_an_operation_that_cannot_be_encoded_is_refused_by_the_check(operation: Operation) -> None:
-    """Otherwise the other side treats the packet as hostile and drops it, and the caller waits in vain."""
+    """Otherwise the receiver would drop the packet as hostile, and the caller would get no response."""
     with pytest.raises((Malformed, UnicodeEncodeError)):
         decode(encode(operation))
     with pytest.raises(BadRequest):

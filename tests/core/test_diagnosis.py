@@ -1,4 +1,4 @@
-"""The conditions that follow from the status of one node, and of several."""
+"""Conditions diagnosed from the status of one node or of several."""
 
 import re
 from dataclasses import replace
@@ -24,7 +24,7 @@ EMPTY: dict[str, Any] = {"joined_as": 99, "incarnation": 99, "applied_upto": 0, 
 
 
 def status(node: int = 1, *, size: int = 3, unheard: tuple[int, ...] = (), **changes: Any) -> StatusAnswer:
-    """Return what a healthy member sends, with changed fields, observations and counters."""
+    """Return the status of a healthy member, with overrides for fields, observations and counters."""
     members = tuple(Member(n, f"tcp://h{n}:1", n not in unheard, (), 10 + n, 10 + n) for n in range(1, size + 1))
     fields = {name: changes.pop(name) for name in list(changes) if hasattr(StatusAnswer, name)}
     observed = Observations(**{name: changes.pop(name) for name in list(changes) if hasattr(Observations, name)})
@@ -37,12 +37,12 @@ def status(node: int = 1, *, size: int = 3, unheard: tuple[int, ...] = (), **cha
     return replace(changed, conditions=diagnose_node(changed, observed))
 
 
-def together(*statuses: StatusAnswer | None) -> list[tuple[str, int]]:
+def cluster_conditions(*statuses: StatusAnswer | None) -> list[tuple[str, int]]:
     responses = {f"tcp://h{number}:1": each for number, each in enumerate(statuses, 1)}
     return [(condition.name, condition.node) for condition in diagnose_cluster(responses)]
 
 
-OF_A_NODE = [
+NODE_CASES = [
     ({"vitals": Vitals(starting=True), "leader": 0}, "starting", "node 1 is starting"),
     ({"vitals": HUNG, "size": 5}, "role_unresponsive", "for 7 s: the disk or database with its journal hangs"),
     ({"vitals": Vitals(new_leader=True)}, "new_leader", "node 1 has only just begun to lead"),
@@ -68,65 +68,68 @@ OF_A_NODE = [
 ]
 
 
-@pytest.mark.parametrize(("changes", "name", "words"), OF_A_NODE)
-def test_a_node_reports_exactly_its_condition(changes: dict[str, Any], name: str, words: str) -> None:
+@pytest.mark.parametrize(("changes", "name", "fragment"), NODE_CASES)
+def test_a_node_reports_exactly_its_condition(changes: dict[str, Any], name: str, fragment: str) -> None:
     reported = status(**changes)
     (condition,) = reported.conditions
     assert condition.name == name
-    assert words in str(condition)
+    assert fragment in str(condition)
     assert decode(encode(reported)) == reported
 
 
 def test_healthy_nodes_have_no_conditions() -> None:
     assert status(leases_wal_bytes=300 * MIB, state_bytes=200 * MIB).conditions == ()
-    assert together(status(1), status(2), status(3)) == []
-    assert together(status(size=1)) == []
+    assert cluster_conditions(status(1), status(2), status(3)) == []
+    assert cluster_conditions(status(size=1)) == []
 
 
-def test_peers_are_not_missed_before_they_had_the_time_to_greet() -> None:
+def test_peers_are_not_reported_missing_before_they_have_had_time_to_connect() -> None:
     new = status(unheard=(2, 3), uptime_us=500_000)
-    assert together(new) == []
-    assert together(new, None) == [("member_down", 2), ("no_spare", 0)]
+    assert cluster_conditions(new) == []
+    assert cluster_conditions(new, None) == [("member_down", 2), ("no_spare", 0)]
 
 
-def test_a_lost_majority_names_the_way_out() -> None:
+def test_a_lost_majority_comes_with_a_recovery_hint() -> None:
     alone = status(leader=0, unheard=(2, 3))
-    assert together(alone, None, None) == [("no_majority", 0), ("member_down", 2), ("member_down", 3)]
+    assert cluster_conditions(alone, None, None) == [("no_majority", 0), ("member_down", 2), ("member_down", 3)]
     assert "`lessor backup FILE --from-data DIR`" in alone.conditions[0].remedy
 
 
-def test_nodes_that_hang_or_have_no_vote_are_no_spares() -> None:
-    assert together(status(1), status(2), status(3, vitals=HUNG)) == [("role_unresponsive", 3), ("no_spare", 0)]
+def test_hung_or_non_voting_nodes_do_not_count_as_spares() -> None:
+    assert cluster_conditions(status(1), status(2), status(3, vitals=HUNG)) == [
+        ("role_unresponsive", 3),
+        ("no_spare", 0),
+    ]
     waits = status(3, **EMPTY)
     members = [status(node, unheard=(3,)) for node in (1, 2)]
-    assert together(*members, waits) == [("waiting_for_admission", 3), ("no_spare", 0)]
-    assert together(status(leader=0, unheard=(2, 3)), None, waits)[:2] == [
+    assert cluster_conditions(*members, waits) == [("waiting_for_admission", 3), ("no_spare", 0)]
+    assert cluster_conditions(status(leader=0, unheard=(2, 3)), None, waits)[:2] == [
         ("waiting_for_admission", 3),
         ("no_majority", 0),
     ]
 
 
-def test_a_node_that_missed_its_removal_is_not_taken_for_a_lost_majority() -> None:
+def test_a_node_that_missed_its_removal_is_not_mistaken_for_a_lost_majority() -> None:
     stale = status(4, size=4, leader=0, unheard=(1, 2, 3))
     assert stale.conditions[0].name == "no_majority"
-    assert together(*[status(node, epoch=2) for node in (1, 2, 3)], stale) == [("removed", 4)]
+    assert cluster_conditions(*[status(node, epoch=2) for node in (1, 2, 3)], stale) == [("removed", 4)]
 
 
 def test_empty_nodes_are_not_told_to_found_a_cluster_if_one_has_contacted_them() -> None:
-    assert together(status(1, **EMPTY), status(2, **EMPTY)) == [("waiting_for_init", 0)]
-    assert together(status(1, **EMPTY), status(2, **EMPTY, contacted=True)) == [("waiting_for_admission", 2)]
+    assert cluster_conditions(status(1, **EMPTY), status(2, **EMPTY)) == [("waiting_for_init", 0)]
+    assert cluster_conditions(status(1, **EMPTY), status(2, **EMPTY, contacted=True)) == [("waiting_for_admission", 2)]
 
 
-def test_a_condition_of_the_cluster_is_taken_once_from_the_most_advanced_member() -> None:
+def test_a_cluster_wide_condition_is_reported_once_from_the_most_advanced_member() -> None:
     closed = [status(node, closed_until_ms=9_000, clock_ms=1_000 * node) for node in (1, 2, 3)]
-    assert together(*closed) == [("closed_after_restore", 0)]
-    assert together(status(1, applied_upto=71), *closed[1:]) == []
+    assert cluster_conditions(*closed) == [("closed_after_restore", 0)]
+    assert cluster_conditions(status(1, applied_upto=71), *closed[1:]) == []
 
 
-def test_what_only_several_nodes_show() -> None:
-    assert together(None, None) == [("no_response", 0)]
-    assert together(status(1), status(2, identity=78)) == [("two_clusters", 0)]
-    assert together(status(1), status(2), status(3, leader=0)) == [("leader_differs", 3)]
+def test_conditions_that_only_show_across_several_nodes() -> None:
+    assert cluster_conditions(None, None) == [("no_response", 0)]
+    assert cluster_conditions(status(1), status(2, identity=78)) == [("two_clusters", 0)]
+    assert cluster_conditions(status(1), status(2), status(3, leader=0)) == [("leader_differs", 3)]
 
 
 def test_a_waiting_node_explains_an_outage_only_if_no_member_answers() -> None:
@@ -145,7 +148,7 @@ def test_older_clients_get_no_conditions() -> None:
 
 def test_a_node_of_an_older_release_is_diagnosed_from_its_counters() -> None:
     old = status(2, disk_free_bytes=0).for_version(versions.INCARNATIONS - 1)
-    assert together(status(1), old, status(3)) == [("disk_full", 2)]
+    assert cluster_conditions(status(1), old, status(3)) == [("disk_full", 2)]
 
 
 def test_every_condition_is_documented_with_its_level_and_readiness() -> None:

@@ -1,4 +1,4 @@
-"""Nodes in virtual time with restored disks: a node does not vote while a peer remembers more."""
+"""Disk rollback detection in virtual time: a node must not vote if a peer has seen a later journal position."""
 
 import random
 from collections.abc import Callable
@@ -43,40 +43,39 @@ STEP_MS = 5
 
 
 class Node:
-    """One node: its disk, and its cores while it runs."""
+    """A node's disk, plus its cores while it is running."""
 
     def __init__(self) -> None:
         self.disk = Disk()
         self.up = False
-        self.heard = PeerJournals()
+        self.peer_journals = PeerJournals()
         self.cores: dict[Role, Any] = {}
         self.inboxes: dict[Role, list[Any]] = {}
         self.stopped: JournalRolledBack | None = None
 
 
 class Cluster:
-    """Nodes with production cores that step every five milliseconds; messages carry the sender's journal position."""
+    """Nodes that step the production cores every 5 ms. Messages carry the sender's journal position."""
 
     def __init__(self, size: int = 3, seed: int = 1) -> None:
-        self.chance = random.Random(seed)
+        self.rng = random.Random(seed)
         self.now_ms = 0
         self.nodes = {number: Node() for number in range(1, size + 1)}
-        self.mail: list[tuple[int, JournalMark, Address, Any]] = []
-        self.away: set[int] = set()  # disconnected from all others
-        self.still: set[int] = set()  # stalled processes
+        self.in_flight: list[tuple[int, JournalMark, Address, Any]] = []
+        self.partitioned: set[int] = set()  # disconnected from all others
+        self.stalled: set[int] = set()  # stalled processes
         self.chosen: dict[int, bytes] = {}
         self.conflicts: list[int] = []
         for number in self.nodes:
             self.start(number)
 
     def start(self, number: int) -> None:
-        """Start a node from its disk."""
         node, members, disk = self.nodes[number], tuple(self.nodes), self.nodes[number].disk
         state = disk.lease_state()
         disk.life = 0
-        node.heard = PeerJournals()
-        for peer, mark in disk.heard:
-            node.heard.hear(peer, mark)
+        node.peer_journals = PeerJournals()
+        for peer, journal_position in disk.heard:
+            node.peer_journals.hear(peer, journal_position)
         acceptor = ComparingAcceptor(
             number,
             members,
@@ -85,28 +84,28 @@ class Cluster:
             disk.truncated_upto,
             disk.watermark,
             state.applied_upto,
-            life=next_life(disk.lives, self.chance.random()),
+            life=next_life(disk.lives, self.rng.random()),
             lives=disk.lives,
             position=disk.position,
-            peers=node.heard,
+            peers=node.peer_journals,
             version=state.header.version,
         )
         learner = Learner(number, members, state)
         apply = learner._apply
 
-        def watched(vote: Vote, effects: Effects) -> None:
+        def checked_apply(vote: Vote, effects: Effects) -> None:
             if self.chosen.setdefault(vote.slot, vote.entry) != vote.entry:
                 self.conflicts.append(vote.slot)
             apply(vote, effects)
 
-        learner._apply = watched  # type: ignore[method-assign]
+        learner._apply = checked_apply  # type: ignore[method-assign]
         proposer = Proposer(number, members, acceptor.promised, state.applied_upto, state.header.version)
         node.cores = {Role.PROPOSER: proposer, Role.ACCEPTOR: acceptor, Role.LEARNER: learner}
         node.inboxes = {role: [] for role in node.cores}
         node.up, node.stopped = True, None
         recovered = acceptor.recover()
         disk.commit(recovered.writes)
-        self.say(number, recovered.sends)
+        self.send(number, recovered.sends)
 
     def kill(self, number: int) -> None:
         """Kill a node; reachable peers notice at once."""
@@ -115,61 +114,61 @@ class Cluster:
             if other != number and node.up:
                 node.inboxes[Role.PROPOSER].append(PeerLost(number))
 
-    def say(self, number: int, sends: list[Send]) -> None:
-        """Send the messages of a node."""
+    def send(self, number: int, sends: list[Send]) -> None:
+        """Queue a node's outgoing messages."""
         disk = self.nodes[number].disk
         for send in sends:
             to = send.to
             if isinstance(to, Address) and to.role in self.nodes[number].cores:
                 votes = disk.life and not self.core(number, Role.ACCEPTOR).comparing
-                mark = JournalMark(disk.life, disk.position) if votes else UNKNOWN_MARK
-                self.mail.append((number, mark, to, send.message))
+                journal_position = JournalMark(disk.life, disk.position) if votes else UNKNOWN_MARK
+                self.in_flight.append((number, journal_position, to, send.message))
 
     def run(self, for_ms: int, until: Callable[[], bool] = lambda: False) -> int:
-        """Let time pass until a condition holds, or for the whole time; return how long it took."""
-        began_ms = self.now_ms
-        while self.now_ms < began_ms + for_ms and not until():
+        """Advance time until the condition holds, for at most `for_ms`; return the elapsed time."""
+        start_ms = self.now_ms
+        while self.now_ms < start_ms + for_ms and not until():
             self.now_ms += STEP_MS
-            mail, self.mail = self.mail, []
-            for sender, mark, to, message in mail:
+            in_flight, self.in_flight = self.in_flight, []
+            for sender, journal_position, to, message in in_flight:
                 node = self.nodes[to.node]
-                if not node.up or (sender != to.node and {sender, to.node} & self.away):
+                if not node.up or (sender != to.node and {sender, to.node} & self.partitioned):
                     continue
-                current = sender == to.node or node.heard.hear((sender, 0), mark)
+                current = sender == to.node or node.peer_journals.hear((sender, 0), journal_position)
                 if isinstance(message, Compare):
                     node.inboxes[to.role].append(Comparison(sender, 0, message.life))
                 elif current:
                     node.inboxes[to.role].append(message)
             for number, node in self.nodes.items():
                 for role in node.cores:
-                    if node.up and number not in self.still:
-                        self.turn(number, role)
-        return self.now_ms - began_ms
+                    if node.up and number not in self.stalled:
+                        self.step_role(number, role)
+        return self.now_ms - start_ms
 
-    def turn(self, number: int, role: Role) -> None:
-        """Let a role step its messages, commit and send."""
+    def step_role(self, number: int, role: Role) -> None:
+        """Step a role through its inbox, then commit and send."""
         node = self.nodes[number]
         batch, node.inboxes[role] = node.inboxes[role], []
         if role is Role.ACCEPTOR:
-            cut = self.away if number not in self.away else self.nodes.keys()
-            node.cores[role].connected = [other for other, there in self.nodes.items() if there.up and other not in cut]
+            cut = self.partitioned if number not in self.partitioned else self.nodes.keys()
+            node.cores[role].connected = [other for other, peer in self.nodes.items() if peer.up and other not in cut]
         if role is Role.PROPOSER and self.now_ms % 50 == 0:
             batch.append(Nudge())
         writes, sends = [], []
         try:
-            for message in (*batch, Tick(self.now_ms, self.chance.random())):
+            for message in (*batch, Tick(self.now_ms, self.rng.random())):
                 effects = node.cores[role].step(message)
                 writes += effects.writes
                 sends += effects.sends
-        except JournalRolledBack as forgot:
-            node.stopped = forgot
+        except JournalRolledBack as error:
+            node.stopped = error
             self.kill(number)
             return
         if role is Role.LEARNER and writes:
             node.disk.save(node.cores[role].state, replaced=False)
         elif writes:
             node.disk.commit(writes)
-        self.say(number, sends)
+        self.send(number, sends)
 
     def leaders(self) -> list[int]:
         return [number for number, node in self.nodes.items() if node.up and self.core(number).stage is Stage.LEADER]
@@ -177,7 +176,7 @@ class Cluster:
     def core(self, number: int, role: Role = Role.PROPOSER) -> Any:
         return self.nodes[number].cores[role]
 
-    def serves(self) -> bool:
+    def is_serving(self) -> bool:
         """Return whether a leader has had an entry of its own term chosen."""
         return any(self.core(number).applied_upto >= self.core(number).term.lead_slot > 0 for number in self.leaders())
 
@@ -191,17 +190,17 @@ def cluster(request: pytest.FixtureRequest) -> Cluster:
 
 
 def restore_older_copy(cluster: Cluster) -> tuple[int, int, int]:
-    """Copy one node's disk, let it vote with only the leader, then kill it and restore the copy.
+    """Copy one node's disk, let it form a majority with the leader alone, then kill it and restore the copy.
 
-    Return the leader, that node, and the third node, which is disconnected and knows nothing.
+    Return the leader, the restored node, and the third node, which was disconnected and has missed those votes.
     """
     (leader,) = cluster.leaders()
     other, third = (number for number in cluster.nodes if number != leader)
     copy = deepcopy(cluster.nodes[other].disk)
-    cluster.away = {third}
+    cluster.partitioned = {third}
     cluster.run(2_000)
     cluster.kill(other)
-    cluster.mail.clear()
+    cluster.in_flight.clear()
     cluster.nodes[other].disk = copy
     return leader, other, third
 
@@ -214,19 +213,19 @@ def test_a_node_with_an_older_copy_of_its_disk_stops_before_it_votes(cluster: Cl
     assert stopped is not None
     assert stopped.peer == leader
     cluster.kill(leader)
-    cluster.away = set()
+    cluster.partitioned = set()
     cluster.run(4_000)
     cluster.start(leader)
     cluster.run(3_000)
     assert not cluster.conflicts
-    assert cluster.serves()
+    assert cluster.is_serving()
     cluster.start(other)
     cluster.run(100)
     assert cluster.nodes[other].stopped, "it stays stopped"
 
 
 def test_the_node_can_restart_with_its_newest_disk(cluster: Cluster) -> None:
-    """Messages that it sent with the older copy, before it stopped, have no effect."""
+    """Messages that it sent while running on the older copy have no effect."""
     (leader,) = cluster.leaders()
     other = leader % 3 + 1
     copy = deepcopy(cluster.nodes[other].disk)
@@ -241,12 +240,12 @@ def test_the_node_can_restart_with_its_newest_disk(cluster: Cluster) -> None:
     cluster.run(1_000)
     assert cluster.nodes[other].up
     cluster.kill(leader)
-    cluster.run(3_000, cluster.serves)
-    assert cluster.serves()
+    cluster.run(3_000, cluster.is_serving)
+    assert cluster.is_serving()
 
 
 def test_without_the_comparison_two_values_are_chosen(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Shows what the tests above protect against."""
+    """Demonstrate the failure that the tests above guard against."""
     monkeypatch.setattr(ComparingAcceptor, "_on_remembered", lambda *_: None)
     monkeypatch.setattr(limits, "COMPARE_MS", 0)
     monkeypatch.setattr(ComparingAcceptor, "comparing", property(lambda _: False, lambda *_: None), raising=False)
@@ -258,7 +257,7 @@ def test_without_the_comparison_two_values_are_chosen(monkeypatch: pytest.Monkey
         cluster.start(other)
         cluster.run(100)
         cluster.kill(leader)
-        cluster.away = set()
+        cluster.partitioned = set()
         cluster.run(4_000)
         cluster.start(leader)
         cluster.run(3_000)
@@ -275,14 +274,14 @@ def test_a_peer_remembers_the_journal_after_its_own_restart(cluster: Cluster) ->
     assert cluster.nodes[other].stopped
 
 
-def test_a_node_waits_for_a_peer_that_stalls_for_a_moment(cluster: Cluster) -> None:  # P1
+def test_a_node_waits_for_a_briefly_stalled_peer(cluster: Cluster) -> None:  # P1
     leader, other, _ = restore_older_copy(cluster)
-    cluster.away = set()
-    cluster.still = {leader}
+    cluster.partitioned = set()
+    cluster.stalled = {leader}
     cluster.start(other)
     cluster.run(limits.COMPARE_CONNECTED_MS - 100)
     assert cluster.core(other, Role.ACCEPTOR).comparing
-    cluster.still = set()
+    cluster.stalled = set()
     cluster.run(100)
     assert cluster.nodes[other].stopped
     assert not cluster.conflicts
@@ -292,7 +291,7 @@ def test_a_node_does_not_wait_forever_for_a_peer_that_hangs(cluster: Cluster) ->
     (leader,) = cluster.leaders()
     other = leader % 3 + 1
     cluster.kill(other)
-    cluster.still = {leader}
+    cluster.stalled = {leader}
     cluster.start(other)
     assert cluster.run(10_000, lambda: not cluster.core(other, Role.ACCEPTOR).comparing) < 1_500
     cluster.run(5_000, lambda: any(number != leader for number in cluster.leaders()))
@@ -313,27 +312,27 @@ def test_a_copy_from_before_the_upgrade_is_also_detected() -> None:
     assert cluster.nodes[other].stopped
 
 
-def test_a_cluster_can_restart_from_copies_of_all_disks_of_one_moment(cluster: Cluster) -> None:
+def test_a_cluster_can_restart_from_simultaneous_copies_of_all_disks(cluster: Cluster) -> None:
     copies = {number: deepcopy(node.disk) for number, node in cluster.nodes.items()}
     cluster.run(2_000)
     for number, copy in copies.items():
         cluster.kill(number)
         cluster.nodes[number].disk = copy
-    cluster.mail.clear()
+    cluster.in_flight.clear()
     cluster.chosen.clear()
     for number in copies:
         cluster.start(number)
-    cluster.run(3_000, cluster.serves)
-    assert cluster.serves()
+    cluster.run(3_000, cluster.is_serving)
+    assert cluster.is_serving()
     assert all(node.up for node in cluster.nodes.values())
 
 
 def test_a_peer_that_answers_late_still_stops_the_node(cluster: Cluster) -> None:
     leader, other, _ = restore_older_copy(cluster)
     cluster.kill(leader)
-    cluster.away = set()
+    cluster.partitioned = set()
     cluster.start(other)
-    cluster.run(3_000, cluster.serves)
+    cluster.run(3_000, cluster.is_serving)
     assert cluster.nodes[other].up, "nobody who was there could know"
     cluster.kill(other)
     cluster.start(other)
@@ -355,10 +354,10 @@ def test_comparing_does_not_delay_nodes_that_start_together(
         cluster.run(1_500)
         for number in cluster.nodes:
             cluster.kill(number)
-        cluster.mail.clear()
+        cluster.in_flight.clear()
         for number in list(cluster.nodes)[down:]:
             cluster.start(number)
-        return cluster.run(5_000, cluster.serves)
+        return cluster.run(5_000, cluster.is_serving)
 
     took = [start_all(seed) for seed in range(4)]
     monkeypatch.setattr(ComparingAcceptor, "comparing", property(lambda _: False, lambda *_: None), raising=False)
@@ -370,23 +369,23 @@ def test_comparing_does_not_delay_nodes_that_start_together(
 # --- one acceptor ----------------------------------------------------------------------------------------------------
 
 
-def acceptor(*lives: JournalMark, version: int = versions.LATEST, members: tuple[int, ...] = (1, 2, 3)) -> Any:
-    """Return the acceptor of node 1 after these earlier lives."""
-    life = next_life(lives, 0.5)
-    return ComparingAcceptor(1, members, life=life, lives=lives, position=9, peers=PeerJournals(), version=version)
+def acceptor(*boots: JournalMark, version: int = versions.LATEST, members: tuple[int, ...] = (1, 2, 3)) -> Any:
+    """Return the acceptor of node 1 after the given earlier boots."""
+    boot = next_life(boots, 0.5)
+    return ComparingAcceptor(1, members, life=boot, lives=boots, position=9, peers=PeerJournals(), version=version)
 
 
-def asked(effects: Effects) -> list[int]:
-    """Return the nodes that are asked to compare."""
+def queried_nodes(effects: Effects) -> list[int]:
+    """Return the nodes that are sent a position query."""
     return [
         send.to.node for send in effects.sends if isinstance(send.message, Compare) and isinstance(send.to, Address)
     ]
 
 
-def test_requests_held_back_while_comparing_are_answered_afterwards() -> None:
+def test_requests_deferred_during_the_comparison_are_answered_afterwards() -> None:
     one = acceptor(JournalMark(RANDOM_RANGE, 0))
     assert one.recover().writes
-    assert asked(one.step(Tick(0))) == [2, 3]
+    assert queried_nodes(one.step(Tick(0))) == [2, 3]
     assert not one.step(Prepare(Ballot(5, 2), 1)).sends
     assert not one.step(Accept(Ballot(5, 2), 1, b"x", 0)).writes
     assert not one.step(Remembered(2, one.life, (JournalMark(RANDOM_RANGE, 9),))).sends
@@ -396,7 +395,7 @@ def test_requests_held_back_while_comparing_are_answered_afterwards() -> None:
     assert one.wake_at_ms is None
 
 
-def test_an_answer_for_an_earlier_life_is_ignored() -> None:  # a forged or late message must not stop a node
+def test_a_response_for_an_earlier_boot_is_ignored() -> None:  # a forged or late message must not stop a node
     one = acceptor(JournalMark(RANDOM_RANGE, 0))
     one.recover()
     one.step(Tick(0))
@@ -407,32 +406,32 @@ def test_an_answer_for_an_earlier_life_is_ignored() -> None:  # a forged or late
         one.step(Remembered(2, one.life, (JournalMark(99 * RANDOM_RANGE, 9),)))
 
 
-def changed(epoch: int, *voters: tuple[int, int], votes: bool = True) -> Membership:
-    """Return these members, each with the epoch since which it is one."""
+def membership(epoch: int, *voters: tuple[int, int], votes: bool = True) -> Membership:
+    """Return a membership from pairs of a node and the epoch in which it joined."""
     members = tuple([Voter(node, f"tcp://n{node}:1", 10 * since, since) for node, since in voters])
     return Membership(epoch, tuple([node for node, _ in voters]), votes, members)
 
 
-def test_a_node_that_starts_asks_the_present_members() -> None:  # P1
-    """Its `--cluster` may name members of long ago."""
+def test_a_starting_node_queries_the_current_members() -> None:  # P1
+    """Its `--cluster` option may be long out of date."""
     one = acceptor(JournalMark(RANDOM_RANGE, 0))
     one.promised = first_ballot(3)  # its journal knows the last change
-    one.step(changed(3, (1, 0), (4, 1), (5, 3)))
+    one.step(membership(3, (1, 0), (4, 1), (5, 3)))
     one.recover()
     assert one.comparing
-    assert asked(one.step(Tick(0))) == [4, 5]
+    assert queried_nodes(one.step(Tick(0))) == [4, 5]
 
 
-def test_a_node_that_is_admitted_asks_all_members_before_it_votes() -> None:  # P1
-    """Its disk may have been restored from a copy that was made before it had a vote, and votes that it gave later."""
+def test_a_newly_admitted_node_queries_all_members_before_it_votes() -> None:  # P1
+    """Its disk may have been restored from a copy that predates its admission, and so lack the votes it cast since."""
     one = acceptor(version=versions.FIRST)
-    one.step(changed(0, votes=False))
+    one.step(membership(0, votes=False))
     one.recover()
-    one.step(changed(1, (2, 0), (3, 0), votes=False))
-    assert not asked(one.step(Tick(0)))
+    one.step(membership(1, (2, 0), (3, 0), votes=False))
+    assert not queried_nodes(one.step(Tick(0)))
     assert not one.is_remembered
-    assert one.step(changed(2, (1, 2), (2, 0), (3, 0))).writes
-    assert asked(one.step(Tick(5))) == [2, 3]
+    assert one.step(membership(2, (1, 2), (2, 0), (3, 0))).writes
+    assert queried_nodes(one.step(Tick(5))) == [2, 3]
     assert not one.step(Accept(Ballot(2 * EPOCH_STEP + 1, 2), 1, b"x", 0)).writes
     one.step(Remembered(2, one.life, ()))
     assert not one.is_remembered
@@ -442,7 +441,7 @@ def test_a_node_that_is_admitted_asks_all_members_before_it_votes() -> None:  # 
     assert one.is_remembered
 
 
-def test_a_node_asks_members_that_join_before_it_votes_with_them() -> None:  # P1
+def test_a_node_queries_new_members_before_it_votes_with_them() -> None:  # P1
     """They may have joined before its disk was restored."""
     one = acceptor(JournalMark(RANDOM_RANGE, 0))
     one.recover()
@@ -450,20 +449,20 @@ def test_a_node_asks_members_that_join_before_it_votes_with_them() -> None:  # P
     one.step(Remembered(2, one.life, ()))
     one.step(Remembered(3, one.life, ()))
     assert one.is_remembered
-    one.step(changed(1, (1, 0), (2, 0), (3, 1)))
-    assert asked(one.step(Tick(5_000))) == [3]
+    one.step(membership(1, (1, 0), (2, 0), (3, 1)))
+    assert queried_nodes(one.step(Tick(5_000))) == [3]
     assert not one.step(Prepare(Ballot(EPOCH_STEP + 1, 2), 1)).sends
     assert one.step(Remembered(3, one.life, ())).sends
 
 
-def test_a_member_that_joins_and_is_away_delays_the_others_for_a_moment() -> None:
+def test_an_unreachable_new_member_delays_the_others_only_briefly() -> None:
     one = acceptor(JournalMark(RANDOM_RANGE, 0))
     one.recover()
     one.step(Tick(0))
     one.step(Remembered(2, one.life, ()))
     one.step(Tick(1))  # a majority has answered
     one.step(Remembered(3, one.life, ()))
-    one.step(changed(1, (1, 0), (2, 0), (3, 0), (4, 1)))
+    one.step(membership(1, (1, 0), (2, 0), (3, 0), (4, 1)))
     one.step(Tick(5_000))
     one.step(Tick(4_999 + limits.COMPARE_MS))
     assert one.comparing
@@ -475,7 +474,7 @@ def test_a_single_node_votes_without_comparing() -> None:
     one = acceptor(JournalMark(RANDOM_RANGE, 0), members=(1,))
     one.recover()
     assert one.step(Prepare(Ballot(5, 1), 1)).sends
-    assert not asked(one.step(Tick(0)))
+    assert not queried_nodes(one.step(Tick(0)))
     assert one.wake_at_ms is None
 
 
@@ -483,14 +482,14 @@ def test_with_nodes_of_older_releases_a_node_votes_without_comparing() -> None:
     one = acceptor(version=versions.FIRST)
     assert not one.recover().writes
     assert one.step(Prepare(Ballot(5, 2), 1)).sends
-    assert not asked(one.step(Tick(0)))
+    assert not queried_nodes(one.step(Tick(0)))
     begun = one.step(Progress(1, 1, version=versions.LATEST))
     assert begun.writes, "from now on its commits count"
-    assert asked(one.step(Tick(5))) == [2, 3]
+    assert queried_nodes(one.step(Tick(5))) == [2, 3]
     assert one.step(Prepare(Ballot(6, 2), 1)).sends, "it has voted all along"
 
 
-def test_the_number_of_messages_held_back_is_limited() -> None:  # P10
+def test_the_number_of_deferred_messages_is_bounded() -> None:  # P10
     one = acceptor(JournalMark(RANDOM_RANGE, 0))
     one.recover()
     for slot in range(1, 1_000):

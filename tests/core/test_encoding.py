@@ -1,4 +1,4 @@
-"""The encoding: messages survive it, any bytes decode to a value or raise `Malformed` (P11), and codes never change."""
+"""The wire codec: messages round-trip, any input decodes or raises `Malformed` (P11), and codes never change."""
 
 import dataclasses
 import time
@@ -43,11 +43,11 @@ from ..support.wire_values import (
     TRUE,
     UNDEFINED,
     array,
-    at_its_bound,
     bignum,
     fits,
     head,
     mapping,
+    max_value,
     number,
     octets,
     random_instance,
@@ -204,7 +204,7 @@ hold_until_ms chain watermark owner
 201 Purged count upto
 220 Condition name level node cause remedy
 """
-"""Codes on disks and in messages: lines may be added, but a released code never changes its meaning."""
+"""Codes used on disk and on the wire. Lines may be added, but a released code never changes its meaning."""
 
 RELEASED = {
     "StateHeader": 9, "Batch": 3, "Event": 13, "Command": 7, "Request": 5, "Answer": 3, "Notice": 3, "StatusAnswer": 21,
@@ -217,7 +217,7 @@ RELEASED = {
 EACH = pytest.mark.parametrize("cls", CLASSES.values(), ids=lambda cls: cls.__name__)
 
 
-# --- our own messages ------------------------------------------------------------------------------------------------
+# --- valid messages --------------------------------------------------------------------------------------------------
 
 
 def test_no_code_has_changed_its_meaning() -> None:
@@ -265,7 +265,7 @@ def test_a_trusted_value_that_this_release_does_not_know_is_refused(items: Any) 
 
 
 @pytest.mark.parametrize("change", [lambda data: data[:-1], lambda data: data + data, lambda data: b""])
-def test_a_trusted_value_of_a_wrong_length_does_not_shift_the_others(change: Callable[[bytes], bytes]) -> None:
+def test_a_trusted_value_of_the_wrong_length_does_not_shift_the_others(change: Callable[[bytes], bytes]) -> None:
     with pytest.raises(Malformed):
         decode_trusted([change(encode(Busy(1))), encode(Busy(2))])
 
@@ -275,7 +275,7 @@ def test_an_enum_member_is_encoded_as_its_number() -> None:  # P1: restored and 
     assert type(decode(encode(Cancelled(ClaimPhase.HELD))).was) is int
 
 
-def test_a_code_is_given_only_once() -> None:
+def test_a_code_cannot_be_registered_twice() -> None:
     @dataclasses.dataclass(frozen=True)
     class Another:
         number: int
@@ -315,7 +315,7 @@ WRONG += [[[]], ["1"], [None], [1, 2], [1, -1], [1, 2, 3], {}, {1: 2}, [113, 1],
 
 
 @EACH
-def test_a_field_of_a_wrong_type_sign_or_size_is_refused(cls: type) -> None:
+def test_a_field_of_the_wrong_type_sign_or_size_is_refused(cls: type) -> None:
     good = to_list(random_instance(Random(1), cls))
     for position, (name, of) in enumerate(shapes(cls).items(), start=1):
         for value in WRONG:
@@ -331,14 +331,14 @@ def test_a_field_may_reach_its_limit_but_not_exceed_it(cls: type) -> None:
     for position, (name, of) in enumerate(shapes(cls).items(), start=1):
         if of.kind not in (str, bytes, tuple):
             continue
-        largest = at_its_bound(of)
+        largest = max_value(of)
         assert from_list([*good[:position], largest, *good[position + 1 :]])
         for larger in [largest + largest[:1], largest * 2]:
             with pytest.raises(Malformed, match=f"more than {of.bound}"):
                 pytest.fail(f"{name} holds {from_list([*good[:position], larger, *good[position + 1 :]])}")
 
 
-def test_the_limit_of_a_text_counts_bytes_and_not_characters() -> None:
+def test_a_string_limit_counts_bytes_not_characters() -> None:
     bound = limits.NAME_BYTES_MAX
     assert from_list([43, ["é" * (bound // 2)], 0, 0, 0])
     for name in ("é" * (bound // 2) + "x", "€" * (bound // 3 + 1), "😀" * bound):
@@ -347,7 +347,7 @@ def test_the_limit_of_a_text_counts_bytes_and_not_characters() -> None:
 
 
 @EACH
-def test_a_field_too_many_or_too_few_is_refused(cls: type) -> None:
+def test_an_extra_or_missing_field_is_refused(cls: type) -> None:
     fields = dataclasses.fields(cls)
     needed = sum(field.default is dataclasses.MISSING for field in fields)
     good = [to_list(random_instance(Random(1), cls))[0], *[0] * len(fields)]
@@ -392,7 +392,7 @@ def test_an_unknown_code_is_refused(code: int) -> None:
         from_list([code])
 
 
-# --- any bytes at all ------------------------------------------------------------------------------------------------
+# --- arbitrary bytes -------------------------------------------------------------------------------------------------
 
 
 def check_total(data: bytes) -> bool:
@@ -408,19 +408,19 @@ def check_total(data: bytes) -> bool:
     return True
 
 
-def random_bytes(chance: Random) -> bytes:
-    return chance.randbytes(chance.choice((0, 1, 2, 5, 9, 20, 60)))
+def random_bytes(rng: Random) -> bytes:
+    return rng.randbytes(rng.choice((0, 1, 2, 5, 9, 20, 60)))
 
 
-def random_tokens(chance: Random) -> bytes:
+def random_tokens(rng: Random) -> bytes:
     """Return well-formed items of all kinds, which pass the decoder's first checks more often."""
     return b"".join(
-        head(chance.randrange(8), chance.choice((0, 1, 2, 3, 5, 28, 29, 30, 113, 255, 258, 2**16, 2**32, 2**63)))
-        if chance.random() < 0.7
-        else chance.choice(
+        head(rng.randrange(8), rng.choice((0, 1, 2, 3, 5, 28, 29, 30, 113, 255, 258, 2**16, 2**32, 2**63)))
+        if rng.random() < 0.7
+        else rng.choice(
             (NAN, NULL, TRUE, FALSE, UNDEFINED, ONE_FLOAT, b"a", b"\x9f", b"\xff", b"\x5f", b"\xc2\x41\x09")
         )
-        for _ in range(chance.randrange(1, 12))
+        for _ in range(rng.randrange(1, 12))
     )
 
 
@@ -432,26 +432,24 @@ def random_messages(seed: int) -> list[bytes]:
 MESSAGES = [data for seed in range(8) for data in random_messages(seed) if len(data) < 1000]
 
 
-def mutated(chance: Random) -> bytes:
-    data = bytearray(chance.choice(MESSAGES))
-    for _ in range(chance.choice((1, 1, 1, 2, 4))):
-        at = chance.randrange(len(data) + 1)
-        match chance.randrange(6):
+def mutated(rng: Random) -> bytes:
+    data = bytearray(rng.choice(MESSAGES))
+    for _ in range(rng.choice((1, 1, 1, 2, 4))):
+        at = rng.randrange(len(data) + 1)
+        match rng.randrange(6):
             case 0:
                 del data[at:]
             case 1 if at < len(data):
-                data[at] ^= 1 << chance.randrange(8)
+                data[at] ^= 1 << rng.randrange(8)
             case 2 if at < len(data):
-                data[at] = chance.choice(
-                    (0, 0x1B, 0x5B, 0x7B, 0x80, 0x9B, 0x9F, 0xBB, 0xC2, 0xD8, 0xF6, 0xF9, 0xFB, 0xFF)
-                )
+                data[at] = rng.choice((0, 0x1B, 0x5B, 0x7B, 0x80, 0x9B, 0x9F, 0xBB, 0xC2, 0xD8, 0xF6, 0xF9, 0xFB, 0xFF))
             case 3:
-                data[at:at] = chance.randbytes(chance.randrange(1, 4))
+                data[at:at] = rng.randbytes(rng.randrange(1, 4))
             case 4:
-                data[at : at + chance.randrange(1, 9)] = b""
+                data[at : at + rng.randrange(1, 9)] = b""
             case _:
-                other = chance.choice(MESSAGES)
-                data[at : at + 1] = other[chance.randrange(len(other)) :][:20]
+                other = rng.choice(MESSAGES)
+                data[at : at + 1] = other[rng.randrange(len(other)) :][:20]
     return bytes(data)
 
 
@@ -459,14 +457,14 @@ def mutated(chance: Random) -> bytes:
     ("make", "count", "values_at_least"),
     [(random_bytes, 30_000, 0), (random_tokens, 30_000, 0), (mutated, 40_000, 500)],
 )
-def test_any_bytes_give_a_message_or_malformed(
+def test_arbitrary_bytes_decode_or_raise_malformed(
     make: Callable[[Random], bytes], count: int, values_at_least: int
 ) -> None:  # P11
     values = sum(check_total(make(Random(seed))) for seed in range(count))
     assert values >= values_at_least, "some of it should still be a message"
 
 
-def test_a_message_cut_short_anywhere_is_malformed() -> None:
+def test_a_message_truncated_anywhere_is_malformed() -> None:
     for data in random_messages(1):
         for length in range(min(len(data), 300)):
             with pytest.raises(Malformed):
@@ -542,10 +540,10 @@ def test_a_cbor_tag_is_refused(of: int, item: bytes) -> None:  # P11: each has i
 
 def seconds_for(data: bytes) -> float:
     """Return the processing time of hostile bytes."""
-    began = time.process_time()
+    start = time.process_time()
     with pytest.raises(Malformed):
         decode(data)
-    return time.process_time() - began
+    return time.process_time() - start
 
 
 def memory_for(data: bytes) -> int:
@@ -572,12 +570,12 @@ PRIME = 2**61 - 1  # all multiples have the same hash
 
 
 def keys(count: int) -> Iterator[bytes]:
-    """Yield numbers that all have the same position in a hash table."""
+    """Yield integers that all fall into the same hash bucket."""
     return (bignum(step * PRIME) if step > 7 else number(step * PRIME) for step in range(1, count + 1))
 
 
-def lists_of_one_hash(count: int) -> Iterator[bytes]:
-    """Yield pairs of numbers with equal hashes as tuples, which is what lists become as map keys."""
+def colliding_lists(count: int) -> Iterator[bytes]:
+    """Yield integer pairs whose hashes collide as tuples, which is how lists are decoded as map keys."""
     one, two, five, word = 11400714785074694791, 14029467366897019727, 2870177450012600261, 2**64
     found, first = 0, 0
     while found < count:
@@ -590,8 +588,8 @@ def lists_of_one_hash(count: int) -> Iterator[bytes]:
             yield array(number(first), number(second))
 
 
-def laughs() -> bytes:
-    """Return a session whose 64 answers share one answer of 500 references to one claim: 1.8 kB for 32,000 claims."""
+def billion_laughs() -> bytes:
+    """Return a session whose 64 replies share one result with 500 references to a claim: 32,000 claims in 1.8 kB."""
     path = array(*[text("a")] * 32)
     claim = array(number(70), *[number(1), text("n"), path, number(1), text("h")], *[number(1)] * 5, FALSE, octets(b""))
     page = array(number(71), array(tag(28, claim), *[tag(29, number(1))] * 499), number(0), FALSE)
@@ -604,10 +602,10 @@ COSTLY = {
     "a decimal of a huge number": lambda: tag(4, array(number(0), bignum(1 << 800_000))),
     "a float of a huge number": lambda: tag(5, array(number(0), bignum(1 << 800_000))),
     "a map of keys of one hash": lambda: mapping(*(part for key in keys(12_000) for part in (key, number(0)))),
-    "a map of lists of one hash": lambda: mapping(*(part for key in lists_of_one_hash(8000) for part in (key, FALSE))),
+    "a map of lists of one hash": lambda: mapping(*(part for key in colliding_lists(8000) for part in (key, FALSE))),
     "a set of members of one hash": lambda: tag(258, array(*keys(12_000))),
     "a pattern of many choices": lambda: tag(35, text("a|" * 100_000)),
-    "one answer a thousand times": laughs,
+    "one answer a thousand times": billion_laughs,
 }
 
 
@@ -627,7 +625,7 @@ def test_a_limit_is_part_of_an_annotation_and_compares_by_value() -> None:
 
 
 @pytest.mark.parametrize("raised", [MemoryError, Panic])
-def test_a_lack_of_memory_does_not_make_bytes_malformed(
+def test_a_memory_error_is_not_reported_as_malformed(
     monkeypatch: pytest.MonkeyPatch, raised: type[BaseException]
 ) -> None:
     """Otherwise a node would report its own files as damaged."""

@@ -1,4 +1,4 @@
-"""Ended leases: readable for a while with their reason, while their names stay closed for the lock delay."""
+"""Tombstones: an ended lease stays readable with its reason, and its names stay closed for the lock delay."""
 
 from typing import Any
 
@@ -14,7 +14,7 @@ from ..support.leases import Leases, check_consistent
 
 
 class Service(Leases):
-    """Leases in one namespace with a lock delay of half a second and one without."""
+    """A state with one namespace that has a 500 ms lock delay and one that has none."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -25,37 +25,37 @@ class Service(Leases):
         super().after(ms)
         check_consistent(self.state)
 
-    def lapsed(self, name: str, namespace: str = "default") -> Lapsed | None:
+    def tombstone(self, name: str, namespace: str = "default") -> Lapsed | None:
         [about] = self.describe(name, namespace).about
         return about.lapsed[0] if about.lapsed else None
 
-    def slow(self, session: int, *resources: Resource, ttl_ms: int = 0, wait_ms: int = FOREVER) -> Any:
+    def claim_with_delay(self, session: int, *resources: Resource, ttl_ms: int = 0, wait_ms: int = FOREVER) -> Any:
         return self.ask(session, Claim("slow", resources, "h", b"", ttl_ms, wait_ms, detached=False))
 
 
 X = Resource(("x",))
 
 
-def test_a_lease_that_expired_can_be_read_until_its_name_is_granted_again() -> None:  # TrexLock
+def test_an_expired_lease_is_readable_until_its_name_is_granted_again() -> None:  # TrexLock
     service = Service()
     service.claim(service.anna, "x", ttl_ms=1000)
     service.after(1000)
     expected = Lapsed(1, "holder of x", 1, since_ms=0, ended_at_ms=1000, closed_until_ms=0, why="expired")
-    assert service.lapsed("x") == expected
+    assert service.tombstone("x") == expected
     service.claim(service.ben, "y")
-    assert service.lapsed("x") == expected
+    assert service.tombstone("x") == expected
     service.claim(service.ben, "x")
-    assert service.lapsed("x") is None
+    assert service.tombstone("x") is None
 
 
-def test_a_lease_that_expired_is_forgotten_after_a_while() -> None:  # P10
+def test_a_tombstone_is_eventually_dropped() -> None:  # P10
     service = Service()
     service.claim(service.anna, "x", ttl_ms=1000)
     service.after(1000)
     service.after(limits.LAPSED_KEPT_MS - 1)
-    assert service.lapsed("x") is not None
+    assert service.tombstone("x") is not None
     service.after(1)
-    assert service.lapsed("x") is None
+    assert service.tombstone("x") is None
     assert len(service.state.ended_leases) == 0
 
 
@@ -63,11 +63,11 @@ def test_a_released_lease_leaves_nothing_behind() -> None:  # P10
     service = Service()
     service.claim(service.anna, "x", ttl_ms=1000)
     service.release(service.anna, 1)
-    assert service.lapsed("x") is None
+    assert service.tombstone("x") is None
     gone = service.session()
     service.claim(gone, "x")
     service.close(gone)
-    assert service.lapsed("x") is None
+    assert service.tombstone("x") is None
     assert len(service.state.ended_leases) == 0
 
 
@@ -76,139 +76,139 @@ def test_the_reason_of_a_broken_lease_is_in_the_notice_the_description_and_the_s
     service.claim(service.anna, "x", ttl_ms=1000)
     service.ask(service.ben, Break(1, "it hung"))
     assert [status.why for status in service.told(service.anna)] == ["it hung"]
-    found = service.lapsed("x")
-    assert found is not None
-    assert found.why == "it hung"
+    result = service.tombstone("x")
+    assert result is not None
+    assert result.why == "it hung"
     assert service.ping(service.anna, 1).claims[0].why == "it hung"
     assert service.events[-1].why == "it hung"
 
 
 def test_a_maximum_hold_ends_a_lease_however_often_it_is_renewed() -> None:
     service = Service()
-    asked = Claim("default", (X,), "h", b"", 1000, 0, detached=False, max_hold_ms=2500)
-    held: Any = service.ask(service.anna, asked)
+    request = Claim("default", (X,), "h", b"", 1000, 0, detached=False, max_hold_ms=2500)
+    held: Any = service.ask(service.anna, request)
     assert held.hold_until_ms == 2500
     for expected in (1900, 2500, 2500):
         service.after(900 if expected == 1900 else 700)
         assert service.renew(service.anna, held.token).expires_at_ms == expected  # type: ignore[union-attr]
     service.after(200)
-    [told] = service.told(service.anna)
-    assert (told.phase, told.why) == (ClaimPhase.GONE, "it was held for as long as it may be")
+    [notices] = service.told(service.anna)
+    assert (notices.phase, notices.why) == (ClaimPhase.GONE, "it was held for as long as it may be")
 
 
 @pytest.mark.parametrize("end", ["expired", "broken", "its session expired"])
 def test_after_an_expiry_or_break_the_name_is_closed_for_the_lock_delay(end: str) -> None:  # Consul
     service = Service()
     gone = service.session(timeout_ms=1000 if end == "its session expired" else 600_000)
-    service.slow(gone, X, ttl_ms=1000 if end == "expired" else 0)
-    service.slow(service.ben, X)
+    service.claim_with_delay(gone, X, ttl_ms=1000 if end == "expired" else 0)
+    service.claim_with_delay(service.ben, X)
     service.after(1000)
     if end == "broken":
         service.ask(service.ben, Break(1, "broken"))
-    found = service.lapsed("x", "slow")
-    assert found is not None
-    assert (found.why, found.closed_until_ms) == (end, 1500)
-    denied = service.slow(service.anna, X, wait_ms=0)
+    result = service.tombstone("x", "slow")
+    assert result is not None
+    assert (result.why, result.closed_until_ms) == (end, 1500)
+    denied = service.claim_with_delay(service.anna, X, wait_ms=0)
     assert denied == Denied("", 0, 1500, denied.why), "closed although nobody holds it"
     assert denied.why == f"'x' in namespace 'slow' stays closed for a while: a lease of 'h' ended there, {end}"
     service.after(499)
     assert service.told(service.ben) == []
     service.after(1)
     assert [status.phase for status in service.told(service.ben)] == [ClaimPhase.HELD]
-    assert service.lapsed("x", "slow") is None
+    assert service.tombstone("x", "slow") is None
 
 
 def test_a_claim_on_a_closed_name_is_denied_without_a_holder() -> None:
     service = Service()
-    service.slow(service.anna, X, ttl_ms=1000)
+    service.claim_with_delay(service.anna, X, ttl_ms=1000)
     service.after(1000)
-    denied = service.slow(service.ben, X, wait_ms=0)
+    denied = service.claim_with_delay(service.ben, X, wait_ms=0)
     assert (denied.holder, denied.token) == ("", 0)
     assert "'x' in namespace 'slow' stays closed" in denied.why
 
 
 def test_a_denial_because_of_a_claim_below_the_path_says_so() -> None:
     service = Service()
-    service.slow(service.anna, Resource(("x", "below")))
+    service.claim_with_delay(service.anna, Resource(("x", "below")))
     for path, named in ((("x",), "something below 'x' in namespace 'slow'"), ((), "below the whole namespace 'slow'")):
-        denied = service.slow(service.ben, Resource(("y",)), Resource(path), wait_ms=0)
+        denied = service.claim_with_delay(service.ben, Resource(("y",)), Resource(path), wait_ms=0)
         assert (denied.holder, denied.token, denied.expires_at_ms) == ("", 0, 0)
         assert named in denied.why
 
 
 def test_a_release_opens_the_name_at_once() -> None:
     service = Service()
-    service.slow(service.anna, X)
-    service.slow(service.ben, X)
+    service.claim_with_delay(service.anna, X)
+    service.claim_with_delay(service.ben, X)
     service.release(service.anna, 1)
     assert [status.phase for status in service.told(service.ben)] == [ClaimPhase.HELD]
 
 
-def test_a_closed_name_blocks_overlapping_claims_except_readers_beside_readers() -> None:
+def test_a_closed_name_blocks_overlapping_claims_unless_both_are_readers() -> None:
     service = Service()
-    service.slow(service.anna, Resource(("x", "1")), ttl_ms=1000)
-    service.slow(service.anna, Resource(("y",), Mode.READ), ttl_ms=1000)
+    service.claim_with_delay(service.anna, Resource(("x", "1")), ttl_ms=1000)
+    service.claim_with_delay(service.anna, Resource(("y",), Mode.READ), ttl_ms=1000)
     service.after(1000)
     for path in ((), ("x",), ("x", "1", "a")):
-        assert isinstance(service.slow(service.ben, Resource(path), wait_ms=0), Denied)
-    assert isinstance(service.slow(service.ben, Resource(("x", "2")), wait_ms=0), ClaimStatus)
-    assert isinstance(service.slow(service.ben, Resource(("y",), Mode.READ), wait_ms=0), ClaimStatus)
+        assert isinstance(service.claim_with_delay(service.ben, Resource(path), wait_ms=0), Denied)
+    assert isinstance(service.claim_with_delay(service.ben, Resource(("x", "2")), wait_ms=0), ClaimStatus)
+    assert isinstance(service.claim_with_delay(service.ben, Resource(("y",), Mode.READ), wait_ms=0), ClaimStatus)
 
 
-def test_units_of_a_lapsed_claim_stay_taken_while_it_is_closed() -> None:
+def test_units_of_an_expired_claim_stay_taken_during_the_lock_delay() -> None:
     service = Service()
-    service.slow(service.anna, Resource(("s",), Mode.COUNT, 2, 3), ttl_ms=1000)
-    service.slow(service.ben, Resource(("s",), Mode.COUNT, 1, 3))
+    service.claim_with_delay(service.anna, Resource(("s",), Mode.COUNT, 2, 3), ttl_ms=1000)
+    service.claim_with_delay(service.ben, Resource(("s",), Mode.COUNT, 1, 3))
     service.after(1000)
-    assert isinstance(service.slow(service.ben, Resource(("s",), Mode.COUNT, 1, 3), wait_ms=0), Denied)
+    assert isinstance(service.claim_with_delay(service.ben, Resource(("s",), Mode.COUNT, 1, 3), wait_ms=0), Denied)
     service.after(500)
-    assert isinstance(service.slow(service.ben, Resource(("s",), Mode.COUNT, 2, 3), wait_ms=0), ClaimStatus)
+    assert isinstance(service.claim_with_delay(service.ben, Resource(("s",), Mode.COUNT, 2, 3), wait_ms=0), ClaimStatus)
 
 
 def test_a_wait_that_times_out_when_the_name_opens_is_granted() -> None:  # P7
     service = Service()
-    service.slow(service.anna, X, ttl_ms=1000)
-    service.slow(service.ben, X, wait_ms=1500)
+    service.claim_with_delay(service.anna, X, ttl_ms=1000)
+    service.claim_with_delay(service.ben, X, wait_ms=1500)
     service.after(1000)
     service.after(500)
     assert [status.phase for status in service.told(service.ben)] == [ClaimPhase.HELD]
 
 
-def test_only_the_latest_lapsed_leases_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
+def test_only_the_latest_tombstones_are_retained(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
     monkeypatch.setattr(limits, "LAPSED_MAX", 3)
     service = Service()
     for number in range(9):
         service.claim(service.anna, f"x{number}", ttl_ms=1000)
     service.after(1000)
-    assert [number for number in range(9) if service.lapsed(f"x{number}")] == [6, 7, 8]
+    assert [number for number in range(9) if service.tombstone(f"x{number}")] == [6, 7, 8]
     assert len(service.state.ended_leases) == 3
 
 
-def test_a_closed_name_does_not_keep_other_lapsed_leases(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
+def test_a_closed_name_does_not_retain_other_tombstones(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
     monkeypatch.setattr(limits, "LAPSED_MAX", 3)
     service = Service()
-    service.slow(service.anna, X, ttl_ms=1000)
+    service.claim_with_delay(service.anna, X, ttl_ms=1000)
     for number in range(9):
         service.claim(service.anna, f"x{number}", ttl_ms=1001)
     service.after(1001)
-    assert [number for number in range(9) if service.lapsed(f"x{number}")] == [6, 7, 8]
-    assert service.lapsed("x", "slow") is not None, "what is closed is not forgotten for it"
+    assert [number for number in range(9) if service.tombstone(f"x{number}")] == [6, 7, 8]
+    assert service.tombstone("x", "slow") is not None, "what is closed is not forgotten for it"
     service.after(500)
-    assert service.lapsed("x", "slow") is None, "it is the oldest, and now it is open"
-    assert [number for number in range(9) if service.lapsed(f"x{number}")] == [6, 7, 8]
+    assert service.tombstone("x", "slow") is None, "it is the oldest, and now it is open"
+    assert [number for number in range(9) if service.tombstone(f"x{number}")] == [6, 7, 8]
 
 
-def test_lapsed_leases_behind_a_closed_name_are_forgotten_in_time(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
+def test_tombstones_behind_a_closed_name_are_dropped_on_time(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
     monkeypatch.setattr(limits, "LAPSED_KEPT_MS", 100)
     service = Service()
-    service.slow(service.anna, X, ttl_ms=1000)
+    service.claim_with_delay(service.anna, X, ttl_ms=1000)
     service.claim(service.anna, "y", ttl_ms=1001)
     service.after(1001)
     service.after(99)
-    assert service.lapsed("y") is not None
+    assert service.tombstone("y") is not None
     service.after(1)
-    assert service.lapsed("y") is None
-    assert service.lapsed("x", "slow") is not None
+    assert service.tombstone("y") is None
+    assert service.tombstone("x", "slow") is not None
     service.after(400)
     assert len(service.state.ended_leases) == 0
 
@@ -230,10 +230,10 @@ def test_a_closed_name_counts_as_a_claim_of_its_namespace_until_it_opens() -> No
     assert isinstance(take("d"), ClaimStatus)
 
 
-def test_closed_names_count_among_all_claims_too(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
+def test_closed_names_also_count_towards_the_global_claim_limit(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
     monkeypatch.setattr(limits, "CLAIMS_MAX", 2)
     service = Service()
-    service.slow(service.anna, X, ttl_ms=1000)
+    service.claim_with_delay(service.anna, X, ttl_ms=1000)
     service.after(1000)
     service.claim(service.anna, "y")
     again = Leases(LeaseState.restore(service.state.snapshot()))

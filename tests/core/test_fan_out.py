@@ -1,4 +1,4 @@
-"""A busy leader sends each `Accept` to the fastest majority at once, and to the other followers soon after."""
+"""A busy leader sends each `Accept` to the fastest majority immediately, and to the other followers shortly after."""
 
 from random import Random
 
@@ -14,7 +14,7 @@ DELAY_MS = limits.ACCEPT_DELAY_MS
 
 
 def recipients(sends):
-    """Return the slots that each peer is sent."""
+    """Return the slots sent to each peer."""
     slots = {}
     for send in sends:
         if isinstance(send.message, Accept) and send.to.node != NODE:
@@ -22,25 +22,25 @@ def recipients(sends):
     return slots
 
 
-def propose(watched, after_ms=1):
-    return recipients(watched.run(Nudge()) + watched.tick(after_ms))
+def propose(proposer, after_ms=1):
+    return recipients(proposer.run(Nudge()) + proposer.tick(after_ms))
 
 
-def choose(watched, *voters):
-    slot = watched.core.term.next_slot - 1
-    return recipients(watched.run(Progress(slot, 0, watched.core.ballot, voters=voters)))
+def choose(proposer, *voters):
+    slot = proposer.core.term.next_slot - 1
+    return recipients(proposer.run(Progress(slot, 0, proposer.core.ballot, voters=voters)))
 
 
 @pytest.fixture
 def busy():
-    """A leader whose last slots were chosen with node 3, and that has just sent node 1 all of them."""
-    watched = leader()
-    propose(watched)
-    choose(watched, NODE, 3)
-    slot = watched.core.term.next_slot
-    assert propose(watched) == {3: [slot], 1: [slot]}, "after a pause, nobody waits"
-    choose(watched, NODE, 3)
-    return watched
+    """Return a leader whose latest slots were chosen with node 3 and have just been flushed to node 1."""
+    proposer = leader()
+    propose(proposer)
+    choose(proposer, NODE, 3)
+    slot = proposer.core.term.next_slot
+    assert propose(proposer) == {3: [slot], 1: [slot]}, "after a pause, nobody waits"
+    choose(proposer, NODE, 3)
+    return proposer
 
 
 def test_the_follower_outside_the_majority_gets_several_slots_together(busy):
@@ -54,7 +54,7 @@ def test_the_follower_outside_the_majority_gets_several_slots_together(busy):
     assert {send.message.chosen_upto for send in sends} == {first + 2}, "so that it applies them, and does not respond"
 
 
-def test_a_follower_that_fails_delays_one_slot_and_loses_its_place(busy):
+def test_a_failed_follower_delays_one_slot_and_drops_out_of_the_fast_majority(busy):
     slot = busy.core.term.next_slot
     assert propose(busy) == {3: [slot]}
     assert recipients(busy.tick(DELAY_MS - 1)) == {1: [slot]}
@@ -62,28 +62,28 @@ def test_a_follower_that_fails_delays_one_slot_and_loses_its_place(busy):
     assert propose(busy) == {1: [slot + 1]}
 
 
-def test_a_leader_that_hands_over_first_sends_what_it_has_delayed(busy):
+def test_a_leader_flushes_delayed_slots_before_it_hands_over(busy):
     slot = busy.core.term.next_slot
     propose(busy)
     assert recipients(busy.run(HandOver(1))) == {1: [slot]}
 
 
 @pytest.mark.parametrize("size", [2, 3, 4, 5, 7])
-def test_a_majority_gets_each_slot_at_once_and_everybody_gets_it_once_in_order_and_in_time(size, chance: Random):
-    watched = leader(tuple(range(1, size + 1)))
-    peers, first = watched.core.peers, watched.core.term.next_slot
+def test_a_majority_gets_each_slot_immediately_and_every_peer_gets_it_once_in_order_and_on_time(size, chance: Random):
+    proposer = leader(tuple(range(1, size + 1)))
+    peers, first = proposer.core.peers, proposer.core.term.next_slot
     got, proposed_at = {peer: [] for peer in peers}, {}
 
     def note(sent):
         for peer, slots in sent.items():
             got[peer] += slots
-            assert watched.now_ms - proposed_at[slots[0]] <= DELAY_MS
+            assert proposer.now_ms - proposed_at[slots[0]] <= DELAY_MS
 
     for slot in range(first, first + 40):
-        sent = propose(watched, chance.randint(0, min(20, watched.core.wake_at_ms - watched.now_ms)))
-        proposed_at[slot] = watched.now_ms
+        sent = propose(proposer, chance.randint(0, min(20, proposer.core.wake_at_ms - proposer.now_ms)))
+        proposed_at[slot] = proposer.now_ms
         assert 1 + sum(slot in slots for slots in sent.values()) >= quorum(size)
         note(sent)
-        note(choose(watched, *chance.sample((NODE, *peers, 99), chance.randint(0, size))))
-    note(recipients(watched.tick(watched.core.wake_at_ms - watched.now_ms)))
+        note(choose(proposer, *chance.sample((NODE, *peers, 99), chance.randint(0, size))))
+    note(recipients(proposer.tick(proposer.core.wake_at_ms - proposer.now_ms)))
     assert got == {peer: list(proposed_at) for peer in peers}

@@ -1,4 +1,4 @@
-"""Messages for clients of the first release: no field that they do not know, and causes in their texts."""
+"""Compatibility with first-release clients: no unknown fields, and causes rendered as the texts they expect."""
 
 from random import Random
 from typing import Any, Final
@@ -29,14 +29,14 @@ FIELDS: Final = {
     43: 4, 60: 5, 61: 1, 62: 8, 63: 2, 64: 4, 65: 1, 66: 1, 67: 0, 68: 0, 69: 2, 70: 14, 71: 5, 90: 13, 111: 3, 115: 3,
     131: 7, 132: 7, 133: 1, 134: 1, 135: 4, 136: 2, 137: 3, 138: 1, 139: 1, 140: 6, 141: 8, 142: 7, 143: 4, 144: 5,
     145: 2, 146: 3, 147: 1, 148: 3, 151: 5,
-    # answers to what only clients of later releases ask
+    # responses to requests that only newer clients send
     190: 3, 191: 3, 195: 3, 196: 2, 197: 3, 201: 2,
 }  # fmt: skip
-"""The number of fields in the first release, by code, for everything within an answer, a notice or an event."""
+"""The number of fields in the first release, by code, for everything inside a response, notice or event."""
 
 
 def messages_in(value: Any) -> list[tuple[int, int]]:
-    """Return the code and number of fields of a message and of everything in it."""
+    """Return the code and field count of a message and of everything nested in it."""
     found = [(to_list(value)[0], len(to_list(value)) - 1)]
     for name in value.__dataclass_fields__:
         field = getattr(value, name)
@@ -47,9 +47,9 @@ def messages_in(value: Any) -> list[tuple[int, int]]:
 
 @pytest.mark.parametrize("kind", [Answer, Notice, EventPage, Event])
 def test_no_message_has_a_field_that_the_first_release_does_not_know(kind: type) -> None:
-    chance = Random(1)
+    rng = Random(1)
     for _ in range(3_000):
-        message = random_instance(chance, kind)
+        message = random_instance(rng, kind)
         old = for_client(message, None)
         for code, fields in messages_in(old):
             assert fields <= FIELDS[code], (code, old)
@@ -57,18 +57,18 @@ def test_no_message_has_a_field_that_the_first_release_does_not_know(kind: type)
 
 
 def test_the_status_has_only_the_fields_of_the_first_release() -> None:
-    chance = Random(1)
+    rng = Random(1)
     for _ in range(300):
-        assert len(to_list(as_first_release(random_instance(chance, StatusAnswer)))) - 1 == 21
+        assert len(to_list(as_first_release(random_instance(rng, StatusAnswer)))) - 1 == 21
 
 
-def test_the_random_messages_cover_every_answer() -> None:
-    chance = Random(1)
-    met = {type(random_instance(chance, Answer).result) for _ in range(3_000)}
+def test_the_random_messages_cover_every_response() -> None:
+    rng = Random(1)
+    met = {type(random_instance(rng, Answer).result) for _ in range(3_000)}
     assert met == set(Result.__args__)  # type: ignore[attr-defined]
 
 
-LAPSED = Lapsed(1, "ann's", 5, 1, 2, 3, "", causes.SESSION_EXPIRED)
+TOMBSTONE = Lapsed(1, "ann's", 5, 1, 2, 3, "", causes.SESSION_EXPIRED)
 GONE = (3, ClaimPhase.GONE, 5, 0, 0, 0, 0)
 
 
@@ -80,7 +80,7 @@ GONE = (3, ClaimPhase.GONE, 5, 0, 0, 0, 0)
         (ClaimStatus(*GONE, "expired", causes.BROKEN), ClaimStatus(*GONE, "expired")),
         (ClaimStatus(*GONE, "", causes.TAKEN_OVER, 7), ClaimStatus(*GONE, "it was taken over by session 7")),
         (
-            Denied("", 0, 9, namespace="n", paths=(("a", "b"), ()), lapsed=(LAPSED,)),
+            Denied("", 0, 9, namespace="n", paths=(("a", "b"), ()), lapsed=(TOMBSTONE,)),
             Denied(
                 "",
                 0,
@@ -106,7 +106,7 @@ def test_causes_have_the_texts_of_the_first_release(new: Any, old: Any) -> None:
     assert as_first_release(new) == old
 
 
-def test_an_event_has_a_cause_text_only_if_its_kind_does_not_say_it() -> None:
+def test_an_event_has_a_cause_text_only_if_its_kind_does_not_imply_the_cause() -> None:
     def event(kind: str, **more: Any) -> Event:
         return Event(1, 1, 1, kind, "n", ("a",), 3, 5, 1, "ann", 0, **more)
 
@@ -116,7 +116,7 @@ def test_an_event_has_a_cause_text_only_if_its_kind_does_not_say_it() -> None:
     assert as_first_release(dropped) == event("broken", why="its namespace was dropped")
 
 
-def test_unknown_facts_of_a_newer_service_are_shown_by_their_code() -> None:
+def test_unknown_details_from_a_newer_service_are_shown_by_their_code() -> None:
     assert reasons.in_words(Failed("new", "", (Facts("news"),))) == "news"
     assert reasons.in_words(Failed("too_many", "", (Facts("claims"),))) == "claims"
     assert reasons.in_words(Failed("new", "")) == "new"

@@ -1,4 +1,4 @@
-"""`lessor init`, as the nodes decide it: once, and only from members that are reachable, empty and configured alike."""
+"""The nodes' side of `lessor init`: a cluster is founded once, from reachable, empty, identically configured nodes."""
 
 import pytest
 
@@ -16,11 +16,11 @@ LONG = limits.FOUNDING_LISTEN_MS
 
 
 def nodes(*, cut=(), **third):
-    """Return three nodes after two rounds of greetings. `third` are other options of node 3."""
+    """Return three nodes after two rounds of greetings. `third` overrides the options of node 3."""
     found = {}
     for node in ENDPOINTS:
-        facts = {"cluster": "test", "endpoints": ENDPOINTS, "joined": True} | (third if node == 3 else {})
-        found[node] = Founding(Admission(NodeFacts(node, version="0", incarnation=11 * node, **facts)))
+        settings = {"cluster": "test", "endpoints": ENDPOINTS, "joined": True} | (third if node == 3 else {})
+        found[node] = Founding(Admission(NodeFacts(node, version="0", incarnation=11 * node, **settings)))
     for _ in range(2):
         for sender, founding in found.items():
             for receiver in set(found) - {sender}:
@@ -29,7 +29,7 @@ def nodes(*, cut=(), **third):
     return found
 
 
-def test_the_first_state_names_every_directory_and_is_written_once():
+def test_the_initial_state_lists_every_data_directory_and_is_written_once():
     found = nodes()[1].found(500, 0, LONG)
     assert found.members.voters == tuple(Voter(node, at, 11 * node, 1) for node, at in ENDPOINTS.items())
     assert LeaseState.restore(first_state(found).snapshot()).header.last_token == 500
@@ -42,11 +42,11 @@ def test_the_first_state_names_every_directory_and_is_written_once():
 
 
 @pytest.mark.parametrize("link", [(a, b) for a in ENDPOINTS for b in ENDPOINTS if a != b])
-def test_nothing_is_founded_while_any_node_does_not_hear_another(link):
+def test_no_cluster_is_founded_while_any_node_cannot_reach_another(link):
     assert f"node {link[1]} has not heard from node {link[0]}" in nodes(cut=[link])[1].found(0, 0, LONG)
 
 
-def test_nothing_is_founded_on_old_greetings_or_right_after_the_start():
+def test_no_cluster_is_founded_on_stale_greetings_or_right_after_startup():
     assert "has not heard" in nodes()[1].found(0, limits.GREETING_VALID_MS, LONG)
     assert "listens for an existing cluster" in nodes()[1].found(0, 0, LONG - 1)
 
@@ -60,7 +60,7 @@ def test_nothing_is_founded_on_old_greetings_or_right_after_the_start():
         ({"endpoints": ENDPOINTS | {2: "tcp://x:1"}}, "2=tcp://x:1"),
     ],
 )
-def test_members_that_are_not_alike_are_refused(third, reason):
+def test_members_with_different_configurations_are_refused(third, reason):
     with pytest.raises(BadRequest, match=reason):
         nodes(**third)[1].found(0, 0, LONG)
 
@@ -72,7 +72,7 @@ def test_only_the_lowest_node_founds_and_only_within_the_limit():
         nodes()[1].found(limits.TOKENS_ABOVE_MAX + 1, 0, LONG)
 
 
-def test_a_node_that_an_existing_cluster_has_contacted_founds_no_other():
+def test_a_node_contacted_by_an_existing_cluster_does_not_found_another():
     admission = Admission(NodeFacts(1, "test", "0", {1: "tcp://a:1"}, incarnation=11, joined=True))
     admission.bind(5)
     with pytest.raises(BadRequest, match="lessor member replace 1"):

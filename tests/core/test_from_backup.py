@@ -1,4 +1,4 @@
-"""A cluster restored from a backup contradicts nothing that the old one did after the backup (P3, P5)."""
+"""A cluster restored from a backup never contradicts what the old cluster did after that backup (P3, P5)."""
 
 from typing import Any
 
@@ -35,22 +35,22 @@ from ..support.lease_tales import Tale
 from ..support.leases import Leases
 
 WALL_MS = 1_798_000_000_000
-SEEDS = (*range(12), 46)  # in the last one, only a lease that the backup knows keeps a name closed
+SEEDS = (*range(12), 46)  # in the last seed, only a lease recorded in the backup keeps a name closed
 
 
 def overlap(one: Resource, other: Resource) -> bool:
-    """Return whether two claims on these resources exclude each other. Units are left out."""
+    """Return whether claims on the two resources conflict, ignoring unit counts."""
     size = min(len(one.path), len(other.path))
     return one.path[:size] == other.path[:size] and Mode.WRITE in (one.mode, other.mode)
 
 
 def check_restore(seed: int, after_ms: int) -> int:
-    """Go on after a backup, restore it, and let the new cluster go on. Return how many grants the new one made."""
+    """Keep running after a backup, then restore it and run the new cluster. Return the new cluster's grant count."""
     old = Tale(seed, versions.LATEST)
     old.whole(60)
     backup = old.state.snapshot()
-    for _ in range(old.chance.randrange(40)):
-        old.tell(old.entry())
+    for _ in range(old.rng.randrange(40)):
+        old.append(old.entry())
     clock_ms = old.state.clock_ms
     held = {claim.token: claim for claim in old.state.claims.records() if claim.token}
     left_ms = {token: old.state.claims.expires_at_ms(claim) - clock_ms for token, claim in held.items()}
@@ -114,14 +114,14 @@ def test_a_second_restore_of_the_same_backup_repeats_no_token_of_the_first() -> 
 
 
 def restored(closed_ms: int, leases: Leases | None = None) -> Leases:
-    """Return a cluster restored from a backup of this one, under its first leader."""
+    """Return a cluster restored from a backup of `leases`, under its first leader."""
     state = (leases or Leases()).state
     new = Leases(new_cluster(LeaseState.restore(state.snapshot()), 5, WALL_MS, closed_ms))
     new.lead()
     return new
 
 
-def test_everything_is_closed_at_first_and_claims_are_granted_in_their_order_afterwards() -> None:
+def test_all_names_start_closed_and_claims_are_then_granted_in_order() -> None:
     leases = restored(5_000)
     session = leases.session(600_000)
     denied = leases.claim(session, "x")
@@ -130,17 +130,17 @@ def test_everything_is_closed_at_first_and_claims_are_granted_in_their_order_aft
         "the whole namespace 'default' stays closed for a while: the cluster was restored from a backup, and leases of "
         "the old one may still be held"
     )
-    one, two = [leases.claim(session, "x", wait_ms=FOREVER) for _ in range(2)]
-    assert (one.phase, two.phase) == (ClaimPhase.WAITING, ClaimPhase.WAITING)
+    first, second = [leases.claim(session, "x", wait_ms=FOREVER) for _ in range(2)]
+    assert (first.phase, second.phase) == (ClaimPhase.WAITING, ClaimPhase.WAITING)
     leases.after(4_999)
     assert leases.state.held == 0
     leases.after(1)
-    assert [claim.claim for claim in leases.state.claims.records() if claim.token] == [one.claim]
+    assert [claim.claim for claim in leases.state.claims.records() if claim.token] == [first.claim]
     leases.after(limits.LAPSED_KEPT_MS)
     assert len(leases.state.ended_leases) == 0
 
 
-def test_a_namespace_that_nobody_has_used_since_counts_as_closed() -> None:
+def test_a_namespace_unused_since_the_restore_counts_as_closed() -> None:
     leases = restored(5_000)
     session = leases.session()
     declined = leases.ask(session, Transact((Unheld("never used", ("x",)),), ()))
@@ -171,7 +171,7 @@ def test_a_lease_known_to_last_longer_keeps_its_own_name_closed_for_longer() -> 
     assert at_ms == {"free": 1_000, "of the session": 30_000, "long": 60_000}
 
 
-def test_what_outlives_sessions_is_kept() -> None:
+def test_records_that_outlive_sessions_are_restored() -> None:
     leases = Leases(version=versions.LATEST)
     session, path = leases.session(), ("x",)
     token = leases.claim(session, "x").token
@@ -190,11 +190,11 @@ def test_what_outlives_sessions_is_kept() -> None:
     assert (new.header.cluster, new.header.version, new.clock_ms) == (5, versions.LATEST, old.clock_ms)
 
 
-def test_the_new_cluster_has_the_members_with_which_it_is_started() -> None:
+def test_the_new_cluster_has_the_members_it_was_started_with() -> None:
     changed = LeaseState(StateHeader(version=versions.LATEST, members=Members(3, (Voter(7, "tcp://a:1", 5, 2),))))
     assert new_cluster(changed, 1, WALL_MS, 0).header.members == NO_CHANGE
 
 
-def test_numbers_without_room_for_more_are_refused() -> None:
+def test_counters_without_headroom_are_refused() -> None:
     with pytest.raises(Malformed, match="leave no room"):
         new_cluster(LeaseState(StateHeader(last_token=INT_MAX - 1)), 5, WALL_MS, 0)

@@ -1,4 +1,4 @@
-"""The gateway: every request is answered once, uncertain outcomes are reported, and requests in flight are limited."""
+"""The gateway answers every request exactly once, reports indefinite outcomes, and bounds the requests in flight."""
 
 import dataclasses
 import random
@@ -45,41 +45,41 @@ from lessor.core.wire.results import (
     SessionOpened,
 )
 
-from ..support.gateways import ALICE, BOB, MINE, Recorder, claim, request, status
+from ..support.gateways import ALICE, BOB, OWN_BALLOT, GatewayHarness, claim, request, status
 
 
 @pytest.fixture
-def leader() -> Recorder:
-    recorder = Recorder()
-    assert recorder.step(Leadership("leader", MINE, 2)) == []
-    return recorder
+def leader() -> GatewayHarness:
+    harness = GatewayHarness()
+    assert harness.step(Leadership("leader", OWN_BALLOT, 2)) == []
+    return harness
 
 
 # --- forwarding ------------------------------------------------------------------------------------------------------
 
 
-def test_a_request_is_submitted_at_the_end_of_its_batch_and_its_outcome_returned(leader: Recorder) -> None:
-    asked = request(3, operation=claim(), acked_below=2)
-    assert leader.step(FromClient(ALICE, asked), tick=False) == []
+def test_a_request_is_submitted_at_the_end_of_its_batch_and_its_outcome_returned(leader: GatewayHarness) -> None:
+    requests = request(3, operation=claim(), acked_below=2)
+    assert leader.step(FromClient(ALICE, requests), tick=False) == []
     assert leader.submitted == [], "other arrived requests join it"
     leader.step()
-    assert leader.submitted == [(MINE, Command(leader.last_tag(), 7, 3, 2, claim()))]
+    assert leader.submitted == [(OWN_BALLOT, Command(leader.last_tag(), 7, 3, 2, claim()))]
     assert leader.apply([(leader.last_tag(), status(1))]) == [(ALICE, Answer(3, 4_000, status(1)))]
     assert leader.gateway.answered == 1
 
 
-def test_requests_of_one_batch_are_submitted_together_in_order(leader: Recorder) -> None:
+def test_requests_of_one_batch_are_submitted_together_in_order(leader: GatewayHarness) -> None:
     effects = [leader.gateway.step(FromClient(ALICE, request(number))) for number in range(1, 6)]
-    assert not any(each.sends for each in effects)
+    assert not any(item.sends for item in effects)
     [submit] = leader.gateway.step(Tick(1)).sends
     assert isinstance(submit.message, Submit)
     assert [decode(command).number for command in submit.message.commands] == [1, 2, 3, 4, 5]
     assert leader.gateway.step(Tick(2)).sends == [], "once"
 
 
-def test_no_tag_is_used_twice(leader: Recorder) -> None:
+def test_no_tag_is_used_twice(leader: GatewayHarness) -> None:
     for round_ in range(5):
-        leader.ask(*[request(number) for number in range(1, 4)])
+        leader.send_requests(*[request(number) for number in range(1, 4)])
         leader.step(Leadership("follower", NO_BALLOT, 0), Leadership("leader", Ballot(6 + round_, 2), 2))
     tags = [command.tag for _, command in leader.submitted]
     assert len(set(tags)) == len(tags) == 15
@@ -89,25 +89,25 @@ def test_no_tag_is_used_twice(leader: Recorder) -> None:
 # --- every request is answered once ----------------------------------------------------------------------------------
 
 
-def test_a_repeated_outcome_is_not_sent_again(leader: Recorder) -> None:
-    leader.ask(request(3))
+def test_a_repeated_outcome_is_not_sent_again(leader: GatewayHarness) -> None:
+    leader.send_requests(request(3))
     tag = leader.last_tag()
     assert len(leader.apply([(tag, Released())])) == 1
     assert leader.apply([(tag, Released())]) == []
-    told = [message for _, message in leader.step(Leadership("follower", Ballot(6, 1), 1))]
-    assert told == [Redirect(0, 1, "tcp://h1:7411", indefinite=False)], "only that it no longer leads"
+    sent = [message for _, message in leader.step(Leadership("follower", Ballot(6, 1), 1))]
+    assert sent == [Redirect(0, 1, "tcp://h1:7411", indefinite=False)], "only that it no longer leads"
 
 
-def test_an_idle_client_is_redirected_once_after_a_change_of_leader(
-    leader: Recorder,
-) -> None:  # P7: the new leader sends the pushes
-    leader.ask(request(3))
+def test_an_idle_client_is_redirected_once_after_a_leader_change(
+    leader: GatewayHarness,
+) -> None:  # P7: notices now come from the new leader
+    leader.send_requests(request(3))
     leader.apply([(leader.last_tag(), Released())])
     assert len(leader.step(Leadership("follower", Ballot(6, 2), 2))) == 1
     assert leader.step(Leadership("follower", Ballot(7, 3), 3)) == [], "a follower sends no pushes"
 
 
-def test_a_redirect_names_the_members_to_clients_that_can_read_it(leader: Recorder) -> None:
+def test_a_redirect_names_the_members_to_clients_that_can_read_it(leader: GatewayHarness) -> None:
     voters = (Voter(1, "tcp://new:1", 5, 1), Voter(2, "tcp://h2:7411"))
     leader.step(Membership(1, (1, 2), votes=True, voters=voters), Leadership("follower", Ballot(6, 1), 1))
     plain = Redirect(3, 1, "tcp://new:1", indefinite=False)
@@ -116,24 +116,24 @@ def test_a_redirect_names_the_members_to_clients_that_can_read_it(leader: Record
         (3, dataclasses.replace(plain, epoch=1, members=("tcp://new:1", "tcp://h2:7411", "tcp://h1:7411"))),
     ):
         leader.step(FromClient(ALICE, Announce(version)))
-        assert leader.ask(request(3)) == [(ALICE, expected)]
+        assert leader.send_requests(request(3)) == [(ALICE, expected)]
 
 
 def test_a_node_that_has_moved_to_the_stored_address_of_the_leader_does_not_redirect_to_itself(leader) -> None:
     swapped = (Voter(1, "tcp://h2:7411", 5), Voter(2, "tcp://h1:7411", 6))
     leader.step(Membership(1, (1, 2), votes=True, voters=swapped), Leadership("follower", Ballot(6, 1), 1))
-    assert leader.ask(request(3)) == [(ALICE, Redirect(3, 1, "tcp://h1:7411", indefinite=False))]
+    assert leader.send_requests(request(3)) == [(ALICE, Redirect(3, 1, "tcp://h1:7411", indefinite=False))]
     assert leader.gateway.status(1).leader_endpoint == "tcp://h1:7411"
 
 
-def test_an_outcome_with_an_unknown_tag_is_ignored(leader: Recorder) -> None:
+def test_an_outcome_with_an_unknown_tag_is_ignored(leader: GatewayHarness) -> None:
     assert leader.apply([(77, Released()), (0, NotHeld())]) == []
 
 
-def test_a_retry_during_the_first_request_is_also_answered_over_its_own_connection(leader: Recorder) -> None:
-    """The lease state ensures a single effect: both copies have the same session and number (P6)."""
-    leader.ask(request(3))
-    leader.ask(request(3), connection=BOB)
+def test_a_retry_during_the_first_request_is_also_answered_over_its_own_connection(leader: GatewayHarness) -> None:
+    """The state machine applies it only once, since both copies have the same session and number (P6)."""
+    leader.send_requests(request(3))
+    leader.send_requests(request(3), connection=BOB)
     first, second = [command for _, command in leader.submitted]
     assert (first.session, first.number) == (second.session, second.number)
     assert first.tag != second.tag
@@ -143,15 +143,15 @@ def test_a_retry_during_the_first_request_is_also_answered_over_its_own_connecti
     ]
 
 
-def test_a_request_repeated_within_one_batch_is_answered_as_often_as_it_was_sent(leader: Recorder) -> None:
-    leader.ask(*[request(3)] * 3)
-    answers = leader.apply([(command.tag, Released()) for _, command in leader.submitted])
-    assert answers == [(ALICE, Answer(3, 4_000, Released()))] * 3
+def test_a_request_repeated_within_one_batch_is_answered_as_often_as_it_was_sent(leader: GatewayHarness) -> None:
+    leader.send_requests(*[request(3)] * 3)
+    responses = leader.apply([(command.tag, Released()) for _, command in leader.submitted])
+    assert responses == [(ALICE, Answer(3, 4_000, Released()))] * 3
 
 
-def test_two_clients_with_the_same_request_numbers_get_their_own_answers(leader: Recorder) -> None:
-    leader.ask(request(1, session=7))
-    leader.ask(request(1, session=8), connection=BOB)
+def test_two_clients_with_the_same_request_numbers_get_their_own_responses(leader: GatewayHarness) -> None:
+    leader.send_requests(request(1, session=7))
+    leader.send_requests(request(1, session=8), connection=BOB)
     first, second = [command.tag for _, command in leader.submitted]
     assert leader.apply([(first, Released()), (second, NotHeld())]) == [
         (ALICE, Answer(1, 4_000, Released())),
@@ -159,9 +159,9 @@ def test_two_clients_with_the_same_request_numbers_get_their_own_answers(leader:
     ]
 
 
-def test_whatever_happens_every_request_is_answered_exactly_once(chance: random.Random) -> None:
-    """A request is pending until its answer; at the end, a change of leader answers the remaining ones."""
-    recorder = Recorder()
+def test_every_request_is_answered_exactly_once_in_random_runs(chance: random.Random) -> None:
+    """A request is pending until it is answered; a final leader change flushes the remaining ones."""
+    harness = GatewayHarness()
     asked: list[tuple[Connection, int]] = []
     leading = NO_BALLOT
     old: list[tuple[Ballot, int]] = []  # submitted commands, to be answered late, repeatedly, or under another ballot
@@ -170,53 +170,53 @@ def test_whatever_happens_every_request_is_answered_exactly_once(chance: random.
             case 0:
                 leading = Ballot(turn, chance.choice((1, 2, 2, 3)))
                 role = "leader" if leading.node == 2 else "follower"
-                recorder.step(Leadership(role, leading, leading.node), tick=chance.random() < 0.5)
+                harness.step(Leadership(role, leading, leading.node), tick=chance.random() < 0.5)
             case 1:
-                recorder.step(Leadership("candidate", NO_BALLOT, 0), tick=chance.random() < 0.5)
+                harness.step(Leadership("candidate", NO_BALLOT, 0), tick=chance.random() < 0.5)
             case 2 if old:
                 ballot, tag = chance.choice(old)
-                recorder.apply([(tag, Released())], ballot)
+                harness.apply([(tag, Released())], ballot)
             case 3 if old:
                 ballot, _ = old[-1]
-                recorder.apply([(tag, NotHeld()) for _, tag in chance.sample(old, min(5, len(old)))], ballot)
+                harness.apply([(tag, NotHeld()) for _, tag in chance.sample(old, min(5, len(old)))], ballot)
             case _:
                 connection = chance.choice((ALICE, BOB))
                 numbers = [len(asked) + more for more in range(1, chance.randrange(1, 5))]
                 asked += [(connection, number) for number in numbers]
                 requests = [FromClient(connection, request(number)) for number in numbers]
-                recorder.step(*requests, tick=chance.random() < 0.8)
-        old = [(ballot, command.tag) for ballot, command in recorder.submitted[-20:]]
-    recorder.step(Leadership("follower", Ballot(10_000, 3), 3))
-    answered = [(to, number) for to, message in recorder.said if (number := getattr(message, "number", 0))]
+                harness.step(*requests, tick=chance.random() < 0.8)
+        old = [(ballot, command.tag) for ballot, command in harness.submitted[-20:]]
+    harness.step(Leadership("follower", Ballot(10_000, 3), 3))
+    answered = [(to, number) for to, message in harness.sent if (number := getattr(message, "number", 0))]
     assert sorted(answered, key=repr) == sorted(asked, key=repr)
-    assert {type(message) for _, message in recorder.said} == {Answer, Redirect}
-    assert recorder.gateway._pending == {}
-    assert recorder.gateway._pending_bytes == 0
+    assert {type(message) for _, message in harness.sent} == {Answer, Redirect}
+    assert harness.gateway._pending == {}
+    assert harness.gateway._pending_bytes == 0
 
 
-# --- who leads -------------------------------------------------------------------------------------------------------
+# --- leadership ------------------------------------------------------------------------------------------------------
 
 
-def test_a_node_that_knows_no_leader_answers_with_a_definite_redirect(leader: Recorder) -> None:
-    recorder = Recorder()
-    assert recorder.ask(request(3)) == [(ALICE, Redirect(3, 0, "", indefinite=False))]
-    assert recorder.submitted == []
+def test_a_node_that_knows_no_leader_answers_with_a_definite_redirect(leader: GatewayHarness) -> None:
+    harness = GatewayHarness()
+    assert harness.send_requests(request(3)) == [(ALICE, Redirect(3, 0, "", indefinite=False))]
+    assert harness.submitted == []
 
 
-def test_a_follower_redirects_to_the_leader_definitely() -> None:  # P9: definite
-    recorder = Recorder()
-    recorder.step(Leadership("follower", Ballot(4, 3), 3))
+def test_a_redirect_from_a_follower_is_definite() -> None:  # P9: definite
+    harness = GatewayHarness()
+    harness.step(Leadership("follower", Ballot(4, 3), 3))
     redirect = Redirect(3, 3, "tcp://h3:7411", indefinite=False)
-    assert recorder.ask(request(3), request(3)) == [(ALICE, redirect)] * 2
-    assert recorder.submitted == []
+    assert harness.send_requests(request(3), request(3)) == [(ALICE, redirect)] * 2
+    assert harness.submitted == []
 
 
 def test_a_follower_redirects_without_checking_or_remembering_anything() -> None:
-    recorder = Recorder()
-    recorder.step(Leadership("follower", Ballot(4, 3), 3))
-    [(_, answer)] = recorder.ask(request(3, operation=claim("")))
-    assert isinstance(answer, Redirect)
-    assert not recorder.gateway._connections
+    harness = GatewayHarness()
+    harness.step(Leadership("follower", Ballot(4, 3), 3))
+    [(_, response)] = harness.send_requests(request(3, operation=claim("")))
+    assert isinstance(response, Redirect)
+    assert not harness.gateway._connections
 
 
 @pytest.mark.parametrize(
@@ -228,11 +228,11 @@ def test_a_follower_redirects_without_checking_or_remembering_anything() -> None
         (Leadership("leader", Ballot(6, 2), 2), "tcp://h2:7411"),
     ],
 )
-def test_a_change_of_leader_redirects_all_requests_in_flight_as_indefinite(
-    leader: Recorder, after: Leadership, endpoint: str
+def test_a_leader_change_redirects_all_requests_in_flight_as_indefinite(
+    leader: GatewayHarness, after: Leadership, endpoint: str
 ) -> None:  # P9: it was forwarded, and a later leader may find it
-    leader.ask(request(3), request(4))
-    leader.ask(request(9, session=8), connection=BOB)
+    leader.send_requests(request(3), request(4))
+    leader.send_requests(request(9, session=8), connection=BOB)
     assert leader.step(after) == [
         (ALICE, Redirect(3, after.leader, endpoint, indefinite=True)),
         (ALICE, Redirect(4, after.leader, endpoint, indefinite=True)),
@@ -241,82 +241,82 @@ def test_a_change_of_leader_redirects_all_requests_in_flight_as_indefinite(
     assert leader.step(after) == [], "once"
 
 
-def test_requests_not_yet_submitted_are_dropped_at_a_change_of_leader(leader: Recorder) -> None:
+def test_requests_not_yet_submitted_are_dropped_at_a_leader_change(leader: GatewayHarness) -> None:
     leader.step(FromClient(ALICE, request(3)), tick=False)
-    [(_, answer)] = leader.step(Leadership("leader", Ballot(6, 2), 2))
-    assert isinstance(answer, Redirect)
+    [(_, response)] = leader.step(Leadership("leader", Ballot(6, 2), 2))
+    assert isinstance(response, Redirect)
     assert leader.submitted == []
 
 
-def test_a_repeated_message_about_the_same_leader_changes_nothing(leader: Recorder) -> None:
-    leader.ask(request(3))
-    assert leader.step(Leadership("leader", MINE, 2)) == []
+def test_a_repeated_message_about_the_same_leader_changes_nothing(leader: GatewayHarness) -> None:
+    leader.send_requests(request(3))
+    assert leader.step(Leadership("leader", OWN_BALLOT, 2)) == []
     assert leader.apply([(leader.last_tag(), Released())]) == [(ALICE, Answer(3, 4_000, Released()))]
 
 
-def test_tags_of_an_old_ballot_are_never_answered(leader: Recorder) -> None:
-    leader.ask(request(3))
+def test_tags_of_an_old_ballot_are_never_answered(leader: GatewayHarness) -> None:
+    leader.send_requests(request(3))
     old_tag = leader.last_tag()
     leader.step(Leadership("leader", Ballot(6, 2), 2))
-    leader.ask(request(4))
+    leader.send_requests(request(4))
     new_tag = leader.last_tag()
-    said = len(leader.said)
-    for ballot in (MINE, NO_BALLOT, Ballot(7, 2), Ballot(6, 1)):
+    sent = len(leader.sent)
+    for ballot in (OWN_BALLOT, NO_BALLOT, Ballot(7, 2), Ballot(6, 1)):
         assert leader.apply([(old_tag, Released()), (new_tag, Released())], ballot) == []
     assert leader.apply([(old_tag, Released())], Ballot(6, 2)) == []
     assert leader.apply([(new_tag, NotHeld())], Ballot(6, 2)) == [(ALICE, Answer(4, 4_000, NotHeld()))]
-    assert len(leader.said) == said + 1
+    assert len(leader.sent) == sent + 1
 
 
 # --- bounds ----------------------------------------------------------------------------------------------------------
 
 
 def test_too_many_requests_in_flight_are_answered_busy_until_others_finish(
-    leader: Recorder, monkeypatch: pytest.MonkeyPatch
+    leader: GatewayHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P10
     monkeypatch.setattr(limits, "GATEWAY_IN_FLIGHT_MAX", 3)
-    said = leader.ask(*[request(number) for number in range(1, 6)])
-    assert said == [(ALICE, Busy(4)), (ALICE, Busy(5))]
+    sent = leader.send_requests(*[request(number) for number in range(1, 6)])
+    assert sent == [(ALICE, Busy(4)), (ALICE, Busy(5))]
     assert [command.number for _, command in leader.submitted] == [1, 2, 3]
     leader.apply([(leader.submitted[0][1].tag, Released())])
-    assert leader.ask(request(4), request(5)) == [(ALICE, Busy(5))]
+    assert leader.send_requests(request(4), request(5)) == [(ALICE, Busy(5))]
     assert leader.gateway.busy == 3
 
 
 def test_too_many_bytes_in_flight_are_answered_busy_but_smaller_requests_are_accepted(
-    leader: Recorder, monkeypatch: pytest.MonkeyPatch
+    leader: GatewayHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P10
     monkeypatch.setattr(limits, "GATEWAY_IN_FLIGHT_BYTES_MAX", 2_500)
     large = [request(number, operation=claim(data=bytes(1_000))) for number in range(1, 4)]
-    assert leader.ask(*large) == [(ALICE, Busy(3))]
-    assert leader.ask(request(4)) == []
+    assert leader.send_requests(*large) == [(ALICE, Busy(3))]
+    assert leader.send_requests(request(4)) == []
     tags = [command.tag for _, command in leader.submitted]
     leader.apply([(tag, status(tag)) for tag in tags])
     assert leader.gateway._pending_bytes == 0
-    assert leader.ask(large[2]) == []
+    assert leader.send_requests(large[2]) == []
 
 
-def test_requests_that_an_older_member_cannot_read_are_busy_until_all_members_can(leader: Recorder) -> None:
+def test_requests_that_an_older_member_cannot_read_are_busy_until_all_members_can(leader: GatewayHarness) -> None:
     free = dataclasses.replace(claim(), resources=(Resource(("s",), Mode.COUNT, ALL_FREE),), wait_ms=0)
-    asked = [request(1, operation=ResizeSemaphore("default", ("s",), 2)), request(2, operation=free)]
-    assert leader.ask(*asked) == [(ALICE, Busy(1)), (ALICE, Busy(2))]
+    requests = [request(1, operation=ResizeSemaphore("default", ("s",), 2)), request(2, operation=free)]
+    assert leader.send_requests(*requests) == [(ALICE, Busy(1)), (ALICE, Busy(2))]
     leader.step(Summary(1, 1, 1, 0, 0, 0, 0, version=versions.UNITS_VARY))
-    assert leader.ask(*asked) == []
+    assert leader.send_requests(*requests) == []
     assert len(leader.submitted) == 2
 
 
-def test_a_change_of_leader_clears_the_requests_in_flight(leader: Recorder, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_leader_change_clears_the_requests_in_flight(leader: GatewayHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "GATEWAY_IN_FLIGHT_MAX", 2)
-    leader.ask(request(1), request(2))
-    assert leader.ask(request(3)) == [(ALICE, Busy(3))]
+    leader.send_requests(request(1), request(2))
+    assert leader.send_requests(request(3)) == [(ALICE, Busy(3))]
     leader.step(Leadership("leader", Ballot(6, 2), 2))
-    assert leader.ask(request(3), request(4)) == []
+    assert leader.send_requests(request(3), request(4)) == []
 
 
-def test_busy_and_rejected_requests_leave_no_trace(leader: Recorder, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_busy_and_rejected_requests_leave_no_trace(leader: GatewayHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "GATEWAY_IN_FLIGHT_MAX", 0)
-    leader.ask(request(1), request(2, operation=claim("")))
-    assert [type(message) for _, message in leader.said] == [Busy, Rejected]
+    leader.send_requests(request(1), request(2, operation=claim("")))
+    assert [type(message) for _, message in leader.sent] == [Busy, Rejected]
     assert leader.submitted == []
     assert not leader.gateway._pending
     assert not leader.gateway._connections
@@ -340,86 +340,88 @@ def test_busy_and_rejected_requests_leave_no_trace(leader: Recorder, monkeypatch
         ListClaims("", 0, limits.LIST_PAGE_MAX + 1),
     ],
 )
-def test_an_invalid_request_is_rejected_with_the_reason(leader: Recorder, operation: Operation) -> None:
-    [(connection, answer)] = leader.ask(request(3, operation=operation))
+def test_an_invalid_request_is_rejected_with_the_reason(leader: GatewayHarness, operation: Operation) -> None:
+    [(connection, response)] = leader.send_requests(request(3, operation=operation))
     assert connection == ALICE
-    assert isinstance(answer, Rejected)
-    assert answer.number == 3
-    assert len(answer.reason) > 10
+    assert isinstance(response, Rejected)
+    assert response.number == 3
+    assert len(response.reason) > 10
     assert leader.submitted == []
 
 
-def test_p11_a_command_too_large_for_a_log_entry_is_refused(leader: Recorder, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_p11_a_command_too_large_for_a_log_entry_is_refused(
+    leader: GatewayHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "BATCH_BYTES_MAX", 100)
-    [(connection, answer)] = leader.ask(request(3, operation=OpenSession(b"k" * 16, 10_000, "x" * 100)))
+    [(connection, response)] = leader.send_requests(request(3, operation=OpenSession(b"k" * 16, 10_000, "x" * 100)))
     assert connection == ALICE
-    assert isinstance(answer, Rejected)
-    assert answer.number == 3
-    assert "at most 100 bytes" in answer.reason
+    assert isinstance(response, Rejected)
+    assert response.number == 3
+    assert "at most 100 bytes" in response.reason
     assert leader.submitted == []
 
 
 # --- pushes ----------------------------------------------------------------------------------------------------------
 
 
-def test_a_push_goes_to_the_connection_that_its_session_used_last(leader: Recorder) -> None:
+def test_a_push_goes_to_the_connection_that_its_session_used_last(leader: GatewayHarness) -> None:
     notices = [Notice(session, 4_000, status(session)) for session in (7, 8)]
-    leader.hear(7, ALICE)
-    leader.hear(8, ALICE)
-    leader.hear(7, BOB)
+    leader.bind_session(7, ALICE)
+    leader.bind_session(8, ALICE)
+    leader.bind_session(7, BOB)
     assert leader.apply([], notices=notices) == [(BOB, notices[0]), (ALICE, notices[1])]
-    leader.sign_of_life(7, 9_000, ALICE)
+    leader.ping(7, 9_000, ALICE)
     assert leader.apply([], notices=notices[:1]) == [(ALICE, notices[0])]
 
 
 @pytest.mark.parametrize("code", [SESSION_EXPIRED, SESSION_STOLEN])
-def test_a_connection_that_only_names_a_session_gets_no_pushes(leader: Recorder, code: str) -> None:
+def test_a_connection_that_only_names_a_session_gets_no_pushes(leader: GatewayHarness, code: str) -> None:
     notice = Notice(7, 4_000, status(7))
-    leader.hear(7, ALICE)
-    leader.ask(request(5), connection=BOB)
+    leader.bind_session(7, ALICE)
+    leader.send_requests(request(5), connection=BOB)
     assert leader.apply([], notices=[notice]) == [(ALICE, notice)], "until the owner of the session is known"
     leader.apply([(leader.last_tag(), Failed(code, "as it is"))])
-    leader.ask(request(6, operation=Describe("default", ("job",))), connection=BOB)
+    leader.send_requests(request(6, operation=Describe("default", ("job",))), connection=BOB)
     leader.apply([(leader.last_tag(), NotHeld())])
-    leader.sign_of_life(7, 0 if code == SESSION_EXPIRED else 1, BOB)
+    leader.ping(7, 0 if code == SESSION_EXPIRED else 1, BOB)
     assert leader.apply([], notices=[notice]) == [(ALICE, notice)]
 
 
-def test_the_client_that_attached_a_session_gets_its_pushes_and_the_former_one_is_notified(leader: Recorder) -> None:
-    leader.hear(7, ALICE)
+def test_pushes_follow_an_attached_session_and_its_former_client_is_notified(leader: GatewayHarness) -> None:
+    leader.bind_session(7, ALICE)
     attach = AttachSession(7, bytes(limits.SESSION_KEY_BYTES), 1, 10_000, "the heir")
     opened = SessionOpened(7, 14_000, 1)
-    for told in ([(BOB, Answer(1, 4_000, opened)), (ALICE, SessionStolen(7, 1))], [(BOB, Answer(1, 4_000, opened))]):
-        leader.ask(request(1, session=0, operation=attach), connection=BOB)
-        assert leader.apply([(leader.last_tag(), opened)]) == told, "told exactly once"
+    for sent in ([(BOB, Answer(1, 4_000, opened)), (ALICE, SessionStolen(7, 1))], [(BOB, Answer(1, 4_000, opened))]):
+        leader.send_requests(request(1, session=0, operation=attach), connection=BOB)
+        assert leader.apply([(leader.last_tag(), opened)]) == sent, "told exactly once"
     notice = Notice(7, 4_000, status(7))
     assert leader.apply([], notices=[notice]) == [(BOB, notice)]
 
 
-def test_a_push_follows_the_answers_of_its_batch(leader: Recorder) -> None:
-    leader.ask(request(1))
+def test_a_push_follows_the_responses_of_its_batch(leader: GatewayHarness) -> None:
+    leader.send_requests(request(1))
     notice = Notice(7, 4_000, status(9))
-    answers = leader.apply([(leader.last_tag(), Released())], notices=[notice])
-    assert answers == [(ALICE, Answer(1, 4_000, Released())), (ALICE, notice)]
+    responses = leader.apply([(leader.last_tag(), Released())], notices=[notice])
+    assert responses == [(ALICE, Answer(1, 4_000, Released())), (ALICE, notice)]
 
 
-def test_a_push_for_a_session_without_a_known_connection_is_dropped(leader: Recorder) -> None:
-    leader.ask(request(1, session=0, operation=OpenSession(bytes(limits.SESSION_KEY_BYTES), 10_000, "")))
+def test_a_push_for_a_session_without_a_known_connection_is_dropped(leader: GatewayHarness) -> None:
+    leader.send_requests(request(1, session=0, operation=OpenSession(bytes(limits.SESSION_KEY_BYTES), 10_000, "")))
     assert leader.apply([], notices=[Notice(9, 4_000, status(1)), Notice(0, 4_000, status(1))]) == []
 
 
-def test_connections_are_forgotten_with_the_leadership(leader: Recorder) -> None:
-    leader.ask(request(1))
+def test_connections_are_forgotten_with_the_leadership(leader: GatewayHarness) -> None:
+    leader.send_requests(request(1))
     ballot = Ballot(6, 2)
     leader.step(Leadership("leader", ballot, 2))
     assert leader.apply([], ballot, [Notice(7, 4_000, status(1))]) == []
 
 
-def test_beyond_the_limit_the_least_recently_heard_session_gets_no_pushes(
-    leader: Recorder, monkeypatch: pytest.MonkeyPatch
+def test_beyond_the_limit_the_least_recently_active_session_gets_no_pushes(
+    leader: GatewayHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P10
     monkeypatch.setattr(limits, "CONNECTIONS_TRACKED_MAX", 3)
     for session in (1, 2, 3, 1, 4):
-        leader.hear(session, ALICE)
+        leader.bind_session(session, ALICE)
     notices = [Notice(session, 4_000, status(1)) for session in (1, 2, 3, 4)]
     assert [message for _, message in leader.apply([], notices=notices)] == [notices[0], notices[2], notices[3]]

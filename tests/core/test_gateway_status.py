@@ -1,4 +1,4 @@
-"""The gateway: what a node says of itself, and in which form answers go to older and newer clients."""
+"""Status requests to the gateway, and response formats for older and newer clients."""
 
 import dataclasses
 import random
@@ -25,20 +25,20 @@ from lessor.core.wire.results import (
     Released,
 )
 
-from ..support.gateways import ALICE, BOB, MINE, PROPOSER, Recorder, request, status
+from ..support.gateways import ALICE, BOB, OWN_BALLOT, PROPOSER, GatewayHarness, request, status
 
 
 @pytest.fixture
-def leader() -> Recorder:
-    recorder = Recorder()
-    assert recorder.step(Leadership("leader", MINE, 2)) == []
-    return recorder
+def leader() -> GatewayHarness:
+    harness = GatewayHarness()
+    assert harness.step(Leadership("leader", OWN_BALLOT, 2)) == []
+    return harness
 
 
 # --- status ----------------------------------------------------------------------------------------------------------
 
 
-def test_the_status_contains_what_the_node_knows_about_itself(leader: Recorder) -> None:
+def test_the_status_contains_what_the_node_knows_about_itself(leader: GatewayHarness) -> None:
     leader.step(Summary(40, 39, 5_000, 3, 2, 1, 17, 9, 8, 7, 6, 5), Counters((Counter("packets_malformed", 4),)))
     assert leader.step(FromClient(BOB, StatusRequest(12))) == [
         (
@@ -49,7 +49,7 @@ def test_the_status_contains_what_the_node_knows_about_itself(leader: Recorder) 
                 cluster="test",
                 version="1.2.3",
                 role="leader",
-                ballot=MINE,
+                ballot=OWN_BALLOT,
                 leader=2,
                 leader_endpoint="tcp://h2:7411",
                 chosen_upto=40,
@@ -71,75 +71,79 @@ def test_the_status_contains_what_the_node_knows_about_itself(leader: Recorder) 
     assert leader.submitted == []
 
 
-def test_a_request_to_transfer_leadership_is_passed_on_and_answered_with_the_status(leader: Recorder) -> None:
+def test_a_leadership_transfer_request_is_forwarded_and_answered_with_the_status(leader: GatewayHarness) -> None:
     effects = leader.gateway.step(FromClient(BOB, TransferLeadership(12, 3)))
     assert effects.sends[1:] == [Send(PROPOSER, HandOver(3))]
 
 
 def test_followers_and_busy_nodes_also_answer_status_requests(
-    leader: Recorder, monkeypatch: pytest.MonkeyPatch
+    leader: GatewayHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "GATEWAY_IN_FLIGHT_MAX", 0)
     leader.step(Leadership("follower", Ballot(9, 1), 1))
-    [(_, answer)] = leader.step(FromClient(ALICE, StatusRequest(1)))
-    assert isinstance(answer, StatusAnswer)
-    assert (answer.role, answer.leader, answer.leader_endpoint) == ("follower", 1, "tcp://h1:7411")
+    [(_, response)] = leader.step(FromClient(ALICE, StatusRequest(1)))
+    assert isinstance(response, StatusAnswer)
+    assert (response.role, response.leader, response.leader_endpoint) == ("follower", 1, "tcp://h1:7411")
     leader.step(Leadership("candidate", NO_BALLOT, 0))
-    [(_, answer)] = leader.step(FromClient(ALICE, StatusRequest(2)))
-    assert isinstance(answer, StatusAnswer)
-    assert (answer.role, answer.leader, answer.leader_endpoint) == ("candidate", 0, "")
+    [(_, response)] = leader.step(FromClient(ALICE, StatusRequest(2)))
+    assert isinstance(response, StatusAnswer)
+    assert (response.role, response.leader, response.leader_endpoint) == ("candidate", 0, "")
 
 
 def test_the_same_messages_have_the_same_effects() -> None:
     def run() -> list[tuple[Connection, object]]:
-        chance = random.Random(5)
-        recorder = Recorder()
+        rng = random.Random(5)
+        harness = GatewayHarness()
         for turn in range(200):
-            recorder.step(
+            harness.step(
                 Leadership("leader", Ballot(turn // 20, 2), 2),
-                *[FromClient(chance.choice((ALICE, BOB)), request(chance.randrange(50))) for _ in range(3)],
+                *[FromClient(rng.choice((ALICE, BOB)), request(rng.randrange(50))) for _ in range(3)],
             )
-            recorder.apply([(chance.randrange(600), Released())], Ballot(turn // 20, 2))
-        return recorder.said
+            harness.apply([(rng.randrange(600), Released())], Ballot(turn // 20, 2))
+        return harness.sent
 
     assert run() == run()
 
 
-# --- versions of answers ---------------------------------------------------------------------------------------------
+# --- response versions -----------------------------------------------------------------------------------------------
 
 
-def test_only_clients_that_have_announced_their_version_get_newer_fields(leader: Recorder) -> None:
+def test_only_clients_that_have_announced_their_version_get_newer_fields(leader: GatewayHarness) -> None:
     leader.step(FromClient(BOB, Announce(2)), Summary(1, 1, 1, 0, 0, 0, 0, version=2, cluster=77))
-    leader.ask(request(1, session=7))
-    leader.ask(request(2, session=8), connection=BOB)
+    leader.send_requests(request(1, session=7))
+    leader.send_requests(request(2, session=8), connection=BOB)
     notices = tuple(Notice(session, 4_000, status(session)) for session in (7, 8))
     tags = [command.tag for _, command in leader.submitted]
-    leader.step(Applied(MINE, 4_000, tuple((tag, Released()) for tag in tags), (), 77))
-    said = leader.step(Applied(MINE, 4_000, (), notices, 77))
-    assert said == [(ALICE, notices[0]), (BOB, dataclasses.replace(notices[1], cluster=77))]
+    leader.step(Applied(OWN_BALLOT, 4_000, tuple((tag, Released()) for tag in tags), (), 77))
+    sent = leader.step(Applied(OWN_BALLOT, 4_000, (), notices, 77))
+    assert sent == [(ALICE, notices[0]), (BOB, dataclasses.replace(notices[1], cluster=77))]
     leader.step(Counters((), heard=(3,), unreached=((1, (2, 3)),)))
     for connection, identity in ((ALICE, 0), (BOB, 77)):
-        ((_, answer),) = leader.step(FromClient(connection, StatusRequest(1)))
-        assert isinstance(answer, StatusAnswer)
-        assert answer.identity == identity
+        ((_, response),) = leader.step(FromClient(connection, StatusRequest(1)))
+        assert isinstance(response, StatusAnswer)
+        assert response.identity == identity
         members = (
             Member(1, "tcp://h1:7411", heard=False, unreached=(2, 3)),
             Member(2, "tcp://h2:7411", heard=True),
             Member(3, "tcp://h3:7411", heard=True),
         )
-        assert answer.members == (members if identity else ())
+        assert response.members == (members if identity else ())
 
 
-def test_answers_contain_the_cluster_identity_for_clients_that_have_announced_their_version(leader: Recorder) -> None:
+def test_responses_contain_the_cluster_identity_for_clients_that_have_announced_their_version(
+    leader: GatewayHarness,
+) -> None:
     leader.step(FromClient(BOB, Announce(2)))
-    leader.ask(request(1))
-    leader.ask(request(2), connection=BOB)
-    answers = tuple((command.tag, Released()) for _, command in leader.submitted)
-    said = leader.step(Applied(MINE, 4_000, answers, (), 77))
-    assert said == [(ALICE, Answer(1, 4_000, Released())), (BOB, Answer(2, 4_000, Released(), 77))]
+    leader.send_requests(request(1))
+    leader.send_requests(request(2), connection=BOB)
+    responses = tuple((command.tag, Released()) for _, command in leader.submitted)
+    sent = leader.step(Applied(OWN_BALLOT, 4_000, responses, (), 77))
+    assert sent == [(ALICE, Answer(1, 4_000, Released())), (BOB, Answer(2, 4_000, Released(), 77))]
 
 
-def test_announcements_are_forgotten_beyond_a_limit(leader: Recorder, monkeypatch: pytest.MonkeyPatch) -> None:  # P10
+def test_announcements_are_forgotten_beyond_a_limit(
+    leader: GatewayHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:  # P10
     monkeypatch.setattr(limits, "CONNECTIONS_TRACKED_MAX", 10)
     leader.step(*[FromClient(Connection(bytes([number])), Announce(2)) for number in range(11)])
     assert len(leader.gateway._announced) == 10

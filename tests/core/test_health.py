@@ -1,4 +1,4 @@
-"""Which roles of a node count as unresponsive, and when the node counts as behind."""
+"""Health checks: unresponsive roles and replication lag."""
 
 from dataclasses import replace
 
@@ -36,7 +36,7 @@ def test_a_starting_node_is_alive_but_not_ready() -> None:
     assert health.vitals(FOLLOWS) == Vitals()
 
 
-def test_a_role_that_hangs_makes_the_node_unready_and_later_dead_until_it_answers() -> None:
+def test_a_hung_role_makes_the_node_unready_and_then_dead_until_it_responds() -> None:
     health = started()
     found = []
     for _ in range(DEAD_AFTER + 1):
@@ -53,7 +53,7 @@ def test_a_role_that_hangs_makes_the_node_unready_and_later_dead_until_it_answer
 
 
 @pytest.mark.parametrize(
-    ("standing", "vitals"),
+    ("progress", "vitals"),
     [
         (replace(FOLLOWS, leader=NO_BALLOT), Vitals()),
         (replace(FOLLOWS, term=OLD), Vitals(new_leader=True)),
@@ -61,11 +61,11 @@ def test_a_role_that_hangs_makes_the_node_unready_and_later_dead_until_it_answer
         (replace(FOLLOWS, applied_upto=60), Vitals(behind=True)),
     ],
 )
-def test_a_node_behind_the_log_reports_why_it_is_not_ready(standing: Standing, vitals: Vitals) -> None:
-    assert started().vitals(standing) == vitals
+def test_a_node_behind_the_log_reports_why_it_is_not_ready(progress: Standing, vitals: Vitals) -> None:
+    assert started().vitals(progress) == vitals
 
 
-def test_the_leader_is_ready_without_hearing_itself() -> None:
+def test_the_leader_is_ready_without_heartbeats_from_itself() -> None:
     assert started(node=2).vitals(replace(FOLLOWS, watermark=(OLD, 90))) == Vitals()
 
 

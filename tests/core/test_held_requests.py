@@ -1,4 +1,4 @@
-"""While a leader is elected, a node holds requests for a short time, and then answers each one once."""
+"""During an election, the gateway defers requests briefly and then answers each of them exactly once."""
 
 from typing import Any
 
@@ -23,7 +23,7 @@ def request(number: int, data: bytes = b"") -> FromClient:
 
 @pytest.fixture
 def gateway() -> Gateway:
-    """A follower of node 2, which has just died."""
+    """Return the gateway of a follower whose leader, node 2, has just died."""
     gateway = Gateway(NodeFacts(1, "c", "0", ENDPOINTS))
     gateway.step(Leadership("follower", Ballot(1, 2), 2))
     gateway.step(ELECTION)
@@ -31,21 +31,21 @@ def gateway() -> Gateway:
     return gateway
 
 
-def answers(gateway: Gateway, message: Any) -> list[tuple[int, int]]:
-    """Return the numbers that are answered, each with the leader that is named."""
+def redirects(gateway: Gateway, message: Any) -> list[tuple[int, int]]:
+    """Return the number of each answered request, with the leader that its response names."""
     sends = gateway.step(message).sends
     return [(send.message.number, send.message.leader) for send in sends if isinstance(send.message, Redirect)]
 
 
-def test_held_requests_are_sent_to_the_new_leader(gateway: Gateway) -> None:
-    assert answers(gateway, request(1)) == answers(gateway, request(2)) == []
-    assert answers(gateway, Leadership("follower", Ballot(2, 2), 2)) == [(1, 2), (2, 2)]
-    assert answers(gateway, Tick(9_000)) == []
+def test_deferred_requests_are_redirected_to_the_new_leader(gateway: Gateway) -> None:
+    assert redirects(gateway, request(1)) == redirects(gateway, request(2)) == []
+    assert redirects(gateway, Leadership("follower", Ballot(2, 2), 2)) == [(1, 2), (2, 2)]
+    assert redirects(gateway, Tick(9_000)) == []
 
 
-def test_held_requests_are_served_if_this_node_leads(gateway: Gateway) -> None:
+def test_deferred_requests_are_served_if_this_node_becomes_leader(gateway: Gateway) -> None:
     gateway.step(request(1))
-    assert answers(gateway, Leadership("leader", Ballot(2, 1), 1)) == []
+    assert redirects(gateway, Leadership("leader", Ballot(2, 1), 1)) == []
     (submitted,) = gateway.step(Tick(1_100)).sends
     assert isinstance(submitted, Send)
     assert submitted.to == Address(1, Role.PROPOSER)
@@ -53,23 +53,23 @@ def test_held_requests_are_served_if_this_node_leads(gateway: Gateway) -> None:
     assert len(submitted.message.commands) == 1
 
 
-def test_in_a_long_election_every_client_gets_a_definite_answer(gateway: Gateway) -> None:
-    """P9: a request without an answer may have taken effect, so it must not be held until its client gives up."""
+def test_in_a_long_election_every_client_gets_a_definite_response(gateway: Gateway) -> None:
+    """P9: an unanswered request is indefinite, so it must not be deferred until its client gives up."""
     gateway.step(request(1))
     assert gateway.wake_at_ms == 1_000 + limits.REQUEST_HELD_MS
-    assert answers(gateway, Tick(gateway.wake_at_ms - 1)) == []
-    assert answers(gateway, Tick(1_000 + limits.REQUEST_HELD_MS)) == [(1, 0)]
-    assert answers(gateway, request(2)) == [(2, 0)]
+    assert redirects(gateway, Tick(gateway.wake_at_ms - 1)) == []
+    assert redirects(gateway, Tick(1_000 + limits.REQUEST_HELD_MS)) == [(1, 0)]
+    assert redirects(gateway, request(2)) == [(2, 0)]
     assert gateway.wake_at_ms is None
 
 
-def test_only_a_bounded_amount_is_held(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_deferred_requests_are_bounded(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "HELD_REQUESTS_MAX", 2)
-    assert answers(gateway, request(1, bytes(limits.HELD_DATA_BYTES_MAX + 1))) == [(1, 0)]
-    assert answers(gateway, request(2)) == answers(gateway, request(3, bytes(limits.HELD_DATA_BYTES_MAX))) == []
-    assert answers(gateway, request(4)) == [(4, 0)]
+    assert redirects(gateway, request(1, bytes(limits.HELD_DATA_BYTES_MAX + 1))) == [(1, 0)]
+    assert redirects(gateway, request(2)) == redirects(gateway, request(3, bytes(limits.HELD_DATA_BYTES_MAX))) == []
+    assert redirects(gateway, request(4)) == [(4, 0)]
 
 
-def test_a_node_that_has_never_had_a_leader_holds_nothing() -> None:
+def test_a_node_that_has_never_had_a_leader_defers_nothing() -> None:
     gateway = Gateway(NodeFacts(1, "c", "0", ENDPOINTS))
-    assert answers(gateway, request(1)) == [(1, 0)]
+    assert redirects(gateway, request(1)) == [(1, 0)]

@@ -1,4 +1,4 @@
-"""Journal marks: peers that know them can detect a disk that was restored from an older copy."""
+"""Journal positions, which let peers detect a disk that was restored from an older copy."""
 
 import random
 from dataclasses import dataclass
@@ -22,25 +22,25 @@ A, B, C = 1 * RANDOM_RANGE + 5, 2 * RANDOM_RANGE + 7, 3 * RANDOM_RANGE
 
 
 @pytest.mark.parametrize(
-    ("heard", "forgotten"),
+    ("received", "forgotten"),
     [
         ((), False),
-        ((JournalMark(A, 10),), False),  # up to the end of that life
-        ((JournalMark(A, 11),), True),  # beyond the copy from which the next life started
-        ((JournalMark(B, 99),), False),  # of the current life
-        ((JournalMark(B + 1, 11),), True),  # another life started from the same copy
-        ((JournalMark(C, 11),), True),  # a life unknown to this journal
+        ((JournalMark(A, 10),), False),  # up to the end of that boot
+        ((JournalMark(A, 11),), True),  # beyond the copy that the next boot started from
+        ((JournalMark(B, 99),), False),  # in the current boot
+        ((JournalMark(B + 1, 11),), True),  # another boot started from the same copy
+        ((JournalMark(C, 11),), True),  # a boot that this journal does not know
         ((JournalMark(A, 10), JournalMark(C, 11)), True),
     ],
 )
-def test_a_journal_without_a_commit_that_peers_know_was_rolled_back(
-    heard: tuple[JournalMark, ...],
+def test_a_journal_that_lacks_a_commit_seen_by_peers_was_rolled_back(
+    received: tuple[JournalMark, ...],
     forgotten: bool,  # noqa: FBT001
 ) -> None:
-    assert was_rolled_back((JournalMark(A, 0), JournalMark(B, 10)), heard) is forgotten
+    assert was_rolled_back((JournalMark(A, 0), JournalMark(B, 10)), received) is forgotten
 
 
-def test_a_life_older_than_all_in_the_journal_proves_no_rollback() -> None:
+def test_a_boot_older_than_all_recorded_ones_does_not_prove_a_rollback() -> None:
     assert not was_rolled_back((JournalMark(B, 10), JournalMark(C, 20)), (JournalMark(A, 99),))
 
 
@@ -54,33 +54,33 @@ class Journal:
 
 @pytest.mark.parametrize("seed", range(30))
 def test_exactly_the_commits_missing_from_a_copy_are_detected(seed: int) -> None:
-    """A node commits, restarts, and is copied and restored; a peer hears some of it and is asked at each start."""
-    chance, number = random.Random(seed), 0
+    """A node commits, restarts, and is copied and restored. A peer sees some of this and is queried at each boot."""
+    rng, number = random.Random(seed), 0
     disk, copies = Journal(), [Journal()]
-    heard: list[tuple[JournalMark, int]] = []
+    received: list[tuple[JournalMark, int]] = []
     for _ in range(300):
-        match chance.choice(("commit", "commit", "commit", "hear", "copy", "start", "put back")):
+        match rng.choice(("commit", "commit", "commit", "hear", "copy", "start", "put back")):
             case "copy":
                 copies.append(disk)
-            case "start" | "put back" as how:
-                disk = disk if how == "start" else chance.choice(copies)
-                life = next_life(disk.lives, chance.random())
-                number += 1  # the start of a life is written, too
-                lives = (*disk.lives, JournalMark(life, len(disk.commits)))
-                disk = Journal(lives, (*disk.commits, number))
-                for mark, commit in heard:
-                    assert was_rolled_back(disk.lives, [mark]) is (commit not in disk.commits), mark
+            case "start" | "put back" as kwargs:
+                disk = disk if kwargs == "start" else rng.choice(copies)
+                boot = next_life(disk.lives, rng.random())
+                number += 1  # a boot is itself a commit
+                boots = (*disk.lives, JournalMark(boot, len(disk.commits)))
+                disk = Journal(boots, (*disk.commits, number))
+                for position, commit in received:
+                    assert was_rolled_back(disk.lives, [position]) is (commit not in disk.commits), position
             case "commit" if disk.lives:
                 number += 1
                 disk = Journal(disk.lives, (*disk.commits, number))
             case "hear" if disk.lives:
-                heard.append((JournalMark(disk.lives[-1].life, len(disk.commits)), disk.commits[-1]))
+                received.append((JournalMark(disk.lives[-1].life, len(disk.commits)), disk.commits[-1]))
 
 
 PEER = (2, 22)
 
 
-def test_a_late_mark_of_a_replaced_node_is_not_held_against_its_successor() -> None:
+def test_a_late_position_from_a_replaced_node_is_not_held_against_its_successor() -> None:
     peers, successor = PeerJournals(), (2, 23)
     peers.hear(PEER, JournalMark(B, 900))
     assert peers.hear(successor, JournalMark(A, 1))
@@ -88,15 +88,17 @@ def test_a_late_mark_of_a_replaced_node_is_not_held_against_its_successor() -> N
     assert peers.answer(successor, A) == (JournalMark(A, 1),)
 
 
-def test_stored_marks_without_an_incarnation_belong_to_the_member_of_that_time() -> None:
-    mark, peers = JournalMark(A, 5), PeerJournals()
+def test_stored_positions_without_an_incarnation_belong_to_the_member_at_that_time() -> None:
+    position, peers = JournalMark(A, 5), PeerJournals()
     now = Membership(1, (1, 2, 3, 4), True, (Voter(1, ""), Voter(2, ""), Voter(3, "", 34, 1), Voter(4, "", 44, 1)))
-    stored = (((2, 0), mark), ((3, 0), mark), ((4, 44), mark))
+    stored = (((2, 0), position), ((3, 0), position), ((4, 44), position))
     restore_heard(peers, stored, now, Ballot(5, 1), {2: 22, 3: 34, 4: 44}.__getitem__)
-    assert peers.all() == (((2, 22), mark), ((4, 44), mark)), "node 3 was replaced after the journal's last commit"
+    assert peers.all() == (((2, 22), position), ((4, 44), position)), (
+        "node 3 was replaced after the journal's last commit"
+    )
 
 
-def test_marks_of_a_finished_life_are_ignored() -> None:
+def test_positions_from_a_finished_boot_are_ignored() -> None:
     peers = PeerJournals()
     assert peers.hear(PEER, JournalMark(A, 5))
     assert peers.hear(PEER, JournalMark(A, 3)), "packets overtake each other"
@@ -107,8 +109,8 @@ def test_marks_of_a_finished_life_are_ignored() -> None:
     assert peers.of(PEER) == (JournalMark(A, 5), JournalMark(B, 4))
 
 
-def test_after_an_answer_marks_of_earlier_lives_are_ignored() -> None:
-    """Otherwise a vote in transit could count that the node has lost with its newer disk."""
+def test_after_a_report_positions_from_earlier_boots_are_ignored() -> None:
+    """Otherwise a vote still in transit could count, although the node lost it along with its newer disk."""
     peers = PeerJournals()
     peers.hear(PEER, JournalMark(A, 5))
     assert peers.answer(PEER, B) == (JournalMark(A, 5),)
@@ -117,7 +119,7 @@ def test_after_an_answer_marks_of_earlier_lives_are_ignored() -> None:
     assert peers.answer(PEER, B) == (JournalMark(A, 5), JournalMark(2 * RANDOM_RANGE, 6))
 
 
-def test_only_the_last_lives_of_a_peer_are_remembered() -> None:  # P10
+def test_only_the_latest_boots_of_a_peer_are_retained() -> None:  # P10
     peers = PeerJournals()
     for number in range(1, 100):
         peers.hear(PEER, JournalMark(number * RANDOM_RANGE, number))

@@ -1,4 +1,4 @@
-"""The learner: what it may treat as chosen in every order of messages, and what it reports (P1, P2, P6, P10)."""
+"""What the learner may treat as chosen under every message order, and what it reports (P1, P2, P6, P10)."""
 
 from collections.abc import Iterator
 from itertools import permutations, product
@@ -45,10 +45,10 @@ LOWER, HIGHER = Ballot(4, 3), Ballot(6, 1)
 BALLOTS = (LOWER, Ballot(5, 1), Ballot(5, 2), Ballot(5, 3), HIGHER)
 
 
-def check_after(learner: CheckedLearner, slot: int, why: Any) -> None:
-    """The learner has applied the log exactly up to this slot."""
-    assert learner.applied_upto == slot, why
-    assert learner.live.state.snapshot() == snapshot_after(slot), why
+def assert_applied_upto(learner: CheckedLearner, slot: int, reason: Any) -> None:
+    """Assert that the learner has applied the log exactly up to `slot`."""
+    assert learner.applied_upto == slot, reason
+    assert learner.core.state.snapshot() == snapshot_after(slot), reason
 
 
 # --- the quorum rule -------------------------------------------------------------------------------------------------
@@ -56,21 +56,21 @@ def check_after(learner: CheckedLearner, slot: int, why: Any) -> None:
 
 @pytest.mark.parametrize("size", [1, 2, 3, 4, 5])
 def test_a_slot_is_applied_once_this_node_and_a_majority_accepted_it_under_one_ballot(size: int) -> None:
-    """P1, for every set of voters under two ballots and every node; strangers and repetitions do not count."""
+    """P1, for every set of voters under two ballots and every node. Non-members and duplicates do not count."""
     members = tuple(range(1, size + 1))
     for me, voted in product({1, size}, product((None, TERM, HIGHER), repeat=size)):
         messages: list[Any] = []
         for node, ballot in zip(members, voted, strict=True):
             if ballot is not None:
                 messages.append(Learn(vote(1, ballot)) if node == me else Accepted(ballot, node, 1))
-        strangers = [Accepted(ballot, node, 1) for ballot in (TERM, HIGHER) for node in (0, size + 1, 99)]
+        non_members = [Accepted(ballot, node, 1) for ballot in (TERM, HIGHER) for node in (0, size + 1, 99)]
         mine = voted[me - 1]
         majority = mine is not None and 2 * voted.count(mine) > size
         for order in (messages, messages[::-1]):
             learner = CheckedLearner.at(node=me, members=members)
-            for message in (*strangers, *order, *order):
+            for message in (*non_members, *order, *order):
                 learner.step(message)
-            check_after(learner, int(majority), (me, voted))
+            assert_applied_upto(learner, int(majority), (me, voted))
 
 
 @pytest.mark.parametrize("size", [1, 2, 3, 4, 5])
@@ -83,7 +83,7 @@ def test_the_order_of_votes_does_not_matter(size: int) -> None:
         for count, message in enumerate(order, 1):
             learner.step(message)
             enough = 2 * count > size and votes[0] in order[:count]
-            check_after(learner, int(enough), order)
+            assert_applied_upto(learner, int(enough), order)
 
 
 def test_votes_count_only_for_the_ballot_that_this_node_accepted_last() -> None:
@@ -94,24 +94,24 @@ def test_votes_count_only_for_the_ballot_that_this_node_accepted_last() -> None:
             continue
         for others in product((first, second, None), repeat=4):
             if others.count(first) >= 2:
-                continue  # that is a majority together with the node's first vote
+                continue  # together with this node's first vote, that would be a majority
             learner = CheckedLearner.at(node=1, members=members)
             learner.step(Learn(Vote(1, first, encode(NoOp()))))
             learner.step(Learn(vote(1, second)))
             for node, ballot in zip(members[1:], others, strict=True):
                 if ballot is not None:
                     learner.step(Accepted(ballot, node, 1))
-            check_after(learner, int(others.count(second) >= 2), (first, second, others))
+            assert_applied_upto(learner, int(others.count(second) >= 2), (first, second, others))
 
 
 def test_votes_are_counted_only_within_the_window_ahead() -> None:
-    """P10: a peer that counts far ahead must not fill the memory."""
+    """P10: votes for slots far ahead must not exhaust memory."""
     for applied, slot in product(
         (0, 3), (-1, 0, 1, limits.SLOTS_COUNTED_AHEAD_MAX, limits.SLOTS_COUNTED_AHEAD_MAX + 1, 10**12)
     ):
         learner = CheckedLearner.at(applied)
         learner.step(Accepted(TERM, 1, applied + slot))
-        assert (applied + slot in learner.live._accepted_by) == (1 <= slot <= limits.SLOTS_COUNTED_AHEAD_MAX), (
+        assert (applied + slot in learner.core._accepted_by) == (1 <= slot <= limits.SLOTS_COUNTED_AHEAD_MAX), (
             applied,
             slot,
         )
@@ -121,19 +121,19 @@ def test_votes_are_counted_only_within_the_window_ahead() -> None:
 
 
 def test_a_watermark_applies_only_what_this_node_accepted_under_exactly_its_ballot() -> None:
-    """P1 (decision 6), for every order of vote and marks; the highest mark of the highest ballot counts."""
-    marks = [Watermark(ballot, upto) for ballot in BALLOTS for upto in (0, 1)]
-    for mine, one, two in product(BALLOTS, marks, marks):
-        for order in permutations((Learn(vote(1, mine)), one, two)):
-            learner, heard, voted, applied = CheckedLearner.at(), (NO_BALLOT, 0), False, False
+    """P1 (decision 6), for every order of vote and watermarks. The highest watermark of the highest ballot wins."""
+    watermarks = [Watermark(ballot, upto) for ballot in BALLOTS for upto in (0, 1)]
+    for mine, first, second in product(BALLOTS, watermarks, watermarks):
+        for order in permutations((Learn(vote(1, mine)), first, second)):
+            learner, received, voted, applied = CheckedLearner.at(), (NO_BALLOT, 0), False, False
             for message in order:
                 learner.step(message)
                 if isinstance(message, Watermark):
-                    heard = max(heard, (message.ballot, message.chosen_upto))
+                    received = max(received, (message.ballot, message.chosen_upto))
                 else:
                     voted = True
-                applied = applied or (voted and heard[0] == mine and heard[1] >= 1)
-                check_after(learner, int(applied), order)
+                applied = applied or (voted and received[0] == mine and received[1] >= 1)
+                assert_applied_upto(learner, int(applied), order)
 
 
 def test_a_watermark_over_many_slots_stops_at_the_first_vote_of_another_ballot() -> None:
@@ -156,7 +156,7 @@ def test_a_watermark_over_many_slots_stops_at_the_first_vote_of_another_ballot()
 
 
 def arrivals() -> Iterator[tuple[list[Any], dict[int, list[set[int]]]]]:
-    """Yield sets of messages, and for each slot the combinations of them that show it as chosen."""
+    """Yield sets of messages, with the subsets that prove each slot chosen."""
     quorums: list[Any] = []
     for slot in (1, 2, 3):
         quorums += [Learn(vote(slot)), Accepted(TERM, 3, slot)]
@@ -168,9 +168,9 @@ def arrivals() -> Iterator[tuple[list[Any], dict[int, list[set[int]]]]]:
     yield [*mixed, Accepted(TERM, 3, 4)], {1: [{0, 1}, {0, 3}], 2: [{2, 3}], 3: [{4}], 4: [{5, 6}]}
 
 
-@pytest.mark.parametrize(("messages", "knowing"), list(arrivals()), ids=["quorums", "watermark", "chosen", "mixed"])
+@pytest.mark.parametrize(("messages", "proofs"), list(arrivals()), ids=["quorums", "watermark", "chosen", "mixed"])
 def test_slots_are_applied_in_order_without_a_gap_however_their_messages_arrive(
-    messages: list[Any], knowing: dict[int, list[set[int]]]
+    messages: list[Any], proofs: dict[int, list[set[int]]]
 ) -> None:
     """P1: after each message, exactly the longest run of known slots is applied and reported."""
     learner = CheckedLearner.at()
@@ -178,23 +178,23 @@ def test_slots_are_applied_in_order_without_a_gap_however_their_messages_arrive(
     expected: dict[tuple[int, int], Effects] = {}
     for order in permutations(range(len(messages))):
         learner, applied = CheckedLearner.at(), 0
-        for count, place in enumerate(order, 1):
-            heard = frozenset(order[:count])
-            if heard not in runs:
-                known = [slot for slot in knowing if any(need <= heard for need in knowing[slot])]
-                runs[heard] = next(slot - 1 for slot in range(1, 6) if slot not in known)
-            learner.step(messages[place])
-            now = (applied, runs[heard])
+        for count, index in enumerate(order, 1):
+            received = frozenset(order[:count])
+            if received not in runs:
+                known = [slot for slot in proofs if any(need <= received for need in proofs[slot])]
+                runs[received] = next(slot - 1 for slot in range(1, 6) if slot not in known)
+            learner.step(messages[index])
+            now = (applied, runs[received])
             if now not in expected:
                 expected[now] = Effects([], outcome_sends(range(applied + 1, now[1] + 1), applied))
             assert learner.applied_upto == now[1], (order, count)
             assert learner.effects == expected[now], (order, count)
             applied = now[1]
-        assert applied == len(knowing)
-    for message in messages:  # late repetitions after the last order
+        assert applied == len(proofs)
+    for message in messages:  # late duplicates, after the last permutation
         assert learner.step(message) == []
         assert learner.effects == Effects()
-    check_after(learner, len(knowing), "the last order")
+    assert_applied_upto(learner, len(proofs), "the last order")
 
 
 def test_a_chosen_value_is_applied_whatever_this_node_voted_for() -> None:
@@ -204,7 +204,7 @@ def test_a_chosen_value_is_applied_whatever_this_node_voted_for() -> None:
         if mine is not None:
             learner.step(Learn(Vote(1, mine, encode(NoOp()))))
         learner.step(Chosen(vote(1, ballot)))
-        check_after(learner, 1, (mine, ballot))
+        assert_applied_upto(learner, 1, (mine, ballot))
 
 
 def test_slots_already_in_the_state_are_never_applied_again() -> None:
@@ -216,18 +216,18 @@ def test_slots_already_in_the_state_are_never_applied_again() -> None:
             for message in (Learn(old), Chosen(old), Accepted(ballot, 1, slot), Watermark(ballot, slot)):
                 learner.step(message)
                 assert learner.effects == Effects(), (applied, message)
-            check_after(learner, applied, (applied, slot))
+            assert_applied_upto(learner, applied, (applied, slot))
 
 
 @pytest.mark.parametrize("data", [b"", b"\xff", b"\x80", encode(vote(1)), encode(Accepted(TERM, 1, 1))], ids=repr)
 def test_a_chosen_entry_that_cannot_be_read_stops_the_node(data: bytes) -> None:
-    """The node must not guess, because all nodes would have to guess the same."""
+    """Guessing is unsafe, because all nodes would have to guess the same way."""
     learner = Learner(ME, MEMBERS, LeaseState())
     with pytest.raises(Corrupt, match="slot 1"):
         learner.step(Chosen(Vote(1, TERM, data)))
 
 
-# --- answers, events, deadlines --------------------------------------------------------------------------------------
+# --- responses, events, deadlines ------------------------------------------------------------------------------------
 
 
 def test_commands_are_answered_only_while_this_node_leads_under_their_term() -> None:
@@ -249,56 +249,58 @@ def test_a_deposed_leader_answers_no_more_commands() -> None:
             learner = CheckedLearner.at(1)
             learner.step(Leadership("leader", TERM, ME))
             learner.step(Leadership("follower", after, leader))
-            assert learner.told(Chosen(vote(2)), Applied) == [], (after, leader)
+            assert learner.step_and_collect(Chosen(vote(2)), Applied) == [], (after, leader)
 
 
 def test_leader_and_follower_publish_the_same_events() -> None:
     """P1: all nodes must agree on the events."""
-    story = sample_history().log
+    history = sample_history().log
     feeds = []
-    for leading in (NO_BALLOT, *sorted({item.term for item in story if isinstance(item, Batch)})):
+    for leading in (NO_BALLOT, *sorted({item.term for item in history if isinstance(item, Batch)})):
         learner = CheckedLearner.at()
         learner.step(Leadership("leader", leading, ME if leading != NO_BALLOT else 0))
-        for slot, item in enumerate(story, 1):
+        for slot, item in enumerate(history, 1):
             learner.step(Chosen(Vote(slot, TERM, encode(item))))
-        feeds += learner.told(Tick(1), Events)
+        feeds += learner.step_and_collect(Tick(1), Events)
     assert feeds[0].events
     assert all(feed == feeds[0] for feed in feeds)
 
 
-def test_events_are_collected_after_a_lone_one_and_published_once_in_order() -> None:
-    """P11 of the feed: nothing is lost or repeated, and a subscriber waits for no more than the limit."""
-    story = sample_history().log
+def test_events_after_the_first_are_batched_and_published_once_in_order() -> None:
+    """P11 for the feed: no event is lost or duplicated, and none is delayed beyond the limit."""
+    history = sample_history().log
     learner, published, revision = CheckedLearner.at(), [], 0
-    for now, item in enumerate(story, 1):
+    for now, item in enumerate(history, 1):
         learner.step(Chosen(Vote(now, TERM, encode(item))))
-        told = learner.told(Tick(now), Events)
-        assert len(told) <= 1
-        published += [(now, event.revision) for events in told for event in events.events]
-        if learner.live.state.revision > revision == 0:
-            assert told, "a lone event does not wait"
-        revision = learner.live.state.revision
-        if not told and published and published[-1][1] < revision:
-            wake = learner.live.wake_at_ms
+        sent = learner.step_and_collect(Tick(now), Events)
+        assert len(sent) <= 1
+        published += [(now, event.revision) for events in sent for event in events.events]
+        if learner.core.state.revision > revision == 0:
+            assert sent, "a lone event does not wait"
+        revision = learner.core.state.revision
+        if not sent and published and published[-1][1] < revision:
+            wake = learner.core.wake_at_ms
             assert wake is not None
             assert wake <= published[-1][0] + limits.EVENTS_COLLECTED_MS
-    published += [(0, event.revision) for events in learner.told(Tick(10_000), Events) for event in events.events]
+    published += [
+        (0, event.revision) for events in learner.step_and_collect(Tick(10_000), Events) for event in events.events
+    ]
     assert [number for _, number in published] == list(range(1, revision + 1))
 
 
-def test_the_timer_of_a_leader_never_has_a_later_deadline_than_the_next_one() -> None:
-    """P4 needs no timer, but without it no lease would end. It gets no unnecessary messages."""
-    story = sample_history().log
-    for start in range(len(story)):
-        learner, told = CheckedLearner.at(), 0
-        for slot, item in enumerate(story, 1):
+def test_the_timer_of_a_leader_is_never_set_later_than_the_next_deadline() -> None:
+    """P4 holds without the timer, but no lease would ever expire. The timer gets no redundant messages."""
+    history = sample_history().log
+    for start in range(len(history)):
+        learner, sent = CheckedLearner.at(), 0
+        for slot, item in enumerate(history, 1):
             if slot == start + 1:
-                learner.heard_deadline = None
+                learner.last_deadline = None
                 learner.step(Leadership("leader", Ballot(99, ME), ME))
             learner.step(Chosen(Vote(slot, TERM, encode(item))))
-            before, news = learner.heard_deadline, learner.told(Tick(slot), NextDeadline)
-            told += len(news)
-            state = learner.live.state
+            before, news = learner.last_deadline, learner.step_and_collect(Tick(slot), NextDeadline)
+            sent += len(news)
+            state = learner.core.state
             clock, deadline = state.clock_ms, state.next_deadline_ms()
             if slot <= start:
                 assert news == [], "a follower has no deadlines to keep"
@@ -306,52 +308,52 @@ def test_the_timer_of_a_leader_never_has_a_later_deadline_than_the_next_one() ->
             known = before.deadline_ms if before is not None else 0
             due = (deadline and (not known or deadline < known)) or 0 < known <= clock
             assert news == ([NextDeadline(clock, deadline)] if due else []), (start, slot)
-            heard = learner.heard_deadline
-            assert deadline == 0 or (heard is not None and 0 < heard.deadline_ms <= deadline), (start, slot)
-            assert learner.told(Tick(slot), NextDeadline) == [], "told twice"
+            received = learner.last_deadline
+            assert deadline == 0 or (received is not None and 0 < received.deadline_ms <= deadline), (start, slot)
+            assert learner.step_and_collect(Tick(slot), NextDeadline) == [], "told twice"
         learner.step(Leadership("leader", Ballot(100, ME), ME))
-        assert bool(learner.told(Tick(10**6), NextDeadline)) == bool(learner.live.state.next_deadline_ms())
-        assert start or told
+        assert bool(learner.step_and_collect(Tick(10**6), NextDeadline)) == bool(learner.core.state.next_deadline_ms())
+        assert start or sent
 
 
 # --- progress and saving ---------------------------------------------------------------------------------------------
 
 
 def test_progress_carries_the_highest_ballot_under_which_anything_was_applied() -> None:
-    """P1 (decision 6): a leader under a lower ballot must know it; reported once at the end of the batch."""
+    """P1 (decision 6): a leader with a lower ballot must find out. It is reported once, at the end of the batch."""
     for ballots in product(BALLOTS, repeat=3):
         learner = CheckedLearner.at()
         for slot, ballot in enumerate(ballots, 1):
             learner.step(Chosen(vote(slot, ballot)))
             progress = Progress(slot, 0, max(ballots[:slot]))
             expected = Effects([], [Send(Address(ME, Role.PROPOSER), progress)])
-            assert learner.without_summary(Tick(1)) == expected, ballots
-            assert learner.without_summary(Tick(1)) == Effects(), "nothing new"
+            assert learner.step_without_summary(Tick(1)) == expected, ballots
+            assert learner.step_without_summary(Tick(1)) == Effects(), "nothing new"
 
 
 def test_the_state_is_saved_regularly_and_then_the_journal_may_be_truncated(monkeypatch: pytest.MonkeyPatch) -> None:
-    """P2: the acceptor is told in the step that requests the write, after the write."""
+    """P2: the acceptor is notified in the step that requests the write, once the write is done."""
     monkeypatch.setattr(limits, "SAVE_EVERY_SLOTS", 3)
     every = limits.SAVE_EVERY_MS
     for first, second in product(range(5), range(5)):
         for elapsed in (0, 1, every - 1, every, every + 1, 10 * every):
-            learner, applied, saved, saved_at, told = CheckedLearner.at(), 0, 0, 0, 0
+            learner, applied, saved, saved_at, sent = CheckedLearner.at(), 0, 0, 0, 0
             for more, now in ((first, every), (second, every + elapsed), (0, every + elapsed)):
                 for _ in range(more):
                     applied += 1
                     learner.step(Chosen(vote(applied)))
-                effects, expected = learner.without_summary(Tick(now)), Effects()
+                effects, expected = learner.step_without_summary(Tick(now)), Effects()
                 if applied - saved >= 3 or (applied > saved and now - saved_at >= every):
                     saved, saved_at = applied, now
                     expected.write(SaveState())
                 progress = Progress(applied, saved, TERM if applied else NO_BALLOT)
                 if expected.writes:
                     expected.send(Address(ME, Role.ACCEPTOR), progress)
-                if applied != told:
-                    told = applied
+                if applied != sent:
+                    sent = applied
                     expected.send(Address(ME, Role.PROPOSER), progress)
                 assert effects == expected, (first, second, elapsed, now)
-                wake = learner.live.wake_at_ms
+                wake = learner.core.wake_at_ms
                 assert applied == saved or (wake is not None and wake <= saved_at + every), "saved too late"
 
 
@@ -379,8 +381,8 @@ def test_many_changes_are_saved_in_slices_and_reported_only_when_complete(monkey
             if isinstance(write, SaveSome):
                 learner.state.take_changes(write.count)
         saved = SaveState in map(type, effects.writes)
-        told = [send for send in effects.sends if send.to.role is Role.ACCEPTOR and isinstance(send.message, Progress)]
-        assert bool(told) == saved
+        sent = [send for send in effects.sends if send.to.role is Role.ACCEPTOR and isinstance(send.message, Progress)]
+        assert bool(sent) == saved
         assert learner.saved_upto == (slots if saved else saved_upto)
         return saved
 
@@ -393,7 +395,7 @@ def test_many_changes_are_saved_in_slices_and_reported_only_when_complete(monkey
     learner.state.forget_changes()
     written.clear()
     saved_upto = slots
-    while True:  # more changes than a slice holds, repeatedly: it must end nevertheless
+    while True:  # repeatedly more changes than fit in a slice; the save must still finish
         choose(5)
         now += limits.SAVE_SLICE_EVERY_MS
         if tick():
@@ -402,45 +404,45 @@ def test_many_changes_are_saved_in_slices_and_reported_only_when_complete(monkey
     assert SaveSome in written
 
 
-def test_the_summary_has_the_chosen_and_the_applied_slot() -> None:
+def test_the_summary_reports_the_chosen_and_the_applied_slot() -> None:
     for applied, upto in product(range(4), range(7)):
         learner = CheckedLearner.at(applied)
         learner.step(Watermark(TERM, upto))
-        summary, state = learner.live.summary(), learner.live.state
+        summary, state = learner.core.summary(), learner.core.state
         assert (summary.chosen_upto, summary.applied_upto) == (max(applied, upto), applied)
         assert (summary.clock_ms, summary.revision) == (state.clock_ms, state.revision)
         assert (summary.sessions, summary.held, summary.waiting) == (max(applied - 1, 0), 0, 0)
 
 
-def test_a_changed_summary_is_sent_to_the_gateway_but_not_too_often() -> None:
-    """P10, for every pattern and interval of changes; a delayed summary is sent when its time comes."""
+def test_summary_updates_to_the_gateway_are_rate_limited() -> None:
+    """P10, for every pattern and interval of changes. A delayed summary is sent once it is due."""
     every = limits.SUMMARY_EVERY_MS
     for changes, pause in product(product((None, "mark", "slot"), repeat=4), (0, 1, every - 1, every, 3 * every)):
-        learner, now, told, told_at = CheckedLearner.at(), 1000, (0, 0), -every
+        learner, now, sent, sent_at = CheckedLearner.at(), 1000, (0, 0), -every
         for change in changes:
             now += pause
             if change == "mark":
-                ballot, upto = learner.live.watermark
+                ballot, upto = learner.core.watermark
                 learner.step(Watermark(max(ballot, LOWER), upto + 1))
             elif change == "slot":
                 learner.step(Chosen(vote(learner.applied_upto + 1)))
-            news = learner.told(Tick(now), Summary)
-            figures = (learner.applied_upto, max(learner.applied_upto, learner.live.watermark[1]))
-            if figures != told and now - told_at >= every:
-                assert news == [learner.live.summary()], (changes, pause)
-                told, told_at = figures, now
+            news = learner.step_and_collect(Tick(now), Summary)
+            figures = (learner.applied_upto, max(learner.applied_upto, learner.core.watermark[1]))
+            if figures != sent and now - sent_at >= every:
+                assert news == [learner.core.summary()], (changes, pause)
+                sent, sent_at = figures, now
             else:
                 assert news == [], (changes, pause)
-            wake = learner.live.wake_at_ms
-            assert figures == told or (wake is not None and wake <= told_at + every), "told too late"
+            wake = learner.core.wake_at_ms
+            assert figures == sent or (wake is not None and wake <= sent_at + every), "told too late"
 
 
 def test_a_batch_of_a_deposed_leader_is_applied_in_its_slot_and_has_no_effect() -> None:
     """P4: a straggler adopted by a later leader affects neither the clock nor anything else."""
     for term in BALLOTS:
         learner = CheckedLearner.at(2)
-        before = learner.live.state.clock_ms
+        before = learner.core.state.clock_ms
         item = entry(3, term)
         learner.step(Chosen(Vote(3, HIGHER, encode(item))))
         assert learner.applied_upto == 3
-        assert (learner.live.state.clock_ms == before) == (term != TERM), term
+        assert (learner.core.state.clock_ms == before) == (term != TERM), term

@@ -1,4 +1,4 @@
-"""Catch-up of the learner: when it fetches, from which node, and how a snapshot is transferred (P1, P2, P10, P11)."""
+"""Learner catch-up: when and from which node it fetches, and snapshot transfer (P1, P2, P10, P11)."""
 
 from itertools import product
 
@@ -37,22 +37,22 @@ PEER = 1
 """The node that serves the snapshots in these tests."""
 
 
-def chunk_of(slot: int, offset: int, size: int, sender: int = PEER) -> SnapshotChunk:
+def make_chunk(slot: int, offset: int, size: int, sender: int = PEER) -> SnapshotChunk:
     """Return a chunk of the snapshot at a slot."""
     data = snapshot_after(slot)
     return SnapshotChunk(sender, slot, offset, len(data), data[offset : offset + size])
 
 
-def ask(slot: int, offset: int, sender: int = PEER) -> list[Send]:
+def chunk_request(slot: int, offset: int, sender: int = PEER) -> list[Send]:
     return [Send(Address(sender, Role.LEARNER), FetchSnapshot(ME, slot, offset))]
 
 
-def needing(upto: int = 9, now_ms: int = 1000) -> CheckedLearner:
+def needing_snapshot(upto: int = 9, now_ms: int = 1000) -> CheckedLearner:
     """Return a learner that was just told to fetch a snapshot from `PEER`."""
     learner = CheckedLearner.at()
     learner.step(Watermark(TERM, upto))
     learner.step(Tick(now_ms))
-    assert learner.step(SnapshotNeeded(PEER)) == ask(0, 0)
+    assert learner.step(SnapshotNeeded(PEER)) == chunk_request(0, 0)
     return learner
 
 
@@ -66,16 +66,16 @@ def installed(slot: int) -> Effects:
 # --- gaps ------------------------------------------------------------------------------------------------------------
 
 
-def test_a_gap_is_fetched_after_a_while_and_again_until_it_is_closed() -> None:
+def test_a_gap_is_fetched_after_a_delay_and_retried_until_it_is_closed() -> None:
     """The vote may still arrive through this node's own journal; a request may be lost."""
     for applied, upto, ballot in product(range(3), range(6), (TERM, OF_THREE, OF_ME)):
         learner, since = CheckedLearner.at(applied), 1000
         learner.step(Watermark(ballot, upto))
-        gap = upto > applied and ballot != OF_ME  # it knows its own proposals without asking
+        gap = upto > applied and ballot != OF_ME  # a leader knows its own proposals without fetching
         leader, other = (1, 3) if ballot == TERM else (3, 1)
         due = {RETRY: leader, 2 * RETRY: other, 5 * RETRY: leader} if gap else {}
         for after in (0, 1, RETRY - 1, RETRY, RETRY + 1, 2 * RETRY - 1, 2 * RETRY, 5 * RETRY, 5 * RETRY + 1):
-            sends = learner.without_summary(Tick(since + after)).sends
+            sends = learner.step_without_summary(Tick(since + after)).sends
             fetch = [Send(Address(due[after], Role.ACCEPTOR), Fetch(ME, applied + 1))] if after in due else []
             assert sends == fetch, (applied, upto, ballot, after)
 
@@ -86,12 +86,12 @@ def test_a_successful_fetch_is_followed_by_the_next_one_at_once() -> None:
         learner = CheckedLearner.at()
         learner.step(Watermark(TERM, upto))
         learner.step(Tick(0))
-        fetched = learner.told(Tick(RETRY), Fetch)
+        fetched = learner.step_and_collect(Tick(RETRY), Fetch)
         while learner.applied_upto < upto:
             assert fetched == [Fetch(ME, learner.applied_upto + 1)]
             for slot in range(learner.applied_upto + 1, min(learner.applied_upto + page, upto) + 1):
                 learner.step(Chosen(vote(slot)))
-            fetched = learner.told(Tick(RETRY + 1), Fetch)
+            fetched = learner.step_and_collect(Tick(RETRY + 1), Fetch)
         assert fetched == []
 
 
@@ -103,11 +103,11 @@ def test_a_gap_long_after_a_catch_up_is_also_fetched_only_after_a_wait() -> None
         learner.step(Tick(0))
         for slot in range(1, pages + 1):
             learner.step(Chosen(vote(slot)))
-        assert learner.told(Tick(RETRY), Fetch) == []
+        assert learner.step_and_collect(Tick(RETRY), Fetch) == []
         learner.step(Tick(20 * RETRY))
         learner.step(Watermark(TERM, pages + 1))
-        assert learner.told(Tick(30 * RETRY), Fetch) == [], "fetched at once"
-        assert learner.told(Tick(31 * RETRY), Fetch) == [Fetch(ME, pages + 1)]
+        assert learner.step_and_collect(Tick(30 * RETRY), Fetch) == [], "fetched at once"
+        assert learner.step_and_collect(Tick(31 * RETRY), Fetch) == [Fetch(ME, pages + 1)]
 
 
 def test_a_gap_that_closes_by_itself_is_never_fetched() -> None:
@@ -117,23 +117,23 @@ def test_a_gap_that_closes_by_itself_is_never_fetched() -> None:
         learner.step(Tick(0))
         for slot in range(1, upto + 1):
             learner.step(Learn(vote(slot)))
-        assert learner.told(Tick(RETRY), Fetch) == []
+        assert learner.step_and_collect(Tick(RETRY), Fetch) == []
         learner.step(Watermark(TERM, upto + 1))
-        assert learner.told(Tick(5 * RETRY), Fetch) == [], "a new gap begins when it is noticed"
+        assert learner.step_and_collect(Tick(5 * RETRY), Fetch) == [], "a new gap begins when it is noticed"
 
 
-@pytest.mark.parametrize("mark", [NO_BALLOT, TERM, OF_ME], ids=["no mark", "the mark of a peer", "its own mark"])
-def test_a_candidate_that_is_behind_catches_up_from_the_peer_that_showed_it(mark: Ballot) -> None:
-    """It must catch up before it leads. The leader of the last mark may be dead, or be this node."""
+@pytest.mark.parametrize("watermark", [NO_BALLOT, TERM, OF_ME], ids=["no mark", "the mark of a peer", "its own mark"])
+def test_a_lagging_candidate_catches_up_from_the_peer_that_revealed_the_gap(watermark: Ballot) -> None:
+    """It must catch up before it leads. The sender of the last watermark may be dead, or may be this node."""
     for applied, upto, behind in product(range(3), range(6), range(7)):
-        learner, asked = CheckedLearner.at(applied), []
-        if mark != NO_BALLOT:
-            learner.step(Watermark(mark, upto))
+        learner, requested = CheckedLearner.at(applied), []
+        if watermark != NO_BALLOT:
+            learner.step(Watermark(watermark, upto))
         learner.step(CatchUpFrom(3, behind))
         for retry in range(5):
             learner.step(Tick(1000 + retry * RETRY))
-            asked += [send.to for send in learner.effects.sends if isinstance(send.message, Fetch)]
-        assert (asked[:1] == [Address(3, Role.ACCEPTOR)]) == (behind > applied), (upto, applied, behind, asked)
+            requested += [send.to for send in learner.effects.sends if isinstance(send.message, Fetch)]
+        assert (requested[:1] == [Address(3, Role.ACCEPTOR)]) == (behind > applied), (upto, applied, behind, requested)
 
 
 def test_a_learner_catches_up_from_the_new_leader() -> None:
@@ -143,21 +143,21 @@ def test_a_learner_catches_up_from_the_new_leader() -> None:
         learner.step(CatchUpFrom(3, behind))
         learner.step(Watermark(TERM, upto))
         learner.step(Tick(1000))
-        sends = learner.without_summary(Tick(1000 + RETRY)).sends
+        sends = learner.step_without_summary(Tick(1000 + RETRY)).sends
         assert sends == [Send(Address(1, Role.ACCEPTOR), Fetch(ME, 1))], (upto, behind)
 
 
 def fetched_from(learner: CheckedLearner, now_ms: int, times: int) -> list[int]:
     """Return the nodes that the learner asks for votes or for a snapshot."""
-    asked = []
+    requested = []
     for turn in range(times):
         learner.step(Tick(now_ms + turn * RETRY))
-        asked += [send.to.node for send in learner.effects.sends if isinstance(send.message, Fetch | FetchSnapshot)]
-    return asked
+        requested += [send.to.node for send in learner.effects.sends if isinstance(send.message, Fetch | FetchSnapshot)]
+    return requested
 
 
 def test_each_member_is_asked_in_turn_until_one_answers() -> None:
-    """If the leader has died, this node should have caught up before it stands for election."""
+    """If the leader has died, this node should catch up before it campaigns."""
     learner = CheckedLearner.at(members=(1, 2, 3, 4, 5))
     learner.step(Watermark(OF_THREE, 9))
     assert fetched_from(learner, 1000, 7) == [3, 1, 4, 5, 3, 1]
@@ -172,17 +172,17 @@ def test_each_member_is_asked_in_turn_until_one_answers() -> None:
     assert fetched_from(learner, 40_000, 3) == [5, 1], "the next time, the leader comes first again"
 
 
-@pytest.mark.parametrize(("leader", "asked"), [(NO_BALLOT, [3, 1, 3]), (Ballot(9, 4), [3, 4, 1])])
-def test_besides_the_members_only_a_known_leader_is_asked(leader: Ballot, asked: list[int]) -> None:
+@pytest.mark.parametrize(("leader", "requested"), [(NO_BALLOT, [3, 1, 3]), (Ballot(9, 4), [3, 4, 1])])
+def test_the_only_non_member_asked_is_a_known_leader(leader: Ballot, requested: list[int]) -> None:
     """The members may have changed in the slots that this node is missing."""
     learner = CheckedLearner.at()
     learner.step(Watermark(leader, 5 if leader != NO_BALLOT else 0))
     learner.step(CatchUpFrom(3, INT_MAX))
-    assert fetched_from(learner, 1000, 4) == asked
+    assert fetched_from(learner, 1000, 4) == requested
 
 
-def test_a_peer_that_does_not_answer_is_asked_in_turns_with_the_leader() -> None:
-    """Seed 8000003770: it was a member no more, and was asked for ever. Seed 8100000893: it was the only one left."""
+def test_an_unresponsive_peer_is_asked_alternately_with_the_leader() -> None:
+    """Seed 8000003770 kept asking a former member forever; in seed 8100000893 that peer was the only one left."""
     learner = CheckedLearner.at()
     learner.step(Watermark(TERM, 5))
     learner.step(CatchUpFrom(3, INT_MAX))
@@ -195,7 +195,7 @@ def test_a_peer_that_does_not_answer_is_asked_in_turns_with_the_leader() -> None
 # --- serving a snapshot ----------------------------------------------------------------------------------------------
 
 
-def test_a_snapshot_is_served_to_peers_in_pieces_that_make_up_its_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_snapshot_is_served_in_chunks_that_add_up_to_its_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
     """P11: an offset beyond the end restarts the transfer."""
     for size in (1, 7, 100, len(snapshot_after(2)) - 1, len(snapshot_after(2)), 10_000):
         monkeypatch.setattr(limits, "SNAPSHOT_CHUNK_BYTES", size)
@@ -205,7 +205,7 @@ def test_a_snapshot_is_served_to_peers_in_pieces_that_make_up_its_bytes(monkeypa
         for slot, offset in product((0, 1, 2, 3, 10**9), (0, 1, size, total - 1, total, total + 1, 10**9)):
             learner.step(FetchSnapshot(PEER, 0, 0))
             start = offset if slot == 2 and offset < total else 0
-            expected = Send(Address(PEER, Role.LEARNER), chunk_of(2, start, size - start % size, ME))
+            expected = Send(Address(PEER, Role.LEARNER), make_chunk(2, start, size - start % size, ME))
             assert learner.step(FetchSnapshot(PEER, slot, offset)) == [expected], (size, slot, offset)
 
 
@@ -218,7 +218,7 @@ def test_a_snapshot_that_is_being_fetched_stays_the_same_while_the_state_moves_o
     while offset < len(snapshot_after(2)):
         learner.step(Chosen(vote(learner.applied_upto + 1)))
         learner.step(Tick(offset))
-        expected = Send(Address(PEER, Role.LEARNER), chunk_of(2, offset, 50, ME))
+        expected = Send(Address(PEER, Role.LEARNER), make_chunk(2, offset, 50, ME))
         assert learner.step(FetchSnapshot(PEER, 2, offset)) == [expected]
         offset += 50
 
@@ -231,213 +231,215 @@ def test_a_snapshot_that_no_peer_fetches_is_dropped(size: int, monkeypatch: pyte
     learner.step(FetchSnapshot(PEER, 0, 0))
     learner.step(Tick(50_000))
     done = (limits.SNAPSHOT_KEPT_DONE_MS, limits.JOURNAL_HELD_MS)
-    for kept_ms in (limits.SNAPSHOT_KEPT_MS,) if size == 10 else done:
-        assert learner.live.wake_at_ms == 50_001 + kept_ms
-        learner.step(Tick(50_000 + kept_ms))
-        assert learner.live._snapshot_sender
-        learner.step(Tick(50_001 + kept_ms))
-        assert not learner.live._snapshot_sender or not learner.live._snapshot_sender.kept
-    assert learner.live._snapshot_sender is None
-    assert learner.live.wake_at_ms is None
+    for retention_ms in (limits.SNAPSHOT_KEPT_MS,) if size == 10 else done:
+        assert learner.core.wake_at_ms == 50_001 + retention_ms
+        learner.step(Tick(50_000 + retention_ms))
+        assert learner.core._snapshot_sender
+        learner.step(Tick(50_001 + retention_ms))
+        assert not learner.core._snapshot_sender or not learner.core._snapshot_sender.kept
+    assert learner.core._snapshot_sender is None
+    assert learner.core.wake_at_ms is None
 
 
-def test_the_journal_keeps_the_slots_that_a_peer_needs_after_a_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The peer may miss some slots meanwhile and would need another snapshot for them. P10: but not forever."""
-    for most, held in ((10**9, True), (100, False)):
-        monkeypatch.setattr(limits, "JOURNAL_HELD_BYTES_MAX", most)
-        learner, now, told = CheckedLearner.at(2), 50_000, []
+def test_the_journal_retains_the_slots_that_a_peer_needs_after_a_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise the peer would need another snapshot for the slots it missed meanwhile. P10: retention is bounded."""
+    for maximum, held in ((10**9, True), (100, False)):
+        monkeypatch.setattr(limits, "JOURNAL_HELD_BYTES_MAX", maximum)
+        learner, now, sent = CheckedLearner.at(2), 50_000, []
         learner.step(FetchSnapshot(PEER, 0, 0))
         learner.step(Tick(now))
         while now <= 50_000 + limits.JOURNAL_HELD_MS + limits.SAVE_EVERY_MS:
             now += limits.SAVE_EVERY_MS
             learner.step(Chosen(vote(learner.applied_upto + 1)))
             progress = [send.message for send in learner.step(Tick(now)) if send.to == Address(ME, Role.ACCEPTOR)]
-            told += [one.saved_upto for one in progress]
-        assert (told[-2] == 2) == held
-        assert told[-1] == learner.applied_upto
+            sent += [item.saved_upto for item in progress]
+        assert (sent[-2] == 2) == held
+        assert sent[-1] == learner.applied_upto
 
 
-def test_a_peer_that_keeps_restarting_its_fetch_gets_a_newer_snapshot_in_the_end() -> None:
+def test_a_peer_that_keeps_restarting_its_fetch_eventually_gets_a_newer_snapshot() -> None:
     """An outdated snapshot must not be served forever to a peer that needs a newer one."""
-    for began in range(3):
-        learner = CheckedLearner.at(began)
+    for start in range(3):
+        learner = CheckedLearner.at(start)
         learner.step(FetchSnapshot(PEER, 0, 0))
-        for slot in range(began + 1, began + 4):
+        for slot in range(start + 1, start + 4):
             learner.step(Chosen(vote(slot)))
         served = []
         for retry in range(1, 30):
             learner.step(Tick(retry * RETRY))
-            served += learner.told(FetchSnapshot(PEER, 0, 0), SnapshotChunk)
-        assert served[-1].slot == began + 3, f"still the one of slot {served[-1].slot}"
+            served += learner.step_and_collect(FetchSnapshot(PEER, 0, 0), SnapshotChunk)
+        assert served[-1].slot == start + 3, f"still the one of slot {served[-1].slot}"
 
 
 def test_two_followers_that_fetch_snapshots_at_once_both_get_them_while_the_state_moves_on(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Each requests its own chunks; neither may take the other's snapshot away, or none would finish."""
+    """Neither follower's requests may evict the other's snapshot, or neither would finish."""
     monkeypatch.setattr(limits, "SNAPSHOT_CHUNK_BYTES", 100)
     sender = CheckedLearner.at(5, node=PEER)
     followers = {node: CheckedLearner.at(0, node=node) for node in (2, 3)}
-    asks: list[Send] = []
+    requests: list[Send] = []
     for follower in followers.values():
         follower.step(Watermark(TERM, 9))
-        asks += follower.step(SnapshotNeeded(PEER))
+        requests += follower.step(SnapshotNeeded(PEER))
         sender.step(Chosen(vote(sender.applied_upto + 1)))
     for _ in range(100):
-        answers = []
-        for send in asks:
-            answers += sender.step(send.message)
+        responses = []
+        for send in requests:
+            responses += sender.step(send.message)
             sender.step(Chosen(vote(sender.applied_upto + 1)))
-        asks = []
-        for send in answers:
+        requests = []
+        for send in responses:
             assert isinstance(send.to, Address)
-            asks += followers[send.to.node].step(send.message)
-        asks = [send for send in asks if isinstance(send.message, FetchSnapshot)]
+            requests += followers[send.to.node].step(send.message)
+        requests = [send for send in requests if isinstance(send.message, FetchSnapshot)]
     for node, follower in followers.items():
         assert follower.applied_upto >= 5, f"node {node} is still at {follower.applied_upto} after a hundred rounds"
-        assert follower.live.state.snapshot() == snapshot_after(follower.applied_upto)
+        assert follower.core.state.snapshot() == snapshot_after(follower.applied_upto)
 
 
-# --- taking a snapshot -----------------------------------------------------------------------------------------------
+# --- receiving a snapshot --------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("size", [1, 40, 100, 10_000])
 def test_a_snapshot_is_installed_after_its_last_chunk_and_reported_to_the_other_roles(
     size: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """P1: the same state byte for byte; acceptor and proposer are told after it was written (P2)."""
+    """P1: the state is identical byte for byte. Acceptor and proposer are notified after the write (P2)."""
     monkeypatch.setattr(limits, "SNAPSHOT_CHUNK_BYTES", size)
-    learner, total = needing(), len(snapshot_after(4))
+    learner, total = needing_snapshot(), len(snapshot_after(4))
     for offset in range(0, total, size):
-        learner.step(chunk_of(4, offset, size))
+        learner.step(make_chunk(4, offset, size))
         if offset + size < total:
-            assert learner.effects == Effects([], ask(4, offset + size))
+            assert learner.effects == Effects([], chunk_request(4, offset + size))
             assert learner.applied_upto == 0
     assert learner.effects == installed(4)
-    assert learner.live.state.snapshot() == snapshot_after(4) == learner.tables
-    assert learner.live.saved_upto == 4
-    assert learner.told(Tick(1001), Fetch) == [Fetch(ME, 5)], "later slots are fetched at once"
+    assert learner.core.state.snapshot() == snapshot_after(4) == learner.tables
+    assert learner.core.saved_upto == 4
+    assert learner.step_and_collect(Tick(1001), Fetch) == [Fetch(ME, 5)], "later slots are fetched at once"
 
 
 def test_installing_a_snapshot_applies_later_votes_and_drops_earlier_ones() -> None:
     """P1, for every set of slots known as chosen before the snapshot arrives."""
     for known in product((False, True), repeat=5):
-        learner = needing()
+        learner = needing_snapshot()
         slots = [slot for slot, is_known in enumerate(known, 2) if is_known]
         for slot in slots:
             learner.step(Chosen(vote(slot)))
-        learner.step(chunk_of(3, 0, 10_000))
+        learner.step(make_chunk(3, 0, 10_000))
         upto = 3
         while upto + 1 in slots:
             upto += 1
         assert learner.applied_upto == upto, slots
-        assert learner.live.state.snapshot() == snapshot_after(upto)
-        assert sorted(learner.live._chosen) == [slot for slot in slots if slot > upto]
+        assert learner.core.state.snapshot() == snapshot_after(upto)
+        assert sorted(learner.core._chosen) == [slot for slot in slots if slot > upto]
         assert learner.effects.writes == [ReplaceState()]
         assert learner.effects.sends[:3] == installed(3).sends
 
 
 @pytest.mark.parametrize("fault", ["none", "lost ask", "lost piece", "repeated ask", "repeated piece", "moved on"])
 @pytest.mark.parametrize("size", [60, 150])
-def test_a_snapshot_arrives_although_any_one_message_is_lost_or_repeated(
+def test_a_snapshot_transfer_survives_the_loss_or_duplication_of_any_one_message(
     fault: str, size: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P1, for each message of the transfer; in the worst case, it restarts after a while."""
     monkeypatch.setattr(limits, "SNAPSHOT_CHUNK_BYTES", size)
-    for place in range(2 * len(snapshot_after(3)) // size + 2):
-        learners = {PEER: CheckedLearner.at(3, node=PEER), ME: needing()}
+    for index in range(2 * len(snapshot_after(3)) // size + 2):
+        learners = {PEER: CheckedLearner.at(3, node=PEER), ME: needing_snapshot()}
         count = 0
 
-        def on_way(send: Send, place: int = place, learners: dict[int, CheckedLearner] = learners) -> list[Send]:
+        def intercept(send: Send, index: int = index, learners: dict[int, CheckedLearner] = learners) -> list[Send]:
             nonlocal count
             count += 1
-            struck = count == place + 1
-            is_ask = isinstance(send.message, FetchSnapshot)
-            if struck and fault == "moved on":  # restarted with a newer state and without a snapshot
+            faulted = count == index + 1
+            is_request = isinstance(send.message, FetchSnapshot)
+            if faulted and fault == "moved on":  # restarted with a newer state and without a snapshot
                 learners[PEER] = CheckedLearner.at(6, node=PEER)
-            if struck and fault == ("lost ask" if is_ask else "lost piece"):
+            if faulted and fault == ("lost ask" if is_request else "lost piece"):
                 return []
-            return [send, send] if struck and fault == ("repeated ask" if is_ask else "repeated piece") else [send]
+            return [send, send] if faulted and fault == ("repeated ask" if is_request else "repeated piece") else [send]
 
-        sends = ask(0, 0)
+        sends = chunk_request(0, 0)
         for retry in range(1, 6):
-            run_until_quiet(learners, sends, on_way)
+            run_until_quiet(learners, sends, intercept)
             if learners[ME].applied_upto:
                 break
             sends = learners[ME].step(Tick(1000 + retry * RETRY))
         learner = learners[ME]
-        assert learner.applied_upto in ((3, 6) if fault == "moved on" else (3,)), (place, learner.applied_upto)
-        assert learner.live.state.snapshot() == snapshot_after(learner.applied_upto)
+        assert learner.applied_upto in ((3, 6) if fault == "moved on" else (3,)), (index, learner.applied_upto)
+        assert learner.core.state.snapshot() == snapshot_after(learner.applied_upto)
 
 
 def test_a_wrong_chunk_is_ignored_or_ends_the_transfer_and_the_next_transfer_succeeds() -> None:
     """P11: from another node, of an old slot, out of order, empty, or too large; none of these is installed."""
-    good, total, most = snapshot_after(4), len(snapshot_after(4)), limits.SNAPSHOT_BYTES_MAX
+    good, total, maximum = snapshot_after(4), len(snapshot_after(4)), limits.SNAPSHOT_BYTES_MAX
     offsets = (0, 1, 99, 100, 101, total, 10**12)
-    for sender, slot, offset, whole in product((0, ME, 3, 99, PEER), (0, 4, 5), offsets, (1, total, most, most + 1)):
+    for sender, slot, offset, whole in product(
+        (0, ME, 3, 99, PEER), (0, 4, 5), offsets, (1, total, maximum, maximum + 1)
+    ):
         for data in (b"", b"\xff", good[offset : offset + 9]):
-            learner, piece = needing(), SnapshotChunk(sender, slot, offset, whole, data)
-            learner.step(chunk_of(4, 0, 100))
-            learner.step(piece)
-            assert learner.applied_upto == 0, piece
-            assert learner.effects.writes == [], piece
+            learner, chunk = needing_snapshot(), SnapshotChunk(sender, slot, offset, whole, data)
+            learner.step(make_chunk(4, 0, 100))
+            learner.step(chunk)
+            assert learner.applied_upto == 0, chunk
+            assert learner.effects.writes == [], chunk
             fits = (slot, offset) in {(4, 100), (5, 0)}  # the next chunk of this snapshot, or the first of another
-            absurd = slot == 0 or not data or whole > most
+            absurd = slot == 0 or not data or whole > maximum
             if sender != PEER or absurd or not fits:
-                assert learner.effects == Effects(), piece
+                assert learner.effects == Effects(), chunk
             if sender != PEER or not (fits or absurd):
-                assert learner.step(chunk_of(4, 100, 1)) == ask(4, 101), piece
+                assert learner.step(make_chunk(4, 100, 1)) == chunk_request(4, 101), chunk
             for retry in range(1, 6):  # the transfer still succeeds, if necessary from the start
                 sends = learner.step(Tick(1000 + retry * RETRY))
                 if any(isinstance(send.message, Fetch) for send in sends):
                     sends = learner.step(SnapshotNeeded(PEER))
-                for asked in [send.message for send in sends if isinstance(send.message, FetchSnapshot)]:
-                    learner.step(chunk_of(4, asked.offset if asked.slot == 4 else 0, 10_000))
-            assert learner.applied_upto == 4, piece
+                for requested in [send.message for send in sends if isinstance(send.message, FetchSnapshot)]:
+                    learner.step(make_chunk(4, requested.offset if requested.slot == 4 else 0, 10_000))
+            assert learner.applied_upto == 4, chunk
 
 
 def test_an_operator_is_told_why_a_node_cannot_catch_up() -> None:
-    """P10: a snapshot that is too large or unreadable is requested again forever."""
-    learner = needing()
+    """P10: an oversized or unreadable snapshot is otherwise retried forever."""
+    learner = needing_snapshot()
     learner.step(SnapshotChunk(PEER, 4, 0, limits.SNAPSHOT_BYTES_MAX + 1, b"\xff"))
-    assert str(limits.SNAPSHOT_BYTES_MAX + 1) in learner.live.warning
-    learner = needing()
+    assert str(limits.SNAPSHOT_BYTES_MAX + 1) in learner.core.warning
+    learner = needing_snapshot()
     learner.step(SnapshotChunk(PEER, 4, 0, 1, b"\xff"))
-    assert "cannot be read" in learner.live.warning
-    learner = needing()
-    learner.step(chunk_of(4, 0, 10_000))
-    assert (learner.applied_upto, learner.live.warning) == (4, "")
+    assert "cannot be read" in learner.core.warning
+    learner = needing_snapshot()
+    learner.step(make_chunk(4, 0, 10_000))
+    assert (learner.applied_upto, learner.core.warning) == (4, "")
 
 
 def test_an_unrequested_chunk_is_ignored() -> None:
     """P11: an unrequested message must not replace the state."""
     for applied, slot, sender in product(range(4), range(6), MEMBERS):
         learner = CheckedLearner.at(applied)
-        assert learner.step(chunk_of(slot, 0, 10_000, sender)) == []
-        assert learner.live.state.snapshot() == snapshot_after(applied)
+        assert learner.step(make_chunk(slot, 0, 10_000, sender)) == []
+        assert learner.core.state.snapshot() == snapshot_after(applied)
 
 
-def test_a_snapshot_that_is_not_newer_or_not_of_its_slot_is_not_installed() -> None:
-    """P1: the state never goes back, and is always at the slot that it names."""
-    for applied, slot, says in product(range(4), range(6), range(6)):
+def test_a_stale_or_mislabelled_snapshot_is_not_installed() -> None:
+    """P1: the state never regresses, and is always at the slot it claims."""
+    for applied, slot, text in product(range(4), range(6), range(6)):
         learner = CheckedLearner.at(applied)
         learner.step(Watermark(TERM, 9))
         learner.step(SnapshotNeeded(PEER))
         data = snapshot_after(slot)
-        learner.step(SnapshotChunk(PEER, says, 0, len(data), data))
-        if says == slot > applied:
+        learner.step(SnapshotChunk(PEER, text, 0, len(data), data))
+        if text == slot > applied:
             assert learner.effects == installed(slot)
         else:
-            assert learner.effects == Effects(), (applied, slot, says)
-        assert learner.live.state.snapshot() == snapshot_after(slot if says == slot > applied else applied)
+            assert learner.effects == Effects(), (applied, slot, text)
+        assert learner.core.state.snapshot() == snapshot_after(slot if text == slot > applied else applied)
 
 
-def test_no_damaged_snapshot_stops_the_node() -> None:
-    """P11, for every changed byte and every length; a snapshot that is installed nevertheless has the slot it names."""
+def test_a_corrupt_snapshot_never_stops_the_node() -> None:
+    """P11, for every corrupted byte and every length. A snapshot that is installed anyway is at the slot it claims."""
     good = snapshot_after(3)
-    damaged = [good[:place] for place in range(1, len(good))]
-    for place, byte in enumerate(good):
-        damaged += [good[:place] + bytes([byte ^ mask]) + good[place + 1 :] for mask in (1, 0x20, 0x80, 0xFF)]
+    damaged = [good[:index] for index in range(1, len(good))]
+    for index, byte in enumerate(good):
+        damaged += [good[:index] + bytes([byte ^ mask]) + good[index + 1 :] for mask in (1, 0x20, 0x80, 0xFF)]
     refused = 0
     for data in damaged:
         learner = CheckedLearner.at()
@@ -450,57 +452,57 @@ def test_no_damaged_snapshot_stops_the_node() -> None:
 
 
 def test_a_transfer_ends_when_the_node_leads_or_lacks_nothing() -> None:
-    """A late message about a needed snapshot costs at most one request."""
-    for mark, applied in product(((NO_BALLOT, 0), (TERM, 2), (OF_ME, 9)), (2, 3)):
+    """A late `SnapshotNeeded` costs at most one request."""
+    for watermark, applied in product(((NO_BALLOT, 0), (TERM, 2), (OF_ME, 9)), (2, 3)):
         learner = CheckedLearner.at(applied)
         learner.step(Leadership("follower", TERM, PEER))
-        learner.step(Watermark(*mark))
+        learner.step(Watermark(*watermark))
         learner.step(SnapshotNeeded(PEER))
-        assert learner.told(Tick(1000), FetchSnapshot) == []
-        assert learner.told(Tick(1000 + 5 * RETRY), FetchSnapshot) == []
-        assert learner.step(chunk_of(5, 0, 10_000)) == []
+        assert learner.step_and_collect(Tick(1000), FetchSnapshot) == []
+        assert learner.step_and_collect(Tick(1000 + 5 * RETRY), FetchSnapshot) == []
+        assert learner.step(make_chunk(5, 0, 10_000)) == []
 
 
 def test_an_unanswered_chunk_request_is_repeated() -> None:
-    """Even if another node leads by now: the former leader has the rest of the snapshot, and the new one has none."""
+    """This holds even after a leader change: only the former leader has the rest of the snapshot."""
     for leader in (PEER, 3):
-        learner = needing()
-        learner.step(chunk_of(4, 0, 100))
+        learner = needing_snapshot()
+        learner.step(make_chunk(4, 0, 100))
         learner.step(Watermark(Ballot(6, leader), 12))
-        assert learner.told(Tick(999 + RETRY), FetchSnapshot) == []
-        assert learner.without_summary(Tick(1000 + RETRY)) == Effects([], ask(4, 100, PEER))
-        learner.step(chunk_of(4, 100, 10_000))
+        assert learner.step_and_collect(Tick(999 + RETRY), FetchSnapshot) == []
+        assert learner.step_without_summary(Tick(1000 + RETRY)) == Effects([], chunk_request(4, 100, PEER))
+        learner.step(make_chunk(4, 100, 10_000))
         assert learner.applied_upto == 4
 
 
 def test_a_snapshot_is_fetched_from_the_new_leader_at_once_if_nothing_has_arrived_yet() -> None:
-    learner, asked = needing(), []
+    learner, requested = needing_snapshot(), []
     learner.step(Watermark(Ballot(6, 3), 12))
     for retry in range(1, 4):
-        asked += learner.without_summary(Tick(1000 + retry * RETRY)).sends
-    assert asked == 3 * ask(0, 0, 3)
-    learner.step(chunk_of(4, 0, 10_000, 3))
+        requested += learner.step_without_summary(Tick(1000 + retry * RETRY)).sends
+    assert requested == 3 * chunk_request(0, 0, 3)
+    learner.step(make_chunk(4, 0, 10_000, 3))
     assert learner.applied_upto == 4
 
 
 @pytest.mark.parametrize("lost", [False, True], ids=["it takes long", "its first piece is lost"])
-def test_a_snapshot_of_another_member_arrives_although_the_leader_never_answers(*, lost: bool) -> None:
-    """The leader may be heard and not be reached. The node asked it for ever, and refused the other's snapshot."""
-    learner, asked = CheckedLearner.at(), []
+def test_a_snapshot_is_fetched_from_another_member_if_the_leader_never_responds(*, lost: bool) -> None:
+    """Regression: with a one-way link from the leader, the node asked it forever and refused other snapshots."""
+    learner, requested = CheckedLearner.at(), []
     learner.step(Watermark(TERM, 9))
     learner.step(Tick(1000))
-    assert learner.step(SnapshotNeeded(3)) == ask(0, 0, 3)
+    assert learner.step(SnapshotNeeded(3)) == chunk_request(0, 0, 3)
     if lost:
         for retry in range(1, 3 + SOURCE_TIMEOUT_MS // RETRY):
-            asked += learner.without_summary(Tick(1000 + retry * RETRY)).sends
-        assert asked[-2:] == ask(0, 0, 3) + ask(0, 0)
+            requested += learner.step_without_summary(Tick(1000 + retry * RETRY)).sends
+        assert requested[-2:] == chunk_request(0, 0, 3) + chunk_request(0, 0)
     else:
-        assert learner.without_summary(Tick(1000 + RETRY)).sends == ask(0, 0)
-    learner.step(chunk_of(4, 0, 10_000, 3))
+        assert learner.step_without_summary(Tick(1000 + RETRY)).sends == chunk_request(0, 0)
+    learner.step(make_chunk(4, 0, 10_000, 3))
     assert learner.applied_upto == 4
 
 
-def test_a_node_that_has_reached_the_epoch_that_it_heard_of_asks_no_more() -> None:
+def test_a_node_stops_fetching_once_it_reaches_the_announced_epoch() -> None:
     learner = CheckedLearner.at()
     learner.step(CatchUpFrom(3, INT_MAX, 1))
     assert fetched_from(learner, 1000, 3) == [3, 1]
@@ -509,40 +511,42 @@ def test_a_node_that_has_reached_the_epoch_that_it_heard_of_asks_no_more() -> No
 
 
 @pytest.mark.parametrize("returns", [False, True], ids=["the old source stays away", "the old source returns"])
-def test_a_transfer_resumes_after_a_break_unless_the_new_leader_answers_first(*, returns: bool) -> None:
-    """What has arrived is kept as long as no other node has a snapshot ready."""
-    learner, asked = needing(), []
-    learner.step(chunk_of(4, 0, 50))
+def test_an_interrupted_transfer_resumes_unless_the_new_leader_responds_first(*, returns: bool) -> None:
+    """Received chunks are retained until another node has a snapshot ready."""
+    learner, requested = needing_snapshot(), []
+    learner.step(make_chunk(4, 0, 50))
     learner.step(Watermark(Ballot(6, 3), 12))
     for retry in range(1, 7):
-        asked += learner.without_summary(Tick(1000 + retry * RETRY)).sends
+        requested += learner.step_without_summary(Tick(1000 + retry * RETRY)).sends
     patient = SOURCE_TIMEOUT_MS // RETRY - 1
-    assert asked == patient * ask(4, 50, PEER) + (6 - patient) * (ask(0, 0, 3) + ask(4, 50, PEER))
+    assert requested == patient * chunk_request(4, 50, PEER) + (6 - patient) * (
+        chunk_request(0, 0, 3) + chunk_request(4, 50, PEER)
+    )
     if returns:
-        assert learner.step(chunk_of(4, 50, 50)) == ask(4, 100, PEER)
-        assert learner.step(chunk_of(5, 0, 50, 3)) == [], "it is not needed any more"
-        learner.step(chunk_of(4, 100, 10_000))
+        assert learner.step(make_chunk(4, 50, 50)) == chunk_request(4, 100, PEER)
+        assert learner.step(make_chunk(5, 0, 50, 3)) == [], "it is not needed any more"
+        learner.step(make_chunk(4, 100, 10_000))
         assert learner.applied_upto == 4
     else:
-        assert learner.step(chunk_of(5, 0, 50, 3)) == ask(5, 50, 3)
-        assert learner.step(chunk_of(4, 50, 50)) == [], "a chunk of the abandoned transfer"
-        learner.step(chunk_of(5, 50, 10_000, 3))
+        assert learner.step(make_chunk(5, 0, 50, 3)) == chunk_request(5, 50, 3)
+        assert learner.step(make_chunk(4, 50, 50)) == [], "a chunk of the abandoned transfer"
+        learner.step(make_chunk(5, 50, 10_000, 3))
         assert learner.applied_upto == 5
 
 
 def test_a_large_snapshot_arrives_while_the_state_changes(monkeypatch: pytest.MonkeyPatch) -> None:
-    """P1: the snapshot is made in slices while entries are applied, and sent when it is complete."""
+    """P1: the snapshot is built in slices while entries are applied, and sent once it is complete."""
     monkeypatch.setattr(limits, "SNAPSHOT_SLICE_RECORDS", 3)
-    sender, follower, now = CheckedLearner.at(40, node=PEER), needing(), 1000
+    sender, follower, now = CheckedLearner.at(40, node=PEER), needing_snapshot(), 1000
     assert sender.step(FetchSnapshot(ME, 0, 0)) == []
     while not follower.applied_upto:
         now += limits.SNAPSHOT_SLICE_EVERY_MS
         assert now < 2000
         sender.step(Chosen(vote(sender.applied_upto + 1)))
-        for chunk in sender.told(Tick(now), SnapshotChunk):
+        for chunk in sender.step_and_collect(Tick(now), SnapshotChunk):
             follower.step(chunk)
     assert follower.applied_upto > 50
-    assert follower.live.state.snapshot() == snapshot_after(follower.applied_upto)
+    assert follower.core.state.snapshot() == snapshot_after(follower.applied_upto)
 
 
 def test_a_learner_must_be_a_member_of_its_cluster() -> None:

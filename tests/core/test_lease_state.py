@@ -1,4 +1,4 @@
-"""Claims, renewals, retries, sessions and limits in the lease state (P1 to P11)."""
+"""Claims, renewals, retries, sessions and limits in the state machine (P1 to P11)."""
 
 from typing import Any
 
@@ -43,7 +43,7 @@ def test_a_free_name_is_granted_at_once_with_a_token_and_a_deadline() -> None:
     assert (held.holder, held.session, held.ttl_ms, held.since_ms) == ("holder of x", anna, 1000, 400)
 
 
-def test_a_try_on_a_held_name_is_denied_with_its_holder_and_expiry() -> None:  # P9
+def test_a_non_blocking_claim_on_a_held_name_is_denied_with_its_holder_and_expiry() -> None:  # P9
     leases = Leases()
     anna, ben = leases.session(), leases.session()
     leases.claim(anna, "x", ttl_ms=1000)
@@ -72,16 +72,16 @@ def test_waiting_claims_are_granted_in_order_and_notified() -> None:  # P7
     sessions = [leases.session() for _ in range(6)]
     claims = [leases.claim(session, "x", wait_ms=FOREVER) for session in sessions]
     assert [status.waiters_ahead for status in claims] == [0, 0, 1, 2, 3, 4]
-    for place, session in enumerate(sessions):
-        assert leases.holding_token("x") == place + 1
-        following = sessions[place + 1] if place < 5 else 0
-        leases.release(session, place + 1)
-        granted = ClaimStatus(place + 2, HELD, place + 2, leases.state.clock_ms + 10_000, 0)
+    for position, session in enumerate(sessions):
+        assert leases.holding_token("x") == position + 1
+        following = sessions[position + 1] if position < 5 else 0
+        leases.release(session, position + 1)
+        granted = ClaimStatus(position + 2, HELD, position + 2, leases.state.clock_ms + 10_000, 0)
         assert leases.told(following) == ([granted] if following else [])
     assert leases.state.held == leases.state.waiting == 0
 
 
-def test_a_try_does_not_overtake_waiting_claims() -> None:  # P7
+def test_a_non_blocking_claim_does_not_overtake_waiters() -> None:  # P7
     leases = Leases()
     anna, ben, carl = leases.session(), leases.session(), leases.session()
     leases.claim(anna, "x")
@@ -139,7 +139,7 @@ def test_nobody_can_cancel_the_claim_of_another_session() -> None:
     assert leases.holding_token("x") == 1
 
 
-def test_a_place_in_the_queue_survives_a_change_of_leader() -> None:  # P7
+def test_a_queue_position_survives_a_leader_change() -> None:  # P7
     leases = Leases()
     anna, ben, carl = leases.session(), leases.session(), leases.session()
     leases.claim(anna, "x")
@@ -150,14 +150,14 @@ def test_a_place_in_the_queue_survives_a_change_of_leader() -> None:  # P7
     assert leases.ping(ben, 2).claims[0].phase == HELD
 
 
-def test_tokens_grow_over_releases_leaders_and_restarts() -> None:  # P5
+def test_tokens_increase_across_releases_leaders_and_restarts() -> None:  # P5
     leases = Leases()
     tokens = []
     for _ in range(3):
         anna = leases.session()
         tokens.append(leases.claim(anna, "x").token)
         tokens.append(leases.claim(anna, "y").token)
-        leases.close(anna)  # no held lease shows which tokens were used
+        leases.close(anna)  # no held lease is left to show which tokens were used
         leases = Leases(LeaseState.restore(leases.state.snapshot()))
         leases.lead()
     assert tokens == sorted(set(tokens))
@@ -167,7 +167,7 @@ def test_tokens_grow_over_releases_leaders_and_restarts() -> None:  # P5
 # --- renew and release -----------------------------------------------------------------------------------------------
 
 
-def test_renew_counts_from_now_and_without_a_ttl_uses_the_leases_own() -> None:
+def test_renew_counts_from_now_and_defaults_to_the_original_ttl() -> None:
     leases = Leases()
     anna = leases.session()
     leases.claim(anna, "x", ttl_ms=1000)
@@ -191,12 +191,12 @@ def test_a_lease_without_a_ttl_cannot_be_renewed() -> None:
     leases = Leases()
     anna = leases.session()
     leases.claim(anna, "x")
-    answer = leases.renew(anna, 1, ttl_ms=1000)
-    assert isinstance(answer, Failed)
-    assert answer.code == NO_TTL
+    response = leases.renew(anna, 1, ttl_ms=1000)
+    assert isinstance(response, Failed)
+    assert response.code == NO_TTL
 
 
-def test_a_renewed_lease_is_not_ended_by_its_old_deadline() -> None:  # P4; in TrexLock, an old index entry does that
+def test_a_renewed_lease_is_not_ended_by_its_old_deadline() -> None:  # P4; in TrexLock, a stale index entry ends it
     leases = Leases()
     anna = leases.session()
     leases.claim(anna, "x", ttl_ms=1000)
@@ -269,7 +269,7 @@ def test_a_token_that_was_never_granted_is_not_held(token: int) -> None:
     ],
     ids=str,
 )
-def test_a_retried_command_has_one_effect_and_one_answer(operation: Operation) -> None:  # P6
+def test_a_retried_command_has_one_effect_and_one_response(operation: Operation) -> None:  # P6
     leases = Leases()
     anna, ben = leases.session(), leases.session()
     leases.claim(anna, "x", ttl_ms=9000)
@@ -284,7 +284,7 @@ def test_a_retried_command_has_one_effect_and_one_answer(operation: Operation) -
     assert leases.state.revision == revision
 
 
-def test_a_retried_release_gets_its_old_answer_even_when_the_name_is_held_again() -> None:  # P6
+def test_a_retried_release_gets_its_old_response_even_when_the_name_is_held_again() -> None:  # P6
     leases = Leases()
     anna = leases.session()
     leases.claim(anna, "x")
@@ -302,7 +302,7 @@ def test_request_numbers_of_two_sessions_are_independent() -> None:
     assert isinstance(leases.ask(ben, claim("x"), number=7), Denied)
 
 
-def test_acknowledged_answers_are_dropped_and_their_numbers_refused() -> None:  # P10
+def test_acknowledged_responses_are_dropped_and_their_numbers_refused() -> None:  # P10
     leases = Leases()
     anna = leases.session()
     for number in range(1, 11):
@@ -311,14 +311,14 @@ def test_acknowledged_answers_are_dropped_and_their_numbers_refused() -> None:  
     record = leases.state.sessions_open.record(anna)
     assert record is not None
     assert [reply.number for reply in record.replies] == [8, 9, 10]
-    answer = leases.ask(anna, claim("y"), number=7)
-    assert isinstance(answer, Failed)
-    assert answer.code == STALE_NUMBER
+    response = leases.ask(anna, claim("y"), number=7)
+    assert isinstance(response, Failed)
+    assert response.code == STALE_NUMBER
     assert leases.holder("y") is None
-    assert leases.ask(anna, claim("x8"), number=8).phase == HELD  # type: ignore[union-attr]  # the stored answer
+    assert leases.ask(anna, claim("x8"), number=8).phase == HELD  # type: ignore[union-attr]  # the stored response
 
 
-def test_a_client_with_too_many_unacknowledged_answers_is_refused_until_it_acknowledges(
+def test_a_client_with_too_many_unacknowledged_responses_is_refused_until_it_acknowledges(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:  # P10
     monkeypatch.setattr(limits, "REPLIES_PER_SESSION_MAX", 3)
@@ -334,24 +334,24 @@ def test_a_client_with_too_many_unacknowledged_answers_is_refused_until_it_ackno
     assert leases.ask(anna, claim("y"), number=5, acked_below=3) == ClaimStatus(4, HELD, 4, 10_000, 0)
 
 
-def test_a_client_with_too_large_unacknowledged_answers_is_refused_until_it_acknowledges(
+def test_a_client_with_too_many_unacknowledged_bytes_is_refused_until_it_acknowledges(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:  # P10
     monkeypatch.setattr(limits, "REPLIES_BYTES_PER_SESSION_MAX", 3000)
     leases = Leases()
     anna = leases.session()
     too_long = Claim("n", (Resource(("p" * 900,), Mode.COUNT, 1),), "h", b"", 0, 0, detached=False)
-    answers = [leases.ask(anna, too_long, number=number) for number in range(1, 5)]
-    assert all(isinstance(answer, Failed) and answer.code == NO_SUCH_SEMAPHORE for answer in answers)
+    responses = [leases.ask(anna, too_long, number=number) for number in range(1, 5)]
+    assert all(isinstance(response, Failed) and response.code == NO_SUCH_SEMAPHORE for response in responses)
     refused = leases.ask(anna, claim("y"), number=5)
     assert isinstance(refused, Failed)
     assert refused.code == TOO_MANY
-    kept_bytes = leases.state.sessions_open[anna].kept_bytes
-    assert 3000 < sum(len(encode(answer)) for answer in answers) <= kept_bytes
-    assert LeaseState.restore(leases.state.snapshot()).sessions_open[anna].kept_bytes == kept_bytes, (
+    cached_bytes = leases.state.sessions_open[anna].kept_bytes
+    assert 3000 < sum(len(encode(response)) for response in responses) <= cached_bytes
+    assert LeaseState.restore(leases.state.snapshot()).sessions_open[anna].kept_bytes == cached_bytes, (
         "on every node (P1)"
     )
-    assert leases.ask(anna, too_long, number=2) == answers[1], "stored answers are still sent (P6)"
+    assert leases.ask(anna, too_long, number=2) == responses[1], "stored answers are still sent (P6)"
     assert leases.ask(anna, claim("y"), number=5).code == TOO_MANY  # type: ignore[union-attr]
     granted: Any = leases.ask(anna, claim("y"), number=6, acked_below=5)
     assert granted.phase == HELD
@@ -359,7 +359,7 @@ def test_a_client_with_too_large_unacknowledged_answers_is_refused_until_it_ackn
     assert leases.state.sessions_open[anna].kept_bytes == 0
 
 
-def test_usual_answers_reach_the_limit_on_their_number_first() -> None:
+def test_typical_responses_hit_the_count_limit_before_the_size_limit() -> None:
     usual = reply_bytes(ClaimStatus(INT_MAX, HELD, INT_MAX, INT_MAX, INT_MAX, INT_MAX, INT_MAX, "expired"))
     assert limits.REPLIES_PER_SESSION_MAX * usual < limits.REPLIES_BYTES_PER_SESSION_MAX
 
@@ -445,7 +445,7 @@ def test_a_detached_lease_survives_its_session_and_any_session_can_keep_or_relea
     assert leases.release(ben, 1) == Released()
 
 
-def test_each_command_except_queries_keeps_its_session_alive() -> None:
+def test_every_command_except_a_query_keeps_its_session_alive() -> None:
     leases = Leases()
     anna = leases.session(timeout_ms=1000)
     for operation in (Ping(()), claim("x"), claim("x"), Cancel(9), Renew(1, 1000), Release(9)):
@@ -468,7 +468,7 @@ def test_opening_a_session_again_with_its_key_attaches_to_it_and_keeps_it_alive(
     assert leases.session(timeout_ms=1000, key=key) == anna
     leases.after(999)
     assert leases.ping(anna, 1).claims[0].phase == HELD
-    assert leases.kinds().count("session_opened") == 1
+    assert leases.pop_event_kinds().count("session_opened") == 1
 
 
 def test_the_key_of_a_session_that_ended_opens_a_new_one_with_a_new_number() -> None:
@@ -491,9 +491,9 @@ def test_commands_of_an_unknown_or_ended_session_are_refused(operation: Operatio
     leases.claim(other, "x", ttl_ms=9000)
     leases.close(1)
     revision = leases.state.revision
-    answer = leases.ask(session, operation)
-    assert isinstance(answer, Failed)
-    assert answer.code == SESSION_EXPIRED
+    response = leases.ask(session, operation)
+    assert isinstance(response, Failed)
+    assert response.code == SESSION_EXPIRED
     assert leases.state.revision == revision
 
 
@@ -501,7 +501,7 @@ def test_a_retry_after_the_end_of_its_session_is_refused_even_if_the_first_copy_
     leases = Leases()
     anna = leases.session(timeout_ms=1000)
     command = leases.command(anna, claim("x", ttl_ms=30_000))
-    leases.batch(command)  # its answer is lost
+    leases.batch(command)  # its response is lost
     leases.after(1000)
     refused = leases.batch(command)[0]
     assert isinstance(refused, Failed)
@@ -509,7 +509,7 @@ def test_a_retry_after_the_end_of_its_session_is_refused_even_if_the_first_copy_
     assert leases.holding_token("x") == 1, "so a client that sent it before must not call this definite"
 
 
-def test_a_ping_answers_with_the_state_of_the_claims_of_its_own_session() -> None:
+def test_a_ping_returns_the_status_of_the_claims_of_its_own_session() -> None:
     leases = Leases()
     anna, ben = leases.session(), leases.session()
     leases.claim(ben, "x", ttl_ms=700)
@@ -525,7 +525,7 @@ def test_a_ping_answers_with_the_state_of_the_claims_of_its_own_session() -> Non
     )
 
 
-def test_queue_places_are_counted_up_to_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
+def test_queue_positions_are_counted_up_to_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
     monkeypatch.setattr(limits, "WAITERS_COUNTED_MAX", 3)
     leases = Leases()
     anna = leases.session()

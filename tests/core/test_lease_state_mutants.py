@@ -1,4 +1,4 @@
-"""Known bugs of lease services, put in one at a time; the random histories must find each of them."""
+"""Mutation tests: the random histories must catch each of these known lease service bugs."""
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager
@@ -20,17 +20,17 @@ from lessor.core.wire.entries import Lead
 from lessor.core.wire.resources import Mode
 
 from ..sim.swarm import MUTANTS as SIMULATOR_MUTANTS
-from ..support.lease_histories import failure, run_with_model, run_with_restored_nodes
+from ..support.lease_histories import find_failure, run_with_model, run_with_restored_nodes
 from ..support.lease_tales import Tale
 
 pytestmark = pytest.mark.mutants
 
 Around = Callable[..., Any]
-"""Replaces a method: it gets the original method and its arguments."""
+"""A method wrapper, called with the original method and its arguments."""
 
 MUTANTS: dict[str, tuple[type, str, Around]] = {}
 
-OF_THE_SIMULATOR = (
+SIMULATOR_MUTANT_NAMES = (
     "retry_applied_twice",
     "release_by_name",
     "expiry_of_a_renewed_lease",
@@ -47,11 +47,11 @@ OF_THE_SIMULATOR = (
     "renewal_that_shortens",
     "no_grace",
 )
-"""Bugs from tests/sim that the histories must find as well."""
+"""Mutants from tests/sim that the histories must catch as well."""
 
 
-def mutant(cls: type, method: str) -> Callable[[Around], Around]:
-    """Register a function as a bug that replaces a method."""
+def patches(cls: type, method: str) -> Callable[[Around], Around]:
+    """Register the decorated function as a mutant that wraps `cls.method`."""
 
     def register(around: Around) -> Around:
         MUTANTS[around.__name__] = (cls, method, around)
@@ -60,24 +60,26 @@ def mutant(cls: type, method: str) -> Callable[[Around], Around]:
     return register
 
 
-@mutant(Claims, "grant_ready")
-def an_end_serves_nobody(serve: Around, self: Claims, namespace: str, resources: Any, **how: Any) -> Any:
+@patches(Claims, "grant_ready")
+def multi_resource_release_grants_nothing(
+    serve: Around, self: Claims, namespace: str, resources: Any, **kwargs: Any
+) -> Any:
     if len(resources) == 1:
-        serve(self, namespace, resources, **how)
+        serve(self, namespace, resources, **kwargs)
 
 
-@mutant(Claims, "_join_chain")
-def flows_are_forgotten(_: Around, *__: Any) -> None:
+@patches(Claims, "_join_chain")
+def task_index_not_updated(_: Around, *__: Any) -> None:
     return None
 
 
-@mutant(Claims, "end_of_session")
-def the_end_of_a_session_is_always_an_expiry(end: Around, self: Claims, session: Session, _: str, **__: Any) -> Any:
+@patches(Claims, "end_of_session")
+def session_end_always_expires(end: Around, self: Claims, session: Session, _: str, **__: Any) -> Any:
     return end(self, session, "session_expired")
 
 
-@mutant(Claims, "adopt")
-def who_had_an_adopted_grant_keeps_it(adopt: Around, self: Claims, token: int, session: Session) -> Any:
+@patches(Claims, "adopt")
+def previous_owner_keeps_adopted_lease(adopt: Around, self: Claims, token: int, session: Session) -> Any:
     claim = self.granted(token)
     before = self._sessions.get(claim.session) if claim is not None else None
     done = adopt(self, token, session)
@@ -86,104 +88,104 @@ def who_had_an_adopted_grant_keeps_it(adopt: Around, self: Claims, token: int, s
     return done
 
 
-@mutant(Queues, "ready")
-def the_head_of_the_line_is_overtaken(ready: Around, self: Queues, claim: int, resources: Any) -> bool:
+@patches(Queues, "ready")
+def queue_head_overtaken(ready: Around, self: Queues, claim: int, resources: Any) -> bool:
     return ready(self, 0, resources) if claim % 3 == 0 else bool(ready(self, claim, resources))
 
 
-@mutant(Queues, "_ready_on")
-def readers_shut_each_other_out(passes: Around, self: Queues, claim: int, resource: Any) -> bool:
+@patches(Queues, "_ready_on")
+def readers_exclude_each_other(passes: Around, self: Queues, claim: int, resource: Any) -> bool:
     node = self._find(resource.path)
-    shut = node is not None and node.held and resource.mode == Mode.READ
-    return not shut and bool(passes(self, claim, resource))
+    excluded = node is not None and node.held and resource.mode == Mode.READ
+    return not excluded and bool(passes(self, claim, resource))
 
 
-@mutant(Queues, "ahead")
-def a_place_is_one_too_far_back(ahead: Around, self: Queues, *asked: Any) -> Any:
-    return ahead(self, *asked) + 1
+@patches(Queues, "ahead")
+def queue_position_off_by_one(ahead: Around, self: Queues, *args: Any) -> Any:
+    return ahead(self, *args) + 1
 
 
-@mutant(Sessions, "kept")
-def a_refusal_is_forgotten(kept: Around, self: Sessions, session: Session, number: int) -> Any:
+@patches(Sessions, "kept")
+def refusal_forgotten(find_reply: Around, self: Sessions, session: Session, number: int) -> Any:
     session.record.refused_below = 0
-    return kept(self, session, number)
+    return find_reply(self, session, number)
 
 
-@mutant(Pins, "pinned")
-def a_pin_holds_nothing(_: Around, *__: Any) -> bool:
+@patches(Pins, "pinned")
+def pins_ignored(_: Around, *__: Any) -> bool:
     return False
 
 
-@mutant(EndedLeases, "opened")
-def a_closed_name_never_opens(_: Around, *__: Any) -> None:
+@patches(EndedLeases, "opened")
+def closed_name_never_reopens(_: Around, *__: Any) -> None:
     return None
 
 
-@mutant(EndedLeases, "forget")
-def what_lapsed_is_shown_though_it_is_held_again(_: Around, *__: Any) -> None:
+@patches(EndedLeases, "forget")
+def tombstone_survives_new_grant(_: Around, *__: Any) -> None:
     return None
 
 
-@mutant(History, "page")
-def events_of_an_unfinished_batch_are_missed(page: Around, self: History, query: Any, latest: int, *how: Any) -> Any:
-    return page(self, query, latest, 0, *how[1:])
+@patches(History, "page")
+def events_of_current_batch_missed(page: Around, self: History, query: Any, latest: int, *kwargs: Any) -> Any:
+    return page(self, query, latest, 0, *kwargs[1:])
 
 
-@mutant(LeaseState, "_add_grace")
-def the_clock_starts_again(_: Around, self: LeaseState) -> None:
+@patches(LeaseState, "_add_grace")
+def clock_resets_on_leader_change(_: Around, self: LeaseState) -> None:
     self.header.base_ms = 0
 
 
-@mutant(LeaseState, "apply")
-def any_leader_counts(apply: Around, self: LeaseState, slot: int, entry: Any, **how: Any) -> Any:
+@patches(LeaseState, "apply")
+def stale_leader_accepted(apply: Around, self: LeaseState, slot: int, entry: Any, **kwargs: Any) -> Any:
     if isinstance(entry, Lead) and entry.ballot != self.header.term:
         self.header.term = entry.ballot._replace(counter=0)
-    return apply(self, slot, entry, **how)
+    return apply(self, slot, entry, **kwargs)
 
 
-@mutant(LeaseState, "_execute")
-def answering_has_an_effect(execute: Around, self: LeaseState, command: Any, answering: bool) -> Any:  # noqa: FBT001
+@patches(LeaseState, "_execute")
+def responding_changes_state(execute: Around, self: LeaseState, command: Any, answering: bool) -> Any:  # noqa: FBT001
     session = self.sessions_open.get(command.session)
     if answering and session is not None:
         session.record.description = "answered"
     return execute(self, command, answering)
 
 
-@mutant(LeaseState, "_restore_claims")
-def a_restart_begins_the_tokens_again(restore: Around, self: LeaseState, claims: Any, lapses: Any) -> None:
-    self.header.last_token = max((record.token for record in (*claims, *lapses)), default=0)
-    restore(self, claims, lapses)
+@patches(LeaseState, "_restore_claims")
+def restore_resets_tokens(restore: Around, self: LeaseState, claims: Any, tombstones: Any) -> None:
+    self.header.last_token = max((record.token for record in (*claims, *tombstones)), default=0)
+    restore(self, claims, tombstones)
 
 
-@mutant(LeaseState, "_restore_claims")
-def a_restart_holds_in_another_order(restore: Around, self: LeaseState, claims: Any, lapses: Any) -> None:
-    restore(self, claims, lapses)
+@patches(LeaseState, "_restore_claims")
+def restore_reorders_holders(restore: Around, self: LeaseState, claims: Any, tombstones: Any) -> None:
+    restore(self, claims, tombstones)
     for queues in self.claims.queues.values():
         for child in queues._root.children.values():
             for number in reversed(list(child.held)):
                 child.held.move_to_end(number)
 
 
-@mutant(LeaseState, "_restore_claims")
-def a_restart_forgets_the_answers(restore: Around, self: LeaseState, claims: Any, lapses: Any) -> None:
-    restore(self, claims, lapses)
+@patches(LeaseState, "_restore_claims")
+def restore_drops_cached_replies(restore: Around, self: LeaseState, claims: Any, tombstones: Any) -> None:
+    restore(self, claims, tombstones)
     for session in self.sessions_open.every():
         session.replies.clear()
 
 
-@mutant(Context, "notify")
-def nobody_is_told(_: Around, *__: Any) -> None:
+@patches(Context, "notify")
+def notices_dropped(_: Around, *__: Any) -> None:
     return None
 
 
-def find(bug: Callable[[], AbstractContextManager[Any]]) -> None:
-    """Run histories until one shows the bug; fail if none does."""
+def assert_caught(bug: Callable[[], AbstractContextManager[Any]]) -> None:
+    """Run histories until one exposes the bug; fail if none does."""
     for seeds in (range(10), range(10, 250)):
         for run in (run_with_model, run_with_restored_nodes):  # the second takes five times as long
             for seed in seeds:
                 entries = Tale(seed).whole(60)
                 with bug():
-                    if failure(entries, run):
+                    if find_failure(entries, run):
                         return
     pytest.fail("no history finds this bug")
 
@@ -195,12 +197,14 @@ def small_limits(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("name", MUTANTS)
-def test_a_known_bug_is_found(name: str) -> None:
+def test_a_mutant_is_caught(name: str) -> None:
     cls, method, around = MUTANTS[name]
-    right = getattr(cls, method)
-    find(lambda: mock.patch.object(cls, method, lambda self, *asked, **how: around(right, self, *asked, **how)))
+    original = getattr(cls, method)
+    assert_caught(
+        lambda: mock.patch.object(cls, method, lambda self, *args, **kwargs: around(original, self, *args, **kwargs))
+    )
 
 
-@pytest.mark.parametrize("name", OF_THE_SIMULATOR)
-def test_a_known_bug_of_the_simulator_is_found(name: str) -> None:
-    find(SIMULATOR_MUTANTS[name].patched)
+@pytest.mark.parametrize("name", SIMULATOR_MUTANT_NAMES)
+def test_a_simulator_mutant_is_caught(name: str) -> None:
+    assert_caught(SIMULATOR_MUTANTS[name].patched)

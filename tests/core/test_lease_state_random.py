@@ -1,7 +1,7 @@
-"""Random histories of the lease state, compared with a simple model and with restored nodes.
+"""Random histories of the state machine, compared with a reference model and with restored nodes.
 
-A failure prints the shrunk history and the command that repeats it: `LESSOR_SEED=7` runs only seed 7, and
-`LESSOR_HISTORIES=100000` runs more of them.
+A failure prints the shrunk history and the command that reproduces it. `LESSOR_SEED=7` runs only seed 7, and
+`LESSOR_HISTORIES=100000` runs more histories.
 """
 
 import os
@@ -20,7 +20,7 @@ from lessor.core.wire.commands import Operation
 from lessor.core.wire.events import KINDS
 from lessor.core.wire.results import FAILURES, NOT_ALLOWED
 
-from ..support.lease_histories import Run, failure, run_with_model, run_with_restored_nodes, shown, shrunk
+from ..support.lease_histories import Run, find_failure, format_entry, run_with_model, run_with_restored_nodes, shrink
 from ..support.lease_tales import Tale
 from ..support.leases import Leases
 
@@ -30,7 +30,7 @@ ONLY = os.environ.get("LESSOR_SEED")
 
 @pytest.fixture(autouse=True)
 def low_limits(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Short histories must reach the limits."""
+    """Lower the limits so that short histories reach them."""
     monkeypatch.setattr(limits, "REPLIES_PER_SESSION_MAX", 20)
     monkeypatch.setattr(limits, "LAPSED_MAX", 3)
     monkeypatch.setattr(limits, "LAPSED_KEPT_MS", 3000)
@@ -55,7 +55,7 @@ SMALL: Final[dict[str, tuple[int, ...]]] = {
     "STATE_BYTES_MAX": (1000, 3000, 5000),
     "WAITERS_COUNTED_MAX": (1, 2),
 }
-"""Every limit that affects decisions of the state. Page limits are left out: a query is answered by one node."""
+"""Every limit that affects the state machine's decisions. Page limits do not: only one node answers a query."""
 
 
 @pytest.mark.deep
@@ -64,13 +64,13 @@ SMALL: Final[dict[str, tuple[int, ...]]] = {
 def test_a_restored_node_decides_like_the_others_at_every_limit(
     monkeypatch: pytest.MonkeyPatch, version: int
 ) -> None:  # P1
-    """An order that depends on history shows where a limit cuts something off: see `Claims.restored`."""
+    """A history-dependent iteration order shows up where a limit truncates it; see `Claims.finish_restore`."""
     for seed in range(HISTORIES // 5) if ONLY is None else [int(ONLY)]:
-        chance = Random(seed)
+        rng = Random(seed)
         with monkeypatch.context() as patch:
-            for name in chance.sample(list(SMALL), 3):
-                patch.setattr(limits, name, chance.choice(SMALL[name]))
-            error = failure(Tale(seed, version).whole(60), run_with_restored_nodes)
+            for name in rng.sample(list(SMALL), 3):
+                patch.setattr(limits, name, rng.choice(SMALL[name]))
+            error = find_failure(Tale(seed, version).whole(60), run_with_restored_nodes)
         assert error is None, f"LESSOR_SEED={seed}: {error!r}"
 
 
@@ -82,36 +82,36 @@ def test_random_histories_match_the_model(run: Run, version: int) -> None:  # P1
     counts: Counter[str] = Counter()
     histories = HISTORIES if run is run_with_model else HISTORIES // 5  # restoring before every entry is slow
     for seed in range(histories) if ONLY is None else [int(ONLY)]:
-        tale = Tale(seed, version)
+        generator = Tale(seed, version)
         try:
-            run(tale.whole(60), LeaseState, counts)  # type: ignore[call-arg]
-        except Exception as error:  # noqa: BLE001 - any exception is reported with the command that repeats it
-            short = shrunk(tale.entries, run)
-            lines = "\n  ".join(map(shown, short))
-            message = f"{failure(short, run) or error!r}\nafter\n  {lines}\nrepeat with"
+            run(generator.whole(60), LeaseState, counts)  # type: ignore[call-arg]
+        except Exception as error:  # noqa: BLE001 - report any exception with the command that reproduces it
+            minimal = shrink(generator.entries, run)
+            lines = "\n  ".join(map(format_entry, minimal))
+            message = f"{find_failure(minimal, run) or error!r}\nafter\n  {lines}\nrepeat with"
             pytest.fail(f"{message}: LESSOR_SEED={seed} python -m pytest -m '' {__file__}", pytrace=False)
     if ONLY is None and run is run_with_model:
         check_coverage(counts, version)
 
 
 def check_coverage(counts: Counter[str], version: int) -> None:
-    # the model has no keys with rights and no members: see test_access.py and test_members.py
-    operations = [f"asked {cls.__name__}" for cls in typing.get_args(Operation) if cls not in ACCESS_COMMANDS]
-    answers = ("Denied", "DeadlockDetected", "Transacted", "Declined", "VersionDiffers", "KeptAlive", "Register")
+    # the model covers neither access control nor membership: see test_access.py and test_members.py
+    operations = [f"requested {cls.__name__}" for cls in typing.get_args(Operation) if cls not in ACCESS_COMMANDS]
+    responses = ("Denied", "DeadlockDetected", "Transacted", "Declined", "VersionDiffers", "KeptAlive", "Register")
     failures = [f"Failed {code}" for code in FAILURES if code != NOT_ALLOWED]
     kinds = [kind for kind in KINDS if not kind.startswith(("key_", "members_"))]
-    expected = [*kinds, *failures, *operations, *answers, "notice", "straggler", "a place far back"]
-    too_new = ("asked PurgeRegisters", "registers_purged") if version < versions.SPACE_IS_RECOVERABLE else ()
-    rare = {what: counts[what] for what in expected if counts[what] < 5 and what not in too_new}
+    expected = [*kinds, *failures, *operations, *responses, "notice", "straggler", "deep queue position"]
+    too_new = ("requested PurgeRegisters", "registers_purged") if version < versions.SPACE_IS_RECOVERABLE else ()
+    rare = {name: counts[name] for name in expected if counts[name] < 5 and name not in too_new}
     assert not rare, f"too rare: {rare}"
 
 
 def test_after_everything_is_released_the_state_is_as_small_as_before() -> None:  # P10
     empty = len(LeaseState().snapshot())
     for seed in range(100):
-        tale = Tale(seed)
-        tale.whole(60)
-        leases = Leases(tale.state)
+        generator = Tale(seed)
+        generator.whole(60)
+        leases = Leases(generator.state)
         leases.lead()
         leases.release_everything()
         state = leases.state

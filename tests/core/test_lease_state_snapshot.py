@@ -1,4 +1,4 @@
-"""Listings, snapshots and saved records of the lease state, and how it treats invalid ones (P1 to P11)."""
+"""Listings, snapshots and saved records of the state machine, including invalid ones (P1 to P11)."""
 
 import gc
 from collections.abc import Callable
@@ -60,7 +60,7 @@ def test_describe_of_a_free_name_is_empty() -> None:
         assert page == ClaimPage((), 0, 0, leases.state.revision, (nothing,))
 
 
-def test_describe_of_a_long_queue_counts_all_and_says_that_there_are_more(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_describe_of_a_long_queue_counts_all_waiters_and_reports_truncation(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "LIST_PAGE_MAX", 3)
     leases = Leases()
     anna = leases.session()
@@ -72,7 +72,7 @@ def test_describe_of_a_long_queue_counts_all_and_says_that_there_are_more(monkey
 
 @pytest.mark.parametrize("limit", [1, 2, 3, 10, 11])
 @pytest.mark.parametrize("namespace", ["", "even", "odd", "none"])
-def test_a_listing_page_by_page_shows_every_claim_once(limit: int, namespace: str) -> None:
+def test_a_paginated_listing_shows_every_claim_once(limit: int, namespace: str) -> None:
     leases = Leases()
     anna = leases.session()
     for number in range(1, 11):
@@ -92,7 +92,7 @@ def test_a_listing_page_by_page_shows_every_claim_once(limit: int, namespace: st
 # --- snapshots -------------------------------------------------------------------------------------------------------
 
 
-def test_a_restored_state_has_the_same_bytes_and_the_same_future_at_every_slot() -> None:  # P1
+def test_a_restored_state_has_the_same_bytes_and_behaviour_at_every_slot() -> None:  # P1
     log: list[Entry] = sample_history().log
     there = LeaseState()
     for slot, entry in enumerate(log, start=1):
@@ -107,13 +107,13 @@ def test_a_restored_state_has_the_same_bytes_and_the_same_future_at_every_slot()
         assert here.snapshot() == twin.snapshot()
 
 
-def test_a_retry_finds_its_answer_after_a_restore() -> None:  # P6
+def test_a_retry_finds_its_response_after_a_restore() -> None:  # P6
     leases = Leases()
     anna = leases.session()
     command = leases.command(anna, claim("x"))
-    answer = leases.batch(command)
+    response = leases.batch(command)
     restored = Leases(LeaseState.restore(leases.state.snapshot()))
-    assert restored.batch(command) == answer
+    assert restored.batch(command) == response
     assert restored.state.held == 1
 
 
@@ -134,7 +134,7 @@ def test_a_change_is_marked_for_saving_and_a_restored_state_has_none() -> None:
     assert not restored.claims.changed
 
 
-def test_the_saved_changes_add_up_to_the_state() -> None:  # the lease tables are written so
+def test_the_saved_changes_add_up_to_the_state() -> None:  # this is how the lease tables are written
     sessions: dict[int, bytes] = {}
     claims: dict[int, bytes] = {}
     state = LeaseState()
@@ -157,8 +157,10 @@ def test_the_saved_changes_add_up_to_the_state() -> None:  # the lease tables ar
 # --- restoring invalid records ---------------------------------------------------------------------------------------
 
 
-def a_full_state() -> LeaseState:
-    """Return a state with each kind of record: answers; held, waiting, closed, observed, pinned, overdue claims."""
+def populated_state() -> LeaseState:
+    """Return a state with every kind of record: cached replies, and held, waiting, closed, observing, pinned and
+    overdue claims.
+    """
     leases = Leases()
     gone, anna, ben = leases.session(timeout_ms=500), leases.session(), leases.session(timeout_ms=90_000)
     leases.claim(gone, "left", ttl_ms=60_000)
@@ -189,196 +191,196 @@ def a_full_state() -> LeaseState:
 
 
 Records = list[Any]
-"""The header and the lists of records in the order of their kinds."""
+"""The header, followed by one list of records per kind."""
 
-SESSIONS, CLAIMS, LAPSES, SEMAPHORES, PINS, REGISTERS, NAMESPACES = range(1, 8)
+SESSIONS, CLAIMS, TOMBSTONES, SEMAPHORES, PINS, REGISTERS, NAMESPACES = range(1, 8)
 
 
-def packed(records: Records) -> bytes:
+def pack(records: Records) -> bytes:
     header, *rows = records
     return dumps([to_list(header), *([to_list(row) for row in part] for part in rows)])
 
 
-def no_resource(records: Records) -> None:
+def claim_without_resources(records: Records) -> None:
     records[2][0].resources = ()
 
 
-def two_of_one_token(records: Records) -> None:
+def duplicate_token(records: Records) -> None:
     records[2][0].token = records[2][1].token
 
 
-def two_that_hold_one_name(records: Records) -> None:
+def two_holders_of_one_name(records: Records) -> None:
     records[2][2].token = records[0].last_token = 99
 
 
-def one_that_waits_for_a_free_name(records: Records) -> None:
+def waiter_on_a_free_name(records: Records) -> None:
     del records[2][1]
 
 
-def a_token_that_was_never_given(records: Records) -> None:
+def unissued_token(records: Records) -> None:
     records[0].last_token = 3
 
 
-def a_claim_that_was_never_given(records: Records) -> None:
+def unissued_claim_number(records: Records) -> None:
     records[0].last_claim = 5
 
 
-def a_session_that_was_never_given(records: Records) -> None:
+def unissued_session_number(records: Records) -> None:
     records[0].last_session = 2
 
 
-def two_sessions_of_one_key(records: Records) -> None:
+def duplicate_session_key(records: Records) -> None:
     records[1][0].key = records[1][1].key
 
 
-def a_key_of_another_size(records: Records) -> None:
+def wrong_key_size(records: Records) -> None:
     records[1][0].key = b""
 
 
-def one_session_twice(records: Records) -> None:
+def duplicate_session(records: Records) -> None:
     records[1].append(records[1][0])
 
 
-def a_session_without_a_number(records: Records) -> None:
+def session_without_number(records: Records) -> None:
     records[1][0].session = 0
 
 
-def one_claim_twice(records: Records) -> None:
+def duplicate_claim(records: Records) -> None:
     records[2].append(records[2][0])
 
 
-def a_claim_of_a_session_that_is_not_there(records: Records) -> None:
+def claim_of_unknown_session(records: Records) -> None:
     records[2][1].session = 9
 
 
-def a_lease_of_nobody_without_an_end(records: Records) -> None:
+def orphaned_lease_without_deadline(records: Records) -> None:
     records[2][0].ends_at_ms = 0
 
 
-def one_that_waits_for_nobody(records: Records) -> None:
+def waiter_without_session(records: Records) -> None:
     records[2][2].session = 0
 
 
-def a_ttl_without_a_deadline(records: Records) -> None:
+def ttl_without_deadline(records: Records) -> None:
     records[2][1].ends_at_ms = 0
 
 
-def a_detached_lease_without_a_ttl(records: Records) -> None:
+def detached_lease_without_ttl(records: Records) -> None:
     records[2][5].detached = True
 
 
-def a_leader_that_took_over_in_the_future(records: Records) -> None:
+def term_starts_in_the_future(records: Records) -> None:
     records[0].base_ms = records[0].clock_ms + 1
 
 
-def the_same_path_twice(records: Records) -> None:
+def duplicate_path(records: Records) -> None:
     claim = records[CLAIMS][6]
     claim.resources = (*claim.resources, Resource(("s",), Mode.READ))
 
 
-def more_units_than_there_are(records: Records) -> None:
+def units_over_the_limit(records: Records) -> None:
     records[SEMAPHORES][0].limit = 1
 
 
-def an_observer_that_holds(records: Records) -> None:
+def observer_with_token(records: Records) -> None:
     records[CLAIMS][8].token = records[0].last_token = 99
 
 
-def an_observer_that_has_seen_nothing(records: Records) -> None:
+def observer_without_watermark(records: Records) -> None:
     records[CLAIMS][8].watermark = 0
 
 
-def one_that_is_overdue_and_not_pinned(records: Records) -> None:
+def overdue_lease_without_pin(records: Records) -> None:
     records[PINS][0].path = ("other",)
 
 
-def one_that_is_held_for_longer_than_it_may_be(records: Records) -> None:
+def lease_past_max_hold(records: Records) -> None:
     records[CLAIMS][6].ends_at_ms += 1
 
 
-def a_closed_name_that_is_held(records: Records) -> None:
-    records[LAPSES][0].namespace, records[LAPSES][0].resources = "default", (Resource(("y",)),)
+def closed_name_still_held(records: Records) -> None:
+    records[TOMBSTONES][0].namespace, records[TOMBSTONES][0].resources = "default", (Resource(("y",)),)
 
 
-def a_lapse_of_a_claim_that_is_there(records: Records) -> None:
-    records[LAPSES][0].claim = records[CLAIMS][0].claim
+def tombstone_of_live_claim(records: Records) -> None:
+    records[TOMBSTONES][0].claim = records[CLAIMS][0].claim
 
 
-def a_record_that_was_never_given(records: Records) -> None:
+def unissued_record_number(records: Records) -> None:
     records[0].last_item = 1
 
 
-def two_records_of_one_number(records: Records) -> None:
+def duplicate_record_number(records: Records) -> None:
     records[PINS][0].number = records[REGISTERS][0].number
 
 
-def two_records_of_one_thing(records: Records) -> None:
+def duplicate_record_key(records: Records) -> None:
     records[PINS].append(replace(records[PINS][0], number=records[0].last_item + 1))
     records[0].last_item += 1
 
 
-def a_namespace_twice(records: Records) -> None:
+def duplicate_namespace(records: Records) -> None:
     records[NAMESPACES].append(replace(records[NAMESPACES][0], number=records[0].last_item + 1))
     records[0].last_item += 1
 
 
-def a_pin_of_nobody(records: Records) -> None:
+def pin_without_entities(records: Records) -> None:
     records[PINS][0].entities = ()
 
 
-def a_register_without_a_version(records: Records) -> None:
+def register_without_version(records: Records) -> None:
     records[REGISTERS][0].version = 0
 
 
-def a_register_with_a_version_that_was_never_given(records: Records) -> None:
+def unissued_register_version(records: Records) -> None:
     records[REGISTERS][0].version = records[0].revision + 1
 
 
 TAMPERED = [
-    no_resource,
-    two_of_one_token,
-    two_that_hold_one_name,
-    one_that_waits_for_a_free_name,
-    a_token_that_was_never_given,
-    a_claim_that_was_never_given,
-    a_session_that_was_never_given,
-    two_sessions_of_one_key,
-    a_key_of_another_size,
-    one_session_twice,
-    a_session_without_a_number,
-    one_claim_twice,
-    a_claim_of_a_session_that_is_not_there,
-    a_lease_of_nobody_without_an_end,
-    one_that_waits_for_nobody,
-    a_ttl_without_a_deadline,
-    a_detached_lease_without_a_ttl,
-    a_leader_that_took_over_in_the_future,
-    the_same_path_twice,
-    more_units_than_there_are,
-    an_observer_that_holds,
-    an_observer_that_has_seen_nothing,
-    one_that_is_overdue_and_not_pinned,
-    one_that_is_held_for_longer_than_it_may_be,
-    a_closed_name_that_is_held,
-    a_lapse_of_a_claim_that_is_there,
-    a_record_that_was_never_given,
-    two_records_of_one_number,
-    two_records_of_one_thing,
-    a_namespace_twice,
-    a_pin_of_nobody,
-    a_register_without_a_version,
-    a_register_with_a_version_that_was_never_given,
+    claim_without_resources,
+    duplicate_token,
+    two_holders_of_one_name,
+    waiter_on_a_free_name,
+    unissued_token,
+    unissued_claim_number,
+    unissued_session_number,
+    duplicate_session_key,
+    wrong_key_size,
+    duplicate_session,
+    session_without_number,
+    duplicate_claim,
+    claim_of_unknown_session,
+    orphaned_lease_without_deadline,
+    waiter_without_session,
+    ttl_without_deadline,
+    detached_lease_without_ttl,
+    term_starts_in_the_future,
+    duplicate_path,
+    units_over_the_limit,
+    observer_with_token,
+    observer_without_watermark,
+    overdue_lease_without_pin,
+    lease_past_max_hold,
+    closed_name_still_held,
+    tombstone_of_live_claim,
+    unissued_record_number,
+    duplicate_record_number,
+    duplicate_record_key,
+    duplicate_namespace,
+    pin_without_entities,
+    register_without_version,
+    unissued_register_version,
 ]
 
 
 @pytest.mark.parametrize("tamper", TAMPERED)
 def test_inconsistent_records_are_refused(tamper: Callable[[Records], None]) -> None:  # P11
-    state = a_full_state()
+    state = populated_state()
     records = [state.header, *(table.records() for table in state.tables.values())]
-    assert LeaseState.restore(packed(records)).snapshot() == state.snapshot()
+    assert LeaseState.restore(pack(records)).snapshot() == state.snapshot()
     tamper(records)
     with pytest.raises(Malformed):
-        LeaseState.restore(packed(records))
+        LeaseState.restore(pack(records))
 
 
 @pytest.mark.parametrize(
@@ -406,25 +408,25 @@ def test_anything_but_a_snapshot_is_refused(parts: Any) -> None:  # P11
 
 
 def test_a_damaged_snapshot_is_malformed_or_another_valid_state() -> None:  # P11
-    data = a_full_state().snapshot()
+    data = populated_state().snapshot()
     for seed in range(8000):
-        chance = Random(seed)
+        rng = Random(seed)
         damaged = bytearray(data)
-        for _ in range(chance.choice((1, 1, 1, 2, 5))):
-            at = chance.randrange(len(damaged))
-            match chance.randrange(5):
+        for _ in range(rng.choice((1, 1, 1, 2, 5))):
+            at = rng.randrange(len(damaged))
+            match rng.randrange(5):
                 case 0:
-                    damaged[at] ^= 1 << chance.randrange(8)
+                    damaged[at] ^= 1 << rng.randrange(8)
                 case 1:
-                    damaged[at] = chance.randrange(256)
+                    damaged[at] = rng.randrange(256)
                 case 2:
                     del damaged[at:]
                     damaged += b"\0"
                 case 3:
-                    del damaged[at : at + chance.randrange(1, 9)]
+                    del damaged[at : at + rng.randrange(1, 9)]
                     damaged += b"\0"
                 case _:
-                    damaged[at:at] = chance.randbytes(chance.randrange(1, 9))
+                    damaged[at:at] = rng.randbytes(rng.randrange(1, 9))
         try:
             LeaseState.restore(bytes(damaged))
         except Malformed:
@@ -433,12 +435,12 @@ def test_a_damaged_snapshot_is_malformed_or_another_valid_state() -> None:  # P1
             pytest.fail(f"seed {seed}: LeaseState.restore(bytes.fromhex({damaged.hex()!r})) raised {error!r}")
 
 
-def numbers_in(part: Any) -> list[tuple[list[Any], int]]:
-    """Return the positions of all whole numbers in nested lists, except the leading codes."""
+def find_integers(part: Any) -> list[tuple[list[Any], int]]:
+    """Return the location of every integer in the nested lists, except the leading type codes."""
     found = []
     for index, item in enumerate(part):
         if type(item) is list:
-            found += numbers_in(item)
+            found += find_integers(item)
         elif type(item) is int and index:
             found.append((part, index))
     return found
@@ -446,19 +448,19 @@ def numbers_in(part: Any) -> list[tuple[list[Any], int]]:
 
 @pytest.mark.deep
 def test_a_state_restored_from_tampered_records_is_consistent() -> None:  # P11
-    data = a_full_state().snapshot()
+    data = populated_state().snapshot()
     restored = 0
     for seed in range(3000):
-        chance = Random(seed)
+        rng = Random(seed)
         parts = loads(data)
-        numbers = numbers_in(parts)
-        for _ in range(chance.choice((1, 1, 2, 3))):
-            where, index = chance.choice(numbers)
-            other, at = chance.choice(numbers)
-            where[index] = chance.choice((other[at], where[index] + 1, max(where[index] - 1, 0), 0))
-        if chance.random() < 0.2:
-            rows = chance.choice(parts[1:])
-            del rows[chance.randrange(len(rows))]
+        numbers = find_integers(parts)
+        for _ in range(rng.choice((1, 1, 2, 3))):
+            where, index = rng.choice(numbers)
+            other, at = rng.choice(numbers)
+            where[index] = rng.choice((other[at], where[index] + 1, max(where[index] - 1, 0), 0))
+        if rng.random() < 0.2:
+            rows = rng.choice(parts[1:])
+            del rows[rng.randrange(len(rows))]
         try:
             state = LeaseState.restore(dumps(parts))
         except Malformed:
@@ -466,14 +468,14 @@ def test_a_state_restored_from_tampered_records_is_consistent() -> None:  # P11
         restored += 1
         try:
             check_consistent(state)
-            go_on(state)
+            run_to_completion(state)
             check_consistent(state)
         except Exception as error:  # noqa: BLE001 - any exception is reported with its seed
             pytest.fail(f"seed {seed}: LeaseState.restore(bytes.fromhex({dumps(parts).hex()!r})): {error!r}")
     assert restored > 200, "not all of it is refused"
 
 
-def go_on(state: LeaseState) -> None:
+def run_to_completion(state: LeaseState) -> None:
     """Let a new leader run until everything has ended."""
     term = Ballot(state.header.term.counter + 1, 1)
     leases = Leases(state)
@@ -486,7 +488,7 @@ def go_on(state: LeaseState) -> None:
 # --- memory ----------------------------------------------------------------------------------------------------------
 
 
-def test_a_snapshot_is_restored_and_a_state_discarded_without_work_for_the_cycle_collector() -> None:
+def test_restoring_and_discarding_a_state_creates_no_cyclic_garbage() -> None:
     leases = Leases()
     anna = leases.session()
     for number in range(20):
@@ -495,7 +497,7 @@ def test_a_snapshot_is_restored_and_a_state_discarded_without_work_for_the_cycle
     collects = gc.isenabled()
     gc.disable()
     try:
-        LeaseState.restore(data).discard()  # objects that are created only once must exist before the count
+        LeaseState.restore(data).discard()  # create one-off objects before counting
         gc.collect()
         state = LeaseState.restore(data)
         assert gc.collect() == 0
@@ -508,7 +510,7 @@ def test_a_snapshot_is_restored_and_a_state_discarded_without_work_for_the_cycle
 
 
 def test_a_semaphore_with_fewer_units_than_are_held_can_be_restored() -> None:
-    """A node must be able to start again after its limit was lowered."""
+    """A node must be able to restart after a semaphore's limit was lowered."""
     leases, path = Leases(version=2), ("s",)
     session = leases.session()
     leases.ask(session, CreateSemaphore("default", path, 4, b""))

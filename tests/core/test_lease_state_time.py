@@ -1,4 +1,4 @@
-"""Deadlines, terms in the log, events and notices of the lease state (P1 to P11)."""
+"""Deadlines, terms, events and notices in the state machine (P1 to P11)."""
 
 import pytest
 
@@ -28,7 +28,7 @@ def test_deadlines_are_handled_in_order_and_before_the_commands_of_the_batch() -
     leases.claim(ben, "fast", ttl_ms=1000)
     leases.claim(anna, "tied")
     leases.claim(ben, "slow", wait_ms=2000)
-    leases.kinds()
+    leases.pop_event_kinds()
     leases.elapsed_ms = 3000
     assert leases.claim(ben, "slow").phase == HELD
     ends = [(event.kind, event.path or event.session) for event in leases.events]
@@ -102,7 +102,7 @@ def test_a_hundred_thousand_short_lived_names_leave_nothing_behind(monkeypatch: 
     anna = leases.session(timeout_ms=60_000)
     quiet = len(leases.state.snapshot())
     longest = 0
-    for first in range(1, 100_000, 500):  # most of them expire, some are released; all were ready to wait
+    for first in range(1, 100_000, 500):  # most expire and some are released; all were willing to wait
         leases.elapsed_ms += 100
         tokens, acked = range(first, first + 500), leases.last_number + 1
         names = [claim(f"x{token}", ttl_ms=100 if token % 5 else 3_600_000, wait_ms=50_000) for token in tokens]
@@ -122,7 +122,7 @@ def test_a_hundred_thousand_short_lived_names_leave_nothing_behind(monkeypatch: 
     assert len(leases.state.snapshot()) < quiet + 50
 
 
-def test_endless_renewals_of_a_lease_take_no_more_space() -> None:  # P10
+def test_repeated_renewals_do_not_grow_the_state() -> None:  # P10
     leases = Leases()
     anna = leases.session(timeout_ms=60_000)
     leases.claim(anna, "x", ttl_ms=1000)
@@ -137,8 +137,8 @@ def test_endless_renewals_of_a_lease_take_no_more_space() -> None:  # P10
 # --- terms in the log ------------------------------------------------------------------------------------------------
 
 
-def a_straggler(leases: Leases, term: Ballot, elapsed_ms: int) -> Batch:
-    """Return a batch of another term that claims everything."""
+def straggler(leases: Leases, term: Ballot, elapsed_ms: int) -> Batch:
+    """Return a batch from another term that claims everything."""
     operations: list[Operation] = [claim("free", ttl_ms=100), Release(1), Renew(1, 90_000), Cancel(1), CloseSession()]
     return Batch(term, elapsed_ms, tuple(encode(leases.command(1, operation)) for operation in operations))
 
@@ -152,7 +152,7 @@ def test_a_batch_of_another_term_has_no_effect_at_all(term: Ballot, elapsed_ms: 
     leases.claim(leases.session(), "x", ttl_ms=30_000)
     leases.after(1000)
     before = leases.state.snapshot()
-    outcome = leases.apply(a_straggler(leases, term, elapsed_ms))
+    outcome = leases.apply(straggler(leases, term, elapsed_ms))
     leases.state.header.applied_upto -= 1
     assert leases.state.snapshot() == before
     assert (outcome.answers, outcome.events, outcome.notices) == ([], [], [])
@@ -180,7 +180,7 @@ def test_a_batch_before_the_first_leader_has_no_effect_at_all() -> None:
     assert state.snapshot() == empty
 
 
-def test_a_slot_without_a_value_has_no_effect_at_all() -> None:
+def test_a_no_op_has_no_effect() -> None:
     leases = Leases()
     leases.claim(leases.session(), "x")
     before = leases.state.snapshot()
@@ -221,7 +221,7 @@ def test_a_leader_that_was_cut_off_cannot_make_the_clock_jump_when_its_batches_a
     assert leases.holding_token("x") == 1
 
 
-def test_a_lease_clock_that_would_go_back_stops_the_node() -> None:
+def test_a_lease_clock_going_backwards_stops_the_node() -> None:
     leases = Leases()
     leases.after(1000)
     leases.lead()
@@ -251,9 +251,9 @@ def test_a_command_that_cannot_be_read_stops_the_node(data: bytes) -> None:
 
 
 def test_every_change_causes_an_event_in_order() -> None:
-    story = sample_history()
-    told = [f"{event.clock_ms} {event.kind} {event.claim or event.session}" for event in story.events]
-    assert told == [
+    history = sample_history()
+    notices = [f"{event.clock_ms} {event.kind} {event.claim or event.session}" for event in history.events]
+    assert notices == [
         "0 session_opened 1",
         "0 session_opened 2",
         "0 session_opened 3",
@@ -298,14 +298,14 @@ def test_every_change_causes_an_event_in_order() -> None:
         "2600 key_revoked 0",
         "2600 members_changed 0",
     ]
-    assert {event.kind for event in story.events} == set(KINDS)
+    assert {event.kind for event in history.events} == set(KINDS)
 
 
 def test_revisions_have_no_gaps_and_slots_and_clocks_never_decrease() -> None:
-    story = sample_history()
-    assert [event.revision for event in story.events] == list(range(1, story.state.revision + 1))
-    for before, after in zip(story.events, story.events[1:], strict=False):
-        assert before.slot <= after.slot <= story.state.applied_upto
+    history = sample_history()
+    assert [event.revision for event in history.events] == list(range(1, history.state.revision + 1))
+    for before, after in zip(history.events, history.events[1:], strict=False):
+        assert before.slot <= after.slot <= history.state.applied_upto
         assert before.clock_ms <= after.clock_ms
 
 
@@ -324,12 +324,12 @@ def test_a_renewal_that_changes_nothing_causes_no_event() -> None:
     leases = Leases()
     anna = leases.session()
     leases.claim(anna, "x", ttl_ms=1000)
-    leases.kinds()
+    leases.pop_event_kinds()
     leases.renew(anna, 1)
-    assert leases.kinds() == []
+    assert leases.pop_event_kinds() == []
 
 
-def test_only_changes_without_a_request_are_pushed() -> None:
+def test_only_unrequested_changes_are_pushed() -> None:
     leases = Leases()
     anna, ben = leases.session(), leases.session()
     leases.claim(anna, "x", ttl_ms=1000)
@@ -341,14 +341,14 @@ def test_only_changes_without_a_request_are_pushed() -> None:
     assert pushed == [(anna, 1000, 1, GONE), (ben, 1000, 2, HELD)]
 
 
-def test_a_node_that_answers_nobody_reaches_the_same_state() -> None:  # P1
-    story = sample_history()
-    story.describe("x")
+def test_a_node_that_does_not_respond_to_clients_reaches_the_same_state() -> None:  # P1
+    history = sample_history()
+    history.describe("x")
     silent = LeaseState()
     events = []
-    for slot, entry in enumerate(story.log, start=1):
+    for slot, entry in enumerate(history.log, start=1):
         outcome = silent.apply(slot, entry, answering=False)
         assert outcome.answers == []
         events += outcome.events
-    assert silent.snapshot() == story.state.snapshot()
-    assert events == story.events
+    assert silent.snapshot() == history.state.snapshot()
+    assert events == history.events

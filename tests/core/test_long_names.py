@@ -1,4 +1,4 @@
-"""Answers with the longest names can be decoded: by a client, from a snapshot and from disk."""
+"""Responses with maximum-length names can be decoded by a client, from a snapshot and from disk."""
 
 from typing import Any
 
@@ -56,10 +56,10 @@ def test_p11_refusals_with_the_longest_names_can_be_decoded(operation: Any) -> N
     leases.ask(anna, CreateSemaphore("default", ("s", *LONG), 2, b""))
     leases.ask(anna, held(Resource(("s", *LONG), Mode.COUNT, 1)))
     check(operation)
-    answer = leases.ask(anna, operation)
-    assert isinstance(answer, Failed | Declined)
-    assert decode(encode(answer)) == answer
-    # the answer is stored for a retry, and so are all saved forms of the state
+    response = leases.ask(anna, operation)
+    assert isinstance(response, Failed | Declined)
+    assert decode(encode(response)) == response
+    # the response is cached for retries, so it ends up in every saved form of the state
     snapshot = leases.state.snapshot()
     assert LeaseState.restore(snapshot).snapshot() == snapshot
 
@@ -68,12 +68,12 @@ def test_p11_the_refusal_of_a_namespace_with_the_longest_name_can_be_decoded() -
     leases = Leases()
     anna = leases.session()
     leases.ask(anna, CreateNamespace(SPACE, NamespaceConfig()))
-    answer = leases.ask(anna, CreateNamespace(SPACE, NamespaceConfig()))
-    assert isinstance(answer, Failed)
-    assert decode(encode(answer)) == answer
+    response = leases.ask(anna, CreateNamespace(SPACE, NamespaceConfig()))
+    assert isinstance(response, Failed)
+    assert decode(encode(response)) == response
 
 
-def test_a_text_is_cut_between_characters_and_only_if_it_must_be() -> None:
+def test_a_message_is_truncated_only_when_needed_and_on_a_character_boundary() -> None:
     for extra in range(4):
         fits = "a" * (limits.DETAIL_BYTES_MAX - 4 * extra) + "🙂" * extra
         assert shortened(fits) == fits

@@ -1,4 +1,4 @@
-"""Changes of members: who votes in which epoch, and what a new leader does with a change that it finds (P1)."""
+"""Membership changes: who votes in each epoch, and how a new leader handles a change that it recovers (P1)."""
 
 from dataclasses import replace
 from typing import Any
@@ -56,7 +56,7 @@ def sent(effects: Any, kind: type) -> list[Any]:
 # --- ballots and entries ---------------------------------------------------------------------------------------------
 
 
-def test_every_ballot_of_new_members_is_higher_than_those_of_the_old_ones() -> None:
+def test_every_ballot_of_a_new_epoch_is_higher_than_those_of_the_old_one() -> None:
     highest = Ballot(EPOCH_STEP - 1, 9)
     assert highest < first_ballot(1) < next_ballot(highest, 1, 1)
     assert (next_ballot(highest, 1, 1).epoch, str(next_ballot(highest, 1, 1))) == (1, "1:1.1")
@@ -77,7 +77,7 @@ def test_the_state_applies_changes_in_order_only() -> None:
         state.apply(2, Members(3, REPLACED))
 
 
-def test_an_event_says_who_the_members_are_and_who_asked_for_them() -> None:
+def test_a_membership_event_names_the_members_and_the_requester() -> None:
     (event,) = LeaseState().apply(1, replace(CHANGE, who="ann", address="192.0.2.7")).events
     assert (event.kind, event.path) == ("members_changed", tuple(str(voter.node) for voter in REPLACED))
     assert (event.who, event.address) == ("ann", "192.0.2.7")
@@ -108,22 +108,24 @@ def view(members: Members, node: int, joined_as: int) -> Membership:
     return resolve_membership(members, FOUNDERS, node, joined_as, joined=bool(joined_as))
 
 
-# --- what an operator may ask for ------------------------------------------------------------------------------------
+# --- operator requests -----------------------------------------------------------------------------------------------
 
 PRESENT = (Voter(1, "tcp://a:1"), Voter(2, "tcp://b:1"), Voter(3, "tcp://c:1"))
 
 
-def asked(kind: int, node: int, endpoint: str = "", incarnation: int = 77, after: Members | None = None) -> Any:
-    """Return the members after a change that node 1, which leads, is asked for."""
+def request_change(
+    kind: int, node: int, endpoint: str = "", incarnation: int = 77, after: Members | None = None
+) -> Any:
+    """Return the members after the leader, node 1, has planned the requested change."""
     now = after or Members(0, PRESENT)
     return planned(now.epoch, now.voters, ChangeMember(1, kind, node, endpoint, incarnation, now.epoch), 1)
 
 
 def test_one_member_is_replaced_added_moved_or_removed() -> None:
-    assert asked(Change.REPLACE, 2) == CHANGE
-    assert asked(Change.REMOVE, 2).voters == (REPLACED[0], REPLACED[2])
-    assert asked(Change.ADD, 4, "tcp://d:1").voters[-1] == Voter(4, "tcp://d:1", 77, 1)
-    assert asked(Change.UPDATE, 2, "tcp://e:1", after=CHANGE).voters[1] == Voter(2, "tcp://e:1", 77, 1)
+    assert request_change(Change.REPLACE, 2) == CHANGE
+    assert request_change(Change.REMOVE, 2).voters == (REPLACED[0], REPLACED[2])
+    assert request_change(Change.ADD, 4, "tcp://d:1").voters[-1] == Voter(4, "tcp://d:1", 77, 1)
+    assert request_change(Change.UPDATE, 2, "tcp://e:1", after=CHANGE).voters[1] == Voter(2, "tcp://e:1", 77, 1)
 
 
 @pytest.mark.parametrize(
@@ -143,43 +145,45 @@ def test_one_member_is_replaced_added_moved_or_removed() -> None:
         (9, 4, "", "no change of kind 9"),
     ],
 )
-def test_a_change_that_makes_no_sense_is_refused(kind: int, node: int, endpoint: str, reason: str) -> None:
+def test_an_invalid_change_is_refused(kind: int, node: int, endpoint: str, reason: str) -> None:
     with pytest.raises(BadRequest, match=reason):
-        asked(kind, node, endpoint)
+        request_change(kind, node, endpoint)
 
 
-def test_a_request_that_is_repeated_changes_nothing() -> None:
+def test_a_repeated_request_changes_nothing() -> None:
     for request in (
         (Change.REPLACE, 2),
         (Change.ADD, 4, "tcp://d:1"),
         (Change.REMOVE, 3),
         (Change.UPDATE, 1, "tcp://e:1"),
     ):
-        done = asked(*request)
-        assert asked(*request, after=done) is None
-        assert asked(*request, after=asked(Change.ADD, 5, "tcp://f:1", 55, after=done)) is None, "also much later"
+        done = request_change(*request)
+        assert request_change(*request, after=done) is None
+        assert request_change(*request, after=request_change(Change.ADD, 5, "tcp://f:1", 55, after=done)) is None, (
+            "also much later"
+        )
 
 
-def test_a_request_of_somebody_who_missed_a_change_is_refused() -> None:
+def test_a_request_based_on_stale_membership_is_refused() -> None:
     with pytest.raises(BadRequest, match="the members have changed meanwhile"):
         planned(1, REPLACED, ChangeMember(1, Change.REMOVE, 2, "", 0, 0), 1)
 
 
 def test_a_directory_cannot_replace_itself_at_another_address() -> None:
     with pytest.raises(BadRequest, match="lessor member update 2"):
-        asked(Change.REPLACE, 2, "tcp://e:1", after=CHANGE)
+        request_change(Change.REPLACE, 2, "tcp://e:1", after=CHANGE)
 
 
 def test_no_change_leads_to_ballots_that_nodes_would_refuse() -> None:
     assert first_ballot(limits.EPOCHS_MAX + 1).counter == limits.BALLOT_COUNTER_MAX
     with pytest.raises(BadRequest, match="which is the limit"):
-        asked(Change.REMOVE, 2, after=Members(limits.EPOCHS_MAX, PRESENT))
+        request_change(Change.REMOVE, 2, after=Members(limits.EPOCHS_MAX, PRESENT))
 
 
-# --- a new leader finds a change -------------------------------------------------------------------------------------
+# --- a new leader recovers a change ----------------------------------------------------------------------------------
 
 
-def test_what_was_found_after_a_change_is_dropped() -> None:
+def test_values_recovered_after_a_change_are_dropped() -> None:
     votes = {7: Vote(7, Ballot(5, 1), encode(CHANGE)), 9: Vote(9, Ballot(4, 2), BATCH)}
     assert recover_entries(votes, 6) == ([NO_OP, encode(CHANGE)], True)
 
@@ -220,7 +224,7 @@ def test_an_acceptor_stores_no_fetched_votes_of_an_epoch_that_it_does_not_know()
 # --- learners --------------------------------------------------------------------------------------------------------
 
 
-def test_a_change_is_on_the_disk_and_reported_together_with_its_slot() -> None:
+def test_a_change_is_persisted_and_reported_together_with_its_slot() -> None:
     """A proposer that knew the slot without the change could let the old members choose another value there."""
     learner = Learner(1, FOUNDERS, LeaseState())
     learner.step(Tick(1))
@@ -244,7 +248,7 @@ def test_a_snapshot_is_reported_together_with_its_members() -> None:
 
 
 @pytest.mark.parametrize("report", [Progress(1, 1, OLD, 3, view(CHANGE, 1, 0)), Installed(1, view(CHANGE, 1, 0))])
-def test_a_proposer_that_knows_the_slot_of_a_change_stands_only_among_the_new_members(report: Any) -> None:
+def test_a_proposer_that_knows_the_slot_of_a_change_campaigns_only_among_the_new_members(report: Any) -> None:
     proposer = Proposer(1, FOUNDERS, NO_BALLOT, 0, versions.LATEST)
     proposer.step(Tick(0))
     proposer.step(report)
@@ -263,7 +267,7 @@ def test_votes_of_former_members_do_not_count_after_a_change() -> None:
 
 
 def leader(*votes: Vote) -> Proposer:
-    """Return a leader whose phase 1 has found these votes."""
+    """Return a leader whose phase 1 has recovered the given votes."""
     proposer = Proposer(1, FOUNDERS, NO_BALLOT, 0, versions.LATEST)
     proposer.step(Tick(0))
     while proposer.stage is Stage.FOLLOWER:
@@ -286,20 +290,20 @@ def test_a_change_waits_until_no_slot_is_open_and_nothing_follows_it() -> None:
     assert proposed(proposer) == {1: encode(Lead(proposer.ballot))}
     assert proposed(proposer) == {}
     proposer.step(Progress(1, 0, proposer.ballot, versions.LATEST))
-    proposer.step(Members(1, REPLACED[:2]))  # a second one at once is ignored
+    proposer.step(Members(1, REPLACED[:2]))  # a second, concurrent change is ignored
     assert proposed(proposer) == {2: encode(CHANGE)}
     proposer.term.batch_due = True
     assert proposed(proposer) == {}
 
 
-def test_a_leader_that_finds_a_change_proposes_nothing_after_it() -> None:
+def test_a_leader_that_recovers_a_change_proposes_nothing_after_it() -> None:
     proposer = leader(Vote(1, Ballot(0, 2), encode(CHANGE)))
     assert proposed(proposer) == {1: encode(CHANGE)}
     proposer.step(Progress(1, 0, proposer.ballot, versions.LATEST))
     assert proposed(proposer) == {}
 
 
-def test_a_former_leader_stands_again_among_the_new_members() -> None:
+def test_a_former_leader_campaigns_again_among_the_new_members() -> None:
     proposer = leader()
     proposer.step(view(CHANGE, 1, 0))
     assert proposer.stage is Stage.FOLLOWER
@@ -307,7 +311,7 @@ def test_a_former_leader_stands_again_among_the_new_members() -> None:
     assert (proposer.stage, proposer.ballot.epoch) == (Stage.PRE_CANDIDATE, 1)
 
 
-def test_a_removed_node_never_stands_for_election() -> None:
+def test_a_removed_node_never_campaigns() -> None:
     proposer = Proposer(2, FOUNDERS, NO_BALLOT, 0, versions.LATEST)
     proposer.step(Tick(0))
     proposer.step(view(CHANGE, 2, 0))
@@ -323,8 +327,8 @@ def test_a_node_that_missed_a_change_catches_up_from_whoever_refuses_it() -> Non
 
 
 @pytest.mark.parametrize("call", [PreVote(LATER, 4), Heartbeat(LATER, 9)])
-def test_a_node_that_knows_only_members_of_long_ago_catches_up_from_whoever_calls_it(call: Any) -> None:
-    """A new node that restarts while it catches up may know a state in which none of the present members was one."""
+def test_a_node_with_outdated_membership_catches_up_from_whoever_contacts_it(call: Any) -> None:
+    """A new node that restarts during catch-up may have a state that predates all current members."""
     proposer = Proposer(2, FOUNDERS, NO_BALLOT, 0, versions.LATEST)
     proposer.step(Tick(0))
     proposer.step(view(CHANGE, 2, 78))

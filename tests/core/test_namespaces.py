@@ -1,4 +1,4 @@
-"""Namespaces: created with settings, altered, described and dropped; an uncreated one disappears after use."""
+"""Creating, altering, describing and dropping namespaces. An implicit namespace exists only while it is in use."""
 
 from typing import Any
 
@@ -28,7 +28,7 @@ from ..support.leases import Leases, check_consistent, claim
 
 
 class Service(Leases):
-    """Leases of an operator."""
+    """A state driven by an operator's session."""
 
     def __init__(self, **config: int) -> None:
         super().__init__()
@@ -40,32 +40,32 @@ class Service(Leases):
         self.last_number += 1
         command = self.command(self.anna, operation)
         command = type(command)(command.tag, command.session, command.number, 0, operation, strict)
-        answer = self.batch(command)[0]
+        response = self.batch(command)[0]
         check_consistent(self.state)
-        return answer
+        return response
 
-    def take(self, name: str, ttl_ms: int = 0) -> Any:
+    def acquire(self, name: str, ttl_ms: int = 0) -> Any:
         return self.do(claim(name, ttl_ms=ttl_ms, namespace="n"))
 
     def info(self, name: str = "n") -> Any:
         return self.ask(0, DescribeNamespace(name))
 
 
-def code(answer: Any) -> str:
-    assert isinstance(answer, Failed)
-    return answer.code
+def error_code(response: Any) -> str:
+    assert isinstance(response, Failed)
+    return response.code
 
 
 def test_a_namespace_is_created_once() -> None:
     service = Service(lock_delay_ms=100)
-    assert code(service.do(CreateNamespace("n", NamespaceConfig()))) == "namespace_exists"
+    assert error_code(service.do(CreateNamespace("n", NamespaceConfig()))) == "namespace_exists"
     assert service.info().config.lock_delay_ms == 100
 
 
-def test_an_uncreated_namespace_exists_only_while_it_is_used() -> None:  # P10
+def test_an_implicit_namespace_exists_only_while_it_is_in_use() -> None:  # P10
     service = Service()
     assert service.info() == NamespaceInfo(0, "n", created=False, config=NamespaceConfig(), claims=0, sessions=0)
-    token = service.take("x").token
+    token = service.acquire("x").token
     assert service.info().claims == 1
     service.release(service.anna, token)
     assert service.info().claims == 0
@@ -81,7 +81,7 @@ def test_an_uncreated_namespace_exists_only_while_it_is_used() -> None:  # P10
 )
 def test_a_strict_service_refuses_claims_in_a_namespace_that_was_not_created(operation: Any) -> None:
     service = Service()
-    assert code(service.do(operation, strict=True)) == "no_such_namespace"
+    assert error_code(service.do(operation, strict=True)) == "no_such_namespace"
     assert not service.state.claims.queues
     service.do(CreateNamespace("n", NamespaceConfig()))
     assert not isinstance(service.do(operation, strict=True), Failed)
@@ -89,46 +89,46 @@ def test_a_strict_service_refuses_claims_in_a_namespace_that_was_not_created(ope
 
 def test_a_strict_service_refuses_sessions_in_a_namespace_that_was_not_created() -> None:
     service = Service()
-    assert code(service.do(OpenSession(b"z" * 16, 1000, "", "n"), strict=True)) == "no_such_namespace"
+    assert error_code(service.do(OpenSession(b"z" * 16, 1000, "", "n"), strict=True)) == "no_such_namespace"
 
 
 def test_in_a_strict_service_the_first_namespace_can_be_created_by_a_session_in_the_default_one() -> None:
     service = Service()
     assert not isinstance(service.do(OpenSession(b"z" * 16, 1000, "", "default"), strict=True), Failed)
-    assert code(service.do(claim("x", namespace="default"), strict=True)) == "no_such_namespace"
+    assert error_code(service.do(claim("x", namespace="default"), strict=True)) == "no_such_namespace"
 
 
 def test_a_claim_without_a_ttl_gets_the_default_ttl() -> None:
     service = Service(default_ttl_ms=700)
-    assert service.take("x").expires_at_ms == 700
-    assert service.take("y", ttl_ms=900).expires_at_ms == 900
+    assert service.acquire("x").expires_at_ms == 700
+    assert service.acquire("y", ttl_ms=900).expires_at_ms == 900
     service.after(700)
     assert service.state.held == 1
 
 
 def test_no_ttl_is_longer_than_the_maximum() -> None:
     service = Service(ttl_max_ms=1000)
-    refused = service.take("x", ttl_ms=1001)
-    assert (code(refused), "up to 1 s, not 1.001 s" in refused.detail) == ("ttl_too_long", True)
-    token = service.take("x", ttl_ms=1000).token
-    assert code(service.do(Renew(token, 1001))) == "ttl_too_long"
+    refused = service.acquire("x", ttl_ms=1001)
+    assert (error_code(refused), "up to 1 s, not 1.001 s" in refused.detail) == ("ttl_too_long", True)
+    token = service.acquire("x", ttl_ms=1000).token
+    assert error_code(service.do(Renew(token, 1001))) == "ttl_too_long"
     assert service.do(Renew(token, 1000)).expires_at_ms == 1000
 
 
 def test_the_limit_on_claims_of_a_namespace_is_enforced() -> None:  # P10
     service = Service(claims_max=2)
-    held = service.take("x").token
+    held = service.acquire("x").token
     service.do(claim("x", wait_ms=FOREVER, namespace="n"))
-    refused = service.take("y")
-    assert (code(refused), "2 claims in namespace 'n'" in refused.detail) == ("too_many", True)
+    refused = service.acquire("y")
+    assert (error_code(refused), "2 claims in namespace 'n'" in refused.detail) == ("too_many", True)
     assert isinstance(service.do(claim("y", namespace="other")), ClaimStatus), "others are free to claim"
     service.release(service.anna, held)
-    assert service.take("y").phase == ClaimPhase.HELD
+    assert service.acquire("y").phase == ClaimPhase.HELD
 
 
 def test_a_change_of_config_keeps_other_settings_and_existing_leases() -> None:  # P4
     service = Service(default_ttl_ms=1000, lock_delay_ms=300)
-    service.take("x")
+    service.acquire("x")
     keep = NamespaceConfig(KEEP, KEEP, KEEP, KEEP, KEEP)
     assert service.do(AlterNamespace("n", keep)) == Done(changed=False)
     change = NamespaceConfig(default_ttl_ms=100, ttl_max_ms=500, session_grace_ms=KEEP, lock_delay_ms=KEEP)
@@ -138,18 +138,18 @@ def test_a_change_of_config_keeps_other_settings_and_existing_leases() -> None: 
     assert service.state.held == 1, "it was granted for a second"
 
 
-def test_settings_that_would_contradict_each_other_change_nothing() -> None:
+def test_contradictory_settings_change_nothing() -> None:
     service = Service(default_ttl_ms=1000)
     change = NamespaceConfig(KEEP, 500, KEEP, KEEP, KEEP)
-    assert code(service.do(AlterNamespace("n", change))) == "bad_config"
+    assert error_code(service.do(AlterNamespace("n", change))) == "bad_config"
     assert service.info().config == NamespaceConfig(default_ttl_ms=1000)
 
 
 @pytest.mark.parametrize("operation", [AlterNamespace("n", NamespaceConfig()), DropNamespace("n", force=True)])
 def test_only_a_created_namespace_can_be_altered_or_dropped(operation: Any) -> None:
     service = Service()
-    service.take("x")
-    assert code(service.do(operation)) == "no_such_namespace"
+    service.acquire("x")
+    assert error_code(service.do(operation)) == "no_such_namespace"
     assert service.state.held == 1
 
 
@@ -165,7 +165,7 @@ USES: list[Any] = [
 def test_a_namespace_in_use_can_be_dropped_only_with_force(use: Any) -> None:
     service = Service(lock_delay_ms=0, claims_max=5)
     assert not isinstance(service.do(use), Failed)
-    assert code(service.do(DropNamespace("n", force=False))) == "namespace_in_use"
+    assert error_code(service.do(DropNamespace("n", force=False))) == "namespace_in_use"
     assert service.do(DropNamespace("n", force=True)) == Done(changed=True)
     assert not service.info().created
     assert service.info().claims == 0
@@ -175,23 +175,23 @@ def test_a_namespace_in_use_can_be_dropped_only_with_force(use: Any) -> None:
 def test_dropping_a_namespace_notifies_its_claims_and_grants_none() -> None:
     service = Service(claims_max=50)
     ben = service.session(timeout_ms=600_000)
-    held = service.take("x")
+    held = service.acquire("x")
     service.do(PutRegister("n", ("x",), held.token, 0, b"r"))
-    wanted = Claim("n", (Resource(("x",)), Resource(("y",))), "ben", b"", 0, FOREVER, detached=False)
-    service.ask(ben, wanted)
-    service.kinds()
+    request = Claim("n", (Resource(("x",)), Resource(("y",))), "ben", b"", 0, FOREVER, detached=False)
+    service.ask(ben, request)
+    service.pop_event_kinds()
     service.do(DropNamespace("n", force=True))
-    assert service.kinds() == ["cancelled", "broken", "namespace_dropped"]
+    assert service.pop_event_kinds() == ["cancelled", "broken", "namespace_dropped"]
     for session in (service.anna, ben):
-        [told] = service.told(session)
-        assert (told.phase, told.why) == (ClaimPhase.GONE, "its namespace was dropped")
+        [notices] = service.told(session)
+        assert (notices.phase, notices.why) == (ClaimPhase.GONE, "its namespace was dropped")
     assert len(service.state.registers.table) == 0
 
 
 def test_dropping_a_namespace_keeps_claims_of_other_namespaces() -> None:
     service = Service(claims_max=5)
     service.claim(service.anna, "x")
-    service.take("x")
+    service.acquire("x")
     service.do(DropNamespace("n", force=True))
     assert service.state.held == 1
 
@@ -199,7 +199,7 @@ def test_dropping_a_namespace_keeps_claims_of_other_namespaces() -> None:
 def test_the_limit_on_namespaces_is_enforced(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
     monkeypatch.setattr(limits, "NAMESPACES_MAX", 1)
     service = Service(claims_max=5)
-    assert code(service.do(CreateNamespace("m", NamespaceConfig()))) == "too_many"
+    assert error_code(service.do(CreateNamespace("m", NamespaceConfig()))) == "too_many"
 
 
 def test_a_listing_shows_created_and_used_namespaces() -> None:

@@ -1,4 +1,4 @@
-"""Pins: a lease on a pinned path does not expire, whoever holds it, now or later (Juju's stable leadership)."""
+"""Pins: a lease on a pinned path does not expire, whoever holds it now or later (Juju's stable leadership)."""
 
 from typing import Any
 
@@ -14,7 +14,7 @@ from ..support.leases import Leases, check_consistent
 
 
 class Service(Leases):
-    """Leases with a name `x` that can be pinned."""
+    """A state with helpers to pin and unpin a name, `x` by default."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -106,7 +106,7 @@ def test_a_pinned_lease_of_an_ended_session_ends_with_its_pin() -> None:
 
 
 def pinned_lease_of_an_ended_session() -> Service:
-    """Return a service where only a pin keeps `x`: its maximum hold is an hour, but its session has expired."""
+    """Return a service in which only a pin keeps `x` held: its maximum hold is an hour, but its session has expired."""
     service = Service()
     gone = service.session(timeout_ms=1000)
     service.ask(gone, Claim("default", (Resource(("x",)),), "carl", b"", 0, 0, detached=False, max_hold_ms=3_600_000))

@@ -1,4 +1,4 @@
-"""The leader: what it proposes again, when it proposes `Lead`, its batches, and when it steps down (P1, P4)."""
+"""Leader behaviour: re-proposals, the `Lead` entry, batching, and stepping down (P1, P4)."""
 
 from collections.abc import Iterator
 from itertools import product
@@ -32,9 +32,9 @@ from ..support.proposers import (
     APPLIED,
     NODE,
     START_MS,
-    Watched,
+    CheckedProposer,
     accepts,
-    announced,
+    announcements,
     apply,
     entries,
     establish,
@@ -42,7 +42,7 @@ from ..support.proposers import (
     leader,
     prepare,
     promise,
-    resigned,
+    resignations,
     to_acceptor,
     to_proposer,
 )
@@ -61,24 +61,24 @@ def vote(slot: int, ballot: Ballot, name: str) -> Vote:
     return Vote(slot, ballot, encode(value(name)))
 
 
-def drain(watched: Watched) -> list[tuple[int, Entry]]:
-    """Choose each slot as soon as it is proposed, until nothing more comes; return the entries in order."""
-    said: list[tuple[int, Entry]] = []
-    while found := entries(watched.tick()):
-        said += found.items()
-        apply(watched, max(found))
-    return said
+def drain(proposer: CheckedProposer) -> list[tuple[int, Entry]]:
+    """Choose each slot as soon as it is proposed until the leader is idle; return the entries in order."""
+    sent: list[tuple[int, Entry]] = []
+    while found := entries(proposer.tick()):
+        sent += found.items()
+        apply(proposer, max(found))
+    return sent
 
 
 # --- results of phase 1 ----------------------------------------------------------------------------------------------
 
 
 def adopted(ballot: Ballot, votes: list[Vote]) -> list[tuple[int, Entry]]:
-    """The rule: in each slot the value of the highest ballot, a no-op in each gap, and then `Lead`."""
-    last = max((each.slot for each in votes), default=APPLIED)
+    """Return the expected log: the highest-ballot value in each slot, a no-op in each gap, and then `Lead`."""
+    last = max((item.slot for item in votes), default=APPLIED)
     log: list[tuple[int, Entry]] = []
     for slot in range(FIRST, last + 1):
-        there = [each for each in votes if each.slot == slot]
+        there = [item for item in votes if item.slot == slot]
         best = max(there, key=lambda each: each.ballot, default=None)
         log.append((slot, value("low" if best.ballot == LOW else "high") if best else NoOp()))
     return [*log, (last + 1, Lead(ballot))]
@@ -91,19 +91,19 @@ def test_p1_a_new_leader_adopts_the_value_of_the_highest_ballot_in_each_slot() -
             [vote(FIRST + at, *kind) for at, kind in enumerate(journal) if kind is not None] for journal in journals
         ]
         for order in ((NODE, 3), (NODE, 1)):
-            watched = Watched()
-            prepare(watched)
+            proposer = CheckedProposer()
+            prepare(proposer)
             for node, votes in zip(order, given, strict=True):
-                watched.run(promise(watched, node, votes))
-            assert drain(watched) == adopted(watched.core.ballot, given[0] + given[1]), f"{journals}"
+                proposer.run(promise(proposer, node, votes))
+            assert drain(proposer) == adopted(proposer.core.ballot, given[0] + given[1]), f"{journals}"
 
 
 def pages(votes: list[Vote]) -> Iterator[list[list[Vote]]]:
     """Yield every way to split a promise into pages."""
     for cuts in product((False, True), repeat=len(votes) - 1):
         cut: list[list[Vote]] = [[votes[0]]]
-        for each, begins in zip(votes[1:], cuts, strict=True):
-            if begins:
+        for each, from_slot in zip(votes[1:], cuts, strict=True):
+            if from_slot:
                 cut.append([])
             cut[-1].append(each)
         yield cut
@@ -113,68 +113,68 @@ def test_p1_a_promise_counts_only_with_its_last_page() -> None:
     own = [vote(FIRST + at, LOW, "low") for at in (0, 1, 3, 4)]
     peer = [vote(FIRST + at, HIGH, "high") for at in (1, 2, 4)]
     for mine, theirs, repeated in product(pages(own), pages(peer), (1, 2)):
-        watched = Watched()
-        prepare(watched)
-        ballot = watched.core.ballot
+        proposer = CheckedProposer()
+        prepare(proposer)
+        ballot = proposer.core.ballot
         for node, cut in ((NODE, mine), (3, theirs)):
             for at, page in enumerate(cut):
                 more = cut[at + 1][0].slot if at + 1 < len(cut) else 0
                 for turn in range(repeated):
-                    assert watched.core.stage is Stage.CANDIDATE
-                    said = watched.run(promise(watched, node, page, more, begins=page[0].slot if at else 0))
+                    assert proposer.core.stage is Stage.CANDIDATE
+                    sent = proposer.run(promise(proposer, node, page, more, from_slot=page[0].slot if at else 0))
                     if more:
-                        asks = to_acceptor(node, Prepare(ballot, more)) in said
-                        assert asks == (turn == 0), "asks for the next page, once"
+                        requests = to_acceptor(node, Prepare(ballot, more)) in sent
+                        assert requests == (turn == 0), "asks for the next page, once"
                     elif node == 3:
                         break
-        assert watched.core.stage is Stage.LEADER
-        assert drain(watched) == adopted(ballot, own + peer), f"{mine} {theirs}"
+        assert proposer.core.stage is Stage.LEADER
+        assert drain(proposer) == adopted(ballot, own + peer), f"{mine} {theirs}"
 
 
 def test_p1_repeated_pages_of_a_promise_change_nothing() -> None:
     own = [vote(FIRST + at, LOW, "low") for at in range(4)]
-    watched = Watched()
-    prepare(watched)
-    watched.run(promise(watched, NODE, own))
-    watched.run(promise(watched, 1, [vote(FIRST, HIGH, "high")], FIRST + 1))
+    proposer = CheckedProposer()
+    prepare(proposer)
+    proposer.run(promise(proposer, NODE, own))
+    proposer.run(promise(proposer, 1, [vote(FIRST, HIGH, "high")], FIRST + 1))
     again = [
-        to_acceptor(1, Prepare(watched.core.ballot, FIRST + 1)),
-        to_acceptor(3, Prepare(watched.core.ballot, FIRST)),
+        to_acceptor(1, Prepare(proposer.core.ballot, FIRST + 1)),
+        to_acceptor(3, Prepare(proposer.core.ballot, FIRST)),
     ]
-    assert watched.tick(30) == again, "a page may have been lost"
-    assert watched.run(promise(watched, 1, [vote(FIRST, HIGH, "high")], FIRST + 1)) == []
-    watched.run(promise(watched, 1, [vote(FIRST + 3, HIGH, "high")], begins=FIRST + 1))
+    assert proposer.tick(30) == again, "a page may have been lost"
+    assert proposer.run(promise(proposer, 1, [vote(FIRST, HIGH, "high")], FIRST + 1)) == []
+    proposer.run(promise(proposer, 1, [vote(FIRST + 3, HIGH, "high")], from_slot=FIRST + 1))
     expected = ["high", "low", "low", "high"]
-    assert [entry for _, entry in drain(watched)][:4] == [value(name) for name in expected]
+    assert [entry for _, entry in drain(proposer)][:4] == [value(name) for name in expected]
 
 
 def test_p4_lead_is_proposed_only_when_every_slot_before_it_is_applied_and_batches_follow() -> None:
     for window, found, steps in product((1, 2, 3), (0, 1, 3), product((0, 1, 2), repeat=4)):
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(limits, "WINDOW_SLOTS", window)
-            watched = Watched()
-            lead(watched, [vote(FIRST + at, LOW, "low") for at in range(found)])
-            ballot = watched.core.ballot
-            watched.run(Submit(ballot, (b"x",)))
-            said = entries(watched.tick())
+            proposer = CheckedProposer()
+            lead(proposer, [vote(FIRST + at, LOW, "low") for at in range(found)])
+            ballot = proposer.core.ballot
+            proposer.run(Submit(ballot, (b"x",)))
+            sent = entries(proposer.tick())
             for step in steps:
-                apply(watched, min(watched.applied + step, max(said)))
-                new = entries(watched.tick())
+                apply(proposer, min(proposer.applied + step, max(sent)))
+                new = entries(proposer.tick())
                 for slot, entry in new.items():
                     if entry == Lead(ballot):
-                        assert watched.applied == slot - 1, f"window {window}, {found} found, {steps}"
-                said |= new
+                        assert proposer.applied == slot - 1, f"window {window}, {found} found, {steps}"
+                sent |= new
             log: list[Entry] = [*[value("low")] * found, Lead(ballot), Batch(ballot, 0, (b"x",))]
-            assert list(said.values()) == log[: len(said)]
-            assert list(said) == list(range(FIRST, FIRST + len(said)))
+            assert list(sent.values()) == log[: len(sent)]
+            assert list(sent) == list(range(FIRST, FIRST + len(sent)))
 
 
 def test_p1_slots_that_are_applied_before_their_turn_are_not_proposed_again() -> None:
     for found, applied in ((count, upto) for count in range(1, 6) for upto in range(count + 1)):
-        watched = Watched()
-        lead(watched, [vote(FIRST + at, LOW, "low") for at in range(found)])
-        watched.run(Progress(APPLIED + applied, 0, LOW))
-        slots = [slot for slot, _ in drain(watched)]
+        proposer = CheckedProposer()
+        lead(proposer, [vote(FIRST + at, LOW, "low") for at in range(found)])
+        proposer.run(Progress(APPLIED + applied, 0, LOW))
+        slots = [slot for slot, _ in drain(proposer)]
         assert slots == list(range(FIRST + applied, FIRST + found + 1)), f"{found} found, {applied} of them applied"
 
 
@@ -186,26 +186,26 @@ def test_p10_no_more_slots_are_in_flight_than_the_window_allows(monkeypatch: pyt
     monkeypatch.setattr(limits, "WINDOW_SLOTS", window)
     monkeypatch.setattr(limits, "BATCH_COMMANDS_MAX", 1)
     for steps in product((0, 1, 3), repeat=4):
-        watched = leader()
-        ballot, said = watched.core.ballot, 0
-        watched.run(Submit(ballot, tuple(bytes([at]) for at in range(20))))
+        proposer = leader()
+        ballot, sent = proposer.core.ballot, 0
+        proposer.run(Submit(ballot, tuple(bytes([at]) for at in range(20))))
         for step in (0, *steps):
-            apply(watched, min(watched.applied + step, FIRST + said))
-            said += len(entries(watched.tick()))
-            assert FIRST + said - watched.applied == window, f"{steps}: the window is exactly full"
-        assert said == len(watched.values) - 1
+            apply(proposer, min(proposer.applied + step, FIRST + sent))
+            sent += len(entries(proposer.tick()))
+            assert FIRST + sent - proposer.applied == window, f"{steps}: the window is exactly full"
+        assert sent == len(proposer.values) - 1
 
 
 def test_progress_messages_are_deferrable_unless_proposals_wait_for_a_free_slot() -> None:
-    watched = leader()
-    patient = [watched.core.deferrable]
+    proposer = leader()
+    patient = [proposer.core.deferrable]
     for _ in range(limits.WINDOW_SLOTS + 1):
-        watched.run(Submit(watched.core.ballot, (b"x",)))
-        watched.tick()
-        patient.append(watched.core.deferrable)
-    apply(watched, FIRST + 1)
-    watched.tick()
-    patient.append(watched.core.deferrable)
+        proposer.run(Submit(proposer.core.ballot, (b"x",)))
+        proposer.tick()
+        patient.append(proposer.core.deferrable)
+    apply(proposer, FIRST + 1)
+    proposer.tick()
+    patient.append(proposer.core.deferrable)
     can_wait = (Progress,)
     assert patient == [can_wait, *[can_wait] * limits.WINDOW_SLOTS, (), can_wait], (
         "something waited only before the end"
@@ -227,87 +227,87 @@ def test_p10_pending_commands_are_packed_in_order_by_count_and_bytes(
             if full or sum(map(len, packed[-1])) + len(command) > 10:
                 packed.append([])
             packed[-1].append(command)
-        watched = leader()
+        proposer = leader()
         for command in commands:
-            watched.run(Submit(watched.core.ballot, (command,)))
-        found = [entry.commands for _, entry in drain(watched) if isinstance(entry, Batch)]
+            proposer.run(Submit(proposer.core.ballot, (command,)))
+        found = [entry.commands for _, entry in drain(proposer) if isinstance(entry, Batch)]
         assert found == [tuple(batch) for batch in packed], f"{sizes}"
-        assert watched.core.counters.commands == len(commands)
-        assert watched.core.counters.batches == len(packed)
+        assert proposer.core.counters.commands == len(commands)
+        assert proposer.core.counters.batches == len(packed)
 
 
 def test_a_single_command_is_proposed_at_once_to_all_acceptors() -> None:
     for size in SIZES:
         members = tuple(range(1, size + 1))
-        watched = leader(members, node=1)
-        ballot = watched.core.ballot
-        assert watched.run(Submit(ballot, (b"x",))) == [], "only after all arrived messages"
+        proposer = leader(members, node=1)
+        ballot = proposer.core.ballot
+        assert proposer.run(Submit(ballot, (b"x",))) == [], "only after all arrived messages"
         entry = encode(Batch(ballot, 0, (b"x",)))
-        assert watched.tick(1) == accepts(Accept(ballot, FIRST + 1, entry, FIRST), members, node=1)
-        assert watched.tick(1) == []
+        assert proposer.tick(1) == accepts(Accept(ballot, FIRST + 1, entry, FIRST), members, node=1)
+        assert proposer.tick(1) == []
 
 
-def test_a_nudge_causes_one_batch_which_also_carries_commands() -> None:
+def test_a_due_expiry_causes_one_batch_which_also_carries_commands() -> None:
     for before, after, window_full in product((True, False), repeat=3):
-        watched = leader()
-        ballot = watched.core.ballot
+        proposer = leader()
+        ballot = proposer.core.ballot
         if window_full:
             for _ in range(limits.WINDOW_SLOTS):
-                watched.run(Nudge())
-                watched.tick()
-        watched.run(*[Submit(ballot, (b"x",))] * before, Nudge(), Nudge(), *[Submit(ballot, (b"y",))] * after)
+                proposer.run(Nudge())
+                proposer.tick()
+        proposer.run(*[Submit(ballot, (b"x",))] * before, Nudge(), Nudge(), *[Submit(ballot, (b"y",))] * after)
         expected = Batch(ballot, 6, (b"x",) * before + (b"y",) * after)
-        said = list(entries(watched.tick(7)).values())
+        sent = list(entries(proposer.tick(7)).values())
         if window_full:
-            assert said == []
-            apply(watched, watched.applied + 1)
-            said = list(entries(watched.tick()).values())
-        assert said == [expected]
-        apply(watched, watched.applied + limits.WINDOW_SLOTS)
-        assert entries(watched.tick()) == {}
+            assert sent == []
+            apply(proposer, proposer.applied + 1)
+            sent = list(entries(proposer.tick()).values())
+        assert sent == [expected]
+        apply(proposer, proposer.applied + limits.WINDOW_SLOTS)
+        assert entries(proposer.tick()) == {}
 
 
 def test_p10_more_commands_than_the_gateway_may_submit_break_an_invariant(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "PROPOSER_QUEUE_MAX", 3)
-    watched = leader()
-    watched.run(Submit(watched.core.ballot, (b"x",) * 3))
+    proposer = leader()
+    proposer.run(Submit(proposer.core.ballot, (b"x",) * 3))
     with pytest.raises(AssertionError, match="the gateway bounds"):
-        watched.run(Submit(watched.core.ballot, (b"x",)))
+        proposer.run(Submit(proposer.core.ballot, (b"x",)))
 
 
 def test_p9_commands_for_another_ballot_are_dropped() -> None:
     own = leader().core.ballot
     for counter, node in product(range(own.counter + 2), (1, 2, 3)):
-        watched = leader()
-        watched.run(Submit(Ballot(counter, node), (b"x",)))
-        assert bool(entries(watched.tick())) == (Ballot(counter, node) == own)
+        proposer = leader()
+        proposer.run(Submit(Ballot(counter, node), (b"x",)))
+        assert bool(entries(proposer.tick())) == (Ballot(counter, node) == own)
 
 
 # --- retransmission --------------------------------------------------------------------------------------------------
 
 
-def test_p1_an_accept_that_is_not_chosen_is_sent_again_unchanged() -> None:
+def test_p1_an_unchosen_accept_is_retransmitted_unchanged() -> None:
     for gaps in product((1, 100, 149, 250, 399), repeat=3):
-        watched = leader()
-        ballot = watched.core.ballot
-        watched.run(Submit(ballot, (b"x",)))
-        first = watched.tick()
-        sent_at_ms = watched.now_ms
+        proposer = leader()
+        ballot = proposer.core.ballot
+        proposer.run(Submit(ballot, (b"x",)))
+        first = proposer.tick()
+        sent_at_ms = proposer.now_ms
         for gap in gaps:
-            said = [send for send in watched.tick(gap) if isinstance(send.message, Accept)]
-            due = watched.now_ms - sent_at_ms >= limits.RETRANSMIT_MS
-            assert said == (first if due else []), f"{gaps}"
-            sent_at_ms = watched.now_ms if due else sent_at_ms
-        apply(watched, FIRST + 1)
-        assert entries(watched.tick(399)) == {}, "chosen values are not sent again"
+            sent = [send for send in proposer.tick(gap) if isinstance(send.message, Accept)]
+            due = proposer.now_ms - sent_at_ms >= limits.RETRANSMIT_MS
+            assert sent == (first if due else []), f"{gaps}"
+            sent_at_ms = proposer.now_ms if due else sent_at_ms
+        apply(proposer, FIRST + 1)
+        assert entries(proposer.tick(399)) == {}, "chosen values are not sent again"
 
 
-def test_p1_each_slot_in_flight_is_sent_again_separately_with_the_newest_watermark() -> None:
-    watched = leader()
-    ballot = watched.core.ballot
+def test_p1_each_slot_in_flight_is_retransmitted_separately_with_the_newest_watermark() -> None:
+    proposer = leader()
+    ballot = proposer.core.ballot
     for name in (b"x", b"y"):
-        watched.run(Submit(ballot, (name,)))
-        watched.tick(100)
+        proposer.run(Submit(ballot, (name,)))
+        proposer.tick(100)
     first, second = encode(Batch(ballot, 99, (b"x",))), encode(Batch(ballot, 199, (b"y",)))
     for after_ms, repeated in (
         (149, []),
@@ -315,29 +315,29 @@ def test_p1_each_slot_in_flight_is_sent_again_separately_with_the_newest_waterma
         (99, []),
         (1, accepts(Accept(ballot, FIRST + 2, second, FIRST))),
     ):
-        assert [send for send in watched.tick(after_ms) if isinstance(send.message, Accept)] == repeated
-    apply(watched, FIRST + 1)
-    said = [send for send in watched.tick(250) if isinstance(send.message, Accept)]
-    assert said == accepts(Accept(ballot, FIRST + 2, second, FIRST + 1))
+        assert [send for send in proposer.tick(after_ms) if isinstance(send.message, Accept)] == repeated
+    apply(proposer, FIRST + 1)
+    sent = [send for send in proposer.tick(250) if isinstance(send.message, Accept)]
+    assert sent == accepts(Accept(ballot, FIRST + 2, second, FIRST + 1))
 
 
 @pytest.mark.parametrize("size", SIZES)
 def test_a_leader_sends_a_heartbeat_at_once_and_then_every_hundred_milliseconds(size: int) -> None:
     members = tuple(range(1, size + 1))
-    watched = Watched(members, node=1)
-    lead(watched)
-    ballot = watched.core.ballot
-    since_ms = watched.now_ms
+    proposer = CheckedProposer(members, node=1)
+    lead(proposer)
+    ballot = proposer.core.ballot
+    since_ms = proposer.now_ms
     for _ in range(301):
-        beats = [send for send in watched.tick() if isinstance(send.message, Heartbeat)]
-        due = (watched.now_ms - since_ms) % 100 == 0
-        told = Heartbeat(ballot, watched.applied)
-        assert beats == [to_proposer(peer, told) for peer in members[1:] if due], (
-            f"after {watched.now_ms - since_ms} ms"
+        beats = [send for send in proposer.tick() if isinstance(send.message, Heartbeat)]
+        due = (proposer.now_ms - since_ms) % 100 == 0
+        sent = Heartbeat(ballot, proposer.applied)
+        assert beats == [to_proposer(peer, sent) for peer in members[1:] if due], (
+            f"after {proposer.now_ms - since_ms} ms"
         )
-        apply(watched, FIRST)
-        watched.run(*[HeartbeatAnswer(ballot, peer, APPLIED) for peer in members[1:]])
-        watched.now_ms += 1
+        apply(proposer, FIRST)
+        proposer.run(*[HeartbeatAnswer(ballot, peer, APPLIED) for peer in members[1:]])
+        proposer.now_ms += 1
 
 
 # --- stepping down ---------------------------------------------------------------------------------------------------
@@ -357,99 +357,99 @@ def endings(ballot: Ballot) -> list[Any]:
 
 @pytest.mark.parametrize("which", range(6))
 def test_p1_a_leader_that_steps_down_sends_nothing_more_under_its_ballot(which: int) -> None:
-    watched = leader()
-    ballot = watched.core.ballot
+    proposer = leader()
+    ballot = proposer.core.ballot
     ending = endings(ballot)[which]
-    watched.run(Submit(ballot, (b"x",)))
-    watched.tick()
-    watched.run(Submit(ballot, (b"y",)), Nudge())
-    heir = ending.ballot if isinstance(ending, Heartbeat) else NO_BALLOT
-    assert watched.run(ending)[:3] == announced("follower", heir)
+    proposer.run(Submit(ballot, (b"x",)))
+    proposer.tick()
+    proposer.run(Submit(ballot, (b"y",)), Nudge())
+    successor = ending.ballot if isinstance(ending, Heartbeat) else NO_BALLOT
+    assert proposer.run(ending)[:3] == announcements("follower", successor)
     for _ in range(12):
-        watched.run(Submit(ballot, (b"z",)), Progress(FIRST, 0, ballot), HeartbeatAnswer(ballot, 1, 0))
-        for send in watched.tick(100):
+        proposer.run(Submit(ballot, (b"z",)), Progress(FIRST, 0, ballot), HeartbeatAnswer(ballot, 1, 0))
+        for send in proposer.tick(100):
             assert not isinstance(send.message, Accept | Heartbeat), f"{ending}: {send}"
-    establish(watched)
-    assert watched.core.ballot > ballot
-    watched.tick(limits.RETRANSMIT_MS)
-    said = [entry for (under, _), entry in watched.values.items() if under == watched.core.ballot]
-    assert said == [encode(Lead(watched.core.ballot))], "nothing of the earlier term is proposed"
+    establish(proposer)
+    assert proposer.core.ballot > ballot
+    proposer.tick(limits.RETRANSMIT_MS)
+    sent = [entry for (under, _), entry in proposer.values.items() if under == proposer.core.ballot]
+    assert sent == [encode(Lead(proposer.core.ballot))], "nothing of the earlier term is proposed"
 
 
 @pytest.mark.parametrize("which", range(6))
 def test_p1_a_candidate_that_gave_up_ignores_later_promises(which: int) -> None:
-    watched = Watched()
-    prepare(watched)
-    ballot = watched.core.ballot
-    late = [promise(watched, node) for node in (1, NODE, 3)]
-    assert watched.run(endings(ballot)[which])[:1] != []
-    assert watched.run(*late) == []
-    assert watched.core.stage is Stage.FOLLOWER
+    proposer = CheckedProposer()
+    prepare(proposer)
+    ballot = proposer.core.ballot
+    late = [promise(proposer, node) for node in (1, NODE, 3)]
+    assert proposer.run(endings(ballot)[which])[:1] != []
+    assert proposer.run(*late) == []
+    assert proposer.core.stage is Stage.FOLLOWER
 
 
 @pytest.mark.parametrize("size", SIZES)
-def test_p1_a_leader_that_no_longer_hears_a_majority_steps_down(size: int) -> None:
+def test_p1_a_leader_that_loses_contact_with_the_majority_steps_down(size: int) -> None:
     members = tuple(range(1, size + 1))
     for answering in product((False, True), repeat=size - 1):
-        watched = leader(members, node=1)
-        ballot = watched.core.ballot
-        since_ms = watched.now_ms
-        heard = [peer for peer, answers in zip(members[1:], answering, strict=True) if answers]
-        while watched.now_ms - since_ms < 1_399:
-            watched.tick(min(100, 1_399 - (watched.now_ms - since_ms)))
-            # an answer to another ballot, or from a stranger, does not count
-            watched.run(*[HeartbeatAnswer(ballot, peer, 0) for peer in heard], HeartbeatAnswer(ballot, 9, 0))
-            watched.run(*[HeartbeatAnswer(Ballot(1, 1), peer, 0) for peer in members])
-            assert watched.core.stage is Stage.LEADER, "the timeout is the longest one of a follower"
-        said = watched.tick(1, 0.3)
-        if 1 + len(heard) >= quorum(size):
-            assert watched.core.stage is Stage.LEADER, f"{answering}"
+        proposer = leader(members, node=1)
+        ballot = proposer.core.ballot
+        since_ms = proposer.now_ms
+        received = [peer for peer, responses in zip(members[1:], answering, strict=True) if responses]
+        while proposer.now_ms - since_ms < 1_399:
+            proposer.tick(min(100, 1_399 - (proposer.now_ms - since_ms)))
+            # a response for another ballot, or from a non-member, does not count
+            proposer.run(*[HeartbeatAnswer(ballot, peer, 0) for peer in received], HeartbeatAnswer(ballot, 9, 0))
+            proposer.run(*[HeartbeatAnswer(Ballot(1, 1), peer, 0) for peer in members])
+            assert proposer.core.stage is Stage.LEADER, "the timeout is the longest one of a follower"
+        sent = proposer.tick(1, 0.3)
+        if 1 + len(received) >= quorum(size):
+            assert proposer.core.stage is Stage.LEADER, f"{answering}"
         else:
-            assert watched.core.stage is Stage.FOLLOWER, f"{answering}"
-            assert said == [*resigned(ballot, FIRST, members[1:]), *announced("follower", node=1)]
-            assert watched.core.wake_at_ms == watched.now_ms + 700 + 210
+            assert proposer.core.stage is Stage.FOLLOWER, f"{answering}"
+            assert sent == [*resignations(ballot, FIRST, members[1:]), *announcements("follower", node=1)]
+            assert proposer.core.wake_at_ms == proposer.now_ms + 700 + 210
 
 
 def test_p1_after_stepping_down_only_the_next_phase_1_decides_what_is_proposed_again() -> None:
-    watched = Watched()
-    lead(watched, [vote(FIRST + at, LOW, "low") for at in range(4)])
-    watched.tick()
-    watched.run(Refuse(watched.core.ballot, 1, NO_BALLOT))
-    lead(watched, [vote(FIRST, HIGH, "high")])
-    assert drain(watched) == adopted(watched.core.ballot, [vote(FIRST, HIGH, "high")])
+    proposer = CheckedProposer()
+    lead(proposer, [vote(FIRST + at, LOW, "low") for at in range(4)])
+    proposer.tick()
+    proposer.run(Refuse(proposer.core.ballot, 1, NO_BALLOT))
+    lead(proposer, [vote(FIRST, HIGH, "high")])
+    assert drain(proposer) == adopted(proposer.core.ballot, [vote(FIRST, HIGH, "high")])
 
 
-def test_p1_an_answer_counts_from_the_tick_after_it_and_only_once() -> None:
-    watched = leader()
-    watched.tick(300)
-    watched.run(HeartbeatAnswer(watched.core.ballot, 3, 0))
-    watched.tick(1)
+def test_p1_a_response_counts_from_the_tick_after_it_and_only_once() -> None:
+    proposer = leader()
+    proposer.tick(300)
+    proposer.run(HeartbeatAnswer(proposer.core.ballot, 3, 0))
+    proposer.tick(1)
     for left_ms in range(1_400, 0, -100):
-        assert watched.core.stage is Stage.LEADER, f"{left_ms} ms before the timeout"
-        watched.tick(100)
-    assert watched.core.stage is Stage.FOLLOWER
+        assert proposer.core.stage is Stage.LEADER, f"{left_ms} ms before the timeout"
+        proposer.tick(100)
+    assert proposer.core.stage is Stage.FOLLOWER
 
 
 def test_time_in_which_a_leader_stalled_does_not_count_against_its_peers() -> None:
     for gap_ms in (STALL, STALL + 1, 60_000):
-        watched = leader()
-        watched.tick(1_399 - STALL)
-        watched.tick(STALL + 1) if gap_ms > STALL else None
-        watched.tick(gap_ms)
-        assert watched.core.stage is Stage.LEADER, f"{gap_ms}"
+        proposer = leader()
+        proposer.tick(1_399 - STALL)
+        proposer.tick(STALL + 1) if gap_ms > STALL else None
+        proposer.tick(gap_ms)
+        assert proposer.core.stage is Stage.LEADER, f"{gap_ms}"
         for _ in range(13):
-            watched.tick(100)
-        assert watched.core.stage is (Stage.LEADER if gap_ms > STALL else Stage.FOLLOWER), f"{gap_ms}"
+            proposer.tick(100)
+        assert proposer.core.stage is (Stage.LEADER if gap_ms > STALL else Stage.FOLLOWER), f"{gap_ms}"
 
 
 def test_a_leader_grants_no_pre_vote_and_refuses_heartbeats_of_a_former_leader() -> None:
-    watched = leader()
+    proposer = leader()
     for node, counter in product((1, 3), (0, 99)):
         asked = Ballot(counter, node)
-        answer = PreVoteAnswer(asked, NODE, False, watched.core.highest)
-        assert watched.run(PreVote(asked, node)) == [to_proposer(node, answer)]
+        response = PreVoteAnswer(asked, NODE, False, proposer.core.highest)
+        assert proposer.run(PreVote(asked, node)) == [to_proposer(node, response)]
     old = Ballot(1, 1)
-    assert watched.run(Heartbeat(old, 99)) == [to_proposer(1, Refuse(old, NODE, watched.core.highest))]
+    assert proposer.run(Heartbeat(old, 99)) == [to_proposer(1, Refuse(old, NODE, proposer.core.highest))]
 
 
 # --- time ------------------------------------------------------------------------------------------------------------
@@ -457,58 +457,58 @@ def test_a_leader_grants_no_pre_vote_and_refuses_heartbeats_of_a_former_leader()
 GAPS = (0, 1, STALL, STALL + 1, 5_000)
 
 
-def test_p4_time_stamps_exclude_stalls_and_never_run_ahead_of_the_clock(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_p4_timestamps_exclude_stalls_and_never_run_ahead_of_the_clock(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "ELECTION_TIMEOUT_MIN_MS", 10**9)  # no peer answers here
     for gaps in product(GAPS, repeat=4):
-        watched = Watched()
-        lead(watched)
-        ballot = watched.core.ballot
-        watched.tick(gaps[0])  # includes time before the end of phase 1, so it does not count
-        began_ms = watched.now_ms
-        assert watched.core.term.elapsed_ms == 0, f"{gaps}"
+        proposer = CheckedProposer()
+        lead(proposer)
+        ballot = proposer.core.ballot
+        proposer.tick(gaps[0])  # includes time before the end of phase 1, so it does not count
+        start_ms = proposer.now_ms
+        assert proposer.core.term.elapsed_ms == 0, f"{gaps}"
         expected = 0
         for gap in gaps[1:]:
-            apply(watched, max(watched.core.term.next_slot - 1, APPLIED))
-            watched.run(Nudge())
-            stamped = entries([send for send in watched.tick(gap) if send.to == Address(NODE, Role.ACCEPTOR)])
+            apply(proposer, max(proposer.core.term.next_slot - 1, APPLIED))
+            proposer.run(Nudge())
+            stamped = entries([send for send in proposer.tick(gap) if send.to == Address(NODE, Role.ACCEPTOR)])
             expected += gap if gap <= STALL else 0
             stamps = [entry.elapsed_ms for entry in stamped.values() if isinstance(entry, Batch)]
             assert stamps == [max(0, expected - 1)], f"{gaps}: stamped at the tick, not before, less a millisecond"
-            assert expected <= watched.now_ms - began_ms
-        assert watched.core.ballot == ballot
+            assert expected <= proposer.now_ms - start_ms
+        assert proposer.core.ballot == ballot
 
 
-def test_p4_a_leader_that_is_elected_again_counts_its_time_from_zero() -> None:
+def test_p4_a_reelected_leader_counts_its_time_from_zero() -> None:
     for between_ms in (0, 1, 300, 5_000):
-        watched = leader()
-        watched.tick(250)
-        assert watched.core.term.elapsed_ms == 250
-        watched.run(Refuse(watched.core.ballot, 1, NO_BALLOT))
-        watched.tick(between_ms)
-        lead(watched)
-        assert watched.core.term.elapsed_ms == 0
-        watched.tick(between_ms)
-        assert watched.core.term.elapsed_ms == 0, "the time before the first tick may lie before the end of phase 1"
-        watched.tick(17)
-        assert watched.core.term.elapsed_ms == 17
+        proposer = leader()
+        proposer.tick(250)
+        assert proposer.core.term.elapsed_ms == 250
+        proposer.run(Refuse(proposer.core.ballot, 1, NO_BALLOT))
+        proposer.tick(between_ms)
+        lead(proposer)
+        assert proposer.core.term.elapsed_ms == 0
+        proposer.tick(between_ms)
+        assert proposer.core.term.elapsed_ms == 0, "the time before the first tick may lie before the end of phase 1"
+        proposer.tick(17)
+        assert proposer.core.term.elapsed_ms == 17
 
 
-def test_p4_a_repeated_accept_keeps_its_time_stamp() -> None:
-    watched = leader()
-    watched.run(Nudge())
-    first = entries(watched.tick(10))
-    assert first == {FIRST + 1: Batch(watched.core.ballot, 9, ())}
-    assert entries(watched.tick(300)) == first
+def test_p4_a_repeated_accept_keeps_its_timestamp() -> None:
+    proposer = leader()
+    proposer.run(Nudge())
+    first = entries(proposer.tick(10))
+    assert first == {FIRST + 1: Batch(proposer.core.ballot, 9, ())}
+    assert entries(proposer.tick(300)) == first
 
 
 def test_a_single_node_leads_and_never_steps_down() -> None:
-    watched = Watched((NODE,))
-    watched.run(Tick(START_MS), promise(watched, NODE))
-    watched.run(promise(watched, NODE))
-    assert watched.core.stage is Stage.LEADER
+    proposer = CheckedProposer((NODE,))
+    proposer.run(Tick(START_MS), promise(proposer, NODE))
+    proposer.run(promise(proposer, NODE))
+    assert proposer.core.stage is Stage.LEADER
     for gap_ms in (0, 100, STALL, 5_000, 10**7):
-        watched.tick(gap_ms)
-        apply(watched, max(watched.core.term.next_slot - 1, APPLIED))
-        watched.run(Submit(watched.core.ballot, (b"x",)))
-        said = watched.tick()
-        assert [send.to for send in said] == [Address(NODE, Role.ACCEPTOR)]
+        proposer.tick(gap_ms)
+        apply(proposer, max(proposer.core.term.next_slot - 1, APPLIED))
+        proposer.run(Submit(proposer.core.ballot, (b"x",)))
+        sent = proposer.tick()
+        assert [send.to for send in sent] == [Address(NODE, Role.ACCEPTOR)]

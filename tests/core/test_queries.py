@@ -1,4 +1,4 @@
-"""Queries: descriptions, listings and events by revision; and claims that only observe."""
+"""Queries (descriptions, listings and events by revision) and observing claims."""
 
 from typing import Any
 
@@ -30,19 +30,19 @@ from ..support.leases import Leases, check_consistent, sample_listing
 
 
 class Service(Leases):
-    """Leases of one session, with queries about them."""
+    """A state with helpers for queries and observers."""
 
     def __init__(self) -> None:
         super().__init__()
         self.anna, self.ben = self.session(timeout_ms=600_000), self.session(timeout_ms=600_000)
 
-    def take(self, *resources: Resource, session: int = 0, wait_ms: int = FOREVER, ttl_ms: int = 0) -> Any:
-        answer = self.ask(session or self.anna, Claim("n", resources, "h", b"", ttl_ms, wait_ms, detached=False))
+    def acquire(self, *resources: Resource, session: int = 0, wait_ms: int = FOREVER, ttl_ms: int = 0) -> Any:
+        response = self.ask(session or self.anna, Claim("n", resources, "h", b"", ttl_ms, wait_ms, detached=False))
         check_consistent(self.state)
-        return answer
+        return response
 
     def observe(self, *path: str, wait_ms: int = FOREVER) -> Any:
-        return self.take(Resource(path, Mode.OBSERVE), session=self.ben, wait_ms=wait_ms)
+        return self.acquire(Resource(path, Mode.OBSERVE), session=self.ben, wait_ms=wait_ms)
 
     def read_events(self, *path: str, below: bool = False, after: int = 0, limit: int = 100) -> EventPage:
         page = self.ask(0, ReadEvents("n", path, below, after, limit))
@@ -50,7 +50,7 @@ class Service(Leases):
         return page
 
     def freed(self) -> list[int]:
-        """Return the observers that were told since the last call that their path is free."""
+        """Return the observers notified since the last call that their path is free."""
         return [status.claim for status in self.told(self.ben) if status.why == "it is free"]
 
 
@@ -60,7 +60,7 @@ class Service(Leases):
 def test_describe_shows_overlapping_claims_with_those_on_the_path_first() -> None:
     service = Service()
     for path in ((), ("a", "b"), ("a",), ("c",), ("a", "b", "c")):
-        service.take(Resource(path))
+        service.acquire(Resource(path))
     page: Any = service.ask(0, Describe("n", ("a", "b")))
     assert [info.claim for info in page.claims] == [2, 3, 1, 5], "on the path, above it, below it"
     assert page.waiting == 1
@@ -69,27 +69,27 @@ def test_describe_shows_overlapping_claims_with_those_on_the_path_first() -> Non
 
 def test_describe_shows_a_claim_on_several_paths_once() -> None:
     service = Service()
-    service.take(Resource(("a", "b")), Resource(("a", "c")))
+    service.acquire(Resource(("a", "b")), Resource(("a", "c")))
     page: Any = service.ask(0, Describe("n", ("a",)))
     assert [info.resources for info in page.claims] == [(Resource(("a", "b")), Resource(("a", "c")))]
 
 
-def test_describe_shows_everything_known_of_a_path() -> None:
+def test_describe_shows_everything_known_about_a_path() -> None:
     service = Service()
     service.ask(service.anna, CreateSemaphore("n", ("s",), 5, b"data"))
-    service.take(Resource(("s",), Mode.COUNT, 3))
-    service.take(Resource(("s",), Mode.READ))
+    service.acquire(Resource(("s",), Mode.COUNT, 3))
+    service.acquire(Resource(("s",), Mode.READ))
     service.ask(service.anna, Pin("n", ("s",), "e"))
     [about] = service.describe("s", "n").about
     assert (about.limit, about.ephemeral, about.units, about.data, about.pins) == (5, False, 4, b"data", ("e",))
-    service.take(Resource(("e",), Mode.COUNT, 1, 4))
+    service.acquire(Resource(("e",), Mode.COUNT, 1, 4))
     [about] = service.describe("e", "n").about
     assert (about.limit, about.ephemeral, about.units) == (4, True, 1)
 
 
 def test_a_token_is_valid_while_its_grant_is_held() -> None:  # Chubby's CheckSequencer
     service = Service()
-    held = service.take(Resource(("x",)))
+    held = service.acquire(Resource(("x",)))
     valid = service.ask(0, Validate(held.token))
     assert isinstance(valid, Valid)
     assert (valid.claim.claim, valid.claim.path) == (held.claim, ("x",))
@@ -104,7 +104,7 @@ def test_a_token_is_valid_while_its_grant_is_held() -> None:  # Chubby's CheckSe
 
 @pytest.mark.parametrize("limit", [1, 2, 100])
 @pytest.mark.parametrize("kind", ["sessions", "semaphores", "pins", "registers", "namespaces"])
-def test_a_listing_page_by_page_shows_every_record_once(kind: str, limit: int) -> None:
+def test_a_paginated_listing_shows_every_record_once(kind: str, limit: int) -> None:
     service = sample_listing()
     seen: list[Any] = []
     after = 0
@@ -126,7 +126,7 @@ def test_a_listing_page_by_page_shows_every_record_once(kind: str, limit: int) -
 
 
 @pytest.mark.parametrize("kind", ["sessions", "semaphores", "pins", "registers", "namespaces"])
-def test_a_listing_examines_a_limited_number_of_records_for_each_page_and_still_ends(
+def test_a_listing_examines_a_bounded_number_of_records_per_page_and_terminates(
     kind: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P10
     service = sample_listing()
@@ -142,7 +142,7 @@ def test_a_listing_examines_a_limited_number_of_records_for_each_page_and_still_
 
 def test_deleted_records_are_not_listed_and_leave_nothing_behind() -> None:  # P10
     service = Service()
-    held = service.take(Resource(()))
+    held = service.acquire(Resource(()))
     service.ask(service.anna, PutRegister("n", ("kept",), held.token, ANY_VERSION, b""))
     for number in range(1010):
         service.ask(
@@ -160,7 +160,7 @@ def test_deleted_records_are_not_listed_and_leave_nothing_behind() -> None:  # P
     check_consistent(service.state)
 
 
-def test_a_page_of_large_records_is_cut_by_its_size() -> None:  # P10
+def test_a_page_of_large_records_is_limited_by_size() -> None:  # P10
     service = Service()
     for number in range(12):
         service.ask(service.anna, CreateSemaphore("n", (str(number),), 1, b"x" * limits.DATA_BYTES_MAX))
@@ -174,11 +174,11 @@ def test_queries_change_nothing() -> None:
     service = sample_listing()
     before = service.state.header.revision, list(service.state.tables["claims"].records())
     service.state.forget_changes()
-    looks: list[Any] = [Describe("n", ("x",)), ListRecords("pins", "", 0, 9), Validate(1)]
-    looks.append(ReadEvents("n", (), below=True, after=0, limit=9))
-    assert all(isinstance(look, QUERIES) for look in looks)
-    for look in looks:
-        service.ask(0, look)
+    lookups: list[Any] = [Describe("n", ("x",)), ListRecords("pins", "", 0, 9), Validate(1)]
+    lookups.append(ReadEvents("n", (), below=True, after=0, limit=9))
+    assert all(isinstance(query, QUERIES) for query in lookups)
+    for query in lookups:
+        service.ask(0, query)
     assert (service.state.header.revision, service.state.tables["claims"].records()) == before
     assert not any(table.changed for table in service.state.tables.values())
 
@@ -186,10 +186,10 @@ def test_queries_change_nothing() -> None:
 # --- events ----------------------------------------------------------------------------------------------------------
 
 
-def test_a_claims_events_are_found_under_each_of_its_paths() -> None:
+def test_the_events_of_a_claim_are_found_under_each_of_its_paths() -> None:
     service = Service()
-    held = service.take(Resource(("a",)), Resource(("b", "c")))
-    service.take(Resource(("d",)))
+    held = service.acquire(Resource(("a",)), Resource(("b", "c")))
+    service.acquire(Resource(("d",)))
     service.release(service.anna, held.token)
     for path in (("a",), ("b", "c")):
         assert [event.kind for event in service.read_events(*path).events] == ["granted", "released"]
@@ -204,7 +204,7 @@ def test_a_claims_events_are_found_under_each_of_its_paths() -> None:
 def test_the_next_page_of_events_starts_where_the_last_one_ended() -> None:
     service = Service()
     for _ in range(7):
-        service.release(service.anna, service.take(Resource(("a",))).token)
+        service.release(service.anna, service.acquire(Resource(("a",))).token)
     seen: list[int] = []
     upto = 0
     while upto < service.state.revision:
@@ -220,7 +220,7 @@ def test_the_next_page_of_events_starts_where_the_last_one_ended() -> None:
 def test_a_late_reader_learns_up_to_which_revision_events_may_be_missing() -> None:
     service = Service()
     for _ in range(5):
-        service.release(service.anna, service.take(Resource(("a",))).token)
+        service.release(service.anna, service.acquire(Resource(("a",))).token)
     revision = service.state.revision
     restarted = Service.__new__(Service)
     Leases.__init__(restarted, LeaseState.restore(service.state.snapshot()))
@@ -228,13 +228,13 @@ def test_a_late_reader_learns_up_to_which_revision_events_may_be_missing() -> No
     assert restarted.read_events("a", after=3) == EventPage((), revision, revision), "a restart loses them"
     assert restarted.read_events("a", after=revision) == EventPage((), revision, 0), "nothing was missed"
     restarted.last_number = 500
-    restarted.take(Resource(("a",)))
+    restarted.acquire(Resource(("a",)))
     page = restarted.read_events("a", after=3)
     assert ([event.kind for event in page.events], page.missed_upto) == (["granted"], revision)
 
 
 def test_events_of_the_batch_that_reads_them_follow_on_the_next_page() -> None:
-    """They were once reported as missed, if the node had no older ones."""
+    """Regression: they were reported as missed if the node had no older events."""
     leases = Leases()
     read = ReadEvents("", (), True, 0, 100)
     opened, page = leases.batch(
@@ -252,15 +252,15 @@ def test_events_of_the_batch_that_reads_them_follow_on_the_next_page() -> None:
 def test_observing_a_free_path_returns_at_once_and_leaves_nothing_behind() -> None:  # P10
     service = Service()
     assert service.observe("x") == ClaimStatus(0, ClaimPhase.GONE, 0, 0, 0, why="it is free")
-    service.take(Resource(("x",)))
+    service.acquire(Resource(("x",)))
     assert service.observe("x", wait_ms=0).why == "it is held"
     assert service.state.waiting == 0
 
 
-def test_an_observer_is_told_when_the_grant_that_it_found_has_ended_even_if_the_next_one_has_begun() -> None:
+def test_an_observer_is_notified_when_the_observed_grant_ends_even_if_the_next_has_begun() -> None:
     service = Service()
-    held = service.take(Resource(("x",)))
-    service.take(Resource(("x",)))
+    held = service.acquire(Resource(("x",)))
+    service.acquire(Resource(("x",)))
     one = service.observe("x")
     assert one.phase == ClaimPhase.WAITING
     service.release(service.anna, held.token)
@@ -269,9 +269,9 @@ def test_an_observer_is_told_when_the_grant_that_it_found_has_ended_even_if_the_
 
 def test_an_observer_blocks_no_claim() -> None:
     service = Service()
-    held = service.take(Resource(("x",)))
+    held = service.acquire(Resource(("x",)))
     service.observe("x")
-    second = service.take(Resource(("x",)))
+    second = service.acquire(Resource(("x",)))
     assert second.waiters_ahead == 0
     service.release(service.anna, held.token)
     assert [status.phase for status in service.told(service.anna)] == [ClaimPhase.HELD]
@@ -279,7 +279,7 @@ def test_an_observer_blocks_no_claim() -> None:
 
 def test_an_observer_waits_for_grants_above_and_below_its_path() -> None:
     service = Service()
-    above, below = service.take(Resource(("a",), Mode.READ)), service.take(Resource(("a", "b", "c"), Mode.READ))
+    above, below = service.acquire(Resource(("a",), Mode.READ)), service.acquire(Resource(("a", "b", "c"), Mode.READ))
     one = service.observe("a", "b")
     service.release(service.anna, above.token)
     assert service.freed() == []
@@ -290,7 +290,7 @@ def test_an_observer_waits_for_grants_above_and_below_its_path() -> None:
 def test_an_observer_sees_expiry_and_waits_until_a_closed_name_opens() -> None:
     service = Service()
     service.ask(service.anna, CreateNamespace("n", NamespaceConfig(lock_delay_ms=500)))
-    service.take(Resource(("x",)), ttl_ms=1000)
+    service.acquire(Resource(("x",)), ttl_ms=1000)
     one = service.observe("x")
     service.after(1000)
     assert service.freed() == []
@@ -300,7 +300,7 @@ def test_an_observer_sees_expiry_and_waits_until_a_closed_name_opens() -> None:
 
 def test_an_observer_ends_by_timeout_cancellation_or_the_end_of_its_session() -> None:
     service = Service()
-    service.take(Resource(("x",)))
+    service.acquire(Resource(("x",)))
     service.observe("x", wait_ms=500)
     second = service.observe("x")
     service.observe("x")
@@ -314,7 +314,7 @@ def test_an_observer_ends_by_timeout_cancellation_or_the_end_of_its_session() ->
 
 def test_registers_and_pins_do_not_block_an_observer() -> None:
     service = Service()
-    held = service.take(Resource(("x",)))
+    held = service.acquire(Resource(("x",)))
     service.ask(service.anna, PutRegister("n", ("x",), held.token, 0, b""))
     service.ask(service.anna, Pin("n", ("x",), "e"))
     service.release(service.anna, held.token)

@@ -1,4 +1,4 @@
-"""The tree of queues decides like a simple list of claims in every small case (P3, P7)."""
+"""The queue tree agrees with a naive list of claims in every small case (P3, P7)."""
 
 import itertools
 from random import Random
@@ -9,7 +9,7 @@ import pytest
 from lessor.core.state.queues import _UNUSED, Queues
 from lessor.core.wire.resources import Mode, Resource, covers, reduced
 
-from ..support.naive_queues import NaiveQueues, Path, Side, Wish, overlap
+from ..support.naive_queues import Lockstep, NaiveClaim, NaiveQueues, Path, overlap
 
 PATHS: list[Path] = [(), ("a",), ("b",), ("a", "a"), ("a", "b")]
 SINGLES = [
@@ -30,54 +30,54 @@ def test_any_three_claims_are_granted_correctly_in_any_order_of_their_ends() -> 
         if not overlap(first.path, second.path) and not overlap(second.path, third.path):
             continue
         for order in ((1, 2, 3), (2, 1, 3), (3, 2, 1)) if cases % 3 else ((1, 3, 2), (2, 3, 1), (3, 1, 2)):
-            side = Side()
+            lockstep = Lockstep()
             for resource in (first, second, third):
-                side.come((resource,))
+                lockstep.add((resource,))
             for number in order:
-                side.end(number)
-            assert sorted(side.granted) == sorted(set(side.granted)), "nobody is granted twice"
-            assert side.queues.empty()
+                lockstep.end(number)
+            assert sorted(lockstep.granted) == sorted(set(lockstep.granted)), "nobody is granted twice"
+            assert lockstep.queues.empty()
         cases += 1
     assert cases > 3000
 
 
 def test_claims_on_any_two_resources_are_granted_correctly_among_others() -> None:
-    chance = Random(0)
+    rng = Random(0)
     for pair in SETS:
-        for before, behind in zip(chance.sample(SINGLES, 10), chance.sample(SINGLES, 10), strict=True):
-            side = Side()
-            numbers = [side.come(resources) for resources in (set_(before), pair, set_(behind), pair)]
-            chance.shuffle(numbers)
+        for before, behind in zip(rng.sample(SINGLES, 10), rng.sample(SINGLES, 10), strict=True):
+            lockstep = Lockstep()
+            numbers = [lockstep.add(resources) for resources in (set_(before), pair, set_(behind), pair)]
+            rng.shuffle(numbers)
             for number in numbers:
-                side.end(number)
-            assert side.queues.empty()
+                lockstep.end(number)
+            assert lockstep.queues.empty()
 
 
 @pytest.mark.parametrize("seed", range(20))
 def test_random_histories_with_semaphores_and_amended_claims_match_the_model(seed: int) -> None:
-    chance = Random(seed)
+    rng = Random(seed)
     for history in range(25):
-        side = Side({("a",): 2, ("b",): 3} if history % 2 else {})
+        lockstep = Lockstep({("a",): 2, ("b",): 3} if history % 2 else {})
         for _ in range(30):
-            there = list(side.naive.wishes)
-            dice = chance.random()
-            if there and dice < 0.42:
-                side.end(chance.choice(there).number)
-            elif there and dice < 0.52:
-                shrink(side, chance.choice(there), chance)
+            there = list(lockstep.naive.claims)
+            roll = rng.random()
+            if there and roll < 0.42:
+                lockstep.end(rng.choice(there).number)
+            elif there and roll < 0.52:
+                shrink(lockstep, rng.choice(there), rng)
             else:
-                side.come(some_set(chance, limited=not history % 2))
-            assert side.queues.held(("a",)) == side.naive.held(("a",)), f"seed {seed}"
-        for wish in list(side.naive.wishes):
-            side.end(wish.number)
-        assert side.queues.empty() or side.naive.limits, "nothing is left behind (P10)"
-        root = side.queues._root
+                lockstep.add(random_resources(rng, limited=not history % 2))
+            assert lockstep.queues.held(("a",)) == lockstep.naive.is_held(("a",)), f"seed {seed}"
+        for claim in list(lockstep.naive.claims):
+            lockstep.end(claim.number)
+        assert lockstep.queues.empty() or lockstep.naive.limits, "nothing is left behind (P10)"
+        root = lockstep.queues._root
         assert not any((root.children, root.held, root.waiting, root.observers, _UNUSED))
 
 
-def some_set(chance: Random, *, limited: bool) -> tuple[Resource, ...]:
+def random_resources(rng: Random, *, limited: bool) -> tuple[Resource, ...]:
     while True:
-        chosen = [chance.choice(SINGLES) for _ in range(chance.choice((1, 1, 2, 3)))]
+        chosen = [rng.choice(SINGLES) for _ in range(rng.choice((1, 1, 2, 3)))]
         if not limited:
             chosen = [
                 Resource(r.path, r.mode, r.count) for r in chosen if r.mode != Mode.COUNT or r.path in (("a",), ("b",))
@@ -87,27 +87,27 @@ def some_set(chance: Random, *, limited: bool) -> tuple[Resource, ...]:
             return resources
 
 
-def shrink(side: Side, wish: Wish, chance: Random) -> None:
-    place = chance.randrange(len(wish.resources))
-    old = wish.resources[place]
+def shrink(lockstep: Lockstep, claim: NaiveClaim, rng: Random) -> None:
+    index = rng.randrange(len(claim.resources))
+    old = claim.resources[index]
     new = Resource(old.path, Mode.READ) if old.mode == Mode.WRITE else Resource(old.path, old.mode, 1, old.limit)
     if old.mode != Mode.READ:
-        side.shrink(wish.number, place, new)
+        lockstep.shrink(claim.number, index, new)
 
 
-# --- single cases ----------------------------------------------------------------------------------------------------
+# --- specific cases --------------------------------------------------------------------------------------------------
 
 W, R = Mode.WRITE, Mode.READ
 
 
 def test_the_limit_of_a_later_claim_does_not_block_earlier_ones() -> None:  # P7
-    side = Side()
+    lockstep = Lockstep()
     for _ in range(3):
-        side.come((Resource(("p",), R),))
-    side.come((Resource(("q",), W),))
-    reader = side.come((Resource(("p",), R), Resource(("q",), W)))
-    side.come((Resource(("p",), Mode.COUNT, 1, 2),))
-    assert side.end(4) == [reader], "there are three readers, and the limit of two came later"
+        lockstep.add((Resource(("p",), R),))
+    lockstep.add((Resource(("q",), W),))
+    reader = lockstep.add((Resource(("p",), R), Resource(("q",), W)))
+    lockstep.add((Resource(("p",), Mode.COUNT, 1, 2),))
+    assert lockstep.end(4) == [reader], "there are three readers, and the limit of two came later"
 
 
 def test_only_the_head_of_a_long_queue_is_examined() -> None:
@@ -122,7 +122,7 @@ def test_only_the_head_of_a_long_queue_is_examined() -> None:
     assert queues.blockers(2, (Resource(("a",)),), 100) == ([1], 1), "later claims are not examined"
 
 
-class Unseen(dict[str, Any]):
+class NonIterableDict(dict[str, Any]):
     """Paths that must not be iterated."""
 
     def values(self) -> Any:
@@ -139,9 +139,9 @@ HELD_AND_WAITING: dict[str, tuple[Resource, Resource | None, list[int]]] = {
 }
 
 
-@pytest.mark.parametrize("why", HELD_AND_WAITING)
-def test_the_end_of_a_grant_examines_only_claims_that_can_be_next(why: str) -> None:  # P10
-    held, waits, expected = HELD_AND_WAITING[why]
+@pytest.mark.parametrize("reason", HELD_AND_WAITING)
+def test_the_end_of_a_grant_examines_only_claims_that_can_be_next(reason: str) -> None:  # P10
+    held, waits, expected = HELD_AND_WAITING[reason]
     queues = Queues()
     for number in (1, 2, 3):
         queues.hold(number, (held,), waited=False)
@@ -149,22 +149,22 @@ def test_the_end_of_a_grant_examines_only_claims_that_can_be_next(why: str) -> N
         queues.wait(4, (waits,))
     for number in range(5, 100):
         queues.wait(number, (Resource(("a", str(number))),))
-    queues._root.children["a"].active = Unseen(queues._root.children["a"].active)
+    queues._root.children["a"].active = NonIterableDict(queues._root.children["a"].active)
     queues.release(3, (held,))
     assert list(queues.may_be_ready((Resource(("a",), held.mode, held.count, held.limit),), ended=True)) == expected
     assert not queues.ready(5, (Resource(("a", "5")),))
 
 
 def test_a_claim_older_than_the_one_waiting_above_it_is_examined() -> None:  # P7
-    side = Side()
-    reader, writer = side.come((Resource(("a",), R),)), side.come((Resource(("b",)),))
-    first = side.come((Resource(("a", "x")),))
-    above = side.come((Resource(()),))
-    second = side.come((Resource(("a", "y")),))
-    assert side.end(reader) == [first]
-    assert side.end(first) == []
-    assert side.end(writer) == [above]
-    assert side.end(above) == [second]
+    lockstep = Lockstep()
+    reader, writer = lockstep.add((Resource(("a",), R),)), lockstep.add((Resource(("b",)),))
+    first = lockstep.add((Resource(("a", "x")),))
+    above = lockstep.add((Resource(()),))
+    second = lockstep.add((Resource(("a", "y")),))
+    assert lockstep.end(reader) == [first]
+    assert lockstep.end(first) == []
+    assert lockstep.end(writer) == [above]
+    assert lockstep.end(above) == [second]
 
 
 def test_examined_claims_that_do_not_block_count_towards_the_limit() -> None:  # P10
@@ -181,10 +181,10 @@ def test_examined_claims_that_do_not_block_count_towards_the_limit() -> None:  #
 
 
 def test_sibling_paths_do_not_block_each_other() -> None:
-    side = Side()
+    lockstep = Lockstep()
     for name in "abc":
-        side.come((Resource(("x", name)),))
-    assert side.granted == [1, 2, 3]
+        lockstep.add((Resource(("x", name)),))
+    assert lockstep.granted == [1, 2, 3]
 
 
 def test_claims_on_a_path_are_listed_before_those_above_and_below_it() -> None:
@@ -197,7 +197,7 @@ def test_claims_on_a_path_are_listed_before_those_above_and_below_it() -> None:
     assert list(queues.overlapping(("z",))) == [4]
 
 
-def test_an_observer_is_free_when_the_grants_that_it_found_have_ended() -> None:
+def test_an_observer_is_free_once_the_observed_grants_have_ended() -> None:
     queues, tokens = Queues(), {1: 1, 2: 2}
     queues.hold(1, (Resource(("a",), R),), waited=False)
     queues.hold(2, (Resource(("a",), R),), waited=False)
@@ -228,11 +228,11 @@ def test_an_observer_is_free_when_the_grants_that_it_found_have_ended() -> None:
         ([(("a",), W), (("b",), W)], [0, 1]),
     ],
 )
-def test_a_resource_covered_by_another_one_of_the_claim_is_left_out(
+def test_a_resource_covered_by_another_in_the_same_claim_is_dropped(
     resources: list[tuple[Path, Mode]], left: list[int]
 ) -> None:
-    asked = tuple(Resource(path, mode) for path, mode in resources)
-    assert reduced(asked) == tuple(asked[place] for place in left)
+    request = tuple(Resource(path, mode) for path, mode in resources)
+    assert reduced(request) == tuple(request[index] for index in left)
 
 
 def test_a_covering_resource_blocks_every_claim_that_the_covered_one_would_block() -> None:
@@ -240,6 +240,6 @@ def test_a_covering_resource_blocks_every_claim_that_the_covered_one_would_block
         if covers(one, other):
             for third in SINGLES:
                 both, alone = NaiveQueues(), NaiveQueues()
-                both.wishes, alone.wishes = [Wish(1, (one, other), 1)], [Wish(1, (one,), 1)]
+                both.claims, alone.claims = [NaiveClaim(1, (one, other), 1)], [NaiveClaim(1, (one,), 1)]
                 if third.mode != Mode.COUNT:
-                    assert both.in_the_way(2, (third,)) == alone.in_the_way(2, (third,))
+                    assert both.all_blockers(2, (third,)) == alone.all_blockers(2, (third,))

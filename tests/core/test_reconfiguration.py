@@ -1,4 +1,4 @@
-"""The checks before a change of members: gateways in virtual time, on a network with addresses and closed ports."""
+"""Safety checks before a membership change, with gateways in virtual time on a network whose ports can be closed."""
 
 import pytest
 
@@ -22,8 +22,8 @@ def at(host):
     return f"tcp://h{host}:1"
 
 
-class Site:
-    """Node 1 leads, and has applied 100 slots."""
+class Network:
+    """A cluster in which node 1 leads and has applied 100 slots."""
 
     def __init__(self, size=3, version=versions.LATEST):
         self.endpoints = {node: at(node) for node in range(1, size + 1)}
@@ -37,14 +37,14 @@ class Site:
         self.leader.step(FromClient(OPERATOR, Announce(versions.LATEST)))
 
     def start(self, node, host, incarnation=77, *, joined=True, name="test"):
-        facts = NodeFacts(node, name, "0", self.endpoints | {node: at(host)}, incarnation=incarnation, joined=joined)
-        gateway = self.hosts[at(host)] = Gateway(facts, Admission(facts))
+        settings = NodeFacts(node, name, "0", self.endpoints | {node: at(host)}, incarnation=incarnation, joined=joined)
+        gateway = self.hosts[at(host)] = Gateway(settings, Admission(settings))
         if not joined:
             self.copy(gateway)
 
     def copy(self, gateway):
-        facts = gateway.admission.facts
-        now = resolve_membership(self.recorded, (), facts.node, facts.incarnation, joined=facts.joined)
+        settings = gateway.admission.facts
+        now = resolve_membership(self.recorded, (), settings.node, settings.incarnation, joined=settings.joined)
         gateway.admission.change_members(now)
         gateway.step(now)
         gateway.step(Summary(100, 100, 0, 0, 0, 0, 0, version=self.version, cluster=5 * (self.version > 1)))
@@ -70,15 +70,15 @@ class Site:
             for gateway in list(self.hosts.values()):
                 self.step(gateway, Tick(self.now_ms, self.now_ms / 1e9))
 
-    def ask(self, request):
+    def send(self, request):
         (send,) = self.leader.step(FromClient(OPERATOR, request)).sends
         return send.message
 
     def outcome(self, request, ms=20_000):
-        """Repeat a request as `lessor member` does. Return the proposed members, the refusal, or the last progress."""
+        """Retry a request as `lessor member` does. Return the proposed members, the refusal, or the last progress."""
         for _ in range(ms // 50):
-            status = self.ask(request)
-            proposed = [each for each in self.to_proposer if isinstance(each, Members)]
+            status = self.send(request)
+            proposed = [item for item in self.to_proposer if isinstance(item, Members)]
             if status.refusal or proposed:
                 return status.refusal or proposed[0]
             self.run(50)
@@ -86,123 +86,123 @@ class Site:
 
 
 def test_a_new_node_is_proposed_once_and_only_after_it_has_caught_up():
-    site = Site()
-    site.start(4, 4)
-    site.copies = False
-    assert site.outcome(ADD) == "node 4 is catching up: slot 0 of 100"
-    site.copies = True
-    proposed = site.outcome(ADD)
+    network = Network()
+    network.start(4, 4)
+    network.copies = False
+    assert network.outcome(ADD) == "node 4 is catching up: slot 0 of 100"
+    network.copies = True
+    proposed = network.outcome(ADD)
     assert (proposed.voters[-1], proposed.who, proposed.address) == (Voter(4, at(4), 77, 1), "ann", "192.0.2.7")
-    site.run(5_000)
-    assert site.to_proposer == [proposed]
+    network.run(5_000)
+    assert network.to_proposer == [proposed]
 
 
 @pytest.mark.parametrize("role", [Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER])
 @pytest.mark.parametrize(("sender", "receiver"), [(2, 4), (4, 2), (3, 4), (4, 3)])
 def test_a_new_node_is_refused_if_one_port_is_closed_in_one_direction(sender, receiver, role):
-    site = Site()
-    site.start(4, 4)
-    site.closed.add((sender, at(receiver), role))
-    assert f"node {sender} cannot reach node {receiver} at {at(receiver)} (that port + {int(role)})" in site.outcome(
+    network = Network()
+    network.start(4, 4)
+    network.closed.add((sender, at(receiver), role))
+    assert f"node {sender} cannot reach node {receiver} at {at(receiver)} (that port + {int(role)})" in network.outcome(
         ADD
     )
-    assert not site.to_proposer
-    site.closed.clear()
-    assert isinstance(site.outcome(ADD), Members)
+    assert not network.to_proposer
+    network.closed.clear()
+    assert isinstance(network.outcome(ADD), Members)
 
 
 def test_the_directory_and_the_name_of_the_new_node_must_be_right():
-    site = Site()
-    site.start(4, 4, 78)
-    assert "node 4 does not respond" in site.outcome(ADD)
-    site.start(4, 4, name="other")
-    assert "has the --cluster-name 'other'" in site.outcome(ADD)
+    network = Network()
+    network.start(4, 4, 78)
+    assert "node 4 does not respond" in network.outcome(ADD)
+    network.start(4, 4, name="other")
+    assert "has the --cluster-name 'other'" in network.outcome(ADD)
 
 
 def test_a_node_that_is_being_replaced_does_not_stand_in_for_its_successor():
-    site, request = Site(), ChangeMember(1, Change.REPLACE, 2, at(5), 77, 0)
-    assert "node 2 does not respond" in site.outcome(request)
-    site.start(2, 5)
-    assert site.outcome(request).voters[1] == Voter(2, at(5), 77, 1)
+    network, request = Network(), ChangeMember(1, Change.REPLACE, 2, at(5), 77, 0)
+    assert "node 2 does not respond" in network.outcome(request)
+    network.start(2, 5)
+    assert network.outcome(request).voters[1] == Voter(2, at(5), 77, 1)
 
 
 @pytest.mark.parametrize("request_", [ADD, ChangeMember(1, Change.REMOVE, 3, "", 0, 0)])
 def test_a_change_that_would_cost_the_majority_is_refused(request_):
-    site = Site()
-    site.start(4, 4)
-    del site.hosts[at(2)]
-    assert "would: start node 2 first" in site.outcome(request_)
+    network = Network()
+    network.start(4, 4)
+    del network.hosts[at(2)]
+    assert "would: start node 2 first" in network.outcome(request_)
 
 
 def test_a_cluster_of_one_can_grow_and_one_of_two_cannot_replace_a_node():
-    one, two = Site(1), Site(2)
-    one.start(4, 4)
-    assert len(one.outcome(ADD).voters) == 2
-    two.start(2, 2)
-    assert "only node 1 would: add another node first" in two.outcome(ChangeMember(1, Change.REPLACE, 2, "", 77, 0))
+    first, second = Network(1), Network(2)
+    first.start(4, 4)
+    assert len(first.outcome(ADD).voters) == 2
+    second.start(2, 2)
+    assert "only node 1 would: add another node first" in second.outcome(ChangeMember(1, Change.REPLACE, 2, "", 77, 0))
 
 
-def test_an_address_is_stored_only_if_the_member_is_reached_there():
-    site, request = Site(), ChangeMember(1, Change.UPDATE, 2, at(5), 0, 0)
-    assert f"cannot reach node 2 at {at(5)}" in site.outcome(request), "though it is reached at its old address"
-    site.hosts[at(5)] = site.hosts.pop(at(2))
-    assert site.outcome(request).voters[1] == Voter(2, at(5), 22)
+def test_an_address_is_stored_only_if_the_member_is_reachable_there():
+    network, request = Network(), ChangeMember(1, Change.UPDATE, 2, at(5), 0, 0)
+    assert f"cannot reach node 2 at {at(5)}" in network.outcome(request), "though it is reached at its old address"
+    network.hosts[at(5)] = network.hosts.pop(at(2))
+    assert network.outcome(request).voters[1] == Voter(2, at(5), 22)
 
 
-def test_a_change_that_nobody_asks_about_gives_way_and_leaves_nothing_behind():
-    site, other = Site(), ChangeMember(1, Change.REMOVE, 3, "", 0, 0)
-    site.outcome(ADD, 500)
-    assert 4 in site.hosts[at(2)].admission.routes
-    assert site.ask(other).progress == "a change of node 4 is in progress"
-    site.run(limits.CHANGE_ABANDONED_MS)
-    assert len(site.outcome(other).voters) == 2
-    site.run(2 * limits.CHANGE_SILENT_MS)
-    assert all(4 not in gateway.admission.routes for gateway in site.hosts.values())
+def test_an_abandoned_change_yields_and_leaves_nothing_behind():
+    network, other = Network(), ChangeMember(1, Change.REMOVE, 3, "", 0, 0)
+    network.outcome(ADD, 500)
+    assert 4 in network.hosts[at(2)].admission.routes
+    assert network.send(other).progress == "a change of node 4 is in progress"
+    network.run(limits.CHANGE_ABANDONED_MS)
+    assert len(network.outcome(other).voters) == 2
+    network.run(2 * limits.CHANGE_SILENT_MS)
+    assert all(4 not in gateway.admission.routes for gateway in network.hosts.values())
 
 
-def test_a_refusal_is_not_kept_for_somebody_who_asks_much_later():
-    site = Site()
-    site.ask(ADD)
-    site.run(limits.CHANGE_BLOCKED_MS + 1_000)
-    site.start(4, 4)
-    assert isinstance(site.outcome(ADD), Members)
+def test_a_cached_refusal_is_not_returned_to_a_much_later_request():
+    network = Network()
+    network.send(ADD)
+    network.run(limits.CHANGE_BLOCKED_MS + 1_000)
+    network.start(4, 4)
+    assert isinstance(network.outcome(ADD), Members)
 
 
 def test_a_change_ends_with_the_term():
-    site = Site()
-    site.ask(ADD)
-    site.leader.step(Leadership("follower", Ballot(2, 2), 2))
-    site.start(4, 4)
-    site.run(5_000)
-    assert not site.to_proposer
-    assert site.ask(ADD).refusal == "node 1 does not lead"
+    network = Network()
+    network.send(ADD)
+    network.leader.step(Leadership("follower", Ballot(2, 2), 2))
+    network.start(4, 4)
+    network.run(5_000)
+    assert not network.to_proposer
+    assert network.send(ADD).refusal == "node 1 does not lead"
 
 
 def test_a_node_without_a_key_is_refused():
-    site = Site()
-    site.leader.step(Counters((), without_key=(4,)))
-    assert "first give every node the file node-4.pub" in site.ask(ADD).refusal
+    network = Network()
+    network.leader.step(Counters((), without_key=(4,)))
+    assert "first give every node the file node-4.pub" in network.send(ADD).refusal
 
 
 @pytest.mark.parametrize("down", [(5,), (4, 5)])
-def test_at_version_1_only_the_node_that_is_to_leave_may_be_down(down):
-    site = Site(5, versions.FIRST)
+def test_at_version_1_only_the_departing_node_may_be_down(down):
+    network = Network(5, versions.FIRST)
     for node in down:
-        del site.hosts[at(node)]
-    assert f"node {down[0]} is down or runs an older release" in site.outcome(
+        del network.hosts[at(node)]
+    assert f"node {down[0]} is down or runs an older release" in network.outcome(
         ChangeMember(1, Change.REMOVE, 5, "", 0, 0)
     )
-    assert set(site.to_proposer) == ({RaiseVersion(5)} if len(down) == 1 else set())
+    assert set(network.to_proposer) == ({RaiseVersion(5)} if len(down) == 1 else set())
 
 
-def test_the_first_new_node_must_find_a_member_by_its_own_options():
+def test_the_first_new_node_must_reach_a_member_through_its_own_options():
     """It may restart just after it was admitted, and a cluster of two would then have no majority."""
-    site = Site(1)
-    site.endpoints = {1: at(9)}
-    site.start(4, 4)
-    assert f"start it with 1={at(1)},4={at(4)}" in site.outcome(ADD)
+    network = Network(1)
+    network.endpoints = {1: at(9)}
+    network.start(4, 4)
+    assert f"start it with 1={at(1)},4={at(4)}" in network.outcome(ADD)
 
 
-def test_a_single_node_stores_only_the_address_that_it_runs_at():
-    assert "the only member" in Site(1).outcome(ChangeMember(1, Change.UPDATE, 1, at(9), 0, 0))
-    assert Site(1).outcome(ChangeMember(1, Change.UPDATE, 1, at(1), 0, 0)).epoch == 1
+def test_a_single_node_stores_only_its_actual_address():
+    assert "the only member" in Network(1).outcome(ChangeMember(1, Change.UPDATE, 1, at(9), 0, 0))
+    assert Network(1).outcome(ChangeMember(1, Change.UPDATE, 1, at(1), 0, 0)).epoch == 1

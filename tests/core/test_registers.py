@@ -1,4 +1,4 @@
-"""Fenced registers: only the holder of a covering grant can write, and never with an old token (P5)."""
+"""Fenced registers: only the holder of a covering grant can write, and never with a stale token (P5)."""
 
 from typing import Any
 
@@ -15,32 +15,32 @@ X = ("default", ("x",))
 
 
 class Service(Leases):
-    """Leases of one session that writes registers."""
+    """A state with one session that writes registers."""
 
     def __init__(self) -> None:
         super().__init__()
         self.anna = self.session(timeout_ms=600_000)
 
     def put(self, token: int, version: int = ANY_VERSION, data: bytes = b"r", path: tuple[str, ...] = ("x",)) -> Any:
-        answer = self.ask(self.anna, PutRegister("default", path, token, version, data))
+        response = self.ask(self.anna, PutRegister("default", path, token, version, data))
         check_consistent(self.state)
-        return answer
+        return response
 
     def get(self) -> Any:
         return self.ask(self.anna, GetRegister(*X))
 
 
-def test_a_holder_writes_and_everybody_reads() -> None:
+def test_a_holder_writes_and_anyone_can_read() -> None:
     service = Service()
     token = service.claim(service.anna, "x", ttl_ms=1000).token
     assert service.get() == Register(0, 0, b"")
-    one = service.put(token, 0, b"one").version
-    two = service.put(token, one, b"two").version
-    assert 0 < one < two == service.state.revision, "a version is the revision of the write"
-    assert service.ask(0, GetRegister(*X)) == Register(two, token, b"two")
+    first = service.put(token, 0, b"one").version
+    second = service.put(token, first, b"two").version
+    assert 0 < first < second == service.state.revision, "a version is the revision of the write"
+    assert service.ask(0, GetRegister(*X)) == Register(second, token, b"two")
 
 
-def test_a_write_with_a_wrong_version_changes_nothing_and_returns_the_right_one() -> None:
+def test_a_write_with_the_wrong_version_changes_nothing_and_returns_the_current_one() -> None:
     service = Service()
     token = service.claim(service.anna, "x").token
     one = service.put(token, 0).version
@@ -49,7 +49,7 @@ def test_a_write_with_a_wrong_version_changes_nothing_and_returns_the_right_one(
     assert service.get().data == b"r"
 
 
-def test_an_old_token_cannot_write() -> None:  # P5
+def test_a_stale_token_cannot_write() -> None:  # P5
     service = Service()
     old = service.claim(service.anna, "x", ttl_ms=1000).token
     mine = service.put(old, data=b"mine").version
@@ -79,8 +79,8 @@ def test_only_a_write_claim_covers_its_path_and_everything_below(
 ) -> None:
     service = Service()
     held: Any = service.ask(service.anna, Claim("default", (resource,), "h", b"", 0, 0, detached=False))
-    answer = service.put(held.token, path=path)
-    assert isinstance(answer, Register) if covered else answer.code == "not_covered"
+    response = service.put(held.token, path=path)
+    assert isinstance(response, Register) if covered else response.code == "not_covered"
 
 
 def test_a_token_of_another_namespace_covers_nothing_here() -> None:

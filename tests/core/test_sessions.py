@@ -1,4 +1,4 @@
-"""Sessions: opened, taken over with the key, kept alive alone or together, and ended after a grace time."""
+"""Sessions: opening, takeover with the key, single and merged keepalives, and grace periods."""
 
 from dataclasses import replace
 from typing import Any
@@ -44,29 +44,29 @@ PROOF = proof_of(KEY)
 
 
 class Service(Leases):
-    """Leases with one session whose key is known."""
+    """A state with one session whose key is known."""
 
     def __init__(self) -> None:
         super().__init__()
         self.anna = self.session(timeout_ms=2000, key=KEY)
 
     def attach(self, times: int, key: bytes = KEY, timeout_ms: int = 2000) -> Any:
-        answer = self.ask(0, AttachSession(self.anna, key, times, timeout_ms, "again"))
+        response = self.ask(0, AttachSession(self.anna, key, times, timeout_ms, "again"))
         check_consistent(self.state)
-        return answer
+        return response
 
     def as_owner(self, attach: int, operation: Any) -> Any:
-        """Send a request as the owner since the given attachment."""
+        """Send a request as the client that owns the given attachment."""
         return self.ask(self.anna, operation, number=attach * ATTACH_STEP + self.last_number + 1)
 
 
-def code(answer: Any) -> str:
-    assert isinstance(answer, Failed)
-    assert answer.detail
-    return answer.code
+def error_code(response: Any) -> str:
+    assert isinstance(response, Failed)
+    assert response.detail
+    return response.code
 
 
-def test_an_attached_session_keeps_its_leases_and_queue_places() -> None:  # P7
+def test_an_attached_session_keeps_its_leases_and_queue_positions() -> None:  # P7
     service = Service()
     ben = service.session(timeout_ms=60_000)
     service.claim(service.anna, "x")
@@ -89,14 +89,14 @@ def test_attaching_a_session_returns_the_state_of_all_its_claims() -> None:
     service.claim(service.anna, "y", wait_ms=FOREVER)
     service.after(1000)
     opened = service.attach(1)
-    assert [(one.path, one.phase, one.token, one.expires_at_ms) for one in opened.claims] == [
+    assert [(info.path, info.phase, info.token, info.expires_at_ms) for info in opened.claims] == [
         (("x",), ClaimPhase.HELD, 1, 9_000),
         (("y",), ClaimPhase.WAITING, 0, 0),
     ]
     assert opened.upto == 0
     service.release(ben, 2)
     again = service.attach(1)
-    assert [one.phase for one in again.claims] == [ClaimPhase.HELD] * 2, "a repetition returns the current state"
+    assert [info.phase for info in again.claims] == [ClaimPhase.HELD] * 2, "a repetition returns the current state"
     assert not service.state.sessions_open[service.anna].replies, "and none of it is stored (P10)"
 
 
@@ -108,14 +108,14 @@ def test_attaching_a_session_with_many_claims_returns_the_first_page(monkeypatch
     assert service.attach(1).upto == 0
     last = service.as_owner(1, claim("d")).claim
     opened = service.attach(2)
-    assert ["/".join(one.path) for one in opened.claims] == ["c", "b", "a"]
+    assert ["/".join(info.path) for info in opened.claims] == ["c", "b", "a"]
     assert opened.upto == opened.claims[-1].claim == last - 1
 
 
-def test_attaching_a_session_returns_no_more_claims_than_fit_into_an_answer() -> None:  # P10
+def test_attaching_a_session_returns_no_more_claims_than_fit_into_a_response() -> None:  # P10
     service = Service()
-    for place in range(9):
-        service.ask(service.anna, replace(claim(f"x{place}"), data=b"d" * limits.DATA_BYTES_MAX))
+    for position in range(9):
+        service.ask(service.anna, replace(claim(f"x{position}"), data=b"d" * limits.DATA_BYTES_MAX))
     opened = service.attach(1)
     assert opened.upto
     assert len(encode(opened)) < limits.PAGE_BYTES + 2 * limits.DATA_BYTES_MAX < limits.PACKET_BYTES_MAX
@@ -125,7 +125,7 @@ def test_the_former_client_of_a_session_learns_of_the_takeover() -> None:
     service = Service()
     service.attach(1)
     for operation in (Ping(()), claim("x")):
-        assert code(service.as_owner(0, operation)) == "session_stolen"
+        assert error_code(service.as_owner(0, operation)) == "session_stolen"
     assert service.state.held == 0
     expires_at_ms = service.state.sessions_open[service.anna].record.expires_at_ms
     service.after(500)
@@ -145,16 +145,16 @@ ACTS: list[Any] = [CloseSession(), Ping((1,)), claim("y"), Cancel(1), Release(1)
 
 
 @pytest.mark.parametrize("operation", ACTS, ids=lambda one: type(one).__name__)
-@pytest.mark.parametrize("how", STRANGE)
-def test_requests_without_the_key_of_a_session_are_answered_as_if_it_did_not_exist(how: str, operation: Any) -> None:
+@pytest.mark.parametrize("mode", STRANGE)
+def test_requests_without_the_key_of_a_session_are_answered_as_if_it_did_not_exist(mode: str, operation: Any) -> None:
     service = Service()
     service.claim(service.anna, "x", ttl_ms=5_000)
     service.after(500)
     before = service.state.snapshot()
-    attach, proof = STRANGE[how]
+    attach, proof = STRANGE[mode]
     command = service.command(service.anna, operation, number=attach * ATTACH_STEP + 9, acked_below=ATTACH_STEP)
-    [answer] = service.batch(replace(command, proof=proof))
-    assert code(answer) == "session_expired"
+    [response] = service.batch(replace(command, proof=proof))
+    assert error_code(response) == "session_expired"
     alive = service.ask(0, KeepAlive((service.anna, attach * ATTACH_STEP + 9, ATTACH_STEP, proof)))
     assert alive == KeptAlive((0,))
     assert LeaseState.restore(before).sessions_open.records() == service.state.sessions_open.records(), "nor kept alive"
@@ -165,9 +165,9 @@ def test_the_former_client_cannot_use_a_session_even_with_the_new_request_number
     service = Service()
     service.claim(service.anna, "x")
     service.ask(0, AttachSession(service.anna, KEY, 1, 2000, "the thief", OTHER))
-    for attach, told in ((0, "session_stolen"), (1, "session_expired"), (2, "session_expired")):
+    for attach, notices in ((0, "session_stolen"), (1, "session_expired"), (2, "session_expired")):
         command = service.command(service.anna, CloseSession(), number=attach * ATTACH_STEP + 9)
-        assert code(service.batch(replace(command, proof=PROOF))[0]) == told
+        assert error_code(service.batch(replace(command, proof=PROOF))[0]) == notices
     assert service.as_owner(1, Release(1)) == Released(), "the new client"
 
 
@@ -193,44 +193,44 @@ def test_an_attachment_out_of_sequence_is_refused_and_a_repeated_one_is_answered
     service = Service()
     assert isinstance(service.attach(3), SessionOpened)
     for times in (1, 2):
-        assert code(service.attach(times)) == "out_of_sequence"
+        assert error_code(service.attach(times)) == "out_of_sequence"
     assert service.attach(3) == SessionOpened(service.anna, 2000, 3), "the session has no claims"
 
 
-def test_a_retry_after_a_repeated_attachment_still_finds_its_answer() -> None:  # P6
+def test_a_retry_after_a_repeated_attachment_still_finds_its_response() -> None:  # P6
     service = Service()
     service.attach(1)
     command = service.command(service.anna, claim("x"), number=ATTACH_STEP + 1)
-    answer = service.batch(command)
+    response = service.batch(command)
     service.attach(1)
-    assert service.batch(command) == answer
+    assert service.batch(command) == response
     assert service.state.held == 1
 
 
-def test_an_attachment_drops_earlier_answers_and_refuses_late_requests() -> None:  # P6, P10
+def test_an_attachment_drops_earlier_responses_and_refuses_late_requests() -> None:  # P6, P10
     service = Service()
     late = service.command(service.anna, claim("x"), number=7)
     service.attach(1)
-    assert code(service.batch(late)[0]) == "session_stolen"
+    assert error_code(service.batch(late)[0]) == "session_stolen"
     assert service.state.held == 0
     assert not service.state.sessions_open[service.anna].replies
 
 
 def test_a_wrong_key_attaches_no_session_and_keeps_none_alive() -> None:
     service = Service()
-    assert code(service.attach(1, OTHER)) == "wrong_key"
+    assert error_code(service.attach(1, OTHER)) == "wrong_key"
     assert isinstance(service.as_owner(0, Ping(())), Pong), "the session was not taken over"
     service.after(1000)
     service.attach(2, OTHER)
     service.after(1000)
-    assert code(service.attach(1)) == "session_expired"
+    assert error_code(service.attach(1)) == "session_expired"
 
 
 def test_a_session_that_has_ended_cannot_be_attached() -> None:
     service = Service()
     service.after(2000)
-    assert code(service.attach(1)) == "session_expired"
-    assert code(service.ask(0, AttachSession(99, KEY, 1, 2000, ""))) == "session_expired"
+    assert error_code(service.attach(1)) == "session_expired"
+    assert error_code(service.ask(0, AttachSession(99, KEY, 1, 2000, ""))) == "session_expired"
 
 
 def test_attaching_may_change_the_timeout_but_does_not_shorten_the_current_one() -> None:  # P4
@@ -245,15 +245,15 @@ def test_many_sessions_are_kept_alive_by_one_command() -> None:
     ben, carl = service.session(timeout_ms=2000), service.session(timeout_ms=2000, key=OTHER)
     service.ask(0, AttachSession(carl, OTHER, 1, 2000, ""))
     service.after(1500)
-    answer = service.ask(0, KeepAlive((service.anna, 8, 0, PROOF, 99, 1, 0, 0, carl, 9, 0, proof_of(OTHER))))
-    assert answer == KeptAlive((3500, 0, 1)), "alive; unknown; taken over"
+    response = service.ask(0, KeepAlive((service.anna, 8, 0, PROOF, 99, 1, 0, 0, carl, 9, 0, proof_of(OTHER))))
+    assert response == KeptAlive((3500, 0, 1)), "alive; unknown; taken over"
     service.after(500)
     assert service.state.sessions_open.get(ben) is None
     assert service.state.sessions_open.get(carl) is None, "a ping of a former owner kept nothing alive"
     check_consistent(service.state)
 
 
-def test_a_merged_ping_acknowledges_answers_like_a_single_one() -> None:  # P10
+def test_a_merged_ping_acknowledges_responses_like_a_single_one() -> None:  # P10
     service = Service()
     service.ask(service.anna, claim("x"), number=5)
     assert len(service.state.sessions_open[service.anna].replies) == 1
@@ -261,12 +261,12 @@ def test_a_merged_ping_acknowledges_answers_like_a_single_one() -> None:  # P10
     assert not service.state.sessions_open[service.anna].replies
 
 
-def test_merged_pings_without_four_numbers_each_are_corrupt() -> None:
+def test_merged_pings_with_a_wrong_field_count_are_corrupt() -> None:
     with pytest.raises(Corrupt, match="in fours"):
         Service().ask(0, KeepAlive((1, 2, 3)))
 
 
-def test_after_a_change_of_leader_sessions_get_the_grace_time_of_their_namespace() -> None:
+def test_after_a_leader_change_sessions_get_the_grace_period_of_their_namespace() -> None:
     leases = Leases()
     operator = leases.session(timeout_ms=600_000)
     leases.ask(operator, CreateNamespace("n", NamespaceConfig(session_grace_ms=3000)))
@@ -282,8 +282,8 @@ def test_after_a_change_of_leader_sessions_get_the_grace_time_of_their_namespace
     assert leases.state.sessions_open.get(there.session) is None, "900 + 1000 + 3000"
 
 
-class Passes(dict[int, Any]):
-    """Sessions that count complete iterations."""
+class CountingDict(dict[int, Any]):
+    """A sessions table that counts full iterations."""
 
     passes = 0
 
@@ -293,20 +293,20 @@ class Passes(dict[int, Any]):
 
 
 @pytest.mark.parametrize("namespaces", [0, 1, 5])
-def test_a_change_of_leader_iterates_the_sessions_once_for_any_number_of_namespaces(namespaces: int) -> None:  # P10
+def test_a_leader_change_iterates_the_sessions_once_for_any_number_of_namespaces(namespaces: int) -> None:  # P10
     leases = Leases()
     operator = leases.session(timeout_ms=600_000)
     for number in range(namespaces):
         leases.ask(operator, CreateNamespace(f"n{number}", NamespaceConfig(session_grace_ms=1000 * (number + 1))))
         leases.ask(0, OpenSession(bytes([number]) * 16, 1000, "", f"n{number}"))
-    leases.state.sessions_open._sessions = found = Passes(leases.state.sessions_open._sessions)
+    leases.state.sessions_open._sessions = found = CountingDict(leases.state.sessions_open._sessions)
     leases.lead()
     assert found.passes == min(namespaces, 1)
     ends_ms = [record.expires_at_ms for record in leases.state.sessions_open.records()[1:]]
     assert ends_ms == [1000 + 1000 * (number + 1) for number in range(namespaces)], "each has its own grace"
 
 
-def test_ten_thousand_sessions_cost_little_to_keep_alive() -> None:  # P10
+def test_ten_thousand_sessions_are_cheap_to_keep_alive() -> None:  # P10
     state = LeaseState()
     leases = Leases(state)
     leases.lead()

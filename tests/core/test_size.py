@@ -1,4 +1,4 @@
-"""The counted size of the state: beyond the limit nothing can be added, but everything can be released."""
+"""State size accounting: at the limit nothing can be added, but everything can be released."""
 
 from collections.abc import Callable
 from typing import Any
@@ -48,7 +48,7 @@ X = Resource(("x",))
 
 
 class Service(Leases):
-    """Leases of a service whose state is limited to 100 kB, with a lease, a semaphore and a pin."""
+    """A state limited to 100 kB that holds a lease, a semaphore and a pin."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -59,7 +59,7 @@ class Service(Leases):
         self.do(Pin("n", ("p",), "e"))
 
     def do(self, operation: Operation) -> Any:
-        """Execute an operation of a client that acknowledges each answer."""
+        """Execute an operation as a client that acknowledges every response."""
         return self.ask(self.anna, operation, acked_below=self.last_number)
 
     def put(self, number: int, data: bytes = DATA) -> Any:
@@ -89,14 +89,16 @@ ADDS: list[Callable[[Service], Operation]] = [
 
 
 @pytest.mark.parametrize("adds", ADDS)
-def test_nothing_is_added_to_a_full_state_and_the_answer_names_the_limit(adds: Callable[[Service], Operation]) -> None:
-    """P10: a state too large for a snapshot would leave behind every follower that needs one."""
+def test_nothing_is_added_to_a_full_state_and_the_response_names_the_limit(
+    adds: Callable[[Service], Operation],
+) -> None:
+    """P10: a state too large for a snapshot would strand every follower that needs one."""
     service = Service()
     service.fill()
-    answer = service.do(adds(service))
-    assert isinstance(answer, Failed)
-    assert answer.code == "too_many"
-    assert str(MOST) in answer.detail
+    response = service.do(adds(service))
+    assert isinstance(response, Failed)
+    assert response.code == "too_many"
+    assert str(MOST) in response.detail
     check_consistent(service.state)
     service.do(EraseRegister("n", ("x", "1"), service.token, ANY_VERSION))
     assert not isinstance(service.do(adds(service)), Failed), "there is room again"
@@ -124,7 +126,7 @@ def test_replaced_data_counts_once() -> None:
     check_consistent(service.state)
 
 
-def test_unacknowledged_answers_count_until_their_session_ends() -> None:
+def test_unacknowledged_responses_count_until_their_session_ends() -> None:
     service = Service()
     idle, before = service.session(), service.state.context.size.total_bytes
     for _ in range(50):
@@ -135,7 +137,7 @@ def test_unacknowledged_answers_count_until_their_session_ends() -> None:
     assert service.state.context.size.total_bytes < before
 
 
-def test_a_full_state_stores_few_answers_of_a_session() -> None:  # P10
+def test_a_full_state_caches_few_responses_per_session() -> None:  # P10
     service = Service()
     idle = service.session()
     service.fill()
@@ -146,7 +148,7 @@ def test_a_full_state_stores_few_answers_of_a_session() -> None:  # P10
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "response",
     [
         ClaimStatus(2**62, 2, 2**62, 2**62, 2**62, 2**62, 2**62, "é" * 400),
         Denied("é" * 127, 2**62, 2**62, "é" * 500),
@@ -155,8 +157,8 @@ def test_a_full_state_stores_few_answers_of_a_session() -> None:  # P10
         Renewed(2**62),
     ],
 )
-def test_no_answer_is_larger_than_its_counted_size(answer: Any) -> None:
-    assert reply_bytes(answer) >= len(encode(answer)) + 12, "including its number and frame"
+def test_no_response_is_larger_than_its_counted_size(response: Any) -> None:
+    assert reply_bytes(response) >= len(encode(response)) + 12, "including its number and frame"
 
 
 BIG = 2**62
@@ -182,9 +184,9 @@ def test_no_record_is_larger_than_its_counted_size(record: Any) -> None:
 
 
 def test_the_counted_size_is_the_same_after_a_restart() -> None:  # P1
-    story = sample_history()
+    history = sample_history()
     state = LeaseState()
-    for slot, entry in enumerate(story.log, start=1):
+    for slot, entry in enumerate(history.log, start=1):
         state.apply(slot, entry)
         assert LeaseState.restore(state.snapshot()).context.size.total_bytes == state.context.size.total_bytes
-    assert state.context.size.total_bytes == story.state.context.size.total_bytes
+    assert state.context.size.total_bytes == history.state.context.size.total_bytes

@@ -1,4 +1,4 @@
-"""A snapshot made in slices is exactly the state at one slot, whatever is applied in between (P1)."""
+"""A snapshot built in slices is exactly the state at one slot, whatever is applied in between (P1)."""
 
 from random import Random
 from typing import Any
@@ -22,7 +22,7 @@ from ..support.leases import Leases
 ME = 1
 
 
-def whole(snapshot: Snapshot) -> bytes:
+def to_bytes(snapshot: Snapshot) -> bytes:
     data = b"".join(snapshot.pieces)
     assert len(data) == snapshot.total
     return data
@@ -30,47 +30,47 @@ def whole(snapshot: Snapshot) -> bytes:
 
 @pytest.fixture
 def small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Even small states must take many slices."""
+    """Force even small states to take many slices."""
     monkeypatch.setattr(limits, "SNAPSHOT_SLICE_RECORDS", 3)
     monkeypatch.setattr(limits, "SNAPSHOT_CHUNK_BYTES", 100)
     monkeypatch.setattr(snapshots, "BLOCK_RECORDS", 2)
     monkeypatch.setattr(snapshots, "PACKED_BYTES", 300)
 
 
-# --- making a snapshot -----------------------------------------------------------------------------------------------
+# --- building a snapshot ---------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("seed", range(60))
 @pytest.mark.usefixtures("small_slices")
 def test_a_snapshot_is_the_state_at_one_slot_whatever_is_applied_between_its_slices(seed: int) -> None:
     """P1, for random histories with every kind of record, and with occasional saves of the lease tables."""
-    chance, log = Random(seed), Tale(seed).whole(60)
-    state, twin, at, made = LeaseState(), LeaseState(), {0: LeaseState().snapshot()}, 0
-    making = make_snapshot(state)
+    rng, log = Random(seed), Tale(seed).whole(60)
+    state, twin, at, built = LeaseState(), LeaseState(), {0: LeaseState().snapshot()}, 0
+    builder = make_snapshot(state)
     while state.applied_upto < len(log):
-        for entry in log[state.applied_upto :][: chance.choice((0, 0, 1, 1, 2, 5))]:
+        for entry in log[state.applied_upto :][: rng.choice((0, 0, 1, 1, 2, 5))]:
             slot = state.applied_upto + 1
-            for one in (state, twin):
-                one.apply(slot, entry)
+            for item in (state, twin):
+                item.apply(slot, entry)
             at[slot] = twin.snapshot()
-        if chance.random() < 0.2:
+        if rng.random() < 0.2:
             state.forget_changes()
             twin.forget_changes()
-        snapshot = next(making)
+        snapshot = next(builder)
         if snapshot is not None:
-            assert whole(snapshot) == at[snapshot.slot]
-            making, made = make_snapshot(state), made + 1
+            assert to_bytes(snapshot) == at[snapshot.slot]
+            builder, built = make_snapshot(state), built + 1
         changed = [table.changed for table in state.tables.values()]
         assert changed == [table.changed for table in twin.tables.values()], "the next save is complete"
-    assert made
+    assert built
 
 
 @pytest.mark.usefixtures("small_slices")
 def test_a_snapshot_is_finished_however_fast_the_state_changes(monkeypatch: pytest.MonkeyPatch) -> None:
-    """At each slice, four times as many records change as it can encode."""
+    """Between slices, four times as many records change as one slice can encode."""
     leases = Leases()
     sessions = [leases.session() for _ in range(60)]
-    chance, slices, steps, last, at = Random(1), 0, 0, 0, {}
+    rng, slices, steps, last, at = Random(1), 0, 0, 0, {}
     encode = snapshots.encode
 
     def counted(record: Any) -> bytes:
@@ -84,10 +84,10 @@ def test_a_snapshot_is_finished_however_fast_the_state_changes(monkeypatch: pyte
         if snapshot is not None:
             break
         assert slices < 1000
-        leases.batch(*[leases.command(session, Ping(())) for session in chance.sample(sessions, 12)])
+        leases.batch(*[leases.command(session, Ping(())) for session in rng.sample(sessions, 12)])
         at[leases.state.applied_upto] = leases.state.snapshot()
     assert snapshot is not None
-    assert whole(snapshot) == at[snapshot.slot]
+    assert to_bytes(snapshot) == at[snapshot.slot]
     assert last <= len(sessions), "no step took longer than necessary"
 
 
@@ -95,15 +95,15 @@ def test_an_abandoned_snapshot_leaves_the_state_unchanged(monkeypatch: pytest.Mo
     monkeypatch.setattr(limits, "SNAPSHOT_SLICE_RECORDS", 1)
     leases = Leases()
     leases.claim(leases.session(), "x")
-    making = make_snapshot(leases.state)
-    assert next(making) is None
+    builder = make_snapshot(leases.state)
+    assert next(builder) is None
     leases.claim(leases.session(), "y")
-    making.close()
+    builder.close()
     assert all(type(table.changed) is dict for table in leases.state.tables.values()), "changes are no longer recorded"
     assert list(leases.state.claims.changed) == [1, 2]
 
 
-def test_pieces_of_every_size_make_up_the_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_chunks_of_any_size_add_up_to_the_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
     leases = Leases()
     leases.claim(leases.session(), "x")
     data = leases.state.snapshot()
@@ -111,12 +111,12 @@ def test_pieces_of_every_size_make_up_the_snapshot(monkeypatch: pytest.MonkeyPat
         monkeypatch.setattr(limits, "SNAPSHOT_CHUNK_BYTES", size)
         *_, snapshot = make_snapshot(leases.state)
         assert snapshot is not None
-        assert whole(snapshot) == data
+        assert to_bytes(snapshot) == data
         for offset in range(len(data)):
-            piece = snapshot.cut(offset)
-            assert piece
-            assert data[offset:].startswith(piece)
-            assert len(piece) <= size
+            chunk = snapshot.cut(offset)
+            assert chunk
+            assert data[offset:].startswith(chunk)
+            assert len(chunk) <= size
 
 
 # --- events in snapshots ---------------------------------------------------------------------------------------------
@@ -130,18 +130,18 @@ def with_events() -> LeaseState:
     return state
 
 
-def made(state: LeaseState) -> bytes:
+def build_snapshot(state: LeaseState) -> bytes:
     *_, snapshot = make_snapshot(state)
     assert snapshot is not None
-    return whole(snapshot)
+    return to_bytes(snapshot)
 
 
 @pytest.mark.usefixtures("small_slices")
 def test_a_snapshot_includes_the_latest_events(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Readers can continue at the node that installs it. The state itself is the same with and without them."""
+    """Readers can resume at the node that installs it. The events do not affect the state itself."""
     monkeypatch.setattr(snapshots, "EVENTS_IN_A_SLICE", 3)
     state = with_events()
-    data, alone = made(state), state.snapshot()
+    data, alone = build_snapshot(state), state.snapshot()
     assert data.startswith(alone)
     assert len(data) > len(alone)
     restored = LeaseState.restore(data)
@@ -154,17 +154,17 @@ def test_events_with_long_names_do_not_make_a_snapshot_much_larger(monkeypatch: 
     monkeypatch.setattr(snapshots, "EVENTS_IN_A_SLICE", 3)
     monkeypatch.setattr(snapshots, "EVENTS_BYTES_MAX", 1000)
     state = with_events()
-    data = made(state)
+    data = build_snapshot(state)
     assert 0 < len(data) - len(state.snapshot()) <= 1003
-    kept = LeaseState.restore(data).history.after(0)
-    assert kept == state.history.after(state.revision - len(kept))
-    assert len(kept) >= 3
+    retained = LeaseState.restore(data).history.after(0)
+    assert retained == state.history.after(state.revision - len(retained))
+    assert len(retained) >= 3
 
 
 def test_a_snapshot_with_unreadable_events_restores_the_whole_state() -> None:
     """No lease depends on events, so the node can catch up."""
     state = with_events()
-    data, alone = made(state), state.snapshot()
+    data, alone = build_snapshot(state), state.snapshot()
     for broken in (data[:-1], alone + b"\x81\x01", alone + b"\xff", alone + dumps([to_list(state.header)])):
         restored = LeaseState.restore(broken)
         assert restored.snapshot() == alone
@@ -188,7 +188,7 @@ class Sender:
     def slot(self) -> int:
         return self.leases.state.applied_upto
 
-    def ask(self, node: int, slot: int = 0, offset: int = 0) -> list[SnapshotChunk]:
+    def fetch(self, node: int, slot: int = 0, offset: int = 0) -> list[SnapshotChunk]:
         self.leases.session()
         effects = Effects()
         self.sender.ask(FetchSnapshot(node, slot, offset), self.leases.state, effects)
@@ -201,10 +201,10 @@ class Sender:
         assert not self.sender or self.sender.wake_at_ms > self.now_ms
         return dict(self.chunks(effects.sends))
 
-    def until_made(self) -> dict[int, SnapshotChunk]:
+    def tick_until_built(self) -> dict[int, SnapshotChunk]:
         for _ in range(1000):
-            if told := self.tick():
-                return told
+            if sent := self.tick():
+                return sent
         pytest.fail("no snapshot was made")
 
     @staticmethod
@@ -214,88 +214,88 @@ class Sender:
 
 
 @pytest.mark.usefixtures("small_slices")
-def test_peers_that_ask_while_a_snapshot_is_made_share_it() -> None:
+def test_peers_that_ask_while_a_snapshot_is_being_built_share_it() -> None:
     sender = Sender(records=50)
-    assert [sender.ask(node) for node in (2, 3, 2, 2, 4)] == [[]] * 5
-    told = sender.until_made()
-    assert sorted(told) == [2, 3, 4]
-    assert len({chunk.slot for chunk in told.values()}) == len(sender.sender.kept) == 1
-    assert sender.ask(5)[0].slot == told[2].slot, "a later peer gets it, too"
+    assert [sender.fetch(node) for node in (2, 3, 2, 2, 4)] == [[]] * 5
+    sent = sender.tick_until_built()
+    assert sorted(sent) == [2, 3, 4]
+    assert len({chunk.slot for chunk in sent.values()}) == len(sender.sender.kept) == 1
+    assert sender.fetch(5)[0].slot == sent[2].slot, "a later peer gets it, too"
 
 
 @pytest.mark.usefixtures("small_slices")
-def test_a_peer_can_finish_its_snapshot_while_newer_ones_are_made() -> None:
-    """A later peer that needs a newer snapshot does not take the older one away."""
+def test_a_peer_can_finish_its_snapshot_while_newer_ones_are_built() -> None:
+    """A peer that needs a newer snapshot does not evict the older one."""
     sender = Sender(records=50)
-    sender.ask(2)
-    first = sender.until_made()[2]
-    assert sender.ask(3, 0, first.slot) == []
-    second = sender.until_made()[3]
+    sender.fetch(2)
+    first = sender.tick_until_built()[2]
+    assert sender.fetch(3, 0, first.slot) == []
+    second = sender.tick_until_built()[3]
     assert second.slot > first.slot
-    (again,) = sender.ask(2, first.slot, len(first.data))
+    (again,) = sender.fetch(2, first.slot, len(first.data))
     assert (again.slot, again.offset) == (first.slot, len(first.data))
-    (repeated,) = sender.ask(2)
+    (repeated,) = sender.fetch(2)
     assert repeated.slot == first.slot, "it has not finished"
 
 
 @pytest.mark.usefixtures("small_slices")
-def test_at_most_two_snapshots_are_kept() -> None:
+def test_at_most_two_snapshots_are_retained() -> None:
     """P10: each may be a gigabyte. The third one waits until a reader has finished."""
     sender = Sender(records=50)
     slots = []
     for node in (2, 3):
-        sender.ask(node, 0, sender.slot)
-        slots.append(sender.until_made()[node].slot)
-    assert sender.ask(4, 0, sender.slot) == []
+        sender.fetch(node, 0, sender.slot)
+        slots.append(sender.tick_until_built()[node].slot)
+    assert sender.fetch(4, 0, sender.slot) == []
     for _ in range(200):
         assert sender.tick() == {}
     assert [snapshot.slot for snapshot in sender.sender.kept] == slots[::-1]
     for _ in range(limits.SNAPSHOT_KEPT_MS // 300):
-        sender.ask(3, slots[1], 1)
-        sender.ask(4, 0, slots[1])
-        if told := sender.tick(300):
+        sender.fetch(3, slots[1], 1)
+        sender.fetch(4, 0, slots[1])
+        if sent := sender.tick(300):
             break
-    assert told or sender.until_made()[4].slot > slots[1]
+    assert sent or sender.tick_until_built()[4].slot > slots[1]
 
 
 @pytest.mark.usefixtures("small_slices")
-def test_peers_that_fell_silent_do_not_keep_another_one_waiting() -> None:
+def test_idle_readers_do_not_block_another_peer() -> None:
     """Seed 8300003607: two members were removed while they fetched snapshots, and a new one waited for 26 s."""
     sender = Sender(records=50)
-    began = sender.now_ms
+    start = sender.now_ms
     for node in (2, 3):
-        sender.ask(node, 0, sender.slot)
-        sender.until_made()
-    assert sender.ask(4, 0, sender.slot) == []
+        sender.fetch(node, 0, sender.slot)
+        sender.tick_until_built()
+    assert sender.fetch(4, 0, sender.slot) == []
     while 4 not in sender.tick():
-        assert sender.now_ms - began < limits.SNAPSHOT_KEPT_MS / 2
-    assert sender.now_ms - began >= SILENT_MS
+        assert sender.now_ms - start < limits.SNAPSHOT_KEPT_MS / 2
+    assert sender.now_ms - start >= SILENT_MS
     assert len(sender.sender.kept) <= 2
 
 
 @pytest.mark.usefixtures("small_slices")
-def test_a_peer_that_installs_its_snapshot_keeps_the_log_after_it() -> None:
-    """It is silent meanwhile, and another one may need the memory."""
+def test_the_log_is_retained_for_a_peer_that_is_installing_its_snapshot() -> None:
+    """The peer sends nothing meanwhile, and another reader may need the snapshot's memory."""
     sender = Sender(records=50)
-    sender.ask(2, 0, sender.slot)
-    piece = sender.until_made()[2]
-    installs = piece.slot
-    while piece.offset + len(piece.data) < piece.total:
-        (piece,) = sender.ask(2, installs, piece.offset + len(piece.data))
-    sender.ask(3, 0, sender.slot)
-    sender.until_made()
-    assert sender.ask(4, 0, sender.slot) == []
-    while 4 not in (told := sender.tick()):
+    sender.fetch(2, 0, sender.slot)
+    chunk = sender.tick_until_built()[2]
+    installs = chunk.slot
+    while chunk.offset + len(chunk.data) < chunk.total:
+        (chunk,) = sender.fetch(2, installs, chunk.offset + len(chunk.data))
+    sender.fetch(3, 0, sender.slot)
+    sender.tick_until_built()
+    assert sender.fetch(4, 0, sender.slot) == []
+    while 4 not in (sent := sender.tick()):
         assert sender.sender
-    assert 2 not in told
+    assert 2 not in sent
     assert sender.sender.log_needed_after == installs
 
 
 @pytest.mark.usefixtures("small_slices")
-def test_making_a_snapshot_stops_when_no_peer_waits_for_it() -> None:
+def test_building_a_snapshot_stops_when_no_peer_waits_for_it() -> None:
     """P10: the state stops recording changes for it."""
     sender = Sender(records=50)
-    sender.ask(2)
+    sender.fetch(2)
     sender.tick()
     assert type(sender.leases.state.claims.changed) is not dict
     sender.tick(limits.SNAPSHOT_KEPT_MS + 1)
@@ -304,24 +304,24 @@ def test_making_a_snapshot_stops_when_no_peer_waits_for_it() -> None:
 
 
 @pytest.mark.usefixtures("small_slices")
-def test_making_a_snapshot_starts_again_when_the_state_is_replaced() -> None:
+def test_building_a_snapshot_restarts_when_the_state_is_replaced() -> None:
     sender = Sender(records=50)
-    sender.ask(2)
+    sender.fetch(2)
     sender.tick()
     sender.leases = Leases(LeaseState.restore(sender.leases.state.snapshot()))
     sender.leases.session()
-    assert sender.until_made()[2].slot == sender.slot
+    assert sender.tick_until_built()[2].slot == sender.slot
 
 
 def test_a_snapshot_is_not_shared_if_the_log_after_it_may_be_truncated(monkeypatch: pytest.MonkeyPatch) -> None:
     """A peer that installed it would need another one at once."""
     monkeypatch.setattr(limits, "JOURNAL_RETAIN_SLOTS", 10)
     sender = Sender()
-    (first,) = sender.ask(2)
-    assert sender.ask(3)[0].slot == first.slot
+    (first,) = sender.fetch(2)
+    assert sender.fetch(3)[0].slot == first.slot
     for _ in range(10):
         sender.leases.session()
-    assert sender.ask(4)[0].slot == sender.slot
+    assert sender.fetch(4)[0].slot == sender.slot
 
 
 # --- backups ---------------------------------------------------------------------------------------------------------
@@ -330,17 +330,17 @@ ANN, BEN = Connection(b"ann"), Connection(b"ben")
 
 
 class BackupSender(Sender):
-    """The same sender, asked by clients."""
+    """A snapshot sender that also serves backup requests from clients."""
 
     def back_up(self, client: Connection, slot: int = 0, offset: int = 0) -> list[BackupPart]:
-        """Ask for a piece after the next slot, and return what the gateway gets."""
+        """Apply one more slot, request a chunk, and return what is sent to the gateway."""
         self.leases.session()
         effects = Effects()
         self.sender.ask_for_backup(BackupAsked(client, FetchBackup(1, slot, offset)), self.leases.state, effects)
         return self.parts(effects.sends)
 
     def wait(self, *, quiet: bool = False) -> list[BackupPart]:
-        """Let time pass until a piece is sent."""
+        """Advance time until a chunk is sent."""
         for _ in range(2 * limits.BACKUP_KEPT_MS // limits.SNAPSHOT_SLICE_EVERY_MS):
             self.now_ms += limits.SNAPSHOT_SLICE_EVERY_MS
             effects = Effects()
@@ -354,7 +354,7 @@ class BackupSender(Sender):
 
     @staticmethod
     def chunks(sends: list[Send]) -> list[tuple[int, SnapshotChunk]]:
-        """Return what the nodes get."""
+        """Return the chunks sent to peers."""
         return Sender.chunks([send for send in sends if not isinstance(send.message, BackupPart)])
 
     @staticmethod
@@ -380,7 +380,7 @@ def test_a_backup_has_everything_that_was_applied_at_its_first_request() -> None
 
 
 @pytest.mark.usefixtures("small_slices")
-def test_a_second_client_gets_its_backup_when_the_first_has_finished_or_gone() -> None:
+def test_a_second_client_gets_its_backup_once_the_first_has_finished_or_left() -> None:
     sender = BackupSender(records=50)
     sender.back_up(ANN)
     (part,) = sender.wait()
@@ -394,15 +394,15 @@ def test_a_second_client_gets_its_backup_when_the_first_has_finished_or_gone() -
 
 
 @pytest.mark.usefixtures("small_slices")
-def test_nodes_that_catch_up_come_before_a_backup() -> None:
-    """P10: at most two snapshots are kept, and a slow client must not keep a node out."""
+def test_peer_catch_up_takes_priority_over_a_backup() -> None:
+    """P10: at most two snapshots are retained, and a slow client must not lock out a peer."""
     sender = BackupSender(records=50)
     sender.back_up(ANN)
     sender.wait()
-    sender.ask(2, 0, sender.slot)
-    first = sender.until_made()[2].slot
+    sender.fetch(2, 0, sender.slot)
+    first = sender.tick_until_built()[2].slot
     assert len(sender.sender.kept) == 2
-    sender.ask(3, 0, sender.slot)
+    sender.fetch(3, 0, sender.slot)
     for _ in range(1000):
         if sender.tick():
             break

@@ -1,4 +1,4 @@
-"""Byte quotas, and the ways out of a full state."""
+"""Byte quotas, and recovery from a full state."""
 
 from typing import Any
 
@@ -14,7 +14,7 @@ from lessor.core.wire.requests import Answer
 from lessor.core.wire.results import Done, Purged, Register, Transacted, VersionDiffers
 
 from ..support.leases import check_consistent
-from .test_quotas import Service, claim, over
+from .test_quotas import Service, claim, exceeded_quota
 
 DATA = bytes(2_000)
 JOBS = ("default", ("jobs",))
@@ -29,60 +29,62 @@ def put(number: int, data: bytes = DATA) -> c.PutRegister:
     return c.PutRegister("default", ("jobs", str(number)), 1, c.ANY_VERSION, data)
 
 
-def fill(service: Service, who: str) -> tuple[int, Any]:
+def fill(service: Service, key_name: str) -> tuple[int, Any]:
     """Write registers until one is refused; return the session and the refusal."""
-    session = service.open(who).session
-    service.by(who, claim("jobs", 60_000), session)
-    return session, next(result for number in range(99) if over(result := service.by(who, put(number), session)))
+    session = service.open(key_name).session
+    service.execute_as(key_name, claim("jobs", 60_000), session)
+    return session, next(
+        result for number in range(99) if exceeded_quota(result := service.execute_as(key_name, put(number), session))
+    )
 
 
-def test_a_key_with_any_quota_stores_a_quarter_and_can_clean_up() -> None:  # P10
+def test_a_key_with_any_quota_may_use_a_quarter_of_the_state_and_can_clean_up() -> None:  # P10
     service = Service()
-    service.give("ann", 0, 0, 500)
+    service.set_quota("ann", 0, 0, 500)
     session, refusal = fill(service, "ann")
-    assert over(refusal) == "bytes_of_key"
+    assert exceeded_quota(refusal) == "bytes_of_key"
     size = service.state.context.size
     assert 17_000 < size.of_owner["ann"] < 21_000
     assert LeaseState.restore(service.state.snapshot()).context.size.of_owner == size.of_owner
-    assert service.claim(service.boss, "other").token
+    assert service.claim(service.admin, "other").token
     for operation in (
         c.Transact((), (put(50),)),
         c.Amend(1, new_data=True, data=DATA * 2),
         c.CreateSemaphore("default", ("s",), 1, DATA * 2),
         c.Claim("default", claim("y").resources, "h", DATA * 2, 0, 0, detached=False),
     ):
-        assert over(service.by("ann", operation, session)) == "bytes_of_key"
-    assert isinstance(service.by("ann", put(0), session), Register), "it is no larger than before"
-    service.ask(service.boss, Allow("ann", b"", (), bytes_max=1))
+        assert exceeded_quota(service.execute_as("ann", operation, session)) == "bytes_of_key"
+    assert isinstance(service.execute_as("ann", put(0), session), Register), "it is no larger than before"
+    service.ask(service.admin, Allow("ann", b"", (), bytes_max=1))
     assert service.state.registers.get("default", ("jobs", "0")).data == DATA
-    assert service.by("ann", claim("z"), service.open("ann").session).token
-    service.by("ann", c.CloseSession(), session)
+    assert service.execute_as("ann", claim("z"), service.open("ann").session).token
+    service.execute_as("ann", c.CloseSession(), session)
     service.release_everything()
     assert size.of_owner == {}
 
 
-@pytest.mark.parametrize("way_out", [c.PurgeRegisters(*JOBS, below=True), c.DropNamespace("default", force=True)])
-def test_a_full_state_can_be_emptied(way_out: Any) -> None:
+@pytest.mark.parametrize("recovery", [c.PurgeRegisters(*JOBS, below=True), c.DropNamespace("default", force=True)])
+def test_a_full_state_can_be_emptied(recovery: Any) -> None:
     service = Service()
     session, refusal = fill(service, "free")
-    assert over(refusal) == over(service.claim(service.boss, "x")) == "state_full"
-    assert isinstance(service.by("free", c.Transact((), (c.Renew(1, 0),)), session), Transacted)
-    assert service.ask(service.boss, Allow("free", b"", (), Quota(1, 1, 1))) == Done(changed=True)
-    assert isinstance(service.ask(service.boss, way_out), Purged | Done)
-    assert service.claim(service.boss, "x").token
+    assert exceeded_quota(refusal) == exceeded_quota(service.claim(service.admin, "x")) == "state_full"
+    assert isinstance(service.execute_as("free", c.Transact((), (c.Renew(1, 0),)), session), Transacted)
+    assert service.ask(service.admin, Allow("free", b"", (), Quota(1, 1, 1))) == Done(changed=True)
+    assert isinstance(service.ask(service.admin, recovery), Purged | Done)
+    assert service.claim(service.admin, "x").token
     check_consistent(service.state)
 
 
-def test_a_purge_goes_in_the_same_pages_on_a_restored_node(monkeypatch: pytest.MonkeyPatch) -> None:  # P1
+def test_a_purge_is_paginated_identically_on_a_restored_node(monkeypatch: pytest.MonkeyPatch) -> None:  # P1
     monkeypatch.setattr(limits, "PURGE_SEARCH_MAX", 7)
     service = Service()
     fill(service, "free")
     first = ("default", ("jobs", "0"))
-    assert isinstance(service.ask(service.boss, c.PurgeRegisters(*first, below=False, version=1)), VersionDiffers)
-    assert service.ask(service.boss, c.PurgeRegisters(*first, below=False)) == Purged(1, 0)
+    assert isinstance(service.ask(service.admin, c.PurgeRegisters(*first, below=False, version=1)), VersionDiffers)
+    assert service.ask(service.admin, c.PurgeRegisters(*first, below=False)) == Purged(1, 0)
     twin, after = LeaseState.restore(service.state.snapshot()), 0
     for _ in range(9):
-        page: Any = service.ask(service.boss, c.PurgeRegisters(*JOBS, below=True, after=after))
+        page: Any = service.ask(service.admin, c.PurgeRegisters(*JOBS, below=True, after=after))
         twin.apply(twin.applied_upto + 1, service.log[-1])
         assert twin.snapshot() == service.state.snapshot()
         after = page.upto
@@ -92,7 +94,7 @@ def test_a_purge_goes_in_the_same_pages_on_a_restored_node(monkeypatch: pytest.M
 @pytest.mark.parametrize("version", [None, 3])
 def test_older_clients_can_read_rules_and_refusals(version: int | None) -> None:
     service = Service()
-    service.ask(service.boss, Allow("ann", b"", (), bytes_max=5_000))
+    service.ask(service.admin, Allow("ann", b"", (), bytes_max=5_000))
     assert "quota of 5000" in for_client(Answer(1, 0, fill(service, "ann")[1]), version).result.detail
     page: Any = service.ask(0, ListKeys(0, 1))
     assert page.keys[0].bytes_max == 5_000 > page.keys[0].bytes_used > 0

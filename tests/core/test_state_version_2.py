@@ -1,4 +1,4 @@
-"""The rules of state version 2 and later: codes instead of texts, and notices to holders about actions of others."""
+"""State version 2 and later: reason codes replace texts, and holders are notified of other sessions' actions."""
 
 from typing import Any
 
@@ -34,25 +34,25 @@ X = Resource(("x",))
 
 
 class Service(Leases):
-    """Leases under version 2, in a namespace with a lock delay of half a second."""
+    """A state at version 2 or later, with a namespace that has a 500 ms lock delay."""
 
     def __init__(self, version: int = versions.LATEST) -> None:
         super().__init__(version=version)
         self.anna, self.ben = self.session(timeout_ms=600_000), self.session(timeout_ms=600_000)
         self.ask(self.anna, CreateNamespace("slow", NamespaceConfig(lock_delay_ms=500)))
 
-    def slow(self, session: int, wait_ms: int = FOREVER, ttl_ms: int = 0) -> Any:
+    def claim_with_delay(self, session: int, wait_ms: int = FOREVER, ttl_ms: int = 0) -> Any:
         return self.ask(session, Claim("slow", (X,), "h", b"", ttl_ms, wait_ms, detached=False))
 
 
-# --- an order that depends on history --------------------------------------------------------------------------------
+# --- history-dependent order -----------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("version", [versions.FIRST, versions.LATEST])
 def test_a_restored_node_finds_the_same_deadlocks_as_the_others(
     monkeypatch: pytest.MonkeyPatch, version: int
 ) -> None:  # P1
-    """A search examines only the oldest claims of a flow, so all nodes must have them in the same order."""
+    """A search examines only the oldest claims of a task, so all nodes must have them in the same order."""
     monkeypatch.setattr(limits, "DEADLOCK_SEARCH_MAX", 3)
     service = Service(version)
 
@@ -74,30 +74,30 @@ def test_a_restored_node_finds_the_same_deadlocks_as_the_others(
 # --- codes instead of texts ------------------------------------------------------------------------------------------
 
 
-def test_the_stored_state_does_not_depend_on_the_version_of_python() -> None:  # P1
+def test_the_stored_state_does_not_depend_on_the_python_version() -> None:  # P1
     """`repr` writes U+1FAE8 in 4 bytes from Python 3.12 on, and in 10 bytes before."""
 
-    def told(service: Service) -> tuple[bytes, list[Any]]:
+    def outputs(service: Service) -> tuple[bytes, list[Any]]:
         name = ("\U0001fae8" * 97,)
-        place = ("default", name)
+        location = ("default", name)
         service.ask(service.anna, Claim("slow", (Resource(name),), "\U0001fae8", b"", 0, 0, detached=False))
         service.ask(service.ben, EndSession(service.anna))
-        answers = [
-            service.ask(service.ben, DeleteSemaphore(*place, force=False)),
-            service.ask(service.ben, Transact((HeldBy(*place, "\U0001fae8"),), ())),
+        responses = [
+            service.ask(service.ben, DeleteSemaphore(*location, force=False)),
+            service.ask(service.ben, Transact((HeldBy(*location, "\U0001fae8"),), ())),
             service.ask(service.ben, Claim("slow", (Resource(name),), "h", b"", 0, 0, detached=False)),
         ]
-        return service.state.snapshot(), [*answers, *service.notices, *service.events]
+        return service.state.snapshot(), [*responses, *service.notices, *service.events]
 
-    here = told(Service())
+    here = outputs(Service())
     with another_python():
-        there = told(Service())
-        old = told(Service(versions.FIRST))
+        there = outputs(Service())
+        old = outputs(Service(versions.FIRST))
     assert here == there
-    assert old != told(Service(versions.FIRST)), "the patch has no effect"
+    assert old != outputs(Service(versions.FIRST)), "the patch has no effect"
 
 
-def test_a_refusal_has_its_facts() -> None:
+def test_a_refusal_carries_structured_details() -> None:
     service = Service()
     refused = service.ask(service.anna, DeleteSemaphore("default", ("a", "b"), force=False))
     assert refused == Failed("no_such_semaphore", "", (Facts("no_semaphore", ("a", "b")),))
@@ -119,19 +119,19 @@ def test_a_lease_can_be_broken_with_any_reason() -> None:  # P9
 
 def test_an_observer_gets_a_code_when_the_path_is_free() -> None:
     service = Service()
-    look = Claim("default", (Resource(("x",), Mode.OBSERVE),), "h", b"", 0, 0, detached=False)
-    assert service.ask(service.ben, look).cause == causes.FREE
+    query = Claim("default", (Resource(("x",), Mode.OBSERVE),), "h", b"", 0, 0, detached=False)
+    assert service.ask(service.ben, query).cause == causes.FREE
     service.claim(service.anna, "x")
-    assert service.ask(service.ben, look).cause == causes.HELD
+    assert service.ask(service.ben, query).cause == causes.HELD
 
 
-# --- the end of a session by an operator -----------------------------------------------------------------------------
+# --- sessions ended by an operator -----------------------------------------------------------------------------------
 
 
 def test_ending_a_session_as_an_operator_breaks_its_leases() -> None:  # P3
     service = Service()
-    held, waits = service.slow(service.anna), service.slow(service.ben)
-    service.kinds()
+    held, waits = service.claim_with_delay(service.anna), service.claim_with_delay(service.ben)
+    service.pop_event_kinds()
     assert service.ask(0, EndSession(service.anna)).released == 1
     assert service.told(service.anna) == [
         ClaimStatus(held.claim, ClaimPhase.GONE, held.token, 0, 0, cause=causes.SESSION_ENDED)
@@ -140,10 +140,10 @@ def test_ending_a_session_as_an_operator_breaks_its_leases() -> None:  # P3
         ("broken", causes.SESSION_ENDED),
         ("session_closed", causes.SESSION_ENDED),
     ]
-    refused = service.slow(service.ben, wait_ms=0)
+    refused = service.claim_with_delay(service.ben, wait_ms=0)
     assert isinstance(refused, Denied)
-    (lapsed,) = refused.lapsed
-    assert (lapsed.token, lapsed.cause) == (held.token, causes.SESSION_ENDED)
+    (tombstone,) = refused.lapsed
+    assert (tombstone.token, tombstone.cause) == (held.token, causes.SESSION_ENDED)
     check_consistent(service.state)
     service.after(499)
     assert service.told(service.ben) == []
@@ -153,13 +153,13 @@ def test_ending_a_session_as_an_operator_breaks_its_leases() -> None:  # P3
 
 def test_a_client_that_closes_its_own_session_leaves_no_closed_names() -> None:
     service = Service()
-    service.slow(service.anna)
-    waits = service.slow(service.ben)
+    service.claim_with_delay(service.anna)
+    waits = service.claim_with_delay(service.ben)
     service.close(service.anna)
     assert [status.claim for status in service.told(service.ben)] == [waits.claim]
 
 
-# --- notices about actions of others ---------------------------------------------------------------------------------
+# --- notices about other sessions' actions ---------------------------------------------------------------------------
 
 
 def test_a_holder_is_notified_of_every_renewal_except_its_own() -> None:  # P4

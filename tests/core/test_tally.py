@@ -1,4 +1,4 @@
-"""The statistics of the lease state for monitoring."""
+"""State machine statistics for monitoring."""
 
 from collections import Counter
 
@@ -27,16 +27,16 @@ from lessor.core.wire.resources import Mode, Resource
 
 from ..support.learners import CheckedLearner, vote
 from ..support.leases import NAMESPACE, Leases, sample_history
-from .test_learner_catch_up import PEER, chunk_of
+from .test_learner_catch_up import PEER, make_chunk
 
 
-def counted(histogram: Histogram) -> dict[float, int]:
-    """Return the number of values up to each bound; infinity stands for those above."""
+def bucket_counts(histogram: Histogram) -> dict[float, int]:
+    """Return the count in each bucket, keyed by upper bound; the overflow bucket's is infinity."""
     bounds = (*histogram.bounds, float("inf"))
     return {bound: count for bound, count in zip(bounds, histogram.counts, strict=True) if count}
 
 
-def test_a_value_is_counted_up_to_and_with_its_bound() -> None:
+def test_bucket_bounds_are_inclusive() -> None:
     histogram = Histogram((0, 10))
     for value in (0, 1, 10, 10.5, 99):
         histogram.observe(value)
@@ -44,7 +44,7 @@ def test_a_value_is_counted_up_to_and_with_its_bound() -> None:
     assert histogram.total == 120.5
 
 
-def test_waits_holds_and_queue_places_are_counted_on_the_lease_clock() -> None:
+def test_waits_holds_and_queue_positions_are_counted_on_the_lease_clock() -> None:
     leases = Leases()
     anna, ben = leases.session(timeout_ms=60_000), leases.session(timeout_ms=60_000)
     held = leases.claim(anna, "x")
@@ -53,17 +53,17 @@ def test_waits_holds_and_queue_places_are_counted_on_the_lease_clock() -> None:
     leases.after(250)
     leases.release(anna, held.token)
     tally = leases.state.context.tally
-    assert counted(tally.waits_ms) == {0: 1, 300: 1}
-    assert counted(tally.holds_ms) == {300: 1}
+    assert bucket_counts(tally.waits_ms) == {0: 1, 300: 1}
+    assert bucket_counts(tally.holds_ms) == {300: 1}
     assert tally.waits_ms.total == tally.holds_ms.total == 250
-    assert counted(tally.queue_places) == {0: 1, 1: 1}
+    assert bucket_counts(tally.queue_places) == {0: 1, 1: 1}
 
 
-def test_a_late_expiry_is_counted_by_how_late_it_was() -> None:
+def test_a_late_expiry_records_its_delay() -> None:
     leases = Leases()
     leases.claim(leases.session(timeout_ms=60_000), "late", ttl_ms=1000)
     leases.after(1250)
-    assert counted(leases.state.context.tally.lateness_ms) == {300: 1}
+    assert bucket_counts(leases.state.context.tally.lateness_ms) == {300: 1}
 
 
 def test_each_loss_is_counted_by_its_reason() -> None:
@@ -93,25 +93,25 @@ def test_each_loss_is_counted_by_its_reason() -> None:
 
 
 def test_the_statistics_agree_with_the_events_of_a_long_history() -> None:
-    story = sample_history()
-    tally = story.state.context.tally
-    kinds = Counter(event.kind for event in story.events)
+    history = sample_history()
+    tally = history.state.context.tally
+    kinds = Counter(event.kind for event in history.events)
     assert +tally.events == kinds
     assert sum(tally.waits_ms.counts) == kinds["granted"]
     assert sum(tally.holds_ms.counts) == kinds["released"] + kinds["expired"] + kinds["broken"]
     assert sum(tally.losses.values()) == kinds["expired"] + kinds["broken"] + kinds["adopted"]
     assert tally.leaders == 2
-    assert sum(tally.batch_commands.counts) == sum(isinstance(entry, Batch) for entry in story.log)
+    assert sum(tally.batch_commands.counts) == sum(isinstance(entry, Batch) for entry in history.log)
 
 
 def test_no_decision_depends_on_the_statistics() -> None:
     """Nodes start counting at different slots and must reach the same state (P1)."""
-    story, other = sample_history(), LeaseState()
-    for slot, entry in enumerate(story.log, 1):
+    history, other = sample_history(), LeaseState()
+    for slot, entry in enumerate(history.log, 1):
         other.context.tally = Tally()
         other.apply(slot, entry)
-    assert other.context.tally.events != story.state.context.tally.events
-    assert other.snapshot() == story.state.snapshot()
+    assert other.context.tally.events != history.state.context.tally.events
+    assert other.snapshot() == history.state.snapshot()
 
 
 def test_all_causes_and_kinds_start_at_zero() -> None:
@@ -126,7 +126,7 @@ def test_the_statistics_continue_after_a_snapshot() -> None:
     for slot in (1, 2):
         learner.step(Chosen(vote(slot)))
     learner.step(SnapshotNeeded(PEER))
-    learner.step(chunk_of(6, 0, 10**6))
+    learner.step(make_chunk(6, 0, 10**6))
     learner.step(Chosen(vote(7)))
     assert learner.applied_upto == 7
-    assert +learner.live.state.context.tally.events == Counter(session_opened=2)  # from slots 2 and 7
+    assert +learner.core.state.context.tally.events == Counter(session_opened=2)  # from slots 2 and 7

@@ -1,4 +1,4 @@
-"""Transactions: every check passes and every step runs, or nothing happens."""
+"""Transactions: either every check passes and every step runs, or nothing happens."""
 
 from typing import Any
 
@@ -40,12 +40,12 @@ class Service:
 
     def transact(self, checks: Any = (), steps: Any = ()) -> Any:
         before, events = self.leases.state.snapshot(), len(self.leases.events)
-        answer = self.leases.ask(self.anna, Transact(tuple(checks), tuple(steps)))
+        response = self.leases.ask(self.anna, Transact(tuple(checks), tuple(steps)))
         check_consistent(self.leases.state)
-        if isinstance(answer, Declined):
+        if isinstance(response, Declined):
             assert len(self.leases.events) == events, "nothing happened"
             assert len(self.leases.state.snapshot()) < len(before) + 300, "except for the stored answer"
-        return answer
+        return response
 
 
 def test_all_steps_run_together_and_are_answered_in_order() -> None:
@@ -60,8 +60,8 @@ def test_all_steps_run_together_and_are_answered_in_order() -> None:
     done = service.transact([HeldBy(*X, "holder of x"), TokenHeld(1), Unheld(*Y), RegisterIs(*X, 0)], steps)
     written: Any = service.leases.ask(service.anna, GetRegister(*X))
     assert (written.token, written.data) == (1, b"state")
-    told = Register(written.version, 1, b"")
-    expected = (Released(), told, Done(changed=True), Done(changed=True), Done(changed=False))
+    notices = Register(written.version, 1, b"")
+    expected = (Released(), notices, Done(changed=True), Done(changed=True), Done(changed=False))
     assert done == Transacted(expected), "the register was written before the release"
     assert service.leases.holder("x") is None
 
@@ -112,7 +112,7 @@ def test_a_lease_without_a_ttl_cannot_be_renewed_in_a_transaction_either() -> No
     assert "lives as long as its session" in service.transact([], [Renew(held.token, 0)]).reason
 
 
-def test_an_overdue_lease_is_renewed_before_its_last_pin_goes() -> None:
+def test_an_overdue_lease_is_renewed_before_its_last_pin_is_removed() -> None:
     service = Service()
     service.leases.ask(service.anna, Pin(*X, "e"))
     service.leases.after(6000)
@@ -123,7 +123,7 @@ def test_an_overdue_lease_is_renewed_before_its_last_pin_goes() -> None:
     assert service.leases.holder("x") is None
 
 
-def test_an_overdue_lease_is_released_before_its_last_pin_goes() -> None:
+def test_an_overdue_lease_is_released_before_its_last_pin_is_removed() -> None:
     service = Service()
     service.leases.ask(service.anna, Pin(*X, "e"))
     service.leases.after(6000)
@@ -148,11 +148,11 @@ def test_a_transaction_may_have_only_checks() -> None:
     assert service.transact([TokenHeld(1)]) == Transacted(())
 
 
-def test_a_retry_gets_the_stored_answer_and_repeats_nothing() -> None:  # P6
+def test_a_retry_gets_the_stored_response_and_repeats_nothing() -> None:  # P6
     service = Service()
-    asked = Transact((), (PutRegister(*X, 1, ANY_VERSION, b"n"),))
-    done: Any = service.leases.ask(service.anna, asked, number=900)
+    request = Transact((), (PutRegister(*X, 1, ANY_VERSION, b"n"),))
+    done: Any = service.leases.ask(service.anna, request, number=900)
     assert isinstance(done.results[0], Register)
     for _ in range(3):
-        assert service.leases.ask(service.anna, asked, number=900) == done
-    assert service.leases.kinds().count("written") == 1
+        assert service.leases.ask(service.anna, request, number=900) == done
+    assert service.leases.pop_event_kinds().count("written") == 1

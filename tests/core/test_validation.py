@@ -1,4 +1,4 @@
-"""The check of operations from callers: a field of a wrong type is refused by name."""
+"""Validation of caller input: a field of the wrong type is refused by name."""
 
 import re
 import sys
@@ -71,12 +71,12 @@ OPERATIONS: Final[list[Any]] = [
 
 PARTS: Final[list[Any]] = [HeldBy(*A, "me"), Unheld(*A), RegisterIs(*A, 2), TokenHeld(3)]
 
-GIVEN: Final = frozenset(
+INPUT_FIELDS: Final = frozenset(
     "name namespace holder data description reason entity token limit count version after detached".split()
 )
-"""The fields that contain caller input unchanged; the others are computed from it."""
+"""The fields that hold raw caller input; the others are derived from it."""
 
-STRANGERS: Final[list[Any]] = [None, 1.5, "text", b"bytes", 7, True, ["a"], object()]
+WRONG_VALUES: Final[list[Any]] = [None, 1.5, "text", b"bytes", 7, True, ["a"], object()]
 
 
 def cases() -> list[Any]:
@@ -84,11 +84,11 @@ def cases() -> list[Any]:
         pytest.param(operation, field.name, id=f"{type(operation).__name__}.{field.name}")
         for operation in [*OPERATIONS, *PARTS]
         for field in fields(operation)
-        if field.name in GIVEN
+        if field.name in INPUT_FIELDS
     ]
 
 
-def refuse(operation: Any) -> None:
+def assert_refused(operation: Any) -> None:
     if isinstance(operation, Check):
         check_part(operation, Check)
     else:
@@ -96,28 +96,28 @@ def refuse(operation: Any) -> None:
 
 
 @pytest.mark.parametrize(("operation", "name"), cases())
-def test_a_field_of_a_wrong_type_is_refused(operation: Any, name: str) -> None:
-    """P11: with a lessor error that names what is expected, whatever the field."""
-    refuse(operation)  # unchanged, it is valid
+def test_a_field_of_the_wrong_type_is_refused(operation: Any, name: str) -> None:
+    """P11: for any field, the result is a lessor error that states what was expected."""
+    assert_refused(operation)  # the unmodified operation is valid
     right = getattr(operation, name)
-    for stranger in STRANGERS:
-        if type(stranger) is type(right):
+    for wrong_value in WRONG_VALUES:
+        if type(wrong_value) is type(right):
             continue
         with pytest.raises(BadRequest, match=r"must be"):
-            refuse(replace(operation, **{name: stranger}))
+            assert_refused(replace(operation, **{name: wrong_value}))
 
 
 @pytest.mark.parametrize("name", ["count", "limit"])
-@pytest.mark.parametrize("stranger", [None, 1.5, "3", True])
-def test_units_are_counted_in_whole_numbers(name: str, stranger: Any) -> None:
-    with pytest.raises(BadRequest, match=f"{name} must be a whole number, got {type(stranger).__name__}"):
-        check_resource(replace(Resource(("s",), Mode.COUNT, 1, 3), **{name: stranger}))
+@pytest.mark.parametrize("wrong_value", [None, 1.5, "3", True])
+def test_units_must_be_an_integer(name: str, wrong_value: Any) -> None:
+    with pytest.raises(BadRequest, match=f"{name} must be a whole number, got {type(wrong_value).__name__}"):
+        check_resource(replace(Resource(("s",), Mode.COUNT, 1, 3), **{name: wrong_value}))
 
 
-@pytest.mark.parametrize("stranger", [1.5, "3", True, None])
-def test_a_limit_on_claims_is_a_whole_number(stranger: Any) -> None:
+@pytest.mark.parametrize("wrong_value", [1.5, "3", True, None])
+def test_a_claim_limit_must_be_an_integer(wrong_value: Any) -> None:
     with pytest.raises(BadRequest, match="limit on claims must be a whole number"):
-        check(CreateNamespace("n", NamespaceConfig(claims_max=stranger)))
+        check(CreateNamespace("n", NamespaceConfig(claims_max=wrong_value)))
 
 
 @pytest.mark.parametrize("part", [None, "release", Describe(*A), OpenSession(bytes(16), 10_000, "", "default")])
@@ -127,7 +127,7 @@ def test_only_checks_and_steps_can_be_in_a_transaction(part: Any) -> None:
             check_part(part, kinds)
 
 
-def test_the_rule_for_names_does_not_depend_on_the_version_of_python() -> None:
+def test_the_rule_for_names_does_not_depend_on_the_python_version() -> None:
     """Every accepted character is printable in this Python, and every refused one is not.
 
     The remaining accepted ones are unassigned in Unicode 14, or are later format characters.

@@ -1,4 +1,4 @@
-"""Compatibility of the replicated state: an old log gives the same result, and new rules wait for all nodes."""
+"""State version compatibility: an old log replays to the same result, and new rules wait for all nodes."""
 
 import hashlib
 import zlib
@@ -33,7 +33,7 @@ from lessor.core.wire.messages import (
 from ..support.leases import Leases
 
 RECORDED = Path(__file__).parent / "data" / "log-version-1.bin"
-"""Sixty random histories of the first release: the entries, a digest of all outputs, and the snapshot."""
+"""Sixty random histories recorded by the first release: the entries, a digest of all outputs, and the snapshot."""
 
 TERM = Ballot(1, 1)
 
@@ -41,16 +41,16 @@ TERM = Ballot(1, 1)
 def test_a_log_of_the_first_release_still_gives_the_same_state_and_answers() -> None:  # P1
     histories = loads(zlib.decompress(RECORDED.read_bytes()))
     assert len(histories) == 60
-    for number, (entries, said, snapshot) in enumerate(histories):
+    for number, (entries, sent, snapshot) in enumerate(histories):
         state = LeaseState()
-        now_said = hashlib.sha256()
+        reported = hashlib.sha256()
         for slot, entry in enumerate(entries, 1):
             outcome = state.apply(slot, decode(entry))
-            now_said.update(repr([(tag, encode(answer)) for tag, answer in outcome.answers]).encode())
-            now_said.update(repr([encode(notice) for notice in outcome.notices]).encode())
-            now_said.update(repr([encode(event) for event in outcome.events]).encode())
+            reported.update(repr([(tag, encode(response)) for tag, response in outcome.answers]).encode())
+            reported.update(repr([encode(notice) for notice in outcome.notices]).encode())
+            reported.update(repr([encode(event) for event in outcome.events]).encode())
         assert state.snapshot() == snapshot, f"history {number}"
-        assert now_said.digest() == said, f"history {number}"
+        assert reported.digest() == sent, f"history {number}"
 
 
 # --- raising the version ---------------------------------------------------------------------------------------------
@@ -68,7 +68,7 @@ def applied(*commands: bytes) -> LeaseState:
     return state
 
 
-def test_the_version_only_rises_and_the_first_identity_stays() -> None:
+def test_the_version_never_decreases_and_the_first_identity_is_kept() -> None:
     header = applied(upgrade(2, 77), upgrade(2, 88), upgrade(1, 99)).header
     assert (header.version, header.cluster) == (2, 77)
 
@@ -90,11 +90,11 @@ def test_events_carry_the_time_at_which_their_batch_was_proposed() -> None:
     assert [event.wall_ms for event in outcome.events] == [1_700_000]
 
 
-# --- upgrading by the leader -----------------------------------------------------------------------------------------
+# --- leader-driven upgrades ------------------------------------------------------------------------------------------
 
 
 def leader(members: tuple[int, ...] = (1, 2, 3)) -> Proposer:
-    """Return a leader with an applied `Lead`, in a state of the first version."""
+    """Return a leader whose `Lead` is applied, at the first state version."""
     proposer = Proposer(1, members, Ballot(0, 0), 0, incarnation=11)
     now_ms = 0
     while proposer.stage is not Stage.LEADER:
@@ -125,7 +125,7 @@ class Peers:
             self.proposer.step(KnownVersion(node, versions.LATEST))
 
     def run(self, ms: int = 1_000) -> list[Batch]:
-        """Return the batches that the leader proposes in this time."""
+        """Return the batches that the leader proposes within `ms`."""
         proposer, entries = self.proposer, {}
         for _ in range(ms // 50):
             for peer in set(proposer.peers) - self.down:
@@ -146,7 +146,7 @@ class Peers:
         return [decode(command).operation for batch in self.run(ms) for command in batch.commands]
 
 
-def test_a_leader_proposes_the_newer_version_once_when_the_last_member_knows_it() -> None:
+def test_a_leader_proposes_the_upgrade_once_when_the_last_member_supports_it() -> None:
     peers = Peers(proposer := leader())
     peers.upgrade(2)
     assert peers.run() == []
@@ -162,7 +162,7 @@ def test_a_leader_proposes_the_newer_version_once_when_the_last_member_knows_it(
     assert peers.run(200) == []
     proposer.step(Progress(2, 0, proposer.ballot, versions.LATEST))
     proposer.step(Nudge())
-    assert [each.wall_ms for each in peers.run()] == [1_700_000]
+    assert [item.wall_ms for item in peers.run()] == [1_700_000]
 
 
 def test_a_member_with_an_older_release_delays_the_upgrade() -> None:
@@ -172,34 +172,34 @@ def test_a_member_with_an_older_release_delays_the_upgrade() -> None:
     assert peers.run() == []
 
 
-def test_a_member_that_went_back_to_an_older_release_delays_the_upgrade() -> None:
+def test_a_downgraded_member_delays_the_upgrade() -> None:
     peers = Peers(leader())
     peers.upgrade(2, 3)
     peers.upgraded.remove(3)
     assert peers.run() == []
-    peers.upgraded = {3}  # each has responded lately, but never both at once
+    peers.upgraded = {3}  # each has responded recently, but never both at once
     assert peers.run() == []
     peers.upgraded = {2, 3}
     assert peers.upgrades()
 
 
 @pytest.mark.parametrize("responds", [False, True])
-def test_only_an_unresponsive_member_that_is_to_leave_is_not_waited_for(*, responds: bool) -> None:
-    """And only for the version in which members can change: its incarnation cannot be recorded."""
+def test_only_an_unresponsive_departing_member_is_not_waited_for(*, responds: bool) -> None:
+    """This applies only to the version that enables membership changes; its incarnation cannot be recorded."""
     peers = Peers(proposer := leader())
     peers.upgrade(2)
     peers.down = set() if responds else {3}
     assert peers.run(2_000) == []
     proposer.step(RaiseVersion(without=3))
     expected = [] if responds else [(versions.MEMBERS_CHANGE, ())]
-    assert [(each.version, each.voters) for each in peers.upgrades()] == expected
+    assert [(item.version, item.voters) for item in peers.upgrades()] == expected
 
 
 def test_a_single_node_upgrades_at_once() -> None:
     assert len(Peers(leader((1,))).run(50)) == 1
 
 
-def test_the_upgrade_records_the_incarnations_also_for_a_change_that_was_planned_before() -> None:
+def test_the_upgrade_also_records_incarnations_for_a_previously_planned_change() -> None:
     recorded = (Voter(1, "", 11), Voter(2, "", 22), Voter(3, "", 33))
     state = applied(encode(Command(0, 0, 0, 0, Upgrade(versions.INCARNATIONS, 7, recorded))))
     assert state.header.members == Members(0, recorded)

@@ -1,4 +1,4 @@
-"""An acceptor on a simulated disk: its rules are checked after each step, and a restart must change nothing."""
+"""An acceptor on a simulated disk, with invariant checks."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -12,7 +12,7 @@ from ..sim.disk import Disk
 
 
 def check_durable(acceptor: Acceptor, disk: Disk, sends: Iterable[Send]) -> None:
-    """Fail if the acceptor knows or claims what the disk does not (P2)."""
+    """Fail if the acceptor's state or messages rely on anything that is not on disk (P2)."""
     rebuilt = disk.plain_acceptor(acceptor.node, acceptor.members, acceptor.applied_upto)
     assert vars(rebuilt) == vars(acceptor), "a restart would lead to a different state"
     for send in sends:
@@ -40,27 +40,26 @@ def check_durable(acceptor: Acceptor, disk: Disk, sends: Iterable[Send]) -> None
 
 @dataclass(slots=True)
 class CheckedAcceptor:
-    """An acceptor with its disk; after every step, its rules are checked, and a restart must change nothing."""
+    """An acceptor and its disk. Every step checks the invariants, and that a restart would rebuild the same state."""
 
-    live: Acceptor
+    core: Acceptor
     disk: Disk
 
     @classmethod
-    def on(cls, disk: Disk, node: int = 2, members: tuple[int, ...] = (1, 2, 3), applied_upto: int = 0) -> Self:
-        """Start one from a disk."""
+    def from_disk(cls, disk: Disk, node: int = 2, members: tuple[int, ...] = (1, 2, 3), applied_upto: int = 0) -> Self:
         return cls(disk.plain_acceptor(node, members, applied_upto), disk)
 
     def step(self, message: Any) -> Effects:
-        """Step, write, and check."""
-        promised, votes = self.live.promised, dict(self.live.votes)
-        effects = self.live.step(message)
+        """Step the acceptor, commit its writes, and check the invariants."""
+        promised, votes = self.core.promised, dict(self.core.votes)
+        effects = self.core.step(message)
         self.disk.commit(effects.writes)
-        assert self.live.promised >= promised, "the promise fell"
-        for slot, vote in self.live.votes.items():
-            assert vote.ballot <= self.live.promised, "a vote above the promise: a lower ballot could replace it"
+        assert self.core.promised >= promised, "the promise decreased"
+        for slot, vote in self.core.votes.items():
+            assert vote.ballot <= self.core.promised, "a vote above the promise: a lower ballot could replace it"
             if slot in votes:
                 assert vote.ballot >= votes[slot].ballot, "a vote was replaced by one of a lower ballot"
             elif isinstance(message, Accept):
                 assert vote.ballot >= promised, "accepted below the promise"
-        check_durable(self.live, self.disk, effects.sends)
+        check_durable(self.core, self.disk, effects.sends)
         return effects

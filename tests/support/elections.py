@@ -1,4 +1,4 @@
-"""Who leads, for tests of what a leader does: on a machine that stalls, another node may be elected at any time."""
+"""Finds the current leader. On a machine that stalls, another node may be elected at any time."""
 
 from collections.abc import Iterable
 
@@ -9,11 +9,11 @@ from .waiting import until
 
 
 def leading_ballot(endpoints: Iterable[str]) -> Ballot:
-    """Wait until a node leads, and return its ballot: `node` is the leader, and `counter` grows with each election."""
-    asked = list(endpoints)
+    """Wait for a leader and return its ballot: `node` is the leader, and `counter` grows with each election."""
+    addresses = list(endpoints)
 
     def known() -> Ballot | None:
-        status = ask_status(asked, 60)
+        status = ask_status(addresses, 60)
         return status.ballot if status.healthy else None
 
     return until(known, "a majority that knows a leader")

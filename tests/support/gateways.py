@@ -1,4 +1,4 @@
-"""A gateway whose answers are written down, and requests for it."""
+"""A gateway harness that records its output, and request builders."""
 
 from collections.abc import Sequence
 
@@ -32,8 +32,8 @@ from lessor.core.wire.results import (
 )
 
 ENDPOINTS = {1: "tcp://h1:7411", 2: "tcp://h2:7411", 3: "tcp://h3:7411"}
-FACTS = NodeFacts(2, "test", "1.2.3", ENDPOINTS)
-MINE = Ballot(5, 2)
+SETTINGS = NodeFacts(2, "test", "1.2.3", ENDPOINTS)
+OWN_BALLOT = Ballot(5, 2)
 ALICE, BOB = Connection(b"alice"), Connection(b"bob")
 PROPOSER = Address(2, Role.PROPOSER)
 
@@ -50,53 +50,53 @@ def status(number: int) -> ClaimStatus:
     return ClaimStatus(number, ClaimPhase.HELD, number, 9_000, 0)
 
 
-class Recorder:
-    """A gateway that records its answers and submitted commands."""
+class GatewayHarness:
+    """A gateway that records its responses and submitted commands."""
 
     def __init__(self) -> None:
-        self.gateway = Gateway(FACTS)
-        self.said: list[tuple[Connection, object]] = []
+        self.gateway = Gateway(SETTINGS)
+        self.sent: list[tuple[Connection, object]] = []
         self.submitted: list[tuple[Ballot, Command]] = []
         self.now_ms = 0
 
     def step(self, *messages: object, tick: bool = True) -> list[tuple[Connection, object]]:
-        """Step a batch as a shell does, and return the messages to clients."""
-        before = len(self.said)
+        """Step a batch as an actor would, and return the messages sent to clients."""
+        before = len(self.sent)
         self.now_ms += 1
         for message in [*messages, *([Tick(self.now_ms)] if tick else [])]:
-            self._note(self.gateway.step(message))  # type: ignore[arg-type]
-        return self.said[before:]
+            self._record(self.gateway.step(message))  # type: ignore[arg-type]
+        return self.sent[before:]
 
-    def _note(self, effects: Effects) -> None:
+    def _record(self, effects: Effects) -> None:
         assert effects.writes == []
         for send in effects.sends:
             if isinstance(send.to, Connection):
-                self.said.append((send.to, send.message))
+                self.sent.append((send.to, send.message))
             else:
                 assert send.to == PROPOSER
                 assert isinstance(send.message, Submit)
                 commands = [decode(command) for command in send.message.commands]
                 self.submitted += [(send.message.ballot, command) for command in commands]
 
-    def ask(self, *requests: Request, connection: Connection = ALICE) -> list[tuple[Connection, object]]:
-        return self.step(*[FromClient(connection, asked) for asked in requests])
+    def send_requests(self, *requests: Request, connection: Connection = ALICE) -> list[tuple[Connection, object]]:
+        return self.step(*[FromClient(connection, item) for item in requests])
 
     def apply(
-        self, answers: Sequence[tuple[int, Result]], ballot: Ballot = MINE, notices: Sequence[Notice] = ()
+        self, responses: Sequence[tuple[int, Result]], ballot: Ballot = OWN_BALLOT, notices: Sequence[Notice] = ()
     ) -> list[tuple[Connection, object]]:
-        return self.step(Applied(ballot, 4_000, tuple(answers), tuple(notices)))
+        return self.step(Applied(ballot, 4_000, tuple(responses), tuple(notices)))
 
     def last_tag(self) -> int:
         return self.submitted[-1][1].tag
 
-    def hear(self, session: int, connection: Connection) -> None:
-        """Execute a request of a session over this connection."""
-        self.ask(request(1, session=session), connection=connection)
+    def bind_session(self, session: int, connection: Connection) -> None:
+        """Execute a request for the session, which binds the session to the connection."""
+        self.send_requests(request(1, session=session), connection=connection)
         self.apply([(self.last_tag(), Released())])
 
-    def sign_of_life(self, session: int, expires_at_ms: int, connection: Connection) -> None:
+    def ping(self, session: int, expires_at_ms: int, connection: Connection) -> None:
         """Execute a merged ping."""
-        self.ask(request(1, session=session, operation=Ping(())), connection=connection)
+        self.send_requests(request(1, session=session, operation=Ping(())), connection=connection)
         self.now_ms += limits.PING_MERGE_MS
         self.step()
         assert isinstance(self.submitted[-1][1].operation, KeepAlive)

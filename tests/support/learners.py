@@ -1,4 +1,4 @@
-"""Helpers of the learner tests: a log with an entry in every slot, and a learner whose rules are checked."""
+"""Helpers for the learner tests: a canned log, and a learner with invariant checks."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
@@ -22,7 +22,7 @@ TERM = Ballot(5, 1)
 
 @cache
 def entry(slot: int, term: Ballot = TERM) -> Entry:
-    """Return an entry of a leader's log: its `Lead`, then batches that each open a session without pings."""
+    """Return an entry of the canned log: `Lead`, then batches that each open a session."""
     if slot == 1:
         return Lead(term)
     command = Command(slot, 0, 0, 0, OpenSession(slot.to_bytes(16, "big"), 60_000, f"session {slot}"))
@@ -31,23 +31,23 @@ def entry(slot: int, term: Ballot = TERM) -> Entry:
 
 @cache
 def vote(slot: int, ballot: Ballot = TERM) -> Vote:
-    """Return the vote for this log's entry under any ballot, since later leaders propose what they find."""
+    """Return a vote for the canned entry under any ballot, since later leaders re-propose what they recover."""
     return Vote(slot, ballot, encode(entry(slot)))
 
 
 @cache
 def snapshot_after(slot: int) -> bytes:
-    """Return the snapshot after this number of slots."""
-    return shadow(entry(number) for number in range(1, slot + 1)).snapshot()
+    """Return the snapshot after `slot` entries."""
+    return apply_log(entry(number) for number in range(1, slot + 1)).snapshot()
 
 
 def state_after(slot: int) -> LeaseState:
-    """Return the state after this number of slots, as a new object."""
+    """Return a fresh copy of the state after `slot` entries."""
     return LeaseState.restore(snapshot_after(slot)) if slot else LeaseState()
 
 
-def shadow(log: Iterable[Entry]) -> LeaseState:
-    """Return the state after a log, applied without a learner."""
+def apply_log(log: Iterable[Entry]) -> LeaseState:
+    """Apply a log directly, without a learner, and return the state."""
     state = LeaseState()
     for slot, item in enumerate(log, 1):
         state.apply(slot, item)
@@ -56,66 +56,65 @@ def shadow(log: Iterable[Entry]) -> LeaseState:
 
 @dataclass
 class CheckedLearner:
-    """A learner with its lease tables; its rules are checked after every step."""
+    """A learner and its lease tables. Every step checks the invariants."""
 
-    live: Learner
+    core: Learner
     tables: bytes
     tables_upto: int
-    heard_deadline: NextDeadline | None = None  # the last one sent to the expiry timer since this node leads
-    effects: Effects = field(default_factory=Effects)  # of the last step
+    last_deadline: NextDeadline | None = None  # the last one sent to the expiry timer in this term
+    effects: Effects = field(default_factory=Effects)  # from the last step
 
     @classmethod
     def at(cls, slot: int = 0, node: int = ME, members: tuple[int, ...] = MEMBERS) -> "CheckedLearner":
-        """Start one from the state saved at a slot."""
+        """Start a learner from the state saved at `slot`."""
         return cls(Learner(node, members, state_after(slot)), snapshot_after(slot), slot)
 
     @property
     def applied_upto(self) -> int:
-        """The last applied slot."""
-        return self.live.applied_upto
+        return self.core.applied_upto
 
     def step(self, message: Any) -> list[Send]:
-        """Step, write and check; the effects are also in `effects`."""
-        live = self.live
-        applied, highest, saved = live.applied_upto, live.highest, live.saved_upto
-        self.effects = effects = live.step(message)
+        """Step the learner, apply its writes, and check the invariants. The full effects are stored in `effects`."""
+        core = self.core
+        applied, highest, saved = core.applied_upto, core.highest, core.saved_upto
+        self.effects = effects = core.step(message)
         if any(isinstance(write, SaveState | ReplaceState) for write in effects.writes):
-            self.tables, self.tables_upto = live.state.snapshot(), live.applied_upto
-        assert live.applied_upto >= applied, "the applied slot decreased"
-        assert live.highest >= highest, "the highest ballot fell"
-        assert saved <= live.saved_upto <= live.applied_upto
-        assert self.tables_upto >= live.saved_upto, "reported as saved but not saved (P2)"
-        waiting = [*live._accepted, *live._accepted_by, *live._chosen]
-        assert all(slot > live.applied_upto for slot in waiting), "applied slots are never forgotten (P10)"
+            self.tables, self.tables_upto = core.state.snapshot(), core.applied_upto
+        assert core.applied_upto >= applied, "the applied slot decreased"
+        assert core.highest >= highest, "the highest ballot decreased"
+        assert saved <= core.saved_upto <= core.applied_upto
+        assert self.tables_upto >= core.saved_upto, "reported as saved but not saved (P2)"
+        waiting = [*core._accepted, *core._accepted_by, *core._chosen]
+        assert all(slot > core.applied_upto for slot in waiting), "an applied slot is still retained (P10)"
         for send in effects.sends:
             match send.message:
                 case Applied(ballot):
-                    assert ballot == live.leading != NO_BALLOT, "answered for another node's ballot"
+                    assert ballot == core.leading != NO_BALLOT, "answered for another node's ballot"
                 case Progress(upto, durable, ballot):
-                    assert (upto, ballot) == (live.applied_upto, live.highest)
-                    held = send.to == Address(live.node, Role.ACCEPTOR) and live._log_retained_after
-                    assert durable in (live.saved_upto, min(held or live.saved_upto, live.saved_upto))
+                    assert (upto, ballot) == (core.applied_upto, core.highest)
+                    held = send.to == Address(core.node, Role.ACCEPTOR) and core._log_retained_after
+                    assert durable in (core.saved_upto, min(held or core.saved_upto, core.saved_upto))
                 case NextDeadline():
-                    self.heard_deadline = send.message
+                    self.last_deadline = send.message
                 case _:
                     pass
         if isinstance(message, Tick):
-            wake = live.wake_at_ms
-            assert wake is None or wake > message.now_ms, "wants to be woken in the past: the shell would spin"
+            wake = core.wake_at_ms
+            assert wake is None or wake > message.now_ms, "wants to be woken in the past: the actor would spin"
         return effects.sends
 
-    def without_summary(self, message: Any) -> Effects:
-        """Step and return the effects without summary and events, which have their own intervals."""
+    def step_without_summary(self, message: Any) -> Effects:
+        """Step and return the effects, minus summaries and events, which are sent on their own timers."""
         sends = [send for send in self.step(message) if not isinstance(send.message, Summary | Events)]
         return Effects(self.effects.writes, sends)
 
-    def told(self, message: Any, kind: type) -> list[Any]:
-        """Step and return the messages of one kind."""
+    def step_and_collect(self, message: Any, kind: type) -> list[Any]:
+        """Step and return the sent messages of one type."""
         return [send.message for send in self.step(message) if isinstance(send.message, kind)]
 
 
 def outcome_sends(slots: Iterable[int], after: int, *, leading: Ballot = NO_BALLOT) -> list[Send]:
-    """Return the messages to the gateway for these slots: answers only under the node's own ballot."""
+    """Return the expected messages to the gateway: responses are sent only under the node's own ballot."""
     state, sends = state_after(after), []
     for slot in slots:
         item = entry(slot)
@@ -128,14 +127,17 @@ def outcome_sends(slots: Iterable[int], after: int, *, leading: Ballot = NO_BALL
 
 
 def run_until_quiet(
-    learners: dict[int, CheckedLearner], sends: list[Send], on_way: Callable[[Send], list[Send]]
+    learners: dict[int, CheckedLearner], sends: list[Send], intercept: Callable[[Send], list[Send]]
 ) -> int:
-    """Deliver messages between learners until none is left; `on_way` may change them. Return their number."""
+    """Deliver messages between learners until none is left, and return how many were delivered.
+
+    `intercept` may drop, duplicate or alter each message.
+    """
     arrived = 0
     while sends:
         waiting, sends = sends, []
         for send in waiting:
-            for item in on_way(send):
+            for item in intercept(send):
                 assert isinstance(item.to, Address)
                 if item.to.role is Role.LEARNER:
                     arrived += 1

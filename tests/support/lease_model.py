@@ -1,6 +1,6 @@
-"""A second, simple implementation of the lease model: plain lists, no index and no heap.
+"""A reference model of the state machine, built on plain lists with no indexes or heaps.
 
-This file has claims and time; `lease_model_whole.py` adds sessions and everything else.
+This module covers claims and time; `lease_model_full.py` adds sessions and everything else.
 """
 
 from dataclasses import dataclass, field, replace
@@ -24,16 +24,14 @@ from lessor.core.wire.results import (
     Result,
 )
 
-from .naive_queues import Path, overlap, share
+from .naive_queues import Path, can_share, overlap
 
 HELD, WAITING, GONE = ClaimPhase.HELD, ClaimPhase.WAITING, ClaimPhase.GONE
 LEASE, OPENS, WAIT, SESSION = range(4)  # the order of simultaneous deadlines
 
 
 @dataclass
-class Party:
-    """A session."""
-
+class ModelSession:
     number: int
     key: bytes
     timeout_ms: int
@@ -42,49 +40,49 @@ class Party:
     attach: int = 0
     acked_below: int = 0
     refused_below: int = 0
-    answers: dict[int, Result] = field(default_factory=dict)
+    responses: dict[int, Result] = field(default_factory=dict)
 
 
 @dataclass
-class Wish:
-    """A claim; with a token it is held. An ended one may still keep its names closed."""
+class ModelClaim:
+    """A claim, which is held if it has a token. An ended claim may still keep its names closed."""
 
     number: int
-    asked: Claim
+    request: Claim
     resources: tuple[Resource, ...]
     session: int
     chain: int
     detached: bool
     ttl_ms: int
     since_ms: int
-    ends_at_ms: int = 0  # 0: no own end
+    ends_at_ms: int = 0  # 0 if it has no deadline of its own
     token: int = 0
     hold_until_ms: int = 0
     watermark: int = 0
     closed_until_ms: int = 0
     ended_at_ms: int = 0
-    why: str = ""
+    reason: str = ""
     cause: str = ""
 
     @property
     def namespace(self) -> str:
-        return self.asked.namespace
+        return self.request.namespace
 
     @property
-    def observes(self) -> bool:
+    def is_observer(self) -> bool:
         return self.resources[0].mode == Mode.OBSERVE
 
 
 @dataclass
-class Seen:
-    """The effects of one entry."""
+class ModelOutcome:
+    """The effects of one log entry."""
 
-    answers: list[tuple[int, Result]] = field(default_factory=list)
+    responses: list[tuple[int, Result]] = field(default_factory=list)
     events: list[Event] = field(default_factory=list)
     notices: list[Notice] = field(default_factory=list)
 
 
-FIRST_TEXTS = {
+V1_TEXTS = {
     "held_too_long": "it was held for as long as it may be",
     "unpinned": "it was overdue, and its last pin is gone",
     "session_expired": "its session expired",
@@ -93,185 +91,207 @@ FIRST_TEXTS = {
     "free": "it is free",
     "held": "it is held",
 }
-"""Texts of state version 1 in place of a cause, unless the event kind says it."""
+"""The texts that state version 1 uses in place of a cause, unless the event kind implies it."""
 
 
 def failed(code: str) -> Failed:
-    """Return a failure without its explanation for people."""
+    """Return a failure with the generic message for its code."""
     return Failed(code, FAILURES[code])
 
 
 class ClaimsModel:
-    """The expected behaviour of claims."""
+    """The reference model for claims."""
 
     def __init__(self) -> None:
         self.slot = self.clock_ms = self.base_ms = self.revision = self.wall_ms = 0
         self.version = 1
         self.term = NO_BALLOT
-        self.parties: list[Party] = []
-        self.wishes: list[Wish] = []
-        self.lapses: list[Wish] = []
+        self.sessions: list[ModelSession] = []
+        self.claims: list[ModelClaim] = []
+        self.tombstones: list[ModelClaim] = []
         self.configs: dict[str, NamespaceConfig] = {}
         self.semaphores: dict[tuple[str, Path], tuple[int, bytes]] = {}
         self.pins: dict[tuple[str, Path], list[str]] = {}
         self.last_session = self.last_claim = self.last_token = 0
-        self.seen = Seen()
-        self.actual: Result | None = None  # the state's answer, where several are correct
+        self.outcome = ModelOutcome()
+        self.actual: Result | None = None  # the real response, used where several are correct
 
-    # --- queries of the lists ----------------------------------------------------------------------------------------
+    # --- lookups -----------------------------------------------------------------------------------------------------
 
     def config(self, namespace: str) -> NamespaceConfig:
         return self.configs.get(namespace, NamespaceConfig())
 
-    def party(self, number: int) -> Party | None:
-        return next((party for party in self.parties if party.number == number), None)
+    def find_session(self, number: int) -> ModelSession | None:
+        return next((session for session in self.sessions if session.number == number), None)
 
-    def granted(self, token: int) -> Wish | None:
-        return next((wish for wish in self.wishes if token and wish.token == token), None)
+    def find_grant(self, token: int) -> ModelClaim | None:
+        return next((claim for claim in self.claims if token and claim.token == token), None)
 
-    def pinned(self, wish: Wish) -> bool:
-        return any((wish.namespace, each.path) in self.pins for each in wish.resources)
+    def is_pinned(self, claim: ModelClaim) -> bool:
+        return any((claim.namespace, resource.path) in self.pins for resource in claim.resources)
 
-    def held(self, namespace: str) -> list[Wish]:
-        """Return the claims that hold something there or keep it closed, in token order."""
-        closed = [lapse for lapse in self.lapses if lapse.closed_until_ms]
-        having = [wish for wish in (*self.wishes, *closed) if wish.token and wish.namespace == namespace]
-        return sorted(having, key=lambda wish: wish.token)
+    def holders(self, namespace: str) -> list[ModelClaim]:
+        """Return the claims that hold a name in the namespace or keep it closed, in token order."""
+        closed = [tombstone for tombstone in self.tombstones if tombstone.closed_until_ms]
+        holders = [claim for claim in (*self.claims, *closed) if claim.token and claim.namespace == namespace]
+        return sorted(holders, key=lambda claim: claim.token)
 
-    def waits(self, namespace: str) -> list[Wish]:
-        return [wish for wish in self.wishes if not wish.token and not wish.observes and wish.namespace == namespace]
-
-    def blockers(self, wish: Wish) -> list[Wish]:
-        """Return what prevents a claim from being granted."""
+    def waiters(self, namespace: str) -> list[ModelClaim]:
         return [
-            other
-            for other in (*self.held(wish.namespace), *self.waits(wish.namespace))
-            if other is not wish and any(self.blocks(other, wish, resource) for resource in wish.resources)
+            claim for claim in self.claims if not claim.token and not claim.is_observer and claim.namespace == namespace
         ]
 
-    def blocks(self, other: Wish, wish: Wish, resource: Resource) -> bool:
-        for has in other.resources:
-            if not overlap(has.path, resource.path):
+    def blockers(self, claim: ModelClaim) -> list[ModelClaim]:
+        """Return the claims that block this one."""
+        return [
+            other
+            for other in (*self.holders(claim.namespace), *self.waiters(claim.namespace))
+            if other is not claim and any(self.blocks(other, claim, resource) for resource in claim.resources)
+        ]
+
+    def blocks(self, other: ModelClaim, claim: ModelClaim, resource: Resource) -> bool:
+        for held_resource in other.resources:
+            if not overlap(held_resource.path, resource.path):
                 continue
-            if wish.observes:
-                if other.token and (other.token <= wish.watermark or len(has.path) > len(resource.path)):
+            if claim.is_observer:
+                if other.token and (other.token <= claim.watermark or len(held_resource.path) > len(resource.path)):
                     return True
             elif not other.token:
-                if other.number < wish.number:
+                if other.number < claim.number:
                     return True
-            elif not share(has, resource) or (has.path == resource.path and not self.fits(wish.namespace, resource)):
+            elif not can_share(held_resource, resource) or (
+                held_resource.path == resource.path and not self.fits(claim.namespace, resource)
+            ):
                 return True
         return False
 
     def fits(self, namespace: str, resource: Resource) -> bool:
-        having = [has for wish in self.held(namespace) for has in wish.resources if has.path == resource.path]
-        if Mode.WRITE in (resource.mode, *(has.mode for has in having)):
-            return not having
+        holders = [
+            held_resource
+            for claim in self.holders(namespace)
+            for held_resource in claim.resources
+            if held_resource.path == resource.path
+        ]
+        if Mode.WRITE in (resource.mode, *(held_resource.mode for held_resource in holders)):
+            return not holders
         created, _ = self.semaphores.get((namespace, resource.path), (0, b""))
-        limit = created or resource.limit or next((has.limit for has in having if has.limit), 2**63)
-        return sum(has.units for has in having) + resource.units <= limit
+        limit = (
+            created
+            or resource.limit
+            or next((held_resource.limit for held_resource in holders if held_resource.limit), 2**63)
+        )
+        return sum(held_resource.units for held_resource in holders) + resource.units <= limit
 
     def free_units(self, namespace: str, resource: Resource) -> int:
         created, _ = self.semaphores.get((namespace, resource.path), (0, b""))
-        having = [has for wish in self.held(namespace) for has in wish.resources if has.path == resource.path]
-        return (created or resource.limit) - sum(has.units for has in having if has.mode != Mode.WRITE)
+        holders = [
+            held_resource
+            for claim in self.holders(namespace)
+            for held_resource in claim.resources
+            if held_resource.path == resource.path
+        ]
+        return (created or resource.limit) - sum(
+            held_resource.units for held_resource in holders if held_resource.mode != Mode.WRITE
+        )
 
     def capacity(self, namespace: str, path: Path) -> int:
-        """Return the limit given by the claims, or 0."""
-        there = (*self.held(namespace), *self.waits(namespace))
-        return next((r.limit for wish in there for r in wish.resources if r.path == path and r.limit), 0)
+        """Return the limit that existing claims specify for the path, or 0."""
+        existing = (*self.holders(namespace), *self.waiters(namespace))
+        return next((r.limit for claim in existing for r in claim.resources if r.path == path and r.limit), 0)
 
-    def shown_end(self, wish: Wish) -> int:
-        if not wish.token:
+    def reported_expiry(self, claim: ModelClaim) -> int:
+        if not claim.token:
             return 0
-        party = self.party(wish.session)
-        if wish.ttl_ms or party is None:
-            return wish.ends_at_ms
-        return min(party.expires_at_ms, wish.ends_at_ms or party.expires_at_ms)
+        session = self.find_session(claim.session)
+        if claim.ttl_ms or session is None:
+            return claim.ends_at_ms
+        return min(session.expires_at_ms, claim.ends_at_ms or session.expires_at_ms)
 
-    def status(self, wish: Wish) -> ClaimStatus:
-        if wish.token:
-            times = (self.shown_end(wish), 0, wish.ttl_ms, wish.hold_until_ms)
-            return ClaimStatus(wish.number, HELD, wish.token, *times, pinned=self.version > 1 and self.pinned(wish))
+    def status(self, claim: ModelClaim) -> ClaimStatus:
+        if claim.token:
+            times = (self.reported_expiry(claim), 0, claim.ttl_ms, claim.hold_until_ms)
+            return ClaimStatus(
+                claim.number, HELD, claim.token, *times, pinned=self.version > 1 and self.is_pinned(claim)
+            )
         ahead = 0
-        if not wish.observes:
-            for other in self.waits(wish.namespace):
-                pairs = [(a, b) for a in wish.resources for b in other.resources]
-                ahead += other.number < wish.number and any(overlap(a.path, b.path) for a, b in pairs)
-        return ClaimStatus(wish.number, WAITING, 0, 0, ahead, wish.ttl_ms)
+        if not claim.is_observer:
+            for other in self.waiters(claim.namespace):
+                pairs = [(a, b) for a in claim.resources for b in other.resources]
+                ahead += other.number < claim.number and any(overlap(a.path, b.path) for a, b in pairs)
+        return ClaimStatus(claim.number, WAITING, 0, 0, ahead, claim.ttl_ms)
 
-    # --- asking ------------------------------------------------------------------------------------------------------
+    # --- claiming ----------------------------------------------------------------------------------------------------
 
-    def claim(self, asked: Claim, party: Party, *, strict: bool) -> Result:
-        refusal = self.refusal(asked, strict=strict)
+    def claim(self, request: Claim, session: ModelSession, *, strict: bool) -> Result:
+        refusal = self.check_claim(request, strict=strict)
         if refusal:
             return failed(refusal)
-        resources = reduced(asked.resources)
+        resources = reduced(request.resources)
         all_free = resources[0].count == ALL_FREE
         if all_free:
-            resources = (replace(resources[0], count=max(1, self.free_units(asked.namespace, resources[0]))),)
-        wish = Wish(
+            resources = (replace(resources[0], count=max(1, self.free_units(request.namespace, resources[0]))),)
+        claim = ModelClaim(
             self.last_claim + 1,
-            asked,
+            request,
             resources,
-            party.number,
-            asked.chain,
-            asked.detached,
-            asked.ttl_ms or self.config(asked.namespace).default_ttl_ms,
+            session.number,
+            request.chain,
+            request.detached,
+            request.ttl_ms or self.config(request.namespace).default_ttl_ms,
             self.clock_ms,
             watermark=self.last_token if resources[0].mode == Mode.OBSERVE else 0,
         )
-        blockers = self.blockers(wish)
-        if wish.observes and not blockers:
+        blockers = self.blockers(claim)
+        if claim.is_observer and not blockers:
             return self.gone(0, 0, "free")
-        if blockers and not asked.wait_ms:
-            return self.gone(0, 0, "held") if wish.observes else self.denied(wish, blockers)
-        if blockers and asked.chain and self.closes_a_circle(wish):
+        if blockers and not request.wait_ms:
+            return self.gone(0, 0, "held") if claim.is_observer else self.denied(claim, blockers)
+        if blockers and request.chain and self.closes_cycle(claim):
             assert isinstance(self.actual, DeadlockDetected), "the claim causes a deadlock"
-            self.check_circle(wish, self.actual)
+            self.check_cycle(claim, self.actual)
             return self.actual
         self.last_claim += 1
-        self.wishes.append(wish)
+        self.claims.append(claim)
         if not blockers:
-            self.grant(wish)
+            self.grant(claim)
         else:
-            wish.ends_at_ms = 0 if asked.wait_ms == FOREVER else self.clock_ms + asked.wait_ms
-            if not wish.observes:
-                self.tell("queued", wish)
-        return replace(self.status(wish), units=resources[0].count if all_free else 0)
+            claim.ends_at_ms = 0 if request.wait_ms == FOREVER else self.clock_ms + request.wait_ms
+            if not claim.is_observer:
+                self.emit("queued", claim)
+        return replace(self.status(claim), units=resources[0].count if all_free else 0)
 
-    def refusal(self, asked: Claim, *, strict: bool) -> str:
-        namespace, config = asked.namespace, self.config(asked.namespace)
+    def check_claim(self, request: Claim, *, strict: bool) -> str:
+        namespace, config = request.namespace, self.config(request.namespace)
         if strict and namespace not in self.configs:
             return "no_such_namespace"
-        if config.ttl_max_ms and asked.ttl_ms > config.ttl_max_ms:
+        if config.ttl_max_ms and request.ttl_ms > config.ttl_max_ms:
             return "ttl_too_long"
-        closed = [lapse for lapse in self.lapses if lapse.closed_until_ms]
-        if config.claims_max and sum(w.namespace == namespace for w in [*self.wishes, *closed]) >= config.claims_max:
+        closed = [tombstone for tombstone in self.tombstones if tombstone.closed_until_ms]
+        if config.claims_max and sum(w.namespace == namespace for w in [*self.claims, *closed]) >= config.claims_max:
             return "too_many"
-        for resource in asked.resources:
+        for resource in request.resources:
             if resource.mode != Mode.COUNT:
                 continue
             created, _ = self.semaphores.get((namespace, resource.path), (0, b""))
-            brought = self.capacity(namespace, resource.path)
+            declared = self.capacity(namespace, resource.path)
             if not resource.limit and not created:
                 return "no_such_semaphore"
-            if resource.limit and (created or brought not in (0, resource.limit)):
+            if resource.limit and (created or declared not in (0, resource.limit)):
                 return "limit_differs"
             if resource.count > (created or resource.limit) and (resource.count != ALL_FREE or self.version == 1):
                 return "count_too_large"
         return ""
 
-    def denied(self, wish: Wish, blockers: list[Wish]) -> Result:
-        """Name one of the blocking claims, or none if only claims below the path or closed names block it."""
-        named = [Denied(b.asked.holder, b.token, self.shown_end(b)) for b in blockers if b in self.wishes]
+    def denied(self, claim: ModelClaim, blockers: list[ModelClaim]) -> Result:
+        """Name one blocker, or none if only claims below the path or closed names block the claim."""
+        named = [Denied(b.request.holder, b.token, self.reported_expiry(b)) for b in blockers if b in self.claims]
         if isinstance(self.actual, Denied) and not self.actual.token and (self.actual.why or self.actual.paths):
-            assert bool(self.actual.why) == (self.version == 1), "a text, or its facts"
+            assert bool(self.actual.why) == (self.version == 1), "a text in version 1, structured details later"
             below = any(
-                len(has.path) > len(resource.path) and overlap(has.path, resource.path)
+                len(held_resource.path) > len(resource.path) and overlap(held_resource.path, resource.path)
                 for other in blockers
-                for has in other.resources
-                for resource in wish.resources
+                for held_resource in other.resources
+                for resource in claim.resources
             )
             assert below or any(other.closed_until_ms for other in blockers), "a holder could have been named"
             return self.actual
@@ -279,228 +299,234 @@ class ClaimsModel:
 
     # --- deadlocks ---------------------------------------------------------------------------------------------------
 
-    def flow(self, wish: Wish) -> tuple[int, int] | None:
-        return (wish.session, wish.chain) if wish.session and wish.chain else None
+    def task_id(self, claim: ModelClaim) -> tuple[int, int] | None:
+        return (claim.session, claim.chain) if claim.session and claim.chain else None
 
-    def closes_a_circle(self, wish: Wish) -> bool:
-        own, reached = self.flow(wish), {id(wish)}
-        if not any(self.flow(other) == own and other.token for other in self.wishes):
+    def closes_cycle(self, claim: ModelClaim) -> bool:
+        own, reached = self.task_id(claim), {id(claim)}
+        if not any(self.task_id(other) == own and other.token for other in self.claims):
             return False
-        stand_still = [wish]
-        while stand_still:
-            for blocker in self.blockers(stand_still.pop()):
-                flow = self.flow(blocker) if blocker in self.wishes else None
-                if flow == own:
+        pending = [claim]
+        while pending:
+            for blocker in self.blockers(pending.pop()):
+                task = self.task_id(blocker) if blocker in self.claims else None
+                if task == own:
                     return True
-                for other in self.wishes:
-                    if flow and self.flow(other) == flow and not other.token and id(other) not in reached:
+                for other in self.claims:
+                    if task and self.task_id(other) == task and not other.token and id(other) not in reached:
                         reached.add(id(other))
-                        stand_still.append(other)
+                        pending.append(other)
         return False
 
-    def check_circle(self, wish: Wish, found: DeadlockDetected) -> None:
-        assert found.circle, "the circle is named"
-        for link in found.circle:
+    def check_cycle(self, claim: ModelClaim, deadlock: DeadlockDetected) -> None:
+        assert deadlock.circle, "the cycle is named"
+        for link in deadlock.circle:
             if link.token:
-                there = self.granted(link.token)
-                assert there is not None, "a link of the circle is held"
-                assert (there.asked.holder, there.namespace) == (link.holder, link.namespace)
-                assert link.path == there.resources[0].path
-        if found.circle[-1].token:
-            last = self.granted(found.circle[-1].token)
+                existing = self.find_grant(link.token)
+                assert existing is not None, "a link of the cycle is held"
+                assert (existing.request.holder, existing.namespace) == (link.holder, link.namespace)
+                assert link.path == existing.resources[0].path
+        if deadlock.circle[-1].token:
+            last = self.find_grant(deadlock.circle[-1].token)
             assert last is not None, "the last link is held"
-            assert self.flow(last) == self.flow(wish), "the last link is the new claim"
+            assert self.task_id(last) == self.task_id(claim), "the last link is the new claim"
 
-    # --- changing ----------------------------------------------------------------------------------------------------
+    # --- renewing, adopting and amending -----------------------------------------------------------------------------
 
-    def renew(self, token: int, ttl_ms: int, party: Party | None) -> Result:
-        wish = self.granted(token)
-        if wish is None:
+    def renew(self, token: int, ttl_ms: int, session: ModelSession | None) -> Result:
+        claim = self.find_grant(token)
+        if claim is None:
             return NotHeld()
-        if not wish.ttl_ms:
+        if not claim.ttl_ms:
             return failed("no_ttl")
-        most_ms = self.config(wish.namespace).ttl_max_ms
-        if most_ms and ttl_ms > most_ms:
+        max_ms = self.config(claim.namespace).ttl_max_ms
+        if max_ms and ttl_ms > max_ms:
             return failed("ttl_too_long")
-        ends_at_ms = min(self.clock_ms + (ttl_ms or wish.ttl_ms), wish.hold_until_ms or FOREVER)
-        if ends_at_ms > wish.ends_at_ms:
-            wish.ends_at_ms = ends_at_ms
-            self.tell("renewed", wish, expires_at_ms=ends_at_ms)
-            self.tell_holder(wish, party)
-        return Renewed(wish.ends_at_ms)
+        ends_at_ms = min(self.clock_ms + (ttl_ms or claim.ttl_ms), claim.hold_until_ms or FOREVER)
+        if ends_at_ms > claim.ends_at_ms:
+            claim.ends_at_ms = ends_at_ms
+            self.emit("renewed", claim, expires_at_ms=ends_at_ms)
+            self.notify_holder(claim, session)
+        return Renewed(claim.ends_at_ms)
 
-    def adopt(self, token: int, party: Party) -> Result:
-        wish = self.granted(token)
-        if wish is None:
+    def adopt(self, token: int, session: ModelSession) -> Result:
+        claim = self.find_grant(token)
+        if claim is None:
             return NotHeld()
-        if wish.session != party.number:
-            text = f"it was taken over by session {party.number}"
-            old = ClaimStatus(wish.number, GONE, token, 0, 0, why=text)
-            new = ClaimStatus(wish.number, GONE, token, 0, 0, cause="taken_over", by=party.number)
-            self.push(wish, new if self.version > 1 else old)
-            wish.session, wish.chain = party.number, 0
-            if not wish.ttl_ms:
-                wish.detached, wish.ends_at_ms = False, wish.hold_until_ms
-            self.tell("adopted", wish, expires_at_ms=self.shown_end(wish))
-        return self.status(wish)
+        if claim.session != session.number:
+            text = f"it was taken over by session {session.number}"
+            old = ClaimStatus(claim.number, GONE, token, 0, 0, why=text)
+            new = ClaimStatus(claim.number, GONE, token, 0, 0, cause="taken_over", by=session.number)
+            self.push(claim, new if self.version > 1 else old)
+            claim.session, claim.chain = session.number, 0
+            if not claim.ttl_ms:
+                claim.detached, claim.ends_at_ms = False, claim.hold_until_ms
+            self.emit("adopted", claim, expires_at_ms=self.reported_expiry(claim))
+        return self.status(claim)
 
-    def amend(self, change: Amend, party: Party) -> Result:
-        wish = next((wish for wish in self.wishes if wish.number == change.claim), None)
-        if wish is None or (wish.session != party.number and not wish.detached):
+    def amend(self, change: Amend, session: ModelSession) -> Result:
+        claim = next((claim for claim in self.claims if claim.number == change.claim), None)
+        if claim is None or (claim.session != session.number and not claim.detached):
             return NotHeld()
-        smaller = list(wish.resources)
-        counted = [place for place, each in enumerate(smaller) if each.mode == Mode.COUNT]
+        smaller = list(claim.resources)
+        counted = [index for index, resource in enumerate(smaller) if resource.mode == Mode.COUNT]
         if change.count != KEEP:
             if len(counted) != 1 or change.count > smaller[counted[0]].count:
                 return failed("cannot_grow")
             smaller[counted[0]] = replace(smaller[counted[0]], count=change.count)
         if change.to_read:
-            smaller = [Resource(each.path, Mode.READ) if each.mode == Mode.WRITE else each for each in smaller]
-        wish.resources = tuple(smaller)
+            smaller = [
+                Resource(resource.path, Mode.READ) if resource.mode == Mode.WRITE else resource for resource in smaller
+            ]
+        claim.resources = tuple(smaller)
         if change.new_data:
-            wish.asked = replace(wish.asked, data=change.data)
-        if not wish.token and change.wait_ms not in (KEEP, 0):
-            wish.ends_at_ms = 0 if change.wait_ms == FOREVER else self.clock_ms + change.wait_ms
-        self.tell("amended", wish, expires_at_ms=self.shown_end(wish))
-        self.serve(wish.namespace)
-        self.tell_holder(wish, party)
-        if change.wait_ms == 0 and not wish.token:
-            self.end(wish, "timed_out", notify=self.version > 1 and wish.session != party.number)
-            return ClaimStatus(wish.number, GONE, 0, 0, 0)
-        return self.status(wish)
+            claim.request = replace(claim.request, data=change.data)
+        if not claim.token and change.wait_ms not in (KEEP, 0):
+            claim.ends_at_ms = 0 if change.wait_ms == FOREVER else self.clock_ms + change.wait_ms
+        self.emit("amended", claim, expires_at_ms=self.reported_expiry(claim))
+        self.grant_ready(claim.namespace)
+        self.notify_holder(claim, session)
+        if change.wait_ms == 0 and not claim.token:
+            self.end(claim, "timed_out", notify=self.version > 1 and claim.session != session.number)
+            return ClaimStatus(claim.number, GONE, 0, 0, 0)
+        return self.status(claim)
 
     # --- granting and ending -----------------------------------------------------------------------------------------
 
-    def grant(self, wish: Wish) -> None:
+    def grant(self, claim: ModelClaim) -> None:
         self.last_token += 1
-        wish.token, wish.since_ms = self.last_token, self.clock_ms
-        wish.hold_until_ms = self.clock_ms + wish.asked.max_hold_ms if wish.asked.max_hold_ms else 0
-        ends = [self.clock_ms + wish.ttl_ms] if wish.ttl_ms else []
-        wish.ends_at_ms = min([*ends, *([wish.hold_until_ms] if wish.hold_until_ms else [])], default=0)
-        paths = [each.path for each in wish.resources]
-        self.lapses = [
-            lapse
-            for lapse in self.lapses
-            if lapse.closed_until_ms
-            or lapse.namespace != wish.namespace
-            or not any(each.path in paths for each in lapse.resources)
+        claim.token, claim.since_ms = self.last_token, self.clock_ms
+        claim.hold_until_ms = self.clock_ms + claim.request.max_hold_ms if claim.request.max_hold_ms else 0
+        ends = [self.clock_ms + claim.ttl_ms] if claim.ttl_ms else []
+        claim.ends_at_ms = min([*ends, *([claim.hold_until_ms] if claim.hold_until_ms else [])], default=0)
+        paths = [resource.path for resource in claim.resources]
+        self.tombstones = [
+            tombstone
+            for tombstone in self.tombstones
+            if tombstone.closed_until_ms
+            or tombstone.namespace != claim.namespace
+            or not any(resource.path in paths for resource in tombstone.resources)
         ]
-        self.tell("granted", wish, expires_at_ms=self.shown_end(wish))
+        self.emit("granted", claim, expires_at_ms=self.reported_expiry(claim))
 
-    def gone(self, number: int, token: int, cause: str, why: str = "") -> ClaimStatus:
+    def gone(self, number: int, token: int, cause: str, reason: str = "") -> ClaimStatus:
         if self.version > 1:
-            return ClaimStatus(number, GONE, token, 0, 0, why=why, cause=cause)
-        return ClaimStatus(number, GONE, token, 0, 0, why=why or FIRST_TEXTS.get(cause, cause))
+            return ClaimStatus(number, GONE, token, 0, 0, why=reason, cause=cause)
+        return ClaimStatus(number, GONE, token, 0, 0, why=reason or V1_TEXTS.get(cause, cause))
 
-    def end(self, wish: Wish, kind: str, cause: str = "", *, notify: bool = False, why: str = "") -> None:
+    def end(self, claim: ModelClaim, kind: str, cause: str = "", *, notify: bool = False, reason: str = "") -> None:
         cause = cause or kind
-        self.wishes.remove(wish)
-        gone = self.gone(wish.number, wish.token, cause, why)
+        self.claims.remove(claim)
+        gone = self.gone(claim.number, claim.token, cause, reason)
         if notify:
-            self.push(wish, gone)
+            self.push(claim, gone)
         if self.version > 1:
-            self.tell(kind, wish, cause=cause, why=why)
+            self.emit(kind, claim, cause=cause, reason=reason)
         else:
-            self.tell(kind, wish, why=why or FIRST_TEXTS.get(cause, ""))
-        if wish.token and kind in ("expired", "broken"):
-            delay_ms = self.config(wish.namespace).lock_delay_ms
-            wish.closed_until_ms = self.clock_ms + delay_ms if delay_ms else 0
-            wish.ended_at_ms, wish.why, wish.cause = self.clock_ms, gone.why, gone.cause
-            self.lapses.append(wish)
-            self.forget_the_oldest()
-        if not wish.observes and not wish.closed_until_ms:
-            self.open(wish)
+            self.emit(kind, claim, reason=reason or V1_TEXTS.get(cause, ""))
+        if claim.token and kind in ("expired", "broken"):
+            delay_ms = self.config(claim.namespace).lock_delay_ms
+            claim.closed_until_ms = self.clock_ms + delay_ms if delay_ms else 0
+            claim.ended_at_ms, claim.reason, claim.cause = self.clock_ms, gone.why, gone.cause
+            self.tombstones.append(claim)
+            self.trim_tombstones()
+        if not claim.is_observer and not claim.closed_until_ms:
+            self.release_names(claim)
 
-    def forget_the_oldest(self) -> None:
-        """Keep only the latest ended leases that keep no name closed."""
-        opened = [lapse for lapse in self.lapses if not lapse.closed_until_ms]
-        for lapse in opened[: max(0, len(opened) - limits.LAPSED_MAX)]:
-            self.lapses.remove(lapse)
+    def trim_tombstones(self) -> None:
+        """Retain only the latest tombstones, not counting those that keep a name closed."""
+        opened = [tombstone for tombstone in self.tombstones if not tombstone.closed_until_ms]
+        for tombstone in opened[: max(0, len(opened) - limits.LAPSED_MAX)]:
+            self.tombstones.remove(tombstone)
 
-    def open(self, wish: Wish) -> None:
-        """Release the names of a claim and grant those waiting for them."""
-        self.serve(wish.namespace)
-        if not wish.token:
+    def release_names(self, claim: ModelClaim) -> None:
+        """Release a claim's names and grant them to waiters."""
+        self.grant_ready(claim.namespace)
+        if not claim.token:
             return
-        for observer in [one for one in self.wishes if one.observes and one.namespace == wish.namespace]:
+        for observer in [
+            candidate for candidate in self.claims if candidate.is_observer and candidate.namespace == claim.namespace
+        ]:
             if not self.blockers(observer):
                 self.end(observer, "cancelled", "free", notify=True)
 
-    def serve(self, namespace: str) -> None:
+    def grant_ready(self, namespace: str) -> None:
         """Grant every claim that nothing blocks."""
-        while free := [wish for wish in self.waits(namespace) if not self.blockers(wish)]:
+        while free := [claim for claim in self.waiters(namespace) if not self.blockers(claim)]:
             self.grant(free[0])
             self.push(free[0], self.status(free[0]))
 
     # --- time --------------------------------------------------------------------------------------------------------
 
-    def end_what_is_due(self) -> None:
-        """At the same time, leases end first, then names open, then waits time out, then sessions end."""
+    def handle_deadlines(self) -> None:
+        """Handle due deadlines. On a tie, leases end first, then names reopen, then waits, then sessions end."""
         while True:
-            due: list[tuple[int, int, int, Wish | Party]] = [
-                (wish.ends_at_ms, LEASE if wish.token else WAIT, wish.number, wish)
-                for wish in self.wishes
-                if wish.ends_at_ms and not (wish.token and self.pinned(wish))
+            due: list[tuple[int, int, int, ModelClaim | ModelSession]] = [
+                (claim.ends_at_ms, LEASE if claim.token else WAIT, claim.number, claim)
+                for claim in self.claims
+                if claim.ends_at_ms and not (claim.token and self.is_pinned(claim))
             ]
-            opening = [(place, lapse) for place, lapse in enumerate(self.lapses) if lapse.closed_until_ms]
-            due += [(lapse.closed_until_ms, OPENS, place, lapse) for place, lapse in opening]
-            due += [(party.expires_at_ms, SESSION, party.number, party) for party in self.parties]
-            due = sorted(one for one in due if one[0] <= self.clock_ms)
+            opening = [
+                (index, tombstone) for index, tombstone in enumerate(self.tombstones) if tombstone.closed_until_ms
+            ]
+            due += [(tombstone.closed_until_ms, OPENS, index, tombstone) for index, tombstone in opening]
+            due += [(session.expires_at_ms, SESSION, session.number, session) for session in self.sessions]
+            due = sorted(item for item in due if item[0] <= self.clock_ms)
             if not due:
                 return
-            _, kind, _, what = due[0]
-            if isinstance(what, Party):
-                self.end_session(what, "session_expired")
+            _, kind, _, subject = due[0]
+            if isinstance(subject, ModelSession):
+                self.end_session(subject, "session_expired")
             elif kind == OPENS:
-                what.closed_until_ms = 0
-                self.forget_the_oldest()
-                self.open(what)
+                subject.closed_until_ms = 0
+                self.trim_tombstones()
+                self.release_names(subject)
             elif kind == WAIT:
-                self.end(what, "timed_out", notify=True)
+                self.end(subject, "timed_out", notify=True)
             else:
-                bound = what.ends_at_ms == what.hold_until_ms
-                self.end(what, "expired", "held_too_long" if bound else "", notify=True)
+                bound = subject.ends_at_ms == subject.hold_until_ms
+                self.end(subject, "expired", "held_too_long" if bound else "", notify=True)
 
-    def end_session(self, party: Party, kind: str, *, by_operator: bool = False) -> int:
+    def end_session(self, session: ModelSession, kind: str, *, by_operator: bool = False) -> int:
         """End waiting claims first, newest first; then held ones, except detached, pinned and timed ones."""
         expired, ended = kind == "session_expired", 0
         broken = by_operator and self.version > 1
-        mine = [wish for wish in self.wishes if wish.session == party.number]
-        for wish in [wish for wish in reversed(mine) if not wish.token]:
-            self.end(wish, "cancelled")
-        for wish in [wish for wish in mine if wish.token]:
-            if wish.detached or (expired and (wish.ttl_ms or self.pinned(wish))):
-                if not wish.ttl_ms:
-                    wish.ends_at_ms = min(wish.ends_at_ms or self.clock_ms, self.clock_ms)
-                wish.detached, wish.session = True, 0
+        mine = [claim for claim in self.claims if claim.session == session.number]
+        for claim in [claim for claim in reversed(mine) if not claim.token]:
+            self.end(claim, "cancelled")
+        for claim in [claim for claim in mine if claim.token]:
+            if claim.detached or (expired and (claim.ttl_ms or self.is_pinned(claim))):
+                if not claim.ttl_ms:
+                    claim.ends_at_ms = min(claim.ends_at_ms or self.clock_ms, self.clock_ms)
+                claim.detached, claim.session = True, 0
             else:
                 ended += 1
                 if broken:
-                    self.end(wish, "broken", "session_ended", notify=True)
+                    self.end(claim, "broken", "session_ended", notify=True)
                 elif expired:
-                    self.end(wish, "expired", "session_expired")
+                    self.end(claim, "expired", "session_expired")
                 else:
-                    self.end(wish, "released")
-        self.parties.remove(party)
+                    self.end(claim, "released")
+        self.sessions.remove(session)
         cause = "session_ended" if broken else ""
-        self.tell(kind, session=party.number, namespace=party.namespace, cause=cause)
+        self.emit(kind, session=session.number, namespace=session.namespace, cause=cause)
         return ended
 
     # --- notices -----------------------------------------------------------------------------------------------------
 
-    def push(self, wish: Wish, status: ClaimStatus) -> None:
-        if self.party(wish.session):
-            self.seen.notices.append(Notice(wish.session, self.clock_ms, status))
+    def push(self, claim: ModelClaim, status: ClaimStatus) -> None:
+        if self.find_session(claim.session):
+            self.outcome.notices.append(Notice(claim.session, self.clock_ms, status))
 
-    def tell_holder(self, wish: Wish, party: Party | None) -> None:
-        """Under version 2, a holder is told of everything done to its lease except its own plain requests."""
-        if self.version > 1 and wish.token and (party is None or wish.session != party.number):
-            self.push(wish, self.status(wish))
+    def notify_holder(self, claim: ModelClaim, session: ModelSession | None) -> None:
+        """From version 2 on, a holder is notified of every change to its lease except its own plain requests."""
+        if self.version > 1 and claim.token and (session is None or claim.session != session.number):
+            self.push(claim, self.status(claim))
 
-    def tell(
+    def emit(
         self,
         kind: str,
-        wish: Wish | None = None,
+        claim: ModelClaim | None = None,
         *,
         session: int = 0,
         namespace: str = "",
@@ -508,17 +534,17 @@ class ClaimsModel:
         token: int = 0,
         holder: str = "",
         expires_at_ms: int = 0,
-        why: str = "",
+        reason: str = "",
         cause: str = "",
     ) -> None:
         self.revision += 1
         first = (self.revision, self.slot, self.clock_ms, kind)
-        if wish is None:
-            about: tuple[Any, ...] = (namespace, path, 0, token, session, holder)
+        if claim is None:
+            fields: tuple[Any, ...] = (namespace, path, 0, token, session, holder)
             others: tuple[Path, ...] = ()
         else:
-            paths = [each.path for each in wish.resources]
-            about = (wish.namespace, paths[0], wish.number, wish.token, wish.session, wish.asked.holder)
+            paths = [resource.path for resource in claim.resources]
+            fields = (claim.namespace, paths[0], claim.number, claim.token, claim.session, claim.request.holder)
             others = tuple(paths[1:])
-        values: list[Any] = [*first, *about, expires_at_ms, others, why, self.wall_ms, cause]
-        self.seen.events.append(Event(*values))
+        values: list[Any] = [*first, *fields, expires_at_ms, others, reason, self.wall_ms, cause]
+        self.outcome.events.append(Event(*values))

@@ -1,4 +1,4 @@
-"""Drives a LeaseState in tests (sessions, claims, time), and checks its consistency."""
+"""Drives a state machine in tests (sessions, claims, time), and checks its consistency."""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -56,7 +56,7 @@ NAMESPACE = "default"
 
 
 class Leases:
-    """A lease state under one leader, whose clock moves only on request; every entry takes the next slot."""
+    """A state machine under a single leader, with a manual clock. Each entry takes the next slot."""
 
     def __init__(self, state: LeaseState | None = None, version: int = versions.FIRST) -> None:
         self.state = LeaseState() if state is None else state
@@ -92,19 +92,19 @@ class Leases:
         return [result for _, result in outcome.answers]
 
     def after(self, ms: int) -> None:
-        """Let time pass, and apply a batch without commands."""
+        """Advance the clock and apply an empty batch."""
         self.elapsed_ms += ms
         self.batch()
 
     def command(self, session: int, operation: Operation, number: int = 0, acked_below: int = 0) -> Command:
-        """Return a command of the session's owner, with the next or the given number."""
+        """Build a command from the session's owner, with the given request number or the next one."""
         self.last_number += 1
-        found = self.state.sessions_open.get(session)
-        proof = proof_of(found.record.key) if found is not None else 0
+        existing = self.state.sessions_open.get(session)
+        proof = proof_of(existing.record.key) if existing is not None else 0
         return Command(self.last_number, session, number or self.last_number, acked_below, operation, proof=proof)
 
     def ask(self, session: int, operation: Operation, number: int = 0, acked_below: int = 0) -> Result:
-        """Apply one operation in its own batch and return its answer."""
+        """Apply one operation in its own batch and return its response."""
         return self.batch(self.command(session, operation, number, acked_below))[0]
 
     # --- client operations -------------------------------------------------------------------------------------------
@@ -152,7 +152,7 @@ class Leases:
             for entity in pin.entities:
                 self.ask(session, Unpin(pin.namespace, pin.path, entity))
         for register in state.registers.table.records():
-            state.registers.table.drop((register.namespace, register.path))  # its present holder could do this
+            state.registers.table.drop((register.namespace, register.path))  # its current holder could do this
         while held := list(state.claims.by_token):
             self.release(session, held[0])
         for semaphore in state.semaphores.table.records():
@@ -183,20 +183,20 @@ class Leases:
 
     def holding_token(self, name: str) -> int:
         """Return the token of the name's holder, or 0."""
-        found = self.holder(name)
-        return found.token if found else 0
+        existing = self.holder(name)
+        return existing.token if existing else 0
 
-    def kinds(self) -> list[str]:
+    def pop_event_kinds(self) -> list[str]:
         """Return the kinds of the events since the last call."""
         kinds = [event.kind for event in self.events]
         self.events.clear()
         return kinds
 
     def told(self, session: int) -> list[ClaimStatus]:
-        """Return the notices to the session since the last call."""
-        told = [notice.status for notice in self.notices if notice.session == session]
+        """Return the notices sent to the session since the last call."""
+        statuses = [notice.status for notice in self.notices if notice.session == session]
         self.notices = [notice for notice in self.notices if notice.session != session]
-        return told
+        return statuses
 
 
 def claim(name: str, *, ttl_ms: int = 0, wait_ms: int = 0, detached: bool = False, namespace: str = NAMESPACE) -> Claim:
@@ -222,13 +222,13 @@ def sample_history() -> Leases:
     leases.claim(ben, "z", namespace="other", ttl_ms=100)
     leases.close(carl)
     leases.after(100)
-    _tell_the_rest(leases, ben)
+    _add_other_operations(leases, ben)
     return leases
 
 
-def _tell_the_rest(leases: Leases, ben: int) -> None:
-    """Add everything besides claims on plain names."""
-    place = ("n", ("a", "b"))
+def _add_other_operations(leases: Leases, ben: int) -> None:
+    """Extend the history with everything other than claims on plain names."""
+    location = ("n", ("a", "b"))
     leases.ask(ben, CreateNamespace("n", NamespaceConfig(lock_delay_ms=500)))
     leases.ask(ben, AlterNamespace("n", NamespaceConfig(lock_delay_ms=700, default_ttl_ms=KEEP)))
     leases.ask(ben, CreateSemaphore("n", ("s",), 3, b""))
@@ -238,10 +238,10 @@ def _tell_the_rest(leases: Leases, ben: int) -> None:
     assert isinstance(held, ClaimStatus)
     leases.ask(ben, Amend(held.claim, count=1))
     leases.ask(ben, Pin("n", ("a",), "e"))
-    written: Any = leases.ask(ben, PutRegister(*place, held.token, 0, b"kept"))
-    leases.ask(ben, EraseRegister(*place, held.token, written.version))
-    leases.ask(ben, PutRegister(*place, held.token, 0, b"again"))
-    leases.ask(ben, PurgeRegisters(*place, below=True))
+    written: Any = leases.ask(ben, PutRegister(*location, held.token, 0, b"kept"))
+    leases.ask(ben, EraseRegister(*location, held.token, written.version))
+    leases.ask(ben, PutRegister(*location, held.token, 0, b"again"))
+    leases.ask(ben, PurgeRegisters(*location, below=True))
     leases.ask(ben, Unpin("n", ("a",), "e"))
     carl = leases.session(timeout_ms=60_000)
     leases.ask(0, AttachSession(carl, leases.last_number.to_bytes(16, "big"), 1, 60_000, "again"))
@@ -282,14 +282,14 @@ def replayed(log: Iterable[Entry], *, answering: bool = True) -> LeaseState:
 
 
 def check_consistent(state: LeaseState) -> None:
-    """Check the invariants of every state: records are consistent, and every index matches them."""
+    """Check that the records are consistent and that every index matches them."""
     assert check_records(state.header, *(table.records() for table in state.tables.values()))
-    anew = LeaseState.restore(state.snapshot())
-    assert anew.snapshot() == state.snapshot()
-    assert _frozen_queues(state) == _frozen_queues(anew), "the queues are those of the records (P7, P10)"
+    restored = LeaseState.restore(state.snapshot())
+    assert restored.snapshot() == state.snapshot()
+    assert _frozen_queues(state) == _frozen_queues(restored), "the queues are those of the records (P7, P10)"
     claims = state.claims.records()
     assert state.claims.by_token == {record.token: record.claim for record in claims if record.token}
-    assert (state.held, state.waiting) == (anew.held, anew.waiting)
+    assert (state.held, state.waiting) == (restored.held, restored.waiting)
     assert state.held + state.waiting == len(claims)
     sessions = {record.session: record for record in state.sessions_open.records()}
     assert 0 not in sessions, "0 stands for no session"
@@ -298,23 +298,25 @@ def check_consistent(state: LeaseState) -> None:
     for number in sessions:
         owned = [record.claim for record in claims if record.session == number]
         assert sorted(state.sessions_open[number].claims) == owned, "a session knows its claims"
-    chains = [{flow: list(chain) for flow, chain in one.claims.chains.items()} for one in (state, anew)]
-    assert chains[0] == chains[1], "a search with a limit finds the same (P1)"
-    assert state.namespaces.claims == anew.namespaces.claims
-    assert state.sessions_open.in_namespace == anew.sessions_open.in_namespace
-    for part, other_part in ((state.claims, anew.claims), (state.sessions_open, anew.sessions_open)):
-        assert part.of_owner == other_part.of_owner == Counter(one.owner for one in part.records() if one.owner)
-    for table, other in zip(state.tables.values(), anew.tables.values(), strict=True):
+    chains = [{task: list(chain) for task, chain in machine.claims.chains.items()} for machine in (state, restored)]
+    assert chains[0] == chains[1], "a bounded search gives the same result (P1)"
+    assert state.namespaces.claims == restored.namespaces.claims
+    assert state.sessions_open.in_namespace == restored.sessions_open.in_namespace
+    for part, other_part in ((state.claims, restored.claims), (state.sessions_open, restored.sessions_open)):
+        assert (
+            part.of_owner == other_part.of_owner == Counter(record.owner for record in part.records() if record.owner)
+        )
+    for table, other in zip(state.tables.values(), restored.tables.values(), strict=True):
         if hasattr(table, "_numbers"):
             assert [number for number in table._numbers if table.record(number) is not None] == other._numbers
-    for mine, other in ((state.ended_leases, anew.ended_leases),):
+    for mine, other in ((state.ended_leases, restored.ended_leases),):
         assert {key: list(numbers) for key, numbers in mine._by_key.items()} == {
             key: list(numbers) for key, numbers in other._by_key.items()
         }
         assert (mine._by_claim, list(mine._records)) == (other._by_claim, list(other._records))
         assert (mine._open, mine.closed_by_namespace) == (other._open, other.closed_by_namespace)
     taken = state.context.size.total_bytes
-    assert taken == anew.context.size.total_bytes, "the counted size follows from the records (P1)"
+    assert taken == restored.context.size.total_bytes, "the counted size follows from the records (P1)"
     assert taken + 200 >= len(state.snapshot()), "no snapshot is larger than counted, except for its header (P10)"
     check_deadlines(state)
 
@@ -339,9 +341,9 @@ def check_deadlines(state: LeaseState) -> None:
     for record in state.claims.records():
         if record.ends_at_ms > state.clock_ms:  # overdue claims are pinned
             due[LEASE_ENDS if record.token else WAIT_ENDS, record.claim] = record.ends_at_ms
-    for lapsed in state.ended_leases.records():
-        if lapsed.closed_until_ms:
-            due[NAME_OPENS, lapsed.number] = lapsed.closed_until_ms
+    for tombstone in state.ended_leases.records():
+        if tombstone.closed_until_ms:
+            due[NAME_OPENS, tombstone.number] = tombstone.closed_until_ms
     for entry, deadline_ms in due.items():
         assert heap[entry] <= deadline_ms, f"{entry} is due at {deadline_ms} but the heap has a later entry"
     next_ms = state.next_deadline_ms()

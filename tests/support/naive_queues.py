@@ -1,4 +1,4 @@
-"""A second, simple implementation of the queues: one list of claims, searched completely for each question."""
+"""A reference implementation of the queues: a single list of claims, scanned in full for every query."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -10,8 +10,8 @@ Path = tuple[str, ...]
 
 
 @dataclass
-class Wish:
-    """A claim that waits or holds."""
+class NaiveClaim:
+    """A waiting or held claim."""
 
     number: int
     resources: tuple[Resource, ...]
@@ -23,7 +23,7 @@ def overlap(one: Path, other: Path) -> bool:
     return one[: len(other)] == other or other[: len(one)] == one
 
 
-def share(one: Resource, other: Resource) -> bool:
+def can_share(one: Resource, other: Resource) -> bool:
     """Return whether two overlapping resources can be held together, regardless of unit counts."""
     if one.mode == other.mode == Mode.READ:
         return True
@@ -35,40 +35,42 @@ class NaiveQueues:
     """Waiting and held claims in order of arrival."""
 
     limits: dict[Path, int] = field(default_factory=dict)
-    wishes: list[Wish] = field(default_factory=list)
+    claims: list[NaiveClaim] = field(default_factory=list)
 
     def blockers(self, number: int, resource: Resource) -> set[int]:
         """Return the claims that block a claim from one resource."""
-        found = set()
-        for wish in self.wishes:
-            for other in wish.resources:
+        blocking = set()
+        for claim in self.claims:
+            for other in claim.resources:
                 if not overlap(resource.path, other.path):
                     continue
-                if wish.token and not share(resource, other):
-                    found.add(wish.number)
-                if not wish.token and wish.number < number:
-                    found.add(wish.number)
-        together = [(wish, r) for wish in self.wishes if wish.token for r in wish.resources if r.path == resource.path]
+                if claim.token and not can_share(resource, other):
+                    blocking.add(claim.number)
+                if not claim.token and claim.number < number:
+                    blocking.add(claim.number)
+        together = [
+            (claim, r) for claim in self.claims if claim.token for r in claim.resources if r.path == resource.path
+        ]
         if resource.mode != Mode.WRITE and not any(r.mode == Mode.WRITE for _, r in together):
             limit = self.limits.get(resource.path) or resource.limit
             limit = limit or next((r.limit for _, r in together if r.limit), 2**63)
             if sum(r.units for _, r in together) + resource.units > limit:
-                found |= {wish.number for wish, _ in together}
-        return found
+                blocking |= {claim.number for claim, _ in together}
+        return blocking
 
-    def in_the_way(self, number: int, resources: Sequence[Resource]) -> list[int]:
+    def all_blockers(self, number: int, resources: Sequence[Resource]) -> list[int]:
         return sorted({other for resource in resources for other in self.blockers(number, resource)})
 
     def ahead(self, number: int, resources: Sequence[Resource]) -> int:
-        waiting = [wish for wish in self.wishes if not wish.token and wish.number < number]
-        return sum(any(overlap(a.path, b.path) for a in wish.resources for b in resources) for wish in waiting)
+        waiting = [claim for claim in self.claims if not claim.token and claim.number < number]
+        return sum(any(overlap(a.path, b.path) for a in claim.resources for b in resources) for claim in waiting)
 
-    def held(self, path: Path) -> bool:
-        return any(overlap(path, r.path) for wish in self.wishes if wish.token for r in wish.resources)
+    def is_held(self, path: Path) -> bool:
+        return any(overlap(path, r.path) for claim in self.claims if claim.token for r in claim.resources)
 
 
-class Side:
-    """Runs the real and the simple queues in parallel and compares them."""
+class Lockstep:
+    """Runs the real and the naive queues in lockstep and compares them."""
 
     def __init__(self, limits: dict[Path, int] | None = None) -> None:
         self.queues, self.naive = Queues(), NaiveQueues(dict(limits or {}))
@@ -76,76 +78,76 @@ class Side:
         self.last = self.last_token = 0
         self.granted: list[int] = []
 
-    def come(self, resources: tuple[Resource, ...]) -> int:
-        """Add a claim, which is then held or waits."""
+    def add(self, resources: tuple[Resource, ...]) -> int:
+        """Add a claim, which is either granted or queued."""
         self.last += 1
-        wish = Wish(self.last, resources)
-        if self.agreed_ready(wish):
-            self.grant(wish, waited=False)
+        claim = NaiveClaim(self.last, resources)
+        if self.check_ready(claim):
+            self.grant(claim, waited=False)
         else:
-            self.queues.wait(wish.number, resources)
-        self.naive.wishes.append(wish)
+            self.queues.wait(claim.number, resources)
+        self.naive.claims.append(claim)
         self.check()
-        return wish.number
+        return claim.number
 
     def end(self, number: int) -> list[int]:
-        """Remove a claim; return the claims granted because of it, in order."""
-        wish = next(wish for wish in self.naive.wishes if wish.number == number)
-        self.naive.wishes.remove(wish)
-        if wish.token:
-            self.queues.release(number, wish.resources)
+        """Remove a claim, and return the claims granted as a result, in order."""
+        claim = next(claim for claim in self.naive.claims if claim.number == number)
+        self.naive.claims.remove(claim)
+        if claim.token:
+            self.queues.release(number, claim.resources)
         else:
-            self.queues.leave(number, wish.resources)
-        return self.serve(wish.resources, ended=wish.token > 0)
+            self.queues.leave(number, claim.resources)
+        return self.grant_ready(claim.resources, ended=claim.token > 0)
 
-    def shrink(self, number: int, place: int, new: Resource) -> list[int]:
+    def shrink(self, number: int, index: int, new: Resource) -> list[int]:
         """Reduce one resource of a claim."""
-        wish = next(wish for wish in self.naive.wishes if wish.number == number)
-        self.queues.shrink(number, wish.resources[place], new, held=wish.token > 0)
-        wish.resources = (*wish.resources[:place], new, *wish.resources[place + 1 :])
-        return self.serve(wish.resources)
+        claim = next(claim for claim in self.naive.claims if claim.number == number)
+        self.queues.shrink(number, claim.resources[index], new, held=claim.token > 0)
+        claim.resources = (*claim.resources[:index], new, *claim.resources[index + 1 :])
+        return self.grant_ready(claim.resources)
 
-    def serve(self, resources: tuple[Resource, ...], *, ended: bool = False) -> list[int]:
+    def grant_ready(self, resources: tuple[Resource, ...], *, ended: bool = False) -> list[int]:
         before = len(self.granted)
         heads = set(self.queues.may_be_ready(resources, ended=ended))
         while ready := [
-            w for w in self.naive.wishes if not w.token and not self.naive.in_the_way(w.number, w.resources)
+            w for w in self.naive.claims if not w.token and not self.naive.all_blockers(w.number, w.resources)
         ]:
-            wish = ready[0]
-            assert wish.number in heads, f"{wish.number} is ready but not examined: a lost wake-up (P7)"
-            assert self.queues.ready(wish.number, wish.resources)
-            self.grant(wish, waited=True)
-            if any(resource.mode != Mode.WRITE for resource in wish.resources):
-                heads |= set(self.queues.may_be_ready(wish.resources))
+            claim = ready[0]
+            assert claim.number in heads, f"{claim.number} is ready but not examined: a lost wake-up (P7)"
+            assert self.queues.ready(claim.number, claim.resources)
+            self.grant(claim, waited=True)
+            if any(resource.mode != Mode.WRITE for resource in claim.resources):
+                heads |= set(self.queues.may_be_ready(claim.resources))
         self.check()
         return self.granted[before:]
 
-    def grant(self, wish: Wish, *, waited: bool) -> None:
-        self.queues.hold(wish.number, wish.resources, waited=waited)
+    def grant(self, claim: NaiveClaim, *, waited: bool) -> None:
+        self.queues.hold(claim.number, claim.resources, waited=waited)
         self.last_token += 1
-        wish.token = self.last_token
-        self.granted.append(wish.number)
+        claim.token = self.last_token
+        self.granted.append(claim.number)
 
-    def agreed_ready(self, wish: Wish) -> bool:
-        blockers = self.naive.in_the_way(wish.number, wish.resources)
-        ready = self.queues.ready(wish.number, wish.resources)
-        assert ready == (not blockers), f"{wish} is ready although blocked by {blockers}"
-        assert self.queues.blockers(wish.number, wish.resources, 1000)[0] == blockers
-        first = self.queues.first_blocker(wish.number, wish.resources)
+    def check_ready(self, claim: NaiveClaim) -> bool:
+        blockers = self.naive.all_blockers(claim.number, claim.resources)
+        ready = self.queues.ready(claim.number, claim.resources)
+        assert ready == (not blockers), f"{claim} is ready although blocked by {blockers}"
+        assert self.queues.blockers(claim.number, claim.resources, 1000)[0] == blockers
+        first = self.queues.first_blocker(claim.number, claim.resources)
         assert first in blockers or not first, f"{first} blocks nothing"
         if blockers and not first:
-            assert all(self.lies_below(number, wish) for number in blockers), "a holder could have been named"
-        assert self.queues.ahead(wish.number, wish.resources, 1000) == self.naive.ahead(wish.number, wish.resources)
+            assert all(self.is_below(number, claim) for number in blockers), "a holder could have been named"
+        assert self.queues.ahead(claim.number, claim.resources, 1000) == self.naive.ahead(claim.number, claim.resources)
         return ready
 
-    def lies_below(self, number: int, wish: Wish) -> bool:
-        other = next(other for other in self.naive.wishes if other.number == number)
-        pairs = [(a.path, b.path) for a in wish.resources for b in other.resources if overlap(a.path, b.path)]
+    def is_below(self, number: int, claim: NaiveClaim) -> bool:
+        other = next(other for other in self.naive.claims if other.number == number)
+        pairs = [(a.path, b.path) for a in claim.resources for b in other.resources if overlap(a.path, b.path)]
         return any(len(theirs) > len(mine) for mine, theirs in pairs)
 
     def check(self) -> None:
         """Check that no claim waits for free resources, and that both implementations agree."""
-        for wish in self.naive.wishes:
-            if not wish.token:
-                assert not self.agreed_ready(wish), f"{wish} waits although everything is free (P7)"
-        assert self.queues.empty() == (not self.naive.wishes and not self.naive.limits), "nothing is left behind (P10)"
+        for claim in self.naive.claims:
+            if not claim.token:
+                assert not self.check_ready(claim), f"{claim} waits although everything is free (P7)"
+        assert self.queues.empty() == (not self.naive.claims and not self.naive.limits), "nothing is left behind (P10)"

@@ -1,6 +1,6 @@
-"""Stands in for the user's own code: records when each piece of work starts and ends; it runs until it is stopped.
+"""A stand-in for application code: each job logs its start and end, and runs until it is stopped.
 
-The recipes import it from the folder of their files.
+The framework tests copy this file into their project as `shop/orders.py`.
 """
 
 import asyncio
@@ -10,41 +10,41 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-NOTES = Path(__file__).parent / "notes"
-LET_GO = Path(__file__).parent / "let-go"
-"""Once this file exists, all work ends by itself."""
+LOG_FILE = Path(__file__).parent / "notes"
+STOP_FILE = Path(__file__).parent / "let-go"
+"""All jobs finish once this file exists."""
 
-LOOK_S = 0.02
+POLL_INTERVAL_S = 0.02
 
 
 @contextmanager
-def noted(token: int) -> Iterator[None]:
-    """Record the start and end of some work."""
-    note("began", token)
+def logged(token: int) -> Iterator[None]:
+    """Log the start and end of a job."""
+    log("began", token)
     try:
         yield
     finally:
-        note("ended", token)
+        log("ended", token)
 
 
-def note(*words: object) -> None:
-    """Append a complete line."""
-    with NOTES.open("a") as notes:
+def log(*words: object) -> None:
+    """Append one line to the log in a single write."""
+    with LOG_FILE.open("a") as notes:
         notes.write(f"{' '.join(map(str, words))} {os.getpid()}\n")
 
 
 def import_orders(token: int = 0) -> None:
-    """Work in a thread."""
-    with noted(token):
-        while not LET_GO.exists():
-            threading.Event().wait(LOOK_S)
+    """Run a blocking job."""
+    with logged(token):
+        while not STOP_FILE.exists():
+            threading.Event().wait(POLL_INTERVAL_S)
 
 
 async def follow_orders(token: int = 0) -> None:
-    """Work in an event loop."""
-    with noted(token):
-        while not LET_GO.exists():  # noqa: ASYNC110 - another process creates it
-            await asyncio.sleep(LOOK_S)
+    """Run an asyncio job."""
+    with logged(token):
+        while not STOP_FILE.exists():  # noqa: ASYNC110 - another process creates it
+            await asyncio.sleep(POLL_INTERVAL_S)
 
 
 if __name__ == "__main__":

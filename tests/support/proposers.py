@@ -1,4 +1,4 @@
-"""A proposer whose rules are checked after every step, and the scenes that it can be in."""
+"""A proposer with invariant checks, and scenarios that put it in each of its states."""
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
@@ -30,19 +30,19 @@ from lessor.core.wire.versions import LATEST
 NODE = 2  # between its two peers, so that a ballot with the same counter may be lower or higher than its own
 APPLIED = 10
 PROMISED = Ballot(2, 3)
-LED_BY = Ballot(3, 1)
+LEADER_BALLOT = Ballot(3, 1)
 START_MS = 1_000
 NO_OP = encode(NoOp())
 
 
-def announced(role: str, leader: Ballot = NO_BALLOT, node: int = NODE) -> list[Send]:
+def announcements(role: str, leader: Ballot = NO_BALLOT, node: int = NODE) -> list[Send]:
     """Return the messages that announce a proposer's role to the other roles."""
     leadership = Leadership(role, leader, leader.node)
     return [Send(Address(node, local), leadership) for local in (Role.GATEWAY, Role.LEARNER, Role.EXPIRY_TIMER)]
 
 
-def resigned(ballot: Ballot, chosen_upto: int, peers: Iterable[int]) -> list[Send]:
-    """Return the last messages of a leader that steps down to its peers."""
+def resignations(ballot: Ballot, chosen_upto: int, peers: Iterable[int]) -> list[Send]:
+    """Return the final heartbeats that a leader sends its peers when it steps down."""
     return [to_proposer(peer, Heartbeat(ballot, chosen_upto, steps_down=True)) for peer in peers]
 
 
@@ -55,13 +55,13 @@ def to_proposer(node: int, message: Any) -> Send:
 
 
 def accepts(accept: Accept, members: Sequence[int] = (1, 2, 3), node: int = NODE) -> list[Send]:
-    """Return an Accept to all acceptors, the peers first, since it takes them longer."""
+    """Return the sends of an Accept to all acceptors: peers first, since they take longer to respond."""
     return [to_acceptor(member, accept) for member in (*(peer for peer in members if peer != node), node)]
 
 
 @dataclass
-class Watched:
-    """A proposer with an observer of its messages; every step is checked against the rules."""
+class CheckedProposer:
+    """A proposer whose messages are tracked, so that every step can be checked against the invariants."""
 
     members: tuple[int, ...] = (1, 2, 3)
     node: int = NODE
@@ -70,7 +70,7 @@ class Watched:
     core: Proposer = field(init=False)
     now_ms: int = 0
     first_slot: dict[Ballot, int] = field(default_factory=dict)  # the first slot of a ballot's phase 1
-    whole: dict[Ballot, dict[int, None]] = field(default_factory=dict)  # senders of complete promises
+    complete_promises: dict[Ballot, dict[int, None]] = field(default_factory=dict)  # senders of complete promises
     own_promise: dict[Ballot, None] = field(default_factory=dict)
     values: dict[tuple[Ballot, int], bytes] = field(default_factory=dict)
     led_from_ms: dict[Ballot, int] = field(default_factory=dict)  # the first tick after phase 1
@@ -79,7 +79,7 @@ class Watched:
         self.core = Proposer(self.node, self.members, self.promised, self.applied, LATEST)
 
     def step(self, message: Any) -> Effects:
-        self._note(message)
+        self._record(message)
         highest, stage, led_under = self.core.highest, self.core.stage, self.core.ballot
         effects = self.core.step(message)
         assert effects.writes == [], "a proposer has no disk: its own acceptor writes"
@@ -94,7 +94,9 @@ class Watched:
                 self._check(send)
         if self.core.stage is Stage.LEADER:
             ballot = self.core.ballot
-            assert len(self.whole.get(ballot, ())) >= quorum(len(self.members)), f"{ballot} leads without its phase 1"
+            assert len(self.complete_promises.get(ballot, ())) >= quorum(len(self.members)), (
+                f"{ballot} leads without its phase 1"
+            )
             self._check_window(ballot)
         if isinstance(message, Tick):
             if self.core.stage is Stage.LEADER:
@@ -106,13 +108,13 @@ class Watched:
         return effects
 
     def run(self, *messages: Any) -> list[Send]:
-        """Step all these messages and return everything sent."""
+        """Step each message and return everything sent."""
         return [send for message in messages for send in self.step(message).sends]
 
-    def tick(self, after_ms: int = 0, luck: float = 0.5) -> list[Send]:
-        return self.step(Tick(self.now_ms + after_ms, luck)).sends
+    def tick(self, after_ms: int = 0, random: float = 0.5) -> list[Send]:
+        return self.step(Tick(self.now_ms + after_ms, random)).sends
 
-    def _note(self, message: Any) -> None:
+    def _record(self, message: Any) -> None:
         match message:
             case Tick(now_ms):
                 self.now_ms = now_ms
@@ -120,7 +122,7 @@ class Watched:
                 if node == self.node:
                     self.own_promise[ballot] = None
                 if not next_page:
-                    self.whole.setdefault(ballot, {})[node] = None
+                    self.complete_promises.setdefault(ballot, {})[node] = None
             case Progress(applied_upto):
                 self.applied = max(self.applied, applied_upto)
             case _:
@@ -156,16 +158,18 @@ class Watched:
 
     def _check_entry(self, ballot: Ballot, slot: int, data: bytes) -> None:
         entry = decode(data)
-        before = [decode(value) for (under, at), value in self.values.items() if under == ballot and at < slot]
+        before = [decode(value) for (term, index), value in self.values.items() if term == ballot and index < slot]
         if entry == Lead(ballot):
-            assert self.applied >= slot - 1 or (ballot, slot) in self.values, "Lead before all under it was applied"
+            assert self.applied >= slot - 1 or (ballot, slot) in self.values, (
+                "Lead proposed before the slots below it were applied"
+            )
             assert slot - 1 <= self.applied, "Lead before every earlier slot was applied"
         elif isinstance(entry, Batch) and entry.term == ballot:
             assert Lead(ballot) in before, "its own batch before its Lead"
-            assert entry.elapsed_ms <= self.core.term.elapsed_ms, "P4: a stamp ahead of its leader's time"
+            assert entry.elapsed_ms <= self.core.term.elapsed_ms, "P4: a timestamp ahead of its leader's time"
 
     def _check_window(self, ballot: Ballot) -> None:
-        open_slots = [slot for under, slot in self.values if under == ballot and slot > self.applied]
+        open_slots = [slot for term, slot in self.values if term == ballot and slot > self.applied]
         assert len(open_slots) <= limits.WINDOW_SLOTS, f"P10: {open_slots} are in flight"
 
 
@@ -173,173 +177,180 @@ class Watched:
 
 
 def promise(
-    watched: Watched, node: int, votes: Iterable[Vote] = (), next_page: int = 0, truncated: int = 0, begins: int = 0
+    proposer: CheckedProposer,
+    node: int,
+    votes: Iterable[Vote] = (),
+    next_page: int = 0,
+    truncated: int = 0,
+    from_slot: int = 0,
 ) -> Promise:
-    """Return a page, starting with slot `begins`, of a promise for the proposer's ballot."""
-    core = watched.core
-    return Promise(core.ballot, node, begins or core.applied_upto + 1, tuple(votes), next_page, truncated)
+    """Return one page of a promise for the proposer's ballot, starting at `from_slot`."""
+    core = proposer.core
+    return Promise(core.ballot, node, from_slot or core.applied_upto + 1, tuple(votes), next_page, truncated)
 
 
-def follow(watched: Watched, leader: Ballot = LED_BY) -> None:
-    watched.run(Tick(START_MS), Heartbeat(leader, APPLIED), Tick(START_MS))
+def follow(proposer: CheckedProposer, leader: Ballot = LEADER_BALLOT) -> None:
+    proposer.run(Tick(START_MS), Heartbeat(leader, APPLIED), Tick(START_MS))
 
 
-def ask(watched: Watched) -> None:
+def start_pre_vote(proposer: CheckedProposer) -> None:
     """Let the election timeout pass."""
-    watched.tick(max(START_MS - watched.now_ms, 0))
-    while watched.core.stage is Stage.FOLLOWER:
-        watched.tick(watched.core.wake_at_ms - watched.now_ms)
+    proposer.tick(max(START_MS - proposer.now_ms, 0))
+    while proposer.core.stage is Stage.FOLLOWER:
+        proposer.tick(proposer.core.wake_at_ms - proposer.now_ms)
 
 
-def prepare(watched: Watched) -> None:
-    """Ask for pre-votes and get just enough of them."""
-    ask(watched)
-    for peer in watched.core.peers:
-        if watched.core.stage is Stage.PRE_CANDIDATE:
-            watched.run(PreVoteAnswer(watched.core.ballot, peer, True, NO_BALLOT))
-    assert watched.core.stage is Stage.CANDIDATE
+def prepare(proposer: CheckedProposer) -> None:
+    """Start a pre-vote and grant it from a bare majority."""
+    start_pre_vote(proposer)
+    for peer in proposer.core.peers:
+        if proposer.core.stage is Stage.PRE_CANDIDATE:
+            proposer.run(PreVoteAnswer(proposer.core.ballot, peer, True, NO_BALLOT))
+    assert proposer.core.stage is Stage.CANDIDATE
 
 
-def lead(watched: Watched, votes: Iterable[Vote] = ()) -> list[Send]:
-    """Win the election with `votes` in the own journal; return the messages at the end of phase 1, before any tick."""
-    prepare(watched)
-    said = watched.run(promise(watched, watched.node, votes))
-    for peer in watched.core.peers:
-        if watched.core.stage is Stage.CANDIDATE:
-            said = watched.run(promise(watched, peer))
-    assert watched.core.stage is Stage.LEADER
-    return said
+def lead(proposer: CheckedProposer, votes: Iterable[Vote] = ()) -> list[Send]:
+    """Win the election with `votes` in the local journal; return the messages that end phase 1, before any tick."""
+    prepare(proposer)
+    sent = proposer.run(promise(proposer, proposer.node, votes))
+    for peer in proposer.core.peers:
+        if proposer.core.stage is Stage.CANDIDATE:
+            sent = proposer.run(promise(proposer, peer))
+    assert proposer.core.stage is Stage.LEADER
+    return sent
 
 
-def establish(watched: Watched) -> None:
-    """Lead, with `Lead` chosen and the clock running."""
-    lead(watched)
-    watched.tick()
-    apply(watched, watched.applied + 1)
-    watched.tick()
+def establish(proposer: CheckedProposer) -> None:
+    """Become leader, get `Lead` chosen, and start the clock."""
+    lead(proposer)
+    proposer.tick()
+    apply(proposer, proposer.applied + 1)
+    proposer.tick()
 
 
-def apply(watched: Watched, upto: int) -> None:
-    watched.run(Progress(upto, 0, watched.core.ballot))
+def apply(proposer: CheckedProposer, upto: int) -> None:
+    proposer.run(Progress(upto, 0, proposer.core.ballot))
 
 
-def leader(members: tuple[int, ...] = (1, 2, 3), node: int = NODE) -> Watched:
+def leader(members: tuple[int, ...] = (1, 2, 3), node: int = NODE) -> CheckedProposer:
     """Return a leader with an empty window."""
-    watched = Watched(members, node)
-    establish(watched)
-    return watched
+    proposer = CheckedProposer(members, node)
+    establish(proposer)
+    return proposer
 
 
 def entries(sends: Iterable[Send], node: int = NODE) -> dict[int, Any]:
-    """Return the proposed entries by slot, as sent to the own acceptor."""
+    """Return the proposed entries by slot, as sent to the local acceptor."""
     mine = Address(node, Role.ACCEPTOR)
-    found = [send.message for send in sends if send.to == mine]
-    return {message.slot: decode(message.entry) for message in found if isinstance(message, Accept)}
+    messages = [send.message for send in sends if send.to == mine]
+    return {message.slot: decode(message.entry) for message in messages if isinstance(message, Accept)}
 
 
-# --- the scenes ------------------------------------------------------------------------------------------------------
+# --- scenarios -------------------------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True)
-class Scene:
-    """The situation of a proposer, and facts about it that it does not show."""
+class Scenario:
+    """A way to set up a proposer, plus facts about the result that the proposer does not expose."""
 
     name: str
     stage: Stage
-    make: Callable[[Watched], Any]
-    hears: bool = False  # for a follower: it has heard its leader recently
-    promises: tuple[int, ...] = ()  # for a candidate: nodes with complete promises
+    setup: Callable[[CheckedProposer], Any]
+    has_live_leader: bool = False  # follower only: it has heard from its leader recently
+    promises: tuple[int, ...] = ()  # candidate only: the nodes whose promises are complete
 
-    def build(self) -> Watched:
-        watched = Watched()
-        self.make(watched)
-        assert watched.core.stage is self.stage, self
-        return watched
-
-
-def _heard_since_the_last_tick(watched: Watched) -> None:
-    watched.run(Tick(START_MS), Heartbeat(LED_BY, APPLIED))
+    def build(self) -> CheckedProposer:
+        proposer = CheckedProposer()
+        self.setup(proposer)
+        assert proposer.core.stage is self.stage, self
+        return proposer
 
 
-def _suspecting(watched: Watched) -> None:
-    follow(watched)
-    watched.run(PeerLost(LED_BY.node))
+def _heard_since_the_last_tick(proposer: CheckedProposer) -> None:
+    proposer.run(Tick(START_MS), Heartbeat(LEADER_BALLOT, APPLIED))
 
 
-def _silent(after_ms: int) -> Callable[[Watched], None]:
-    def make(watched: Watched) -> None:
-        watched.run(Tick(START_MS), Heartbeat(LED_BY, APPLIED), Tick(START_MS, 0.9), Tick(START_MS + after_ms, 0.9))
+def _suspecting(proposer: CheckedProposer) -> None:
+    follow(proposer)
+    proposer.run(PeerLost(LEADER_BALLOT.node))
+
+
+def _silent(after_ms: int) -> Callable[[CheckedProposer], None]:
+    def make(proposer: CheckedProposer) -> None:
+        proposer.run(
+            Tick(START_MS), Heartbeat(LEADER_BALLOT, APPLIED), Tick(START_MS, 0.9), Tick(START_MS + after_ms, 0.9)
+        )
 
     return make
 
 
-def _asking_after_a_leader(watched: Watched) -> None:
-    follow(watched)
-    ask(watched)
+def _pre_candidate_after_following(proposer: CheckedProposer) -> None:
+    follow(proposer)
+    start_pre_vote(proposer)
 
 
-def _own_promise(watched: Watched) -> None:
-    prepare(watched)
-    watched.run(promise(watched, NODE))
+def _own_promise(proposer: CheckedProposer) -> None:
+    prepare(proposer)
+    proposer.run(promise(proposer, NODE))
 
 
-def _own_first_page(watched: Watched) -> None:
-    prepare(watched)
-    watched.run(promise(watched, NODE, next_page=APPLIED + 3))
+def _own_first_page(proposer: CheckedProposer) -> None:
+    prepare(proposer)
+    proposer.run(promise(proposer, NODE, next_page=APPLIED + 3))
 
 
-def _full_window(watched: Watched) -> None:
-    establish(watched)
+def _full_window(proposer: CheckedProposer) -> None:
+    establish(proposer)
     for name in (b"a", b"b", b"c"):
-        watched.run(Submit(watched.core.ballot, (name,)), Tick(watched.now_ms))
-    assert len(entries(watched.tick(limits.RETRANSMIT_MS))) == limits.WINDOW_SLOTS
+        proposer.run(Submit(proposer.core.ballot, (name,)), Tick(proposer.now_ms))
+    assert len(entries(proposer.tick(limits.RETRANSMIT_MS))) == limits.WINDOW_SLOTS
 
 
-def _stalled(watched: Watched) -> None:
-    establish(watched)
-    watched.tick(limits.LEADER_STALL_MS + 1)
+def _stalled(proposer: CheckedProposer) -> None:
+    establish(proposer)
+    proposer.tick(limits.LEADER_STALL_MS + 1)
 
 
-def _found_open(watched: Watched) -> None:
-    lead(watched, [Vote(APPLIED + 3, Ballot(1, 1), NO_OP)])
-    watched.tick()
+def _recovered_open_slots(proposer: CheckedProposer) -> None:
+    lead(proposer, [Vote(APPLIED + 3, Ballot(1, 1), NO_OP)])
+    proposer.tick()
 
 
-def _answered(watched: Watched) -> None:
-    establish(watched)
-    watched.run(HeartbeatAnswer(watched.core.ballot, 1, APPLIED), Nudge())
+def _answered(proposer: CheckedProposer) -> None:
+    establish(proposer)
+    proposer.run(HeartbeatAnswer(proposer.core.ballot, 1, APPLIED), Nudge())
 
 
 MINIMUM_MS = limits.ELECTION_TIMEOUT_MIN_MS
 
-SCENES = (
-    Scene("before its first tick", Stage.FOLLOWER, lambda watched: None),
-    Scene("follower without a leader", Stage.FOLLOWER, lambda watched: watched.tick(START_MS)),
-    Scene("follower, heard since the last tick", Stage.FOLLOWER, _heard_since_the_last_tick, hears=True),
-    Scene("follower", Stage.FOLLOWER, follow, hears=True),
-    Scene("follower, silence nearly long enough", Stage.FOLLOWER, _silent(MINIMUM_MS - 1), hears=True),
-    Scene("follower, silence just long enough", Stage.FOLLOWER, _silent(MINIMUM_MS)),
-    Scene("follower that suspects", Stage.FOLLOWER, _suspecting),
-    Scene("asking", Stage.PRE_CANDIDATE, ask),
-    Scene("asking, having followed", Stage.PRE_CANDIDATE, _asking_after_a_leader),
-    Scene("preparing, before the own promise", Stage.CANDIDATE, prepare),
-    Scene("preparing, after a page of the own promise", Stage.CANDIDATE, _own_first_page),
-    Scene("preparing, after the own promise", Stage.CANDIDATE, _own_promise, promises=(NODE,)),
-    Scene("leader before its first tick", Stage.LEADER, lead),
-    Scene("leader that re-proposes", Stage.LEADER, _found_open),
-    Scene("leader with an empty window", Stage.LEADER, establish),
-    Scene("leader that was answered and nudged", Stage.LEADER, _answered),
-    Scene("leader with a full window", Stage.LEADER, _full_window),
-    Scene("leader after a stall", Stage.LEADER, _stalled),
+SCENARIOS = (
+    Scenario("before its first tick", Stage.FOLLOWER, lambda watched: None),
+    Scenario("follower without a leader", Stage.FOLLOWER, lambda watched: watched.tick(START_MS)),
+    Scenario("follower, heard since the last tick", Stage.FOLLOWER, _heard_since_the_last_tick, has_live_leader=True),
+    Scenario("follower", Stage.FOLLOWER, follow, has_live_leader=True),
+    Scenario("follower, silence nearly long enough", Stage.FOLLOWER, _silent(MINIMUM_MS - 1), has_live_leader=True),
+    Scenario("follower, silence just long enough", Stage.FOLLOWER, _silent(MINIMUM_MS)),
+    Scenario("follower that suspects its leader", Stage.FOLLOWER, _suspecting),
+    Scenario("pre-candidate", Stage.PRE_CANDIDATE, start_pre_vote),
+    Scenario("pre-candidate, former follower", Stage.PRE_CANDIDATE, _pre_candidate_after_following),
+    Scenario("candidate, before its own promise", Stage.CANDIDATE, prepare),
+    Scenario("candidate, after a page of its own promise", Stage.CANDIDATE, _own_first_page),
+    Scenario("candidate, after its own promise", Stage.CANDIDATE, _own_promise, promises=(NODE,)),
+    Scenario("leader before its first tick", Stage.LEADER, lead),
+    Scenario("leader that re-proposes", Stage.LEADER, _recovered_open_slots),
+    Scenario("leader with an empty window", Stage.LEADER, establish),
+    Scenario("leader with a heartbeat response and a due expiry", Stage.LEADER, _answered),
+    Scenario("leader with a full window", Stage.LEADER, _full_window),
+    Scenario("leader after a stall", Stage.LEADER, _stalled),
 )
 
 
-def election_after(watched: Watched, luck: float, at_most_ms: int = 2_000) -> int:
-    """Return how long the follower waits for an election; it must not start one a millisecond before its tick."""
-    start_ms = watched.now_ms
-    while watched.core.stage is Stage.FOLLOWER:
-        assert watched.now_ms - start_ms <= at_most_ms, "never starts an election"
-        watched.tick(max(0, watched.core.wake_at_ms - watched.now_ms - 1), luck)
-        if watched.core.stage is Stage.FOLLOWER:
-            watched.tick(1, luck)
-    return watched.now_ms - start_ms
+def time_to_election(proposer: CheckedProposer, random: float, at_most_ms: int = 2_000) -> int:
+    """Return how long the follower waits before campaigning; also tick a millisecond early to catch a false start."""
+    start_ms = proposer.now_ms
+    while proposer.core.stage is Stage.FOLLOWER:
+        assert proposer.now_ms - start_ms <= at_most_ms, "never starts an election"
+        proposer.tick(max(0, proposer.core.wake_at_ms - proposer.now_ms - 1), random)
+        if proposer.core.stage is Stage.FOLLOWER:
+            proposer.tick(1, random)
+    return proposer.now_ms - start_ms

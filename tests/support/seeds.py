@@ -1,4 +1,4 @@
-"""Random numbers for tests, the same in every run."""
+"""Reproducible random numbers for tests."""
 
 import os
 import random
@@ -7,9 +7,9 @@ from zlib import crc32
 
 
 def seed_of(test: str) -> int:
-    """Return the seed of a test, and print it, which pytest shows if the test fails.
+    """Return a test's seed, and print it so that pytest shows it on failure.
 
-    LESSOR_SEED selects another one: `LESSOR_SEED=$RANDOM make deep` looks for new failures.
+    LESSOR_SEED overrides it: `LESSOR_SEED=$RANDOM make deep` searches for new failures.
     """
     seed = int(os.environ.get("LESSOR_SEED") or crc32(test.encode()))
     sys.stdout.write(f"{test} used LESSOR_SEED={seed}\n")
@@ -17,5 +17,5 @@ def seed_of(test: str) -> int:
 
 
 def seeded(test: str) -> random.Random:
-    """Return random numbers with that seed."""
+    """Return a random number generator with the test's seed."""
     return random.Random(seed_of(test))

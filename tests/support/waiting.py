@@ -1,4 +1,4 @@
-"""Waits for events by polling with a deadline: the only place under tests/ that may sleep."""
+"""Polling with a deadline. This is the only module under tests/ that may sleep."""
 
 import time
 from collections.abc import Callable
@@ -7,17 +7,17 @@ from typing import TypeVar
 T = TypeVar("T")
 
 
-def until(ask: Callable[[], T | None], what: str, *, timeout: float = 60.0, every: float = 0.02) -> T:
-    """Poll until the result is true and return it; after `timeout` seconds, fail and name the condition.
+def until(predicate: Callable[[], T | None], description: str, *, timeout: float = 60.0, every: float = 0.02) -> T:
+    """Poll until `predicate` returns a truthy value, and return it. Fail after `timeout` seconds.
 
-    The last check happens after the timeout, so that a stalled machine misses nothing.
+    The last poll happens after the deadline, so that a stalled machine does not cause a false failure.
     """
     deadline = time.monotonic() + timeout
     while True:
-        over = time.monotonic() >= deadline
-        if answer := ask():
-            return answer
-        if over:
-            message = f"timed out after {timeout} s waiting for: {what} (the last answer was {answer!r})"
+        timed_out = time.monotonic() >= deadline
+        if result := predicate():
+            return result
+        if timed_out:
+            message = f"timed out after {timeout} s waiting for: {description} (the last result was {result!r})"
             raise AssertionError(message)
         time.sleep(every)

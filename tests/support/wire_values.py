@@ -1,4 +1,4 @@
-"""Random values of every wire class, made from its field annotations, and raw CBOR that no encoder produces."""
+"""Random instances of every wire class, generated from field annotations, and builders for raw CBOR."""
 
 import dataclasses
 import importlib
@@ -20,15 +20,15 @@ for module in pkgutil.walk_packages(lessor.core.__path__, "lessor.core."):
 CLASSES: dict[int, type] = {
     code: cls for code, (cls, _) in sorted(codec._by_code.items()) if cls.__module__.startswith("lessor.core.")
 }
-"""Every wire class of core by its code."""
+"""Every wire class in `lessor.core`, by code."""
 
-EDGES = (0, 1, 2, 23, 24, 255, 256, 65_535, 65_536, 2**31, 2**32 - 1, 2**32, 2**53 + 1, INT_MAX - 1, INT_MAX)
+EDGE_VALUES = (0, 1, 2, 23, 24, 255, 256, 65_535, 65_536, 2**31, 2**32 - 1, 2**32, 2**53 + 1, INT_MAX - 1, INT_MAX)
 LETTERS = "ab/ é€😀"
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Shape:
-    """The permitted values of a field: its kind, the shapes of its items, and its bound (bytes or items)."""
+    """The valid values of a field: its type, its item type, and its size limit in bytes or items."""
 
     kind: Any  # int, bool, str, bytes, Ballot, tuple, or the possible classes
     bound: int = 0
@@ -63,64 +63,62 @@ def shapes(cls: type) -> dict[str, Shape]:
     return {field.name: shape(hints[field.name]) for field in dataclasses.fields(cls)}
 
 
-def random_value(chance: Random, of: Shape) -> Any:
+def random_value(rng: Random, spec: Shape) -> Any:
     """Return a valid value of a field, usually a small one."""
-    if of.kind is int:
-        return chance.choice(EDGES) if chance.random() < 0.5 else chance.getrandbits(chance.randrange(1, 64))
-    if of.kind is bool:
-        return chance.random() < 0.5
-    if of.kind is Ballot:
-        return Ballot(
-            random_value(chance, Shape(int)) % (limits.BALLOT_COUNTER_MAX + 1), random_value(chance, Shape(int))
-        )
-    if of.kind is str:
-        text = "".join(chance.choice(LETTERS) for _ in range(chance.choice((0, 1, 5, 23, 24, 300))))
-        return text.encode()[: of.bound].decode(errors="ignore")
-    if of.kind is bytes:
-        return chance.randbytes(min(chance.choice((0, 1, 23, 24, 255, 256, 3000)), of.bound))
-    if of.kind is tuple:
-        inner = shape(of.item)
-        return tuple(random_value(chance, inner) for _ in range(min(chance.choice((0, 0, 1, 2, 5)), of.bound)))
-    return random_instance(chance, chance.choice(of.kind))
+    if spec.kind is int:
+        return rng.choice(EDGE_VALUES) if rng.random() < 0.5 else rng.getrandbits(rng.randrange(1, 64))
+    if spec.kind is bool:
+        return rng.random() < 0.5
+    if spec.kind is Ballot:
+        return Ballot(random_value(rng, Shape(int)) % (limits.BALLOT_COUNTER_MAX + 1), random_value(rng, Shape(int)))
+    if spec.kind is str:
+        text = "".join(rng.choice(LETTERS) for _ in range(rng.choice((0, 1, 5, 23, 24, 300))))
+        return text.encode()[: spec.bound].decode(errors="ignore")
+    if spec.kind is bytes:
+        return rng.randbytes(min(rng.choice((0, 1, 23, 24, 255, 256, 3000)), spec.bound))
+    if spec.kind is tuple:
+        inner = shape(spec.item)
+        return tuple(random_value(rng, inner) for _ in range(min(rng.choice((0, 0, 1, 2, 5)), spec.bound)))
+    return random_instance(rng, rng.choice(spec.kind))
 
 
-def random_instance(chance: Random, cls: type) -> Any:
+def random_instance(rng: Random, cls: type) -> Any:
     """Return a valid instance of a wire class."""
-    return cls(**{name: random_value(chance, of) for name, of in shapes(cls).items()})
+    return cls(**{name: random_value(rng, spec) for name, spec in shapes(cls).items()})
 
 
-def at_its_bound(of: Shape) -> Any:
+def max_value(spec: Shape) -> Any:
     """Return the largest permitted value of a field with a size limit, in encoded form."""
-    if of.kind is str:
-        return "x" * of.bound
-    if of.kind is bytes:
-        return b"x" * of.bound
-    assert of.kind is tuple
-    inner = shape(of.item)
+    if spec.kind is str:
+        return "x" * spec.bound
+    if spec.kind is bytes:
+        return b"x" * spec.bound
+    assert spec.kind is tuple
+    inner = shape(spec.item)
     item = random_value(Random(0), inner)
-    travels = list(item) if isinstance(inner.kind, type) and inner.kind is tuple else item
-    return [codec.to_list(travels) if dataclasses.is_dataclass(travels) else travels] * of.bound
+    encoded = list(item) if isinstance(inner.kind, type) and inner.kind is tuple else item
+    return [codec.to_list(encoded) if dataclasses.is_dataclass(encoded) else encoded] * spec.bound
 
 
-def fits(value: Any, of: Shape) -> bool:
+def fits(value: Any, spec: Shape) -> bool:
     """Return whether an encoded value is valid for a field, judged by the annotation instead of the decoder."""
-    if of.kind is int:
+    if spec.kind is int:
         return type(value) is int and 0 <= value <= INT_MAX
-    if of.kind is bool:
+    if spec.kind is bool:
         return type(value) is bool
-    if of.kind is str:
-        return type(value) is str and len(value.encode()) <= of.bound
-    if of.kind is bytes:
-        return type(value) is bytes and len(value) <= of.bound
+    if spec.kind is str:
+        return type(value) is str and len(value.encode()) <= spec.bound
+    if spec.kind is bytes:
+        return type(value) is bytes and len(value) <= spec.bound
     if type(value) is not list:
         return False
-    if of.kind is Ballot:
+    if spec.kind is Ballot:
         numbers = len(value) == 2 and all(fits(item, Shape(int)) for item in value)
         return numbers and value[0] <= limits.BALLOT_COUNTER_MAX
-    if of.kind is tuple:
-        return len(value) <= of.bound and all(fits(item, shape(of.item)) for item in value)
+    if spec.kind is tuple:
+        return len(value) <= spec.bound and all(fits(item, shape(spec.item)) for item in value)
     cls = CLASSES.get(value[0]) if value and type(value[0]) is int else None
-    if cls is None or cls not in of.kind or len(value) != len(shapes(cls)) + 1:
+    if cls is None or cls not in spec.kind or len(value) != len(shapes(cls)) + 1:
         return False
     return all(fits(item, inner) for item, inner in zip(value[1:], shapes(cls).values(), strict=True))
 
@@ -129,7 +127,7 @@ def fits(value: Any, of: Shape) -> bool:
 
 
 def head(major: int, argument: int) -> bytes:
-    """Return the start of an item: its major type and its argument (a number, a length or a tag)."""
+    """Return the head of a data item: its major type and its argument (a value, a length or a tag)."""
     if argument < 24:
         return bytes([major << 5 | argument])
     for extra, size in ((24, 1), (25, 2), (26, 4), (27, 8)):
@@ -146,8 +144,8 @@ def octets(data: bytes) -> bytes:
     return head(2, len(data)) + data
 
 
-def text(words: str) -> bytes:
-    return head(3, len(words.encode())) + words.encode()
+def text(value: str) -> bytes:
+    return head(3, len(value.encode())) + value.encode()
 
 
 def array(*items: bytes) -> bytes:
@@ -158,8 +156,8 @@ def mapping(*items: bytes) -> bytes:
     return head(5, len(items) // 2) + b"".join(items)
 
 
-def tag(of: int, item: bytes) -> bytes:
-    return head(6, of) + item
+def tag(tag_number: int, item: bytes) -> bytes:
+    return head(6, tag_number) + item
 
 
 def bignum(value: int) -> bytes:
