@@ -1,11 +1,11 @@
-# What one does with a checkout: run it, test it, check it, measure it. `make help` lists the targets.
+# Development tasks: run, test, lint and benchmark. `make help` lists the targets.
 
 PYTHON ?= python3
 VENV   ?= .venv
 ARGS   ?=
 
 BIN := $(VENV)/bin
-# What is being done is said on stderr, so that stdout holds only what the program itself prints.
+# Progress messages go to stderr, so that stdout carries only the program's own output.
 say := printf >&2 '%s\n'
 comma := ,
 site := import sysconfig; print(sysconfig.get_path("purelib"))
@@ -19,7 +19,7 @@ export PYTHONDONTWRITEBYTECODE :=
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 13
 	@echo
-	@echo 'ARGS="..." is handed on to what a target runs; PYTHON=... chooses the interpreter (3.11 or newer).'
+	@echo 'ARGS="..." is passed to the target command; PYTHON=... selects the interpreter (3.11 or newer).'
 
 run: $(VENV)/.server ## start a demo cluster on this machine
 	@$(say) 'running: lessor demo'
@@ -29,44 +29,44 @@ test: $(VENV)/.dev ## run the tests
 	@$(say) 'running the tests'
 	@$(BIN)/python -m pytest -n 4 --dist worksteal $(ARGS)
 
-deep: $(VENV)/.dev ## run the tests that take long: random histories, damaged files, kills at every line, containers
+deep: $(VENV)/.dev ## run the slow tests: random histories, damaged files, kills at every line, containers
 	@$(say) 'running the deep tests'
 	@$(BIN)/python -m pytest -n 4 --dist worksteal -m "deep and not mutants" $(ARGS)
 
-mutants: $(VENV)/.dev ## put known bugs in, one by one, and see each caught
+mutants: $(VENV)/.dev ## inject known bugs one at a time and check that the tests catch each
 	@$(say) 'running the mutants'
 	@$(BIN)/python -m pytest -n 4 --dist worksteal -m mutants $(ARGS)
 
-model: | python ## check the model of the consensus protocol with Spin; ARGS=--help says more
+model: | python ## check the model of the consensus protocol with Spin; see ARGS=--help
 	@$(say) 'checking the model of the consensus protocol'
 	@$(PYTHON) spec/check.py $(ARGS)
 
-# The other tests reach the packages only through the code that these test.
+# These tests cover all the code that uses third-party packages directly.
 near_packages := core/test_encoding.py storage transport actors client/test_sync.py client/test_aio.py client/test_ending.py
 
-lowest: $(VENV)-lowest/.lowest ## run tests with the lowest versions of packages that pyproject.toml allows
-	@$(say) 'running tests with the lowest versions of packages'
+lowest: $(VENV)-lowest/.lowest ## run tests with the lowest dependency versions that pyproject.toml allows
+	@$(say) 'running tests with the lowest dependency versions'
 	@$(VENV)-lowest/bin/python -m pytest -n 4 --dist worksteal $(addprefix tests/,$(near_packages)) $(ARGS)
 
 check: $(VENV)/.dev ## check format, style, imports and types
 	@$(say) 'checking format, style, imports and types'
 	@found=$$($(BIN)/ruff format --check --output-format concise .) || \
-	  { $(say) "$$found" '`make format` mends this'; exit 1; }
+	  { $(say) "$$found" 'run `make format` to fix this'; exit 1; }
 	@$(BIN)/ruff check --quiet .
 	@$(BIN)/python tools/make_blocking.py --check
 	@found=$$($(BIN)/lint-imports --no-cache) || { $(say) "$$found"; exit 1; }
 	@$(BIN)/mypy --no-error-summary
 
-format: $(VENV)/.dev ## format the sources, and write the blocking client anew
-	@$(say) 'formatting the sources, and writing the blocking client from the asyncio one'
+format: $(VENV)/.dev ## format the sources and regenerate the blocking client
+	@$(say) 'formatting the sources and regenerating the blocking client'
 	@$(BIN)/ruff format --quiet .
 	@$(BIN)/ruff check --quiet --fix .
 	@$(BIN)/python tools/make_blocking.py
 
-bench: $(VENV)/.bench ## compare the speed with that of etcd, Redis and PostgreSQL; ARGS=--help says more
+bench: $(VENV)/.bench ## benchmark against etcd, Redis and PostgreSQL; see ARGS=--help
 	@$(BIN)/python -m bench.compare $(ARGS)
 
-# `up` ends when a leader is known: until then nobody is served.
+# `up` waits for a leader, because no requests are served until there is one.
 NODES   ?= 3
 SECURE  ?= 0
 COMPOSE ?= docker compose
@@ -86,14 +86,14 @@ up: ## start a cluster in containers; NODES=5 for five nodes, SECURE=1 for encry
 	@LESSOR_MORE_MEMBERS=$(members_$(NODES)) $(compose_$(NODES)) up --detach --build --remove-orphans
 	@deadline=$$(($$(date +%s) + 120)); until $(compose_3) exec -T node1 lessor status >/dev/null 2>&1; do \
 	  [ $$(date +%s) -lt $$deadline ] || { $(compose_3) logs --tail 5 init >&2; \
-	    $(say) 'no node leads after two minutes; see `$(COMPOSE) logs`, or end a cluster of another size with `make down`'; exit 1; }; sleep 1; done
+	    $(say) 'no leader after two minutes; see `$(COMPOSE) logs`, or remove a cluster of a different size with `make down`'; exit 1; }; sleep 1; done
 	@[ $(SECURE) = 0 ] || (umask 077 && $(compose_3) exec -T node1 cat /keys/client.key >compose.key)
-	@$(say) 'ready. Programs on this machine reach it with:'
+	@$(say) 'ready. To connect from this machine:'
 	@echo 'export LESSOR_ENDPOINTS=$(published)'
 	@[ $(SECURE) = 0 ] || echo 'export LESSOR_KEY="$(CURDIR)/compose.key" COMPOSE_FILE=compose.yaml:compose.secure.yaml'
 
-down: ## end the cluster in containers, and remove its data
-	@$(say) 'ending the cluster in containers'
+down: ## stop the cluster in containers and remove its data
+	@$(say) 'stopping the cluster in containers'
 	@$(COMPOSE) $(with_keys) --profile five down --volumes --remove-orphans
 	@rm -f compose.key
 
@@ -105,14 +105,14 @@ chaos-smoke: $(VENV)/.dev ## the same for fifty seconds
 	@$(say) 'testing a cluster in containers under faults'
 	@$(BIN)/python -m tests.chaos.compose_run --seconds 50 $(ARGS)
 
-# The environment goes only if it is one: VENV may have been set to anything.
+# VENV could point anywhere, so remove it only if it is a virtual environment.
 clean: ## remove the environment, caches and builds
 	@$(say) 'removing the environment, caches and builds'
 	@if [ -f $(VENV)/pyvenv.cfg ]; then rm -rf $(VENV) $(VENV)-lowest; fi
 	@rm -rf build dist src/*.egg-info .hypothesis .mypy_cache .pytest_cache .ruff_cache
 	@find . -name __pycache__ -type d -not -path './.git/*' -prune -exec rm -rf {} +
 
-# An installation is repeated when pyproject.toml has changed since; the development one holds the server too.
+# Reinstall whenever pyproject.toml changes. The development install includes the server.
 $(VENV)/.server: pyproject.toml $(VENV)/pyvenv.cfg | python links
 	@if [ $(VENV)/.dev -nt pyproject.toml ]; then touch $@; else $(say) 'installing lessor[server] into $(VENV)' && \
 	  $(BIN)/python -m pip install -qq -e '.[server]' && touch $@; fi
@@ -127,7 +127,7 @@ $(VENV)/.dev: pyproject.toml $(VENV)/pyvenv.cfg | python links
 	@$(BIN)/python -m pip install -qq -e '.[dev]'
 	@touch $@ $(VENV)/.server
 
-# It takes the tools for testing from the development environment, which saves minutes. Its own packages come first.
+# Borrow the test tools from the development environment, which saves minutes. This environment's packages take priority.
 $(VENV)-lowest/.lowest: $(VENV)/.dev tests/packaging/lowest.py
 	@rm -rf $(VENV)-lowest
 	@$(MAKE) --no-print-directory VENV=$(VENV)-lowest $(VENV)-lowest/pyvenv.cfg
@@ -135,7 +135,7 @@ $(VENV)-lowest/.lowest: $(VENV)/.dev tests/packaging/lowest.py
 	@$(BIN)/python -c '$(site)' >"$$($(VENV)-lowest/bin/python -c '$(site)')/development.pth"
 	@touch $@
 
-# Debian keeps ensurepip in a package of its own; without it the interpreter's own pip brings pip into the environment.
+# Debian keeps ensurepip in a separate package. Without it, bootstrap pip with the interpreter's own pip.
 $(VENV)/pyvenv.cfg: | python links
 	@$(say) 'creating the environment $(VENV)'
 	@if $(PYTHON) -c 'import ensurepip, venv' 2>/dev/null; then $(PYTHON) -m venv $(VENV); \
@@ -143,12 +143,12 @@ $(VENV)/pyvenv.cfg: | python links
 	|| { rm -rf $(VENV); exit 1; }
 	@touch $@
 
-# Some programs that unpack a zip file make small text files of the links in it: they become links again.
+# Some unzip tools turn symlinks into small text files. Restore the links.
 links:
 	@for link in src/lessor/*; do \
 	  if [ -f $$link ] && [ ! -L $$link ] && [ "$$(head -c 6 $$link)" = ../../ ]; then ln -sf "$$(cat $$link)" $$link; fi; done
 
-# Refuses an interpreter that is too old, and one that is not the one that the environment was made with.
+# Reject an interpreter that is too old or differs from the one that created the environment.
 python:
 	@command -v $(PYTHON) >/dev/null || { $(say) '$(PYTHON) was not found; choose the interpreter with PYTHON=...'; exit 1; }
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \

@@ -19,7 +19,7 @@ TIMEOUT_SECONDS = 120
 MEMORY_MB = 2048
 DEPTH = 10_000
 
-# Spin exits with 0 and reports no errors even if it has searched only a part of the states.
+# Spin exits with 0 and reports no errors even if the search was incomplete.
 CUT_OFF = re.compile(r"max search depth too small|reached -DMEMLIM bound|out of memory|Search not completed")
 
 EXAMPLES = """examples:
@@ -30,12 +30,12 @@ EXAMPLES = """examples:
 
 @dataclass(frozen=True)
 class Check:
-    """One search of the model."""
+    """A configuration of the model to verify."""
 
     name: str
     defines: str
     reaches: str = ""
-    """The witnesses that the search must meet."""
+    """The witness states that the search must reach."""
     violates: str = ""
     """For a known bug: the assertion that must fail."""
 
@@ -49,7 +49,7 @@ CHANGES = "new_members_choose entry_chosen_again change_recovered change_interru
 JOINS = "joiner_copies_before_change joiner_completes_quorum joiner_leads"
 CRASHES = "crash_before_promise_is_sent crash_before_accepted_is_sent"
 
-# Each bug is added to a configuration that passes without it, or to a part of one: so the bug causes the failure.
+# Each bug is injected into a passing configuration, or a subset of one, so any failure is due to the bug.
 CHECKS = (
     Check("replace", REPLACE, reaches=f"{CHANGES} {JOINS} no_op_replaces_change old_members_choose_after_new"),
     Check("crash", CRASH, reaches=f"{CHANGES} {JOINS} {CRASHES} chosen_during_later_election chosen_after_disk_loss"),
@@ -77,20 +77,20 @@ class Result:
 
 
 class ToolError(Exception):
-    """Spin, the compiler or the search did not run to its end."""
+    """Spin, the compiler or the verifier failed or timed out."""
 
 
 def run(directory: Path, *command: str) -> str:
-    """Return the output of a command."""
+    """Run a command and return its stdout."""
     try:
-        done = subprocess.run(
+        process = subprocess.run(
             command, cwd=directory, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False
         )
     except subprocess.TimeoutExpired:
         raise ToolError(f"{command[0]} did not finish within {TIMEOUT_SECONDS} seconds") from None
-    if done.returncode:
-        raise ToolError(f"{command[0]} exited with {done.returncode}:\n{done.stdout}{done.stderr}")
-    return done.stdout
+    if process.returncode:
+        raise ToolError(f"{command[0]} exited with {process.returncode}:\n{process.stdout}{process.stderr}")
+    return process.stdout
 
 
 def search(check: Check, directory: Path) -> str:
@@ -102,7 +102,7 @@ def search(check: Check, directory: Path) -> str:
     if check.violates:
         defines.append(f"-DONLY={check.violates}")
     run(directory, "spin", *defines, "-a", MODEL.name)
-    # A bug is found in less time than optimizing takes. Partial-order reduction gains nothing: all steps are global.
+    # Finding a bug is faster than optimizing the build. Partial-order reduction gains nothing: all steps are global.
     options = ["-O0" if check.violates else "-O1", "-DSAFETY", "-DNOREDUCE", "-DNOCOMP", f"-DMEMLIM={MEMORY_MB}"]
     run(directory, "gcc", "-w", *options, "-o", "pan", "pan.c")
     report = run(directory, "./pan", "-n", f"-m{DEPTH}", "-w23")
@@ -113,8 +113,8 @@ def search(check: Check, directory: Path) -> str:
     return report
 
 
-def judge(check: Check, report: str) -> tuple[bool, str]:
-    """Return whether the verifier's report is the expected one, and what it says."""
+def evaluate_report(check: Check, report: str) -> tuple[bool, str]:
+    """Return whether the verifier's report matches the expectation, and a summary of it."""
     if violation := re.search(r"assertion violated (\S+)", report):
         return violation[1] == check.violates, f"violates {violation[1]}"
     if not re.search(r"errors: 0$", report, re.MULTILINE):
@@ -130,20 +130,20 @@ def judge(check: Check, report: str) -> tuple[bool, str]:
 
 
 def cpu_seconds() -> float:
-    """Return the processor time of all commands so far."""
+    """Return the CPU time used by child processes so far."""
     times = os.times()
     return times.children_user + times.children_system
 
 
-def perform(check: Check) -> Result:
-    """Run one check in a directory of its own."""
+def run_check(check: Check) -> Result:
+    """Run one check in its own directory."""
     started, directory = cpu_seconds(), BUILD / check.name
     try:
         report = search(check, directory)
     except ToolError as error:
         report, passed, detail = "", False, str(error)
     else:
-        passed, detail = judge(check, report)
+        passed, detail = evaluate_report(check, report)
         if not passed:
             detail += f"; see the .txt files in {directory}"
     states = re.search(r"(\S+) states, stored", report)
@@ -151,7 +151,7 @@ def perform(check: Check) -> Result:
 
 
 def main() -> int:
-    """Run the checks that the command line names, and return the exit code."""
+    """Run the checks named on the command line and return the exit code."""
     checks = {check.name: check for check in CHECKS}
     parser = argparse.ArgumentParser(
         description=__doc__, epilog=EXAMPLES, formatter_class=argparse.RawDescriptionHelpFormatter
@@ -166,7 +166,7 @@ def main() -> int:
         return 1
     passed = True
     for name in arguments.names or checks:
-        result = perform(checks[name])
+        result = run_check(checks[name])
         passed &= result.passed
         verdict = "ok" if result.passed else "FAILED"
         line = f"{verdict:6} {name:21} {result.states:>9,} states {result.cpu_seconds:5.1f} s  {result.detail}"

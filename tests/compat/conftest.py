@@ -1,4 +1,4 @@
-"""Each compatibility test runs plainly, with a restart of all nodes after each command, and with a new leader."""
+"""Runs each compatibility test three ways: undisturbed, and with a full restart or an election after each command."""
 
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The service as users of the four original systems see it, optionally with a restart or an election per command."""
+"""An in-memory service for the compatibility tests, optionally with a restart or an election after each command."""
 
 from collections.abc import Generator
 from typing import Any, TypeVar
@@ -55,11 +55,11 @@ T = TypeVar("T")
 
 
 class Refused(Exception):
-    """The service refused; the text starts with the failure code."""
+    """The service rejected an operation. The message starts with the failure code."""
 
 
 class Service:
-    """A lease state that goes through one of these ways. Durations are in seconds."""
+    """A state machine that runs in one of the three disruption modes. Durations are in seconds."""
 
     def __init__(self, way: str, tables: LeaseTables | None = None) -> None:
         self.way = way
@@ -89,9 +89,9 @@ class Service:
             raise Refused(f"{result.code}: {result.detail}")
         return result
 
-    def in_one_batch(self, *asked: "tuple[User, Operation]") -> list[Result]:
+    def in_one_batch(self, *requests: "tuple[User, Operation]") -> list[Result]:
         """Execute operations of several users in one batch."""
-        results = self._leases.batch(*[self._leases.command(user.session, one, user.number()) for user, one in asked])
+        results = self._leases.batch(*[self._leases.command(user.session, op, user.number()) for user, op in requests])
         self._after_command()
         return results
 
@@ -109,7 +109,7 @@ class Service:
         )
 
     def notices(self, user: "User") -> list[ClaimStatus]:
-        """Return what was pushed to a user's session since the last call."""
+        """Return the notices pushed to a user's session since the last call."""
         return self._leases.told(user.session)
 
     def _after_command(self) -> None:
@@ -161,8 +161,8 @@ class User:
             while True:
                 operation = steps.send(self.ask(operation))
         except StopIteration as end:
-            found: T = end.value
-            return found
+            value: T = end.value
+            return value
 
     # --- sessions ----------------------------------------------------------------------------------------------------
 
@@ -191,20 +191,20 @@ class User:
     # --- claims ------------------------------------------------------------------------------------------------------
 
     def lock(self, *wants: Name | Resource, wait: float = -1, **how: Any) -> "Turn":
-        """Claim everything together; by default, wait forever."""
+        """Claim all resources atomically, waiting indefinitely by default."""
         turn = self.try_lock(*wants, wait=wait, **how)
         assert turn is not None, "this was denied"
         return turn
 
     def try_lock(self, *wants: Name | Resource, wait: float = 0, **how: Any) -> "Turn | None":
-        """Claim everything now or nothing."""
-        answer = self.ask(self.claim(*wants, wait=wait, **how))
-        if isinstance(answer, Denied):
+        """Claim all resources atomically, without waiting."""
+        response = self.ask(self.claim(*wants, wait=wait, **how))
+        if isinstance(response, Denied):
             return None
-        if isinstance(answer, DeadlockDetected):
-            raise Refused(f"deadlock: {[link.holder for link in answer.circle]}")
-        assert isinstance(answer, ClaimStatus)
-        return Turn(self, answer)
+        if isinstance(response, DeadlockDetected):
+            raise Refused(f"deadlock: {[link.holder for link in response.circle]}")
+        assert isinstance(response, ClaimStatus)
+        return Turn(self, response)
 
     def claim(
         self,
@@ -272,7 +272,7 @@ class User:
 
 
 class Turn:
-    """A user's claim, from its queue place to its end; its status is requested anew each time."""
+    """A handle to a user's claim, whether waiting, held or ended. Its status is fetched on every access."""
 
     def __init__(self, user: User, status: ClaimStatus) -> None:
         self.user = user
@@ -303,14 +303,14 @@ class Turn:
 
     @property
     def token(self) -> int:
-        """The token of the grant, even after its end."""
+        """The fencing token, which remains available after the lease ends."""
         if not self._token:
             self.status()
         return self._token
 
     @property
     def left(self) -> float:
-        """The remaining time without a renewal."""
+        """The time remaining until expiry."""
         status = self.status()
         return (status.expires_at_ms - self.user.service.state.clock_ms) / 1000
 
@@ -334,7 +334,7 @@ class Turn:
 
 
 class Watch:
-    """Changes on a path since the last look, in the terms of YDB's watches."""
+    """Tracks changes to a path between polls, as YDB's watches do."""
 
     def __init__(self, user: User, path: tuple[str, ...], *, below: bool) -> None:
         self._user = user

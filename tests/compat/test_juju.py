@@ -1,4 +1,4 @@
-"""What users of Juju's leases expect: claim, extend, revoke and check by holder name; waits, pins, listings."""
+"""Juju lease semantics: claim, extend, revoke and check by holder name, plus waits, pins and listings."""
 
 from collections.abc import Generator
 from typing import Any
@@ -154,7 +154,7 @@ def test_claim_lease_raced_by_the_same_holder_extends(juju: User, service: Servi
     assert one.end().token == other.token
 
 
-def test_claim_lease_that_expires_during_its_extension_is_claimed_anew(juju: User, service: Service) -> None:
+def test_claim_lease_that_expires_during_its_extension_is_claimed_again(juju: User, service: Service) -> None:
     old = claim(juju, "redis", "redis/0", 1)
     one = Interrupted(juju, holders.claim("default", ("redis",), "redis/0", 60_000))
     one.step()
@@ -191,7 +191,7 @@ def test_extend_lease_cannot_shorten_lease(juju: User) -> None:
     assert extend(juju, "redis", "redis/0", 30).expires_at_ms == first.expires_at_ms
 
 
-def test_cannot_extend_an_unheld_lease_or_that_of_another(juju: User) -> None:
+def test_cannot_extend_an_unheld_lease_or_another_holders(juju: User) -> None:
     with pytest.raises(NotHeldError):
         extend(juju, "redis", "redis/0", 60)
     claim(juju, "redis", "redis/1", 60)
@@ -201,7 +201,7 @@ def test_cannot_extend_an_unheld_lease_or_that_of_another(juju: User) -> None:
 
 
 def test_a_stale_lease_can_be_extended_only_while_pinned(service: Service, juju: User) -> None:
-    """Here an overdue lease ends at once, so what Juju calls stale exists only while a pin keeps it."""
+    """An overdue lease expires immediately here, so Juju's stale leases exist only while pinned."""
     pin(juju, "redis", "machine-1")
     held = claim(juju, "redis", "redis/0", 10)
     service.wait(15)
@@ -262,7 +262,7 @@ def test_extend_lease_gives_up_when_the_state_changes_too_quickly(juju: User) ->
 
 
 def test_cannot_expire_lease_before_expiry(service: Service, juju: User) -> None:
-    """P4: there is no call for it, and only the lease clock decides about expiry."""
+    """P4: no call forces an expiry; only the lease clock does."""
     claim(juju, "redis", "redis/0", 10)
     extend(juju, "redis", "redis/0", 60)
     service.wait(59)
@@ -285,7 +285,7 @@ def test_revoke_lease_ends_it_at_once(juju: User) -> None:
     assert claim(juju, "redis", "redis/1", 60).token
 
 
-def test_revoking_an_absent_lease_is_fine_but_that_of_another_is_refused(juju: User) -> None:
+def test_revoking_an_absent_lease_succeeds_but_revoking_another_holders_is_refused(juju: User) -> None:
     assert not revoke(juju, "redis", "redis/0")
     claim(juju, "redis", "redis/1", 60)
     with pytest.raises(NotHeldError, match="redis/1"):
@@ -325,8 +325,8 @@ def test_wait_until_expired_ends_with_the_lease(service: Service, juju: User, en
     else:
         revoke(juju, "redis", "redis/0")
     assert all(wait.gone for wait in waits), "all wake together: nobody of them stands in line"
-    [told] = waits[0].user.notices
-    assert (told.claim, told.phase, told.why) == (waits[0].number, ClaimPhase.GONE, "it is free")
+    [notice] = waits[0].user.notices
+    assert (notice.claim, notice.phase, notice.why) == (waits[0].number, ClaimPhase.GONE, "it is free")
     assert not juju.owners("redis")
 
 
@@ -353,12 +353,12 @@ def test_wait_until_expired_wakes_even_if_the_lease_is_claimed_again_at_once(
 ) -> None:
     """No lost wake-up: in Juju, a lease that changes hands between two ticks wakes nobody."""
     held = anna.lock("redis", ttl=30, detached=True)
-    next_one = ben.lock("redis", ttl=30)
+    successor = ben.lock("redis", ttl=30)
     wait = juju.wait_until_free("redis")
     held.release()
-    assert next_one.held
+    assert successor.held
     assert wait.gone
-    assert [told.why for told in juju.notices] == ["it is free"]
+    assert [notice.why for notice in juju.notices] == ["it is free"]
 
 
 def test_wait_until_expired_waits_for_leases_above_and_below_the_path(service: Service, anna: User, ben: User) -> None:
@@ -454,7 +454,7 @@ def test_a_transaction_succeeds_while_the_lease_is_held_despite_an_extension(ser
     assert service.state.registers.get("default", ("note",)).data == b"leader was here"
 
 
-def test_a_transaction_is_declined_when_the_lease_is_vacant_or_anothers(service: Service, juju: User) -> None:
+def test_a_transaction_is_declined_when_the_lease_is_vacant_or_held_by_another(service: Service, juju: User) -> None:
     note = juju.lock("note")
     claim(juju, "redis", "redis/0", 30)
     service.wait(30)

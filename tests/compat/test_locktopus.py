@@ -1,4 +1,4 @@
-"""What users of Locktopus expect of sets of paths, with a restart or a new leader after each command."""
+"""Locktopus semantics for sets of paths, also with a restart or an election after each command."""
 
 import random
 
@@ -109,7 +109,7 @@ def test_partial_read_overlap_shares_reads_and_waits_for_writes(anna: User, ben:
     assert three.held
 
 
-def test_a_waiting_set_holds_nothing_but_keeps_its_place_on_every_path(anna: User, ben: User, carl: User) -> None:
+def test_a_waiting_set_holds_nothing_but_keeps_its_position_on_every_path(anna: User, ben: User, carl: User) -> None:
     """In Locktopus, some paths may be held while others are awaited; here a set is granted as a whole."""
     one = anna.lock(write("a"))
     both = ben.lock(write("a"), write("b"))
@@ -242,7 +242,7 @@ def test_a_claim_of_another_user_cannot_be_cancelled(anna: User, ben: User) -> N
 
 
 def test_cancelling_a_claim_that_was_just_granted_releases_it(anna: User, ben: User, carl: User) -> None:
-    """Grant and withdrawal crossed: the server says which came first."""
+    """The cancellation races with the grant, and the server reports which came first."""
     first, leaver, behind = anna.lock("a"), ben.lock("a"), carl.lock("a")
     first.release()
     assert leaver.cancel() == ClaimPhase.HELD
@@ -311,12 +311,12 @@ def test_a_stuck_holder_is_ended_by_max_hold_or_by_an_operator(service: Service,
         service.wait(10)
         anna.ping()
     assert (turn.gone, waiter.held) == (True, True)
-    [told] = anna.notices
-    assert told.why == "it was held for as long as it may be"
+    [notice] = anna.notices
+    assert notice.why == "it was held for as long as it may be"
     behind = anna.lock("a")
     service.user("operator").ask(Break(waiter.token, "it hangs"))
     assert behind.held
-    assert [told.why for told in ben.notices if told.phase == ClaimPhase.GONE] == ["it hangs"]
+    assert [notice.why for notice in ben.notices if notice.phase == ClaimPhase.GONE] == ["it hangs"]
 
 
 # --- describing ------------------------------------------------------------------------------------------------------
@@ -381,7 +381,7 @@ def overlap(one: tuple[Resource, ...], other: tuple[Resource, ...]) -> tuple[boo
     return bool(pairs), any(a.mode != Mode.READ or b.mode != Mode.READ for a, b in pairs)
 
 
-def test_random_sets_never_conflict_overtake_or_wait_without_reason(chance: random.Random, service: Service) -> None:
+def test_random_sets_never_conflict_overtake_or_wait_needlessly(rng: random.Random, service: Service) -> None:
     """Locktopus's endless search for collisions, extended by the root, the order and stuck waits.
 
     P3, P7: after each step, no two held claims conflict, and each waiting claim has an earlier one, held or waiting,
@@ -390,17 +390,17 @@ def test_random_sets_never_conflict_overtake_or_wait_without_reason(chance: rand
     users = [service.user(timeout=1800) for _ in range(4)]
     alive: list[tuple[Turn, tuple[Resource, ...]]] = []
     for _ in range(60):
-        if len(alive) < 8 and chance.random() < 0.6:
+        if len(alive) < 8 and rng.random() < 0.6:
             wants = tuple(
                 Resource(
-                    tuple(chance.choice("abc") for _ in range(chance.choice([0, 1, 1, 2, 2, 3]))),
-                    chance.choice([Mode.WRITE, Mode.READ]),
+                    tuple(rng.choice("abc") for _ in range(rng.choice([0, 1, 1, 2, 2, 3]))),
+                    rng.choice([Mode.WRITE, Mode.READ]),
                 )
-                for _ in range(chance.randint(1, 3))
+                for _ in range(rng.randint(1, 3))
             )
-            alive.append((chance.choice(users).lock(*wants), wants))
+            alive.append((rng.choice(users).lock(*wants), wants))
         elif alive:
-            alive.pop(chance.randrange(len(alive)))[0].cancel()
+            alive.pop(rng.randrange(len(alive)))[0].cancel()
         held = {turn.number: turn.held for turn, _ in alive}
         for place, (turn, wants) in enumerate(alive):
             earlier = [(held[other.number], overlap(wants, has)) for other, has in alive[:place]]

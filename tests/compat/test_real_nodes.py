@@ -1,4 +1,4 @@
-"""The most important behaviours again on real nodes: processes, sockets and files, restarted and killed."""
+"""Repeats the key compatibility tests against real node processes, which are restarted and killed."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -52,7 +52,7 @@ T = TypeVar("T")
 
 @pytest.fixture(autouse=True, params=["real nodes"])
 def service() -> None:
-    """Replaces the shared fixture: these tests start and stop their own nodes."""
+    """Override the shared fixture, because these tests manage their own nodes."""
 
 
 @pytest.fixture
@@ -86,7 +86,7 @@ def run(client: lessor.Client, steps: holders.Steps[T]) -> T:
 
 
 def test_a_session_can_be_resumed_with_its_key_after_its_process_died(tmp_path: Path) -> None:
-    """As in YDB: with all its leases and waits, not with another key, and requests of the dead process do not count."""
+    """As in YDB, leases and waits carry over. A wrong key is rejected, as are the dead process's requests."""
     with lessor.embedded(tmp_path) as node:
         with Wire(node.endpoints, key("other")).open() as other, Wire(node.endpoints, key("one")).open() as one:
             held = one.ask(claim(write("a")))
@@ -105,7 +105,7 @@ def test_a_session_can_be_resumed_with_its_key_after_its_process_died(tmp_path: 
             assert isinstance(again.ask(CloseSession()), SessionClosed)
 
 
-def test_the_owner_of_a_session_is_told_when_it_is_taken_over(tmp_path: Path) -> None:
+def test_the_owner_of_a_session_is_notified_when_it_is_taken_over(tmp_path: Path) -> None:
     with (
         lessor.embedded(tmp_path) as node,
         Wire(node.endpoints, key("one")).open() as old,
@@ -113,7 +113,7 @@ def test_the_owner_of_a_session_is_told_when_it_is_taken_over(tmp_path: Path) ->
     ):
         token = old.ask(claim(write("a"))).token
         assert isinstance(new.attach(old.session, 1), SessionOpened)
-        until(lambda: [told for told in old.listen() if isinstance(told, SessionStolen)], "the news of the theft")
+        until(lambda: [events for events in old.listen() if isinstance(events, SessionStolen)], "the news of the theft")
         refused = old.ask(Release(token))
         assert isinstance(refused, Failed)
         assert refused.code == SESSION_STOLEN
@@ -134,7 +134,7 @@ def test_the_session_of_a_dead_process_ends_at_its_timeout_with_its_leases_and_w
 
 
 def test_the_queue_order_survives_the_death_of_the_leader(cluster: Cluster) -> None:
-    """P7: waiters keep their places, and later ones queue behind them."""
+    """P7: waiters keep their positions, and later arrivals queue behind them."""
     wires = [Wire(cluster.endpoints, key(f"wire-{number}")).open() for number in range(4)]
     try:
         holder = wires[0].ask(claim(write("job")))
@@ -156,8 +156,8 @@ def test_the_queue_order_survives_the_death_of_the_leader(cluster: Cluster) -> N
             wire.vanish()
 
 
-def test_a_leader_cut_off_from_its_peers_answers_no_describe(cluster: Cluster) -> None:
-    """Its information could be outdated, while the others grant the lock anew."""
+def test_a_partitioned_leader_does_not_serve_describe(cluster: Cluster) -> None:
+    """Its state could be stale, because the majority may have granted the lock again."""
     with Wire(cluster.endpoints, key("one")).open() as one:
         one.ask(claim(write("job")))
         old = cluster.wait_for_leader()
@@ -178,13 +178,13 @@ def test_a_grant_is_pushed_to_the_waiter(tmp_path: Path) -> None:
         held = one.ask(claim(write("a", "b")))
         waiting = two.ask(claim(write("a")))
         one.ask(Release(held.token))
-        told = until(lambda: [each for each in two.listen() if isinstance(each, Notice)], "the news of the grant")
-        assert (told[0].status.claim, told[0].status.phase) == (waiting.claim, HELD)
+        events = until(lambda: [each for each in two.listen() if isinstance(each, Notice)], "the news of the grant")
+        assert (events[0].status.claim, events[0].status.phase) == (waiting.claim, HELD)
 
 
 @contextmanager
 def restarted(first: Callable[[Wire], int], data: Path) -> Iterator[tuple[Wire, int, Embedded]]:
-    """Do something on a node, restart it on its data, and resume the session."""
+    """Run a setup step, restart the node on the same data directory, and resume the session."""
     with lessor.embedded(data) as node, Wire(node.endpoints, key("one")).open() as one:
         found = first(one)
         session = one.session

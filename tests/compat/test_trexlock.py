@@ -1,4 +1,4 @@
-"""What users of TrexLock expect of a lock, also with a restart or a new leader after each command."""
+"""TrexLock semantics, also with a restart or an election after each command."""
 
 from lessor.core.wire.commands import ANY_VERSION, CreateNamespace, NamespaceConfig, PutRegister, Release, Renew
 from lessor.core.wire.results import ClaimStatus, Denied, NotHeld, Released, Renewed, VersionDiffers
@@ -24,12 +24,12 @@ def test_try_lock_returns_nothing_while_another_user_holds_the_lock(service: Ser
 
 def test_one_of_ten_simultaneous_tries_gets_the_lock(service: Service) -> None:
     users = [service.user() for _ in range(10)]
-    answers = service.in_one_batch(*[(user, user.claim("job", ttl=30)) for user in users])
-    assert [type(answer) for answer in answers] == [ClaimStatus] + [Denied] * 9
+    responses = service.in_one_batch(*[(user, user.claim("job", ttl=30)) for user in users])
+    assert [type(response) for response in responses] == [ClaimStatus] + [Denied] * 9
     assert users[0].holder("job") == users[0].name
 
 
-def test_release_says_whether_the_lock_was_held(anna: User, ben: User) -> None:
+def test_release_reports_whether_the_lock_was_held(anna: User, ben: User) -> None:
     lock = anna.lock("job", ttl=30)
     assert lock.release()
     assert not anna.owners("job")
@@ -153,7 +153,7 @@ def test_two_locks_expiring_in_the_same_millisecond_do_not_affect_later_holders(
     assert later.held
 
 
-def test_a_lock_delay_keeps_the_name_closed_after_an_expiry(service: Service, anna: User) -> None:
+def test_a_lock_delay_blocks_the_name_after_an_expiry(service: Service, anna: User) -> None:
     """TrexLock accepts a safety gap but ignores it; here it is the namespace's lock-delay."""
     anna.ask(CreateNamespace("gap", NamespaceConfig(lock_delay_ms=10_000)))
     holder, other = service.user("holder", namespace="gap"), service.user("other", namespace="gap")

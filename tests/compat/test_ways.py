@@ -11,7 +11,7 @@ def test_each_command_is_followed_by_its_restart_or_election(service: Service, a
     assert service.state.held == 1
 
 
-def test_the_clock_advances_only_as_told(service: Service, anna: User) -> None:
+def test_the_clock_advances_only_on_request(service: Service, anna: User) -> None:
     before = service.state.clock_ms
     for _ in range(10):
         anna.ping()

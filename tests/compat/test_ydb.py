@@ -1,4 +1,4 @@
-"""What users of YDB's coordination nodes expect of semaphores, with a restart or a new leader after each command."""
+"""YDB coordination semaphore semantics, also with a restart or an election after each command."""
 
 from typing import Any
 
@@ -91,8 +91,8 @@ def test_force_deleting_a_semaphore_notifies_owners_and_waiters(service: Service
     service.user().ask(DeleteSemaphore(*S, force=True))
     assert owner.gone
     assert waiter.gone
-    told = [anna.notices, ben.notices]
-    assert [[status.why for status in each] for each in told] == [["the semaphore was deleted"]] * 2
+    notices = [anna.notices, ben.notices]
+    assert [[status.why for status in batch] for batch in notices] == [["the semaphore was deleted"]] * 2
     with pytest.raises(Refused, match="no_such_semaphore"):
         try_acquire(ben, 1)
 
@@ -158,7 +158,7 @@ def test_a_wait_ends_exactly_at_its_timeout(service: Service, anna: User, ben: U
 
 
 def test_a_wait_timeout_continues_after_a_restart(service: Service, anna: User, ben: User) -> None:
-    """In YDB, each restart starts the wait again with its full length."""
+    """In YDB, each restart resets the wait timeout."""
     create(anna, 1)
     acquire(anna, 1)
     turn = acquire(ben, 1, wait=30)
@@ -185,7 +185,7 @@ def test_a_wait_without_timeout_lasts_as_long_as_its_session(service: Service, a
 
 
 def test_a_shared_acquisition_waits_behind_a_waiting_exclusive_one(anna: User, ben: User, carl: User) -> None:
-    """The first waiter blocks all behind it, even if they would fit."""
+    """The head of the queue blocks the waiters behind it, even those that would fit."""
     reader = anna.lock(shared())
     writer = ben.lock(exclusive())
     behind = carl.lock(shared())
@@ -199,9 +199,9 @@ def test_a_shared_acquisition_waits_behind_a_waiting_exclusive_one(anna: User, b
 def test_grants_continue_from_the_head_while_each_fits(service: Service) -> None:
     users = [service.user() for _ in range(6)]
     create(users[0], 10)
-    all_of_it = acquire(users[0], 10)
+    whole_capacity = acquire(users[0], 10)
     turns = [acquire(user, count) for user, count in zip(users[1:], (3, 4, 3, 1, 1), strict=True)]
-    all_of_it.release()
+    whole_capacity.release()
     assert [turn.held for turn in turns] == [True, True, True, False, False]
     turns[1].release()
     assert [turn.held for turn in turns] == [True, False, True, True, True]
@@ -267,7 +267,9 @@ def test_changing_an_exclusive_acquisition_to_shared_admits_readers(anna: User, 
     assert (turn.held, reader.held) == (True, True)
 
 
-def test_a_waiter_that_reduces_its_count_keeps_its_place_and_may_be_granted(anna: User, ben: User, carl: User) -> None:
+def test_a_waiter_that_reduces_its_count_keeps_its_position_and_may_be_granted(
+    anna: User, ben: User, carl: User
+) -> None:
     create(anna, 10)
     acquire(anna, 8)
     waiter, behind = acquire(ben, 5), acquire(carl, 1)
@@ -299,9 +301,9 @@ def test_a_waiters_new_timeout_counts_from_the_change(service: Service, anna: Us
 def test_a_waiter_with_a_new_timeout_of_zero_is_granted_or_gives_up(anna: User, ben: User, carl: User) -> None:
     create(anna, 10)
     acquire(anna, 8)
-    hopeless, hopeful = acquire(ben, 5), acquire(carl, 5)
-    assert hopeless.amend(wait=0).phase == ClaimPhase.GONE
-    assert hopeful.amend(count=2, wait=0).phase == ClaimPhase.HELD
+    unsatisfiable, satisfiable = acquire(ben, 5), acquire(carl, 5)
+    assert unsatisfiable.amend(wait=0).phase == ClaimPhase.GONE
+    assert satisfiable.amend(count=2, wait=0).phase == ClaimPhase.HELD
     assert not anna.waiters("sem")
 
 
@@ -398,8 +400,10 @@ def test_describe_lists_owners_and_waiters_with_data_count_and_order(anna: User,
     acquire(ben, 7, data=b"b")
     acquire(carl, 1, data=b"c", wait=30)
     page = anna.describe("sem")
-    told = [(info.holder, info.session, info.data, info.resources[0].count, bool(info.token)) for info in page.claims]
-    assert told == [
+    summary = [
+        (info.holder, info.session, info.data, info.resources[0].count, bool(info.token)) for info in page.claims
+    ]
+    assert summary == [
         ("anna", anna.session, b"a", 6, True),
         ("ben", ben.session, b"b", 7, False),
         ("carl", carl.session, b"c", 1, False),
@@ -483,7 +487,7 @@ def test_an_invalid_semaphore_is_refused_with_the_limit(
     assert service.leftovers == 0
 
 
-def test_a_wait_is_limited_to_a_day_or_endless(anna: User) -> None:
+def test_a_wait_is_limited_to_a_day_or_unbounded(anna: User) -> None:
     with pytest.raises(BadRequest, match="wait must be between 0 s and 86400 s"):
         anna.lock("x", wait=86_401)
 
@@ -524,12 +528,12 @@ def test_election_example_campaigns_proclaims_observes_and_resigns(
     service: Service, anna: User, ben: User, carl: User
 ) -> None:
     """As in YDB's JavaScript client: the owner's data name the leader, and a watch reports the next one."""
-    leader, next_one = anna.lock(exclusive(), data=b"anna:1"), ben.lock(exclusive(), data=b"ben:1")
+    leader, successor = anna.lock(exclusive(), data=b"anna:1"), ben.lock(exclusive(), data=b"ben:1")
     observer = carl.watch("sem")
     leader.amend(data=b"anna:2")
     assert reported(observer.seen(), "owners")
     assert [info.data for info in carl.owners("sem")] == [b"anna:2"]
     leader.release()
     assert reported(observer.seen(), "owners")
-    assert next_one.held
+    assert successor.held
     assert [info.data for info in carl.owners("sem")] == [b"ben:1"]

@@ -1,4 +1,4 @@
-"""What users of YDB's coordination nodes expect of nodes and sessions, with a restart or new leader per command."""
+"""YDB coordination node and session semantics, also with a restart or an election after each command."""
 
 import pytest
 
@@ -58,7 +58,7 @@ def test_creating_an_existing_namespace_is_refused_and_changes_nothing(anna: Use
     assert anna.ask(DescribeNamespace("jobs")).config == config
 
 
-def test_alter_namespace_keeps_settings_that_are_not_given(anna: User) -> None:
+def test_alter_namespace_keeps_omitted_settings(anna: User) -> None:
     anna.ask(CreateNamespace("jobs", NamespaceConfig(default_ttl_ms=30_000, claims_max=5)))
     anna.ask(AlterNamespace("jobs", NamespaceConfig(KEEP, 60_000, KEEP, KEEP, KEEP)))
     described = anna.ask(DescribeNamespace("jobs"))
@@ -75,7 +75,7 @@ def test_dropping_a_namespace_in_use_needs_force(service: Service, anna: User) -
     turn = user.lock("x")
     anna.ask(DropNamespace("jobs", force=True))
     assert turn.gone
-    assert [told.why for told in user.notices] == ["its namespace was dropped"]
+    assert [notice.why for notice in user.notices] == ["its namespace was dropped"]
 
 
 def test_namespace_settings_apply_only_to_its_own_claims(service: Service, anna: User) -> None:
@@ -127,7 +127,7 @@ def test_an_expired_session_cannot_be_resumed(service: Service, anna: User) -> N
         anna.attach(1)
 
 
-def test_an_outdated_attachment_is_refused_and_an_equal_one_is_a_repetition(anna: User) -> None:
+def test_an_outdated_attachment_is_refused_and_an_equal_one_is_a_retry(anna: User) -> None:
     first = anna.attach(3)
     with pytest.raises(Refused, match="out_of_sequence"):
         anna.attach(2)
@@ -209,9 +209,9 @@ def test_one_command_keeps_many_sessions_alive(service: Service) -> None:
     users[2].stop()
     service.wait(8)
     pings = [number for user in users for number in (user.session, user.number(), 0, proof_of(user.key))]
-    kept = service._leases.ask(0, KeepAlive(tuple(pings)))
-    assert isinstance(kept, KeptAlive)
-    assert [bool(at) for at in kept.expires_at_ms] == [True, True, False]
+    retained = service._leases.ask(0, KeepAlive(tuple(pings)))
+    assert isinstance(retained, KeptAlive)
+    assert [bool(at) for at in retained.expires_at_ms] == [True, True, False]
     service.wait(8)
     assert users[0].ping().expires_at_ms > service.state.clock_ms
     with pytest.raises(Refused, match="session_expired"):

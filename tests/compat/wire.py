@@ -10,13 +10,13 @@ from lessor.core.wire.results import ClaimStatus, SessionOpened
 from lessor.transport import sockets
 from lessor.transport.packets import decode_packet, encode_packet
 
-PATIENCE_S = 30.0
-SILENCE_S = 0.5
-LOOK_MS = 10
+TIMEOUT_S = 30.0
+RETRY_AFTER_S = 0.5
+POLL_MS = 10
 
 
 class Wire:
-    """Sends one request at a time and repeats it at the next node until one answers."""
+    """Sends one request at a time, retrying on the next node until one responds."""
 
     def __init__(self, endpoints: str, key: bytes, timeout_ms: int = 30_000) -> None:
         self.key = key
@@ -25,7 +25,7 @@ class Wire:
         self.notices: list[Notice | SessionStolen] = []
         self._number = 0
         self._context = sockets.make_context()
-        self._sockets = {each: sockets.dealer(self._context, each) for each in endpoints.split(",")}
+        self._sockets = {item: sockets.dealer(self._context, item) for item in endpoints.split(",")}
         self._target = next(iter(self._sockets))
 
     def open(self) -> Self:
@@ -37,27 +37,27 @@ class Wire:
 
     def attach(self, session: int, attach: int) -> Any:
         """Take over a session with its number and key."""
-        answer = self.ask(AttachSession(session, self.key, attach, self.timeout_ms, "wire"))
-        if isinstance(answer, SessionOpened):
+        response = self.ask(AttachSession(session, self.key, attach, self.timeout_ms, "wire"))
+        if isinstance(response, SessionOpened):
             self.session = session
             self._number = attach * ATTACH_STEP
-        return answer
+        return response
 
     def ask(self, operation: Operation) -> Any:
-        """Return the answer to an operation; it takes effect once, however often it is sent."""
+        """Execute an operation and return its result. It takes effect once, however often it is retried."""
         self._number += 1
         session = 0 if isinstance(operation, OpenSession | AttachSession) else self.session
         request = encode_packet([Request(session, self._number, self._number, operation, proof_of(self.key))])
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + TIMEOUT_S
         sent_at = 0.0
         while time.monotonic() < deadline:
-            if time.monotonic() - sent_at > SILENCE_S:
+            if time.monotonic() - sent_at > RETRY_AFTER_S:
                 if sent_at:
                     self._next()
                 sent_at = time.monotonic() if sockets.send(self._sockets[self._target], [request]) else 0.0
                 if not sent_at:
                     self._next()
-            self._sockets[self._target].poll(LOOK_MS)
+            self._sockets[self._target].poll(POLL_MS)
             for message in self._heard():
                 if isinstance(message, Answer) and message.number == self._number:
                     return message.result
@@ -65,7 +65,7 @@ class Wire:
                     leader = getattr(message, "endpoint", "")
                     if leader in self._sockets and leader != self._target:
                         self._target, sent_at = leader, 0.0
-        raise AssertionError(f"no answer to {operation} in {PATIENCE_S} s")
+        raise AssertionError(f"no answer to {operation} in {TIMEOUT_S} s")
 
     def status(self, claim: int) -> ClaimStatus:
         """Return the status of a claim of this session."""
@@ -75,11 +75,11 @@ class Wire:
     def listen(self) -> list[Notice | SessionStolen]:
         """Return the notices since the last call."""
         self._heard()
-        told, self.notices = self.notices, []
-        return told
+        notices, self.notices = self.notices, []
+        return notices
 
     def vanish(self) -> None:
-        """Break the connections without a word, like a killed process."""
+        """Drop the connections abruptly, like a killed process."""
         self._context.destroy(linger=0)
 
     def __enter__(self) -> Self:

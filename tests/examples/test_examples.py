@@ -1,4 +1,4 @@
-"""Each example works as described, in its own processes with a real node."""
+"""Runs each example as a subprocess against a real node."""
 
 import os
 import queue
@@ -23,16 +23,16 @@ from ..support.children import as_from_a_terminal
 from ..support.project import ROOT
 from ..support.waiting import until
 
-SOON_S = 60.0
+TIMEOUT_S = 60.0
 TTL_S = 30
 """The ttl of leases in these tests, much longer than anything that must happen at once."""
 
-THE_END = "\0"
+END_OF_OUTPUT = "\0"
 """Marks the end of the output of a process."""
 
 
 class Child:
-    """A running example, and the lines that it prints."""
+    """A running example and its captured output."""
 
     def __init__(self, node: Embedded, name: str, *arguments: object) -> None:
         words = [sys.executable, str(ROOT / "examples" / f"{name}.py"), *map(str, arguments)]
@@ -50,17 +50,17 @@ class Child:
         assert self.process.stdout is not None
         for line in self.process.stdout:
             self._lines.put(line.rstrip("\n"))
-        self._lines.put(THE_END)
+        self._lines.put(END_OF_OUTPUT)
 
     def prints(self, pattern: str) -> str:
         """Wait for a line that matches, and return it."""
-        deadline = time.monotonic() + SOON_S
+        deadline = time.monotonic() + TIMEOUT_S
         while True:
             try:
                 line = self._lines.get(timeout=deadline - time.monotonic())
             except (queue.Empty, ValueError):
                 raise AssertionError(f"no line matches {pattern!r}: {self.lines}") from None
-            assert line != THE_END, f"it ended without printing {pattern!r}: {self.lines}"
+            assert line != END_OF_OUTPUT, f"it ended without printing {pattern!r}: {self.lines}"
             self.lines.append(line)
             if re.fullmatch(pattern, line):
                 return line
@@ -68,9 +68,9 @@ class Child:
     def stop(self, number: int = signal.SIGINT) -> int:
         """Send a signal, and return the exit code. There must be no traceback."""
         self.process.send_signal(number)
-        status = self.process.wait(SOON_S)
-        self._reader.join(SOON_S)
-        while not self._lines.empty() and (line := self._lines.get()) != THE_END:
+        status = self.process.wait(TIMEOUT_S)
+        self._reader.join(TIMEOUT_S)
+        while not self._lines.empty() and (line := self._lines.get()) != END_OF_OUTPUT:
             self.lines.append(line)
         assert "Traceback" not in "\n".join(self.lines), self.lines
         return status
@@ -79,7 +79,7 @@ class Child:
         if self.process.poll() is None:
             self.process.kill()
         self.process.wait()
-        self._reader.join(SOON_S)
+        self._reader.join(TIMEOUT_S)
         assert self.process.stdout is not None
         self.process.stdout.close()
 
@@ -112,11 +112,11 @@ def test_the_next_process_starts_at_once_when_the_holder_stops(start: Start, num
     first.prints("working with token 1")
     second = start("lock", "--semaphore", "x", "--ttl", TTL_S)
     second.prints("waiting for x")
-    began = time.monotonic()
+    started_at = time.monotonic()
     assert first.stop(number) == 0
     assert first.lines[-2:] == ["the lock is released", "stopped"]
     second.prints("working with token 2")
-    assert time.monotonic() - began < TTL_S / 2
+    assert time.monotonic() - started_at < TTL_S / 2
     assert second.stop() == 0
 
 
@@ -157,7 +157,7 @@ def test_workers_share_tasks_and_take_over_from_one_that_stops(start: Start, nod
             sessions = [lease.session for lease in client.leases()]
             return sorted(sessions.count(session) for session in set(sessions))
 
-        # Both in one look: a worker can have all ten for a moment, and then releases those above its capacity.
+        # Check both in one poll: a worker may briefly hold all ten before it releases the excess.
         until(lambda: sum(now := shares()) == 10 and max(now) <= 4, "all ten have a worker, and none too many")
         assert sorted(lease.name for lease in client.leases()) == sorted(f"job-{n}" for n in range(1, 11))
         for worker in workers:
@@ -190,7 +190,7 @@ def test_no_task_has_two_workers_after_an_outage(node: Embedded, monkeypatch: py
 
         threading.Thread(target=take, daemon=True).start()
         until(working, "it is at work")
-        assert away.wait(SOON_S)
+        assert away.wait(TIMEOUT_S)
         assert other.try_acquire("job-1") is None
         client.close()
         until(lambda: not working(), "the work has ended with its lease")
@@ -204,11 +204,11 @@ def working() -> list[str]:
 def test_only_one_host_runs_the_job(start: Start) -> None:
     """P3: a host that starts late does not repeat the job."""
     children = [start("singleton_job", "--min-hold", 600) for _ in range(3)]
-    ended = sorted(child.process.wait(SOON_S) for child in children)
+    ended = sorted(child.process.wait(TIMEOUT_S) for child in children)
     assert ended == [0, 1, 1]
     late = start("singleton_job", "--min-hold", 600)
     late.prints("skipped: another host runs the job, or has just run it")
-    assert late.process.wait(SOON_S) == 1
+    assert late.process.wait(TIMEOUT_S) == 1
 
 
 def test_the_next_host_runs_a_job_that_was_stopped(start: Start) -> None:
@@ -218,10 +218,10 @@ def test_the_next_host_runs_a_job_that_was_stopped(start: Start) -> None:
     assert first.stop() == 130
     second.prints("running")
     second.prints("done")
-    assert second.process.wait(SOON_S) == 0
+    assert second.process.wait(TIMEOUT_S) == 0
 
 
-def test_candidates_lead_in_turn_and_all_see_who_leads(start: Start) -> None:
+def test_candidates_lead_in_turn_and_all_observe_the_leader(start: Start) -> None:
     first = start("leader", "--value", "a", "--ttl", TTL_S)
     first.prints("leading with token 1")
     first.prints("the leader is a")
@@ -245,6 +245,6 @@ FLAGS = {
 @pytest.mark.parametrize("name", FLAGS)
 def test_the_help_of_each_example_lists_its_options(start: Start, name: str) -> None:
     child = start(name, "--help")
-    assert child.process.wait(SOON_S) == 0
+    assert child.process.wait(TIMEOUT_S) == 0
     child.stop()
     assert all(flag in "\n".join(child.lines) for flag in FLAGS[name].split())

@@ -1,4 +1,4 @@
-"""Fixtures for the tests of the recipes: a service, and a recipe that runs with it."""
+"""Fixtures for testing the framework recipes against a running service."""
 
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -12,14 +12,14 @@ from .recipe import Recipe
 
 @pytest.fixture
 def recipe(tmp_path: Path) -> Iterator[Callable[[str], Recipe]]:
-    """A function that sets up the recipe of a page, with its own service."""
-    made: list[Recipe] = []
+    """Return a factory that sets up a page's recipe with its own service."""
+    recipes: list[Recipe] = []
     with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
 
         def make(page: str) -> Recipe:
-            made.append(Recipe(page, tmp_path, node.endpoints, client))
-            return made[-1]
+            recipes.append(Recipe(page, tmp_path, node.endpoints, client))
+            return recipes[-1]
 
         yield make
-        for each in made:
-            each.end()
+        for instance in recipes:
+            instance.end()

@@ -1,4 +1,4 @@
-"""Runs a recipe as its page shows it: with the files of the page in a directory, and its commands as processes."""
+"""Runs a documented recipe verbatim: extracts the page's files to a directory and runs its commands."""
 
 import os
 import re
@@ -18,12 +18,12 @@ from ..support.project import ROOT
 from ..support.waiting import until
 
 BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
-OWN_CODE = ROOT / "tests/support/orders.py"
+STUB_APP = ROOT / "tests/support/orders.py"
 SOON_S = 60.0
 
 
 class Note(NamedTuple):
-    """A line written by the user's code: the start or end of some work, its token, and its process."""
+    """A record logged by the stub application when work starts or ends, with its token and process ID."""
 
     what: str
     token: int
@@ -31,16 +31,19 @@ class Note(NamedTuple):
 
 
 class Recipe:
-    """The files of a page, and the processes started there."""
+    """The files extracted from a page and the processes started from them."""
 
     def __init__(self, page: str, folder: Path, endpoints: str, client: lessor.Client) -> None:
-        """Write each file that the page shows, and a module in place of the user's own code."""
+        """Write the page's files, plus a stub module for the application code."""
         self.folder = folder
         self.client = client
         self.commands: list[str] = []
         self._processes: list[subprocess.Popen[str]] = []
-        left_out = ("PYTEST_", "PYTHONDONTWRITEBYTECODE")  # compiling everything for each process takes half its time
-        self._environment = {name: text for name, text in os.environ.items() if not name.startswith(left_out)}
+        excluded = (
+            "PYTEST_",
+            "PYTHONDONTWRITEBYTECODE",
+        )  # without cached bytecode, compiling takes half of each process's time
+        self._environment = {name: text for name, text in os.environ.items() if not name.startswith(excluded)}
         self._environment |= {"LESSOR_ENDPOINTS": endpoints, "PYTHONPATH": str(folder), "PYTHONUNBUFFERED": "1"}
         self._environment["UVICORN_PORT"] = "0"  # any free port
         self._environment["PYTEST_ADDOPTS"] = "-p no:hypothesispytest"  # it takes a second to load
@@ -55,10 +58,9 @@ class Recipe:
             assert name, f"the first line does not name the file: {text}"
             self.write(name[1], text)
         self.write("shop/__init__.py", "")
-        self.write("shop/orders.py", OWN_CODE.read_text(encoding="utf-8"))
+        self.write("shop/orders.py", STUB_APP.read_text(encoding="utf-8"))
 
     def write(self, name: str, text: str) -> None:
-        """Write a file."""
         (self.folder / name).parent.mkdir(parents=True, exist_ok=True)
         (self.folder / name).write_text(text, encoding="utf-8")
 
@@ -92,28 +94,28 @@ class Recipe:
         return [Note(kind, int(token), int(pid)) for kind, token, pid in map(str.split, lines) if what in ("", kind)]
 
     def began(self, count: int) -> Note:
-        """Wait until work has started this many times, and return the line of the last start."""
+        """Wait until work has started `count` times, and return the latest start record."""
         try:
             return until(lambda: (notes := self.notes("began"))[count - 1 :] and notes[-1], f"work {count} begins")
         except AssertionError as error:
             raise AssertionError("\n".join([str(error), *map(self.said, self._processes)])) from None
 
     def endings(self) -> list[str]:
-        """Return how each lease with work ended. Other leases only mark that a job was started."""
+        """Return the end reason of each lease that guarded work. Other leases only mark a job as started."""
         events = [e for e in self.client.events(since=0).events if e.kind in ("released", "expired", "broken")]
         return [event.kind for event in events if not event.path[-1].endswith(".started")]
 
     def process_of(self, note: Note) -> "subprocess.Popen[str]":
-        """Return the process started here that did this work, itself or in a child process."""
+        """Return the process that did this work, directly or through a child."""
         group = os.getpgid(note.pid)
         return next(process for process in self._processes if process.pid == group)
 
     def let_go(self) -> None:
-        """Let all running work end."""
+        """Allow all running work to finish."""
         (self.folder / "shop/let-go").touch()
 
     def end(self) -> None:
-        """Kill everything that still runs."""
+        """Kill all remaining processes."""
         for process in self._processes:
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
@@ -123,7 +125,7 @@ class Recipe:
 def check_turns(recipe: Recipe, command: str, stopped: int, *, queued: bool = True) -> "subprocess.Popen[str]":
     """Start a command three times. SIGTERM ends the first process, with exit code `stopped`; the second one is killed.
 
-    Return the third one, which works then. `queued`: waiting processes wait for the lock, instead of trying again.
+    Return the third, which is then active. With `queued`, standby processes queue for the lock instead of retrying.
     """
     first = recipe.start(command)
     work = recipe.began(1)

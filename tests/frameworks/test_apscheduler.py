@@ -1,4 +1,4 @@
-"""The recipe for APScheduler runs as its page shows it."""
+"""Runs the documented APScheduler recipe."""
 
 import signal
 from collections.abc import Callable

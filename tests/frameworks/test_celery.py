@@ -1,4 +1,4 @@
-"""The recipe for Celery runs as its page shows it."""
+"""Runs the documented Celery recipe."""
 
 import os
 import signal

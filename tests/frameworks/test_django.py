@@ -1,4 +1,4 @@
-"""The recipe for Django runs as its page shows it."""
+"""Runs the documented Django recipe."""
 
 import subprocess
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""The recipe for FastAPI runs as its page shows it."""
+"""Runs the documented FastAPI recipe."""
 
 import signal
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""The manifests for Kubernetes are valid, and the commands of their containers work here unchanged."""
+"""Validates the Kubernetes job manifests and runs their container commands locally."""
 
 import shlex
 import signal
@@ -12,7 +12,7 @@ from ..support.waiting import until
 from .recipe import SOON_S, Recipe, check_turns
 
 
-def command_of(site: Recipe, manifest: str) -> str:
+def container_command(site: Recipe, manifest: str) -> str:
     """Return the command of a job's container."""
     job = yaml.safe_load((site.folder / manifest).read_text())
     assert (job["apiVersion"], job["kind"]) == ("batch/v1", "Job")
@@ -31,16 +31,16 @@ def command_of(site: Recipe, manifest: str) -> str:
 
 def test_jobs_take_turns_when_one_stops_and_when_one_is_killed(recipe: Callable[[str], Recipe]) -> None:
     site = recipe("kubernetes")
-    last = check_turns(site, command_of(site, "import-orders.yaml"), stopped=128 + signal.SIGTERM)
+    last = check_turns(site, container_command(site, "import-orders.yaml"), stopped=128 + signal.SIGTERM)
     site.let_go()
     assert last.wait(SOON_S) == 0
 
 
 def test_no_job_starts_during_maintenance(recipe: Callable[[str], Recipe]) -> None:
     site = recipe("kubernetes")
-    maintenance = site.start(command_of(site, "no-imports.yaml"))
+    maintenance = site.start(container_command(site, "no-imports.yaml"))
     until(lambda: "holding" in site.said(maintenance), "it holds the lock")
-    job = site.start(command_of(site, "import-orders.yaml"))
+    job = site.start(container_command(site, "import-orders.yaml"))
     until(lambda: "waiting" in site.said(job), "it waits")
     assert site.notes("began") == []
     maintenance.send_signal(signal.SIGTERM)
@@ -53,7 +53,7 @@ def test_maintenance_is_not_started_again_after_its_hour(recipe: Callable[[str],
     site = recipe("kubernetes")
     manifest = site.folder / "no-imports.yaml"
     manifest.write_text(manifest.read_text().replace("--max-hold, 1h", "--max-hold, 5s"))
-    maintenance = site.start(command_of(site, manifest.name))
+    maintenance = site.start(container_command(site, manifest.name))
     assert maintenance.wait(SOON_S) != 0, "so Kubernetes takes the end for a failure"
     job = yaml.safe_load(manifest.read_text())["spec"]
     assert (job["backoffLimit"], job["template"]["spec"]["restartPolicy"]) == (0, "Never")

@@ -1,4 +1,4 @@
-"""The manifests of the jobs, and of the cluster that they use, work unchanged in a real Kubernetes."""
+"""Deploys the unmodified job and cluster manifests to a real Kubernetes cluster."""
 
 import json
 import os
@@ -41,7 +41,7 @@ with lessor.connect(sys.argv[1]) as client:
 
 
 class Shop:
-    """The jobs of the page."""
+    """The example jobs from the documentation."""
 
     def __init__(self, cluster: Kubernetes) -> None:
         self._cluster = cluster
@@ -51,7 +51,7 @@ class Shop:
         self._endpoints = variable["value"]
 
     def start(self, job: str, name: str = "") -> None:
-        """Start a job, or a copy with another name, as another release has it."""
+        """Start a job, optionally under another name, as a second release would."""
         self._cluster.kubectl("apply", "--filename=-", given=self._jobs[job] | {"metadata": {"name": name or job}})
 
     def waiting(self) -> int:
@@ -68,13 +68,13 @@ class Shop:
         return self.endings()[worker.variables["LESSOR_LOCK_TOKEN"]]
 
     def at_work(self) -> list[Process]:
-        """Return who works now."""
+        """Return the currently active workers."""
         workers = self._cluster.processes(WORK)
         assert len(workers) <= 1, f"two work at the same time: {workers}"
         return workers
 
     def next_worker(self, last: Process | None = None) -> Process:
-        """Wait until another one works."""
+        """Wait until a different worker is active."""
         return until(lambda: [worker for worker in self.at_work() if worker != last], "work begins", timeout=SOON_S)[0]
 
     def node_of(self, worker: Process) -> str:
@@ -93,14 +93,14 @@ class Pod(NamedTuple):
     ready: bool
 
 
-def pods_of(cluster: Kubernetes) -> dict[str, Pod]:
+def list_pods(cluster: Kubernetes) -> dict[str, Pod]:
     """Return the pods of the cluster by name, without those that are being deleted."""
     return {
         pod["metadata"]["name"]: Pod(
             pod["metadata"]["uid"],
             pod["spec"].get("nodeName", ""),
             pod["metadata"]["labels"]["controller-revision-hash"],
-            any((each["type"], each["status"]) == ("Ready", "True") for each in pod["status"].get("conditions", [])),
+            any((item["type"], item["status"]) == ("Ready", "True") for item in pod["status"].get("conditions", [])),
         )
         for pod in json.loads(cluster.kubectl("get", "pods", "--selector=app=lessor", "--output=json"))["items"]
         if "deletionTimestamp" not in pod["metadata"]
@@ -111,14 +111,14 @@ def ready_pods(cluster: Kubernetes) -> dict[str, Pod]:
     """Wait until all three pods are ready, and return them."""
 
     def ready() -> dict[str, Pod] | None:
-        pods = pods_of(cluster)
+        pods = list_pods(cluster)
         return pods if sum(pod.ready for pod in pods.values()) == 3 else None
 
     return until(ready, "three pods are ready", timeout=SOON_S, every=0.5)
 
 
 def commands(heading: str) -> list[str]:
-    """Return the first commands under a heading of the page about deployment."""
+    """Return the first command block under a heading of the deployment guide."""
     return str(BLOCK.findall(DEPLOYMENT.partition(f"# {heading}\n")[2])[0][1]).splitlines()
 
 
@@ -146,7 +146,7 @@ def cluster(machines: Kubernetes) -> Iterator[Kubernetes]:
     machines.print_state()
 
 
-def test_the_manifest_applies_to_a_set_with_rolling_updates(cluster: Kubernetes) -> None:
+def test_the_manifest_applies_to_a_stateful_set_with_rolling_updates(cluster: Kubernetes) -> None:
     *_, nodes = yaml.safe_load_all(MANIFEST)
     del nodes["spec"]["updateStrategy"]
     nodes["spec"]["replicas"] = 0
@@ -156,7 +156,7 @@ def test_the_manifest_applies_to_a_set_with_rolling_updates(cluster: Kubernetes)
 
 
 def test_neither_a_repair_nor_an_upgrade_takes_the_majority_down(cluster: Kubernetes, tmp_path: Path) -> None:
-    """With keys. Pods that must keep running are known by their uid, which a restart would change."""
+    """Runs with keys. Pods that must stay up are tracked by UID, which a restart would change."""
     shutil.copytree(ROOT / "deploy", tmp_path / "deploy")
     manifest = tmp_path / "deploy/kubernetes/lessor.yaml"
     *_, apply = with_keys = commands("Kubernetes with keys")
@@ -171,7 +171,7 @@ def test_neither_a_repair_nor_an_upgrade_takes_the_majority_down(cluster: Kubern
         return int(cluster.kubectl("exec", pod, "--", *lock))
 
     def uids(*names: str) -> list[str]:
-        return [pod.uid for name, pod in pods_of(cluster).items() if name in names]
+        return [pod.uid for name, pod in list_pods(cluster).items() if name in names]
 
     run(*with_keys, *commands("Kubernetes")[1:])
     stranger = run("kubectl exec lessor-0 -- env --unset LESSOR_KEY lessor ls", check=False)
@@ -208,7 +208,7 @@ def test_neither_a_repair_nor_an_upgrade_takes_the_majority_down(cluster: Kubern
     assert tokens == sorted(set(tokens)), "it is still the same cluster"
 
 
-def test_jobs_take_turns_whatever_ends_them(cluster: Kubernetes) -> None:
+def test_jobs_take_turns_however_they_are_terminated(cluster: Kubernetes) -> None:
     assert "leader" in cluster.shell("\n".join(commands("Kubernetes")), ROOT).stdout, "the last command shows the nodes"
 
     shop = Shop(cluster)
@@ -230,7 +230,7 @@ def test_jobs_take_turns_whatever_ends_them(cluster: Kubernetes) -> None:
     last, worker = worker, shop.next_worker(worker)
     assert shop.ending(last) == "expired"
 
-    # One node of the cluster goes with it. So may a job that gets the lock before it has noticed that it must end, too.
+    # This also kills one lessor node, and possibly a job that acquires the lock before it notices the shutdown.
     cluster.kubectl("drain", node := shop.node_of(worker))
     last, worker = worker, shop.next_worker(worker)
     cluster.kubectl("uncordon", node)

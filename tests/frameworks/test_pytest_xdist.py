@@ -1,4 +1,4 @@
-"""The recipe for pytest-xdist runs as its page shows it."""
+"""Runs the documented pytest-xdist recipe."""
 
 import os
 import signal

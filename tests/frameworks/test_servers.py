@@ -1,4 +1,4 @@
-"""One client, made and used before the fork, serves every worker of gunicorn, uWSGI and Celery (P3)."""
+"""A client created and used before the fork works in every gunicorn, uWSGI and Celery worker (P3)."""
 
 import json
 import os
@@ -74,7 +74,7 @@ class Site:
 
     def __init__(self, folder: Path, endpoints: str, client: lessor.Client, listener: socket.socket) -> None:
         self.folder, self.client, self.listener = folder, client, listener
-        # for a uWSGI of the system, which knows nothing of the virtual environment
+        # a system-wide uWSGI is unaware of the virtual environment
         self._environment = os.environ | {"LESSOR_ENDPOINTS": endpoints, "PYTHONPATH": os.pathsep.join(sys.path)}
         self._environment["PYTHONPATH"] += f"{os.pathsep}{folder}{os.pathsep}{Path(lessor.__file__).parents[1]}"
         self.process: subprocess.Popen[bytes] | None = None
@@ -98,9 +98,9 @@ class Site:
         with opener.open(f"http://127.0.0.1:{self.listener.getsockname()[1]}/", timeout=SOON_S) as response:
             return json.load(response)
 
-    def wait_for(self, condition: Callable[[], object], what: str) -> None:
+    def wait_for(self, condition: Callable[[], object], description: str) -> None:
         try:
-            until(condition, what)
+            until(condition, description)
         except AssertionError as error:
             raise AssertionError(f"{error}\n{(self.folder / 'log').read_text()}") from None
 

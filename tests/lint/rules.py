@@ -1,4 +1,4 @@
-"""The rules of tests/lint/test_rules.py: functions that return the problems in a source text."""
+"""Lint rules for tests/lint/test_rules.py. Each returns the violations that it finds."""
 
 import ast
 import re
@@ -10,7 +10,7 @@ from ..support.project import PACKAGES
 # The contents of src/lessor besides the links: modules that users import, `python -m lessor`, and the type marker.
 ROOT_FILES = ("__init__.py", "__main__.py", "aio.py", "recipes.py", "py.typed")
 
-# What core may import: modules that only compute.
+# The side-effect-free modules that core may import.
 PURE = frozenset(
     "__future__ abc base64 binascii bisect collections contextlib copy dataclasses datetime enum fractions functools "
     "cbor2 hashlib heapq hmac itertools math numbers operator re string struct textwrap types typing "
@@ -30,19 +30,19 @@ UNFINISHED = re.compile(r"\b(" + "|".join(("TO" + "DO", "FIX" + "ME", "X" * 3)) 
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """One place where a rule is broken."""
+    """A rule violation and its location."""
 
     path: str
     line: int
     what: str
 
     def __str__(self) -> str:
-        """Print as file:line, which editors open."""
+        """Format as file:line, which editors can open."""
         return f"{self.path}:{self.line}: {self.what}"
 
 
 def purity_problems(path: str, source: str) -> list[Problem]:
-    """Return what core must not call: clocks, files, the terminal, and functions that differ between processes."""
+    """Find impure calls, which core must avoid: clocks, file and terminal I/O, and process-dependent functions."""
     problems = []
     for node in ast.walk(ast.parse(source)):
         if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load) and node.id in IMPURE_NAMES:
@@ -60,8 +60,8 @@ def purity_problems(path: str, source: str) -> list[Problem]:
 
 
 def unfinished_problems(path: str, source: str) -> list[Problem]:
-    found = ((number, UNFINISHED.search(line)) for number, line in enumerate(source.splitlines(), start=1))
-    return [Problem(path, number, f"{match[0]}: finish it, or write an issue") for number, match in found if match]
+    matches = ((number, UNFINISHED.search(line)) for number, line in enumerate(source.splitlines(), start=1))
+    return [Problem(path, number, f"{match[0]}: finish it, or write an issue") for number, match in matches if match]
 
 
 def sleep_problems(path: str, source: str) -> list[Problem]:
@@ -86,13 +86,13 @@ def sleep_problems(path: str, source: str) -> list[Problem]:
 def link_problems(package_root: Path) -> list[str]:
     """Return the problems in src/lessor: it must have one relative link per package and a few files, nothing else."""
     problems = []
-    found = {path.name: path for path in package_root.iterdir() if path.name != "__pycache__"}
+    entries = {path.name: path for path in package_root.iterdir() if path.name != "__pycache__"}
     for name in PACKAGES:
-        link = found.pop(name, None)
+        link = entries.pop(name, None)
         if link is None or not link.is_symlink():
             problems.append(f"{name} is no link")
         elif link.readlink() != Path("../..", name):
             problems.append(f"{name} links to {link.readlink()}")
-    present = {name for name in ROOT_FILES if name in found and found.pop(name).is_file()}
+    present = {name for name in ROOT_FILES if name in entries and entries.pop(name).is_file()}
     problems += [f"{name} is missing" for name in ROOT_FILES if name not in present]
-    return problems + [f"{name} does not belong here" for name in sorted(found)]
+    return problems + [f"{name} does not belong here" for name in sorted(entries)]

@@ -1,4 +1,4 @@
-"""Finds code whose result depends on the order of a set, and so on chance."""
+"""Detects code that is nondeterministic because it depends on set iteration order."""
 
 import ast
 from collections.abc import Iterable
@@ -22,19 +22,19 @@ ORDERED = frozenset(
 Scope = dict[str, str]  # a name, and whether it is a "set" or a "map" of sets
 
 
-def kind_of_annotation(node: ast.expr | None) -> str | None:
+def classify_annotation(node: ast.expr | None) -> str | None:
     """Return "set", "map" (of sets) or None for an annotation; a union with a set counts as a set."""
     if isinstance(node, ast.Constant) and isinstance(node.value, str):
-        return kind_of_annotation(ast.parse(node.value, mode="eval").body)
+        return classify_annotation(ast.parse(node.value, mode="eval").body)
     if isinstance(node, ast.BinOp):
-        return kind_of_annotation(node.left) or kind_of_annotation(node.right)
+        return classify_annotation(node.left) or classify_annotation(node.right)
     name, inner = (node.value, node.slice) if isinstance(node, ast.Subscript) else (node, None)
     last = name.attr if isinstance(name, ast.Attribute) else name.id if isinstance(name, ast.Name) else ""
     if last in SET_TYPES:
         return "set"
     if last in ("Optional", "Final", "ClassVar"):
-        return kind_of_annotation(inner)
-    if last in MAP_TYPES and isinstance(inner, ast.Tuple) and kind_of_annotation(inner.elts[-1]) == "set":
+        return classify_annotation(inner)
+    if last in MAP_TYPES and isinstance(inner, ast.Tuple) and classify_annotation(inner.elts[-1]) == "set":
         return "map"
     return None
 
@@ -48,29 +48,29 @@ def fields_of(sources: Iterable[str]) -> Scope:
             declared: list[tuple[str, str | None]] = []
             if isinstance(node, ast.ClassDef):
                 declared = [
-                    (item.target.id, kind_of_annotation(item.annotation))
+                    (item.target.id, classify_annotation(item.annotation))
                     for item in node.body
                     if isinstance(item, ast.AnnAssign) and isinstance(item.target, ast.Name)
                 ]
             elif isinstance(node, ast.AnnAssign) and isinstance(node.target, ast.Attribute):
-                declared = [(node.target.attr, kind_of_annotation(node.annotation))]
-            elif isinstance(node, ast.Assign) and is_plainly_a_set(node.value):
+                declared = [(node.target.attr, classify_annotation(node.annotation))]
+            elif isinstance(node, ast.Assign) and is_obviously_a_set(node.value):
                 declared = [(target.attr, "set") for target in node.targets if isinstance(target, ast.Attribute)]
                 if node in tree.body:
                     declared = [(target.id, "set") for target in node.targets if isinstance(target, ast.Name)]
             elif isinstance(node, ast.FunctionDef):  # a call of a function with this name returns a set
-                declared = [(node.name, kind_of_annotation(node.returns))]
+                declared = [(node.name, classify_annotation(node.returns))]
             fields |= {name: kind for name, kind in declared if kind}
     return fields
 
 
-def is_plainly_a_set(node: ast.expr) -> bool:
+def is_obviously_a_set(node: ast.expr) -> bool:
     calls_set = isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id in ("set", "frozenset")
     return calls_set or isinstance(node, ast.Set | ast.SetComp)
 
 
 class SetOrder(ast.NodeVisitor):
-    """Walks one module, knows the names in scope that are sets, and records where their order is used."""
+    """Walks a module, tracking which names in scope are sets and recording order-dependent uses."""
 
     def __init__(self, path: str, fields: Scope) -> None:
         self.path = path
@@ -80,7 +80,7 @@ class SetOrder(ast.NodeVisitor):
         self.forgiven: set[ast.expr] = set()  # generators whose consumer ignores the order
 
     def kind(self, node: ast.expr | None) -> str | None:
-        if node is not None and is_plainly_a_set(node):
+        if node is not None and is_obviously_a_set(node):
             return "set"
         if isinstance(node, ast.Name):
             return next((scope[node.id] for scope in reversed(self.scopes) if node.id in scope), None)
@@ -111,8 +111,8 @@ class SetOrder(ast.NodeVisitor):
             return self.fields.get(method)
         return None
 
-    def blame(self, node: ast.expr, what: str) -> None:
-        self.problems.append(Problem(self.path, node.lineno, f"{what} ({ast.unparse(node)}); sort it first"))
+    def blame(self, node: ast.expr, description: str) -> None:
+        self.problems.append(Problem(self.path, node.lineno, f"{description} ({ast.unparse(node)}); sort it first"))
 
     def learn(self, target: ast.expr, kind: str | None) -> None:
         if kind and isinstance(target, ast.Name):
@@ -137,12 +137,12 @@ class SetOrder(ast.NodeVisitor):
 
     def visit_FunctionDef(self, node: ast.FunctionDef) -> None:
         arguments = [*node.args.posonlyargs, *node.args.args, *node.args.kwonlyargs]
-        self.scopes.append({item.arg: kind for item in arguments if (kind := kind_of_annotation(item.annotation))})
+        self.scopes.append({item.arg: kind for item in arguments if (kind := classify_annotation(item.annotation))})
         self.generic_visit(node)
         self.scopes.pop()
 
     def visit_AnnAssign(self, node: ast.AnnAssign) -> None:
-        self.learn(node.target, kind_of_annotation(node.annotation))
+        self.learn(node.target, classify_annotation(node.annotation))
         self.generic_visit(node)
 
     def visit_Assign(self, node: ast.Assign) -> None:

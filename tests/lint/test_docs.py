@@ -1,4 +1,4 @@
-"""The methods that docs/compatibility.md names exist."""
+"""Checks that every method named in docs/compatibility.md exists."""
 
 import re
 

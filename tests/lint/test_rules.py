@@ -1,4 +1,4 @@
-"""Rules for the sources of the project. Each rule is also tested with a snippet that breaks it."""
+"""Applies the project's lint rules to the source tree, and tests each rule against a violating snippet."""
 
 import subprocess
 import sys
@@ -16,7 +16,7 @@ AIO, SYNC = ROOT / "client" / "aio", ROOT / "client" / "sync"
 Rule = Callable[[str, str], list[Problem]]
 
 # Imports all modules that must work without the packages of the server, with these packages made unavailable.
-IMPORT_THE_BASE = """
+IMPORT_BASE_MODULES = """
 import importlib, pkgutil, sys
 for absent in ("pykka", "rich", "sqlite_utils", "starlette", "uvicorn", "websockets", "tooz", "psycopg"):
     sys.modules[absent] = None
@@ -33,8 +33,8 @@ for found in pkgutil.walk_packages(module.__path__, "lessor.cli."):
 """
 
 
-def keep(rule: Rule, paths: Iterable[Path]) -> None:
-    """Fail with every place where one of these files breaks the rule, or if there are no files."""
+def enforce(rule: Rule, paths: Iterable[Path]) -> None:
+    """Fail, listing every violation of the rule in these files. An empty file list also fails."""
     paths = list(paths)
     assert paths, "no file was found to check"
     problems = [problem for path in paths for problem in rule(name_of(path), path.read_text(encoding="utf-8"))]
@@ -46,41 +46,41 @@ def keep(rule: Rule, paths: Iterable[Path]) -> None:
 
 def test_the_blocking_client_is_generated_from_the_asyncio_client() -> None:
     command = [sys.executable, ROOT / "tools/make_blocking.py", "--check"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stdout + result.stderr
 
 
 def test_the_blocking_and_the_asyncio_client_have_the_same_files() -> None:
-    blocking, awaited = ({path.relative_to(face) for path in face.rglob("*.py")} for face in (SYNC, AIO))
+    blocking, awaited = ({path.relative_to(api) for path in api.rglob("*.py")} for api in (SYNC, AIO))
     assert awaited - blocking == {Path("scope.py"), Path("loop.py")}, "a thread cannot be cancelled, and has no loop"
     assert blocking <= awaited
 
 
 def test_core_uses_no_clock_file_or_terminal() -> None:
-    keep(purity_problems, python_files("core"))
+    enforce(purity_problems, python_files("core"))
 
 
 def test_core_does_not_depend_on_the_order_of_sets() -> None:
     paths = python_files("core")
     fields = fields_of(path.read_text(encoding="utf-8") for path in paths)
-    keep(lambda path, source: set_order_problems(path, source, fields), paths)
+    enforce(lambda path, source: set_order_problems(path, source, fields), paths)
 
 
-def test_no_file_has_marks_of_unfinished_work() -> None:
-    keep(unfinished_problems, (path for path in project_files() if is_text(path)))
+def test_no_file_has_unfinished_work_markers() -> None:
+    enforce(unfinished_problems, (path for path in project_files() if is_text(path)))
 
 
 def test_no_test_sleeps() -> None:
-    keep(sleep_problems, (path for path in python_files("tests") if ROOT / "tests" / "support" not in path.parents))
+    enforce(sleep_problems, (path for path in python_files("tests") if ROOT / "tests" / "support" not in path.parents))
 
 
 def test_the_import_folder_has_one_link_for_each_package() -> None:
     assert link_problems(ROOT / "src" / "lessor") == []
 
 
-def test_the_base_install_needs_no_packages_of_the_server() -> None:
-    done = subprocess.run([sys.executable, "-c", IMPORT_THE_BASE], capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
+def test_the_base_install_needs_no_server_dependencies() -> None:
+    result = subprocess.run([sys.executable, "-c", IMPORT_BASE_MODULES], capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stderr
 
 
 def is_text(path: Path) -> bool:
@@ -109,7 +109,7 @@ def is_text(path: Path) -> bool:
         "async def f(): pass",
     ],
 )
-def test_an_impure_call_in_core_is_found(source: str) -> None:
+def test_an_impure_call_in_core_is_reported(source: str) -> None:
     assert purity_problems("core/x.py", source)
 
 
@@ -158,7 +158,7 @@ def test_a_field_or_method_with_the_name_of_an_impure_function_is_accepted() -> 
         "def f(m: dict[int, set[int]]):\n    for k, s in m.items():\n        for x in s: pass",
     ],
 )
-def test_code_that_depends_on_the_order_of_a_set_is_found(source: str) -> None:
+def test_code_that_depends_on_the_order_of_a_set_is_reported(source: str) -> None:
     assert set_order_problems("core/x.py", source)
 
 
@@ -198,7 +198,7 @@ def test_a_set_whose_order_does_not_matter_is_accepted(source: str) -> None:
         pytest.param(sleep_problems, "async def f():\n    await asyncio.sleep(0.1)\n", id="sleeps asynchronously"),
     ],
 )
-def test_a_file_that_breaks_a_rule_is_found(rule: Rule, source: str) -> None:
+def test_a_file_that_breaks_a_rule_is_reported(rule: Rule, source: str) -> None:
     assert rule("tests/test_x.py", source)
 
 
@@ -213,7 +213,7 @@ def test_a_file_that_follows_the_rules_is_accepted(rule: Rule, source: str) -> N
     assert rule("tests/test_x.py", source) == []
 
 
-def test_wrong_files_and_links_in_the_import_folder_are_found(tmp_path: Path) -> None:
+def test_wrong_files_and_links_in_the_import_folder_are_reported(tmp_path: Path) -> None:
     for name in PACKAGES[2:]:
         (tmp_path / name).symlink_to(f"../../{name}")
     (tmp_path / PACKAGES[0]).symlink_to(ROOT / PACKAGES[0])
@@ -234,5 +234,5 @@ def test_wrong_files_and_links_in_the_import_folder_are_found(tmp_path: Path) ->
 def test_a_deep_test_runs_if_it_is_named() -> None:
     name = "tests/system/test_crashes.py::test_two_of_three_nodes_are_enough"
     command = [sys.executable, "-m", "pytest", "--collect-only", "-q", name]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
-    assert name in done.stdout.splitlines(), done.stdout
+    result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert name in result.stdout.splitlines(), result.stdout

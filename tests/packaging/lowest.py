@@ -9,8 +9,8 @@ PYPROJECT = Path(__file__).parents[2] / "pyproject.toml"
 
 def lowest() -> list[str]:
     project = tomllib.loads(PYPROJECT.read_text(encoding="utf-8"))["project"]
-    needed = [*project["dependencies"], *project["optional-dependencies"]["server"]]
-    return [re.sub(r">=([\w.]+).*", r"==\1", each) for each in needed]
+    requirements = [*project["dependencies"], *project["optional-dependencies"]["server"]]
+    return [re.sub(r">=([\w.]+).*", r"==\1", requirement) for requirement in requirements]
 
 
 if __name__ == "__main__":

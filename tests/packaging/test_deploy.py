@@ -1,4 +1,4 @@
-"""The files in deploy/ start nodes as they should: their commands, ports and data are checked against the product."""
+"""Checks the commands, ports and data paths in deploy/ against what lessor accepts."""
 
 import os
 import re
@@ -26,7 +26,9 @@ IMAGE = {"LESSOR_DATA": "/data", "LESSOR_BIND": "0.0.0.0"}
 """What the Dockerfile sets."""
 
 
-def options_of(monkeypatch: pytest.MonkeyPatch, words: list[str], variables: dict[str, Any], config: str = "") -> Any:
+def parse_node_options(
+    monkeypatch: pytest.MonkeyPatch, words: list[str], variables: dict[str, Any], config: str = ""
+) -> Any:
     """Return the options with which a node starts."""
     for name in [name for name in os.environ if name.startswith("LESSOR_")]:
         monkeypatch.delenv(name)
@@ -38,27 +40,27 @@ def options_of(monkeypatch: pytest.MonkeyPatch, words: list[str], variables: dic
     return found
 
 
-def test_the_unit_of_systemd_starts_a_node(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_systemd_unit_starts_a_node(monkeypatch: pytest.MonkeyPatch) -> None:
     unit = (DEPLOY / "systemd/lessor.service").read_text()
     settings = dict(re.findall(r"^(\w+)=(.*)$", unit, re.MULTILINE))
     program, *words = settings["ExecStart"].split()
     assert program.endswith("/bin/lessor")
     place = words.index("/etc/lessor.toml")
     words[place] = config = str(DEPLOY / "systemd/lessor.toml")
-    found = options_of(monkeypatch, words, {}, config)
+    found = parse_node_options(monkeypatch, words, {}, config)
     assert found.node_id in found.cluster
     assert str(found.data) == f"/var/lib/{settings['StateDirectory']}"
     assert found.join
     assert tomllib.loads(Path(config).read_text())["endpoints"] == list(found.cluster.values())
 
 
-def test_the_pods_of_kubernetes_are_the_members_of_the_cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_the_kubernetes_pods_are_the_cluster_members(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     service, budget, nodes = yaml.safe_load_all((DEPLOY / "kubernetes/lessor.yaml").read_text())
     assert (service["kind"], budget["kind"], nodes["kind"]) == ("Service", "PodDisruptionBudget", "StatefulSet")
     name, count = nodes["metadata"]["name"], nodes["spec"]["replicas"]
     pod = nodes["spec"]["template"]["spec"]
     (container,) = pod["containers"]
-    variables = {each["name"]: each["value"] for each in container["env"]}
+    variables = {item["name"]: item["value"] for item in container["env"]}
     program = tmp_path / "lessor"  # shows how it was started
     program.write_text('#!/bin/sh\necho "$@"\n')
     program.chmod(0o755)
@@ -66,15 +68,15 @@ def test_the_pods_of_kubernetes_are_the_members_of_the_cluster(monkeypatch: pyte
         host = f"{name}-{pod_number}"
         path = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "HOSTNAME": host}
         words = subprocess.run(container["command"], env=path, capture_output=True, text=True, check=True).stdout
-        found = options_of(monkeypatch, words.split(), variables)
+        found = parse_node_options(monkeypatch, words.split(), variables)
         assert found.cluster[found.node_id] == f"tcp://{host}.{service['metadata']['name']}:7411"
         assert len(found.cluster) == count
         assert found.join
         assert variables["LESSOR_ENDPOINTS"] == ",".join(found.cluster.values())
     assert nodes["spec"]["updateStrategy"]["type"] == "OnDelete", "a rolling update can take the majority down"
-    ports = [each["port"] for each in service["spec"]["ports"]]
+    ports = [item["port"] for item in service["spec"]["ports"]]
     assert ports == [*range(7411, 7411 + limits.PORTS_PER_NODE), found.http_port]
-    assert [each["name"] for each in service["spec"]["ports"][1:5]] == [Role(n).name.lower() for n in range(1, 5)]
+    assert [item["name"] for item in service["spec"]["ports"][1:5]] == [Role(n).name.lower() for n in range(1, 5)]
     probes = [container[f"{kind}Probe"] for kind in ("startup", "readiness", "liveness")]
     assert {probe["httpGet"]["port"] for probe in probes} == {found.http_port}
     assert [mount["mountPath"] for mount in container["volumeMounts"]] == [str(found.data)]
@@ -87,7 +89,7 @@ def test_compose_starts_one_node_on_each_host(monkeypatch: pytest.MonkeyPatch) -
     given = dict(line.split("=") for line in lines if line and not line.startswith("#"))
     text = re.sub(r"\$\{(\w+)(?::([?-])([^}]*))?\}", lambda found: given.get(found[1], found[3]), COMPOSE.read_text())
     (service,) = yaml.safe_load(text)["services"].values()
-    found = options_of(monkeypatch, ["serve"], IMAGE | service["environment"])
+    found = parse_node_options(monkeypatch, ["serve"], IMAGE | service["environment"])
     assert found.cluster == {number: f"tcp://{given[f'HOST_{number}']}:7411" for number in (1, 2, 3)}
     assert (found.node_id, found.join) == (1, True)
     assert service["environment"]["LESSOR_ENDPOINTS"] == ",".join(found.cluster.values())
@@ -100,9 +102,9 @@ def test_the_nodes_on_one_machine_wait_for_init(monkeypatch: pytest.MonkeyPatch)
     services = yaml.safe_load((ROOT / "compose.yaml").read_text().replace("${LESSOR_MORE_MEMBERS:-}", ""))["services"]
     init = services["init"]
     assert "profiles" not in init, "`docker compose up` must start it"
-    endpoints = options_of(monkeypatch, init["command"], init["environment"]).endpoints
+    endpoints = parse_node_options(monkeypatch, init["command"], init["environment"]).endpoints
     for node in range(1, 6):
-        found = options_of(monkeypatch, ["serve"], services[f"node{node}"]["environment"])
+        found = parse_node_options(monkeypatch, ["serve"], services[f"node{node}"]["environment"])
         assert (found.join, list(found.cluster.values())) == (True, list(endpoints))
 
 
@@ -118,7 +120,7 @@ def test_the_recommended_disk_never_raises_the_alert() -> None:
     assert int(claimed) >= int(enough)
 
 
-def test_secure_containers_make_their_keys_once(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_secure_containers_generate_their_keys_once(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     plain = yaml.safe_load((ROOT / "compose.yaml").read_text())["services"]
     secure = yaml.safe_load((ROOT / "compose.secure.yaml").read_text().replace("/keys", str(tmp_path)))["services"]
     making = secure.pop("keys")
@@ -134,7 +136,9 @@ def test_secure_containers_make_their_keys_once(monkeypatch: pytest.MonkeyPatch,
         variables = plain[name]["environment"] | service["environment"]
         assert read_client(Path(variables["LESSOR_KEY"])).name == "client"
         if name.startswith("node"):
-            found = options_of(monkeypatch, ["serve"], IMAGE | variables | {"LESSOR_CLUSTER": "1=tcp://node1:7411"})
+            found = parse_node_options(
+                monkeypatch, ["serve"], IMAGE | variables | {"LESSOR_CLUSTER": "1=tcp://node1:7411"}
+            )
             assert (
                 KeyDirectory(Path(found.keys), found.node_id, range(1, 6)).credentials.name == f"node-{found.node_id}"
             )

@@ -1,4 +1,4 @@
-"""lessor can be installed from a wheel, a source distribution, a zip file and a git URL, and in place."""
+"""Installs lessor from a wheel, an sdist, a zip archive, a git URL and in editable mode."""
 
 import os
 import shutil
@@ -27,9 +27,9 @@ with lessor.testing.Cluster(1, processes=True) as cluster, lessor.connect(cluste
 def run(*words: str | Path, **settings: str | Path) -> str:
     """Run a command outside the checkout, without variables that could help it to find lessor."""
     plain = {name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "LESSOR_", "GIT_"))}
-    done = subprocess.run(words, capture_output=True, text=True, check=False, env=plain, **({"cwd": "/"} | settings))  # type: ignore[call-overload]
-    assert done.returncode == 0, f"{words}\n{done.stdout}\n{done.stderr}"
-    return str(done.stdout)
+    result = subprocess.run(words, capture_output=True, text=True, check=False, env=plain, **({"cwd": "/"} | settings))  # type: ignore[call-overload]
+    assert result.returncode == 0, f"{words}\n{result.stdout}\n{result.stderr}"
+    return str(result.stdout)
 
 
 @pytest.fixture(scope="module")
@@ -46,14 +46,14 @@ def python(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def checkout(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A copy of the project, as in a fresh clone."""
 
-    def left_out(_: str, names: list[str]) -> set[str]:
+    def excluded(_: str, names: list[str]) -> set[str]:
         return {name for name in names if is_generated(name) or name == ".git"}
 
-    return Path(shutil.copytree(ROOT, tmp_path_factory.mktemp("clone") / "lessor", symlinks=True, ignore=left_out))
+    return Path(shutil.copytree(ROOT, tmp_path_factory.mktemp("clone") / "lessor", symlinks=True, ignore=excluded))
 
 
 def zipped(checkout: Path, place: Path) -> Path:
-    """Pack a checkout like `git archive` and GitHub: a link is a special entry, whose content is its target."""
+    """Zip a checkout as `git archive` and GitHub do, storing each symlink as a special entry holding its target."""
     place /= "lessor-main.zip"
     with zipfile.ZipFile(place, "w") as file:
         for path in sorted(checkout.rglob("*")):
@@ -68,7 +68,7 @@ def zipped(checkout: Path, place: Path) -> Path:
 
 
 def without_links(checkout: Path, place: Path) -> Path:
-    """Unpack such a file with a program that does not support links, and creates small text files instead."""
+    """Unpack the archive like a tool without symlink support, which writes small text files instead."""
     with zipfile.ZipFile(zipped(checkout, place)) as file:
         file.extractall(place)
     assert not (place / "lessor-main" / "src" / "lessor" / "core").is_symlink()
@@ -110,7 +110,7 @@ def in_place_without_links(_: Path, checkout: Path, place: Path) -> tuple[str | 
     return "-e", without_links(checkout, place)
 
 
-WAYS = (from_wheel, from_sdist, from_zip, from_folder_without_links, from_git, in_place, in_place_without_links)
+INSTALLERS = (from_wheel, from_sdist, from_zip, from_folder_without_links, from_git, in_place, in_place_without_links)
 
 
 @pytest.fixture
@@ -120,7 +120,7 @@ def uninstalled(python: Path) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("uninstalled")
-@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("way", INSTALLERS)
 def test_a_node_serves_after_every_kind_of_installation(
     way: Callable[[Path, Path, Path], tuple[str | Path, ...]], python: Path, checkout: Path, tmp_path: Path
 ) -> None:
@@ -137,13 +137,13 @@ def test_a_node_serves_after_every_kind_of_installation(
     assert run(python, "-c", ONE_LEASE) == "1\n"
 
 
-def as_it_is(wheel: Path, _: Path) -> Path:
-    """Python can import from a wheel, because that is a zip file."""
+def as_zip(wheel: Path, _: Path) -> Path:
+    """Use the wheel directly: it is a zip file, so Python can import from it."""
     return wheel
 
 
 def as_bytecode(wheel: Path, place: Path) -> Path:
-    """Small container images leave the sources out."""
+    """Keep only bytecode, as slim container images do."""
     with zipfile.ZipFile(wheel) as file:
         file.extractall(place)
     run(sys.executable, "-m", "compileall", "-q", "-b", place)
@@ -152,7 +152,7 @@ def as_bytecode(wheel: Path, place: Path) -> Path:
     return place
 
 
-@pytest.mark.parametrize("kept", [as_it_is, as_bytecode])
+@pytest.mark.parametrize("kept", [as_zip, as_bytecode])
 def test_a_node_serves_from_a_zip_file_or_bytecode_on_the_path(
     kept: Callable[[Path, Path], Path], python: Path, checkout: Path, tmp_path: Path
 ) -> None:

@@ -1,4 +1,4 @@
-"""The list of packages in pyproject.toml is complete. A missing package would silently not be installed."""
+"""Checks that pyproject.toml lists every package, since a missing one would silently not be installed."""
 
 import tomllib
 from typing import Any
@@ -29,5 +29,5 @@ def test_the_container_image_includes_every_package() -> None:
 def test_every_dependency_has_a_lowest_version() -> None:
     """`make lowest` runs the tests with these versions."""
     needed = [*PYPROJECT["project"]["dependencies"], *PYPROJECT["project"]["optional-dependencies"]["server"]]
-    assert [each.split("==")[0] for each in lowest()] == [each.split(">=")[0] for each in needed]
-    assert all(each.split("==")[1][0].isdigit() for each in lowest())
+    assert [item.split("==")[0] for item in lowest()] == [item.split(">=")[0] for item in needed]
+    assert all(item.split("==")[1][0].isdigit() for item in lowest())

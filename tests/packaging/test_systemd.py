@@ -1,4 +1,4 @@
-"""The files in deploy/systemd run a cluster. The tests do what systemd would, with the paths below a directory."""
+"""Runs a cluster from the files in deploy/systemd, emulating systemd under a temporary root."""
 
 import os
 import pwd
@@ -28,14 +28,14 @@ FILES = ROOT / "deploy/systemd"
 PAGE = (ROOT / "docs/deployment.md").read_text(encoding="utf-8")
 
 
-def settings_of(text: str) -> dict[str, str]:
+def read_settings(text: str) -> dict[str, str]:
     return dict(re.findall(r"^(\w+)=(.*)$", text, re.MULTILINE))
 
 
-UNIT = settings_of((FILES / "lessor.service").read_text())
+UNIT = read_settings((FILES / "lessor.service").read_text())
 
 
-def test_the_unit_keeps_the_data_private_and_ends_a_node_that_hangs() -> None:
+def test_the_unit_keeps_the_data_private_and_kills_a_hung_node() -> None:
     assert UNIT["StateDirectoryMode"] == "0700"
     assert (UNIT["WatchdogSec"], UNIT["NotifyAccess"], UNIT["Restart"]) == ("60", "main", "always")
     assert "AF_UNIX" in UNIT["RestrictAddressFamilies"], "the node reaches systemd through such a socket"
@@ -47,8 +47,8 @@ def test_systemd_accepts_the_unit_with_keys(tmp_path: Path) -> None:
     unit = tmp_path / "lessor.service"
     text = (FILES / "lessor.service").read_text() + (FILES / "keys.conf").read_text()
     unit.write_text(text.replace("/opt/lessor/bin/lessor", sys.executable).replace("User=lessor", "User=root"))
-    done = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True, check=False)
-    assert "lessor.service" not in done.stderr
+    result = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True, check=False)
+    assert "lessor.service" not in result.stderr
 
 
 class Host:
@@ -75,8 +75,8 @@ class Host:
 
     def start(self) -> None:
         self.data.mkdir(int(UNIT["StateDirectoryMode"], 8), parents=True, exist_ok=True)
-        drop_ins = [settings_of(file.read_text()) for file in self.root.glob("etc/systemd/system/lessor.service.d/*")]
-        variables = dict(self._local(each["Environment"]).split("=") for each in (UNIT, *drop_ins))
+        drop_ins = [read_settings(file.read_text()) for file in self.root.glob("etc/systemd/system/lessor.service.d/*")]
+        variables = dict(self._local(item["Environment"]).split("=") for item in (UNIT, *drop_ins))
         program, *words = self._local(UNIT["ExecStart"]).split()
         assert program == "/opt/lessor/bin/lessor"
         command = [sys.executable, "-m", "lessor", *words, "--parent", str(os.getpid())]
@@ -126,9 +126,9 @@ def test_a_node_that_lost_its_disk_waits_to_be_replaced(
             host.install_keys([keys / "service.key", keys / f"node-{node}.key", *keys.glob("*.pub")])
 
     def succeed(*words: str) -> str:
-        done = run_process(*words, "--config", str(hosts[0].config), *(["--key", str(key)] if key else []))
-        assert done.code == 0, done
-        return done.out
+        result = run_process(*words, "--config", str(hosts[0].config), *(["--key", str(key)] if key else []))
+        assert result.code == 0, result
+        return result.out
 
     for host in hosts:
         host.start()
@@ -158,11 +158,13 @@ def test_a_node_that_lost_its_disk_waits_to_be_replaced(
 def test_restored_directories_need_no_init(hosts: list[Host], endpoints: dict[int, str], tmp_path: Path) -> None:
     with Cluster(1) as old, lessor.connect(old.endpoints) as client:
         lease = client.acquire("x", ttl=60)
-        lease.release()  # or the new cluster would wait for its end
+        lease.release()  # otherwise the new cluster would wait for it to expire
         assert run_process("backup", "saved", "--endpoints", old.endpoints, cwd=tmp_path).code == 0
     members = ",".join(f"{node}={endpoint}" for node, endpoint in endpoints.items())
-    done = run_process("restore", "saved", "--cluster", members, "--into", "new", "--longest-lease", "0", cwd=tmp_path)
-    assert done.code == 0, done
+    result = run_process(
+        "restore", "saved", "--cluster", members, "--into", "new", "--longest-lease", "0", cwd=tmp_path
+    )
+    assert result.code == 0, result
     for node, host in enumerate(hosts, start=1):
         shutil.copytree(tmp_path / f"new/node{node}", host.data)
         host.start()
@@ -172,8 +174,8 @@ def test_restored_directories_need_no_init(hosts: list[Host], endpoints: dict[in
 
 @pytest.mark.deep
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
-def test_libpq_uses_tls_and_finds_its_password_in_the_home_of_the_unit() -> None:
-    """A home that libpq may not enter makes it give up TLS without a word."""
+def test_libpq_uses_tls_and_finds_its_password_in_the_units_home() -> None:
+    """If libpq cannot access the home directory, it silently falls back to plaintext."""
     psycopg = pytest.importorskip("psycopg")
     programs = postgres.programs()
     if programs is None or not shutil.which("openssl"):
@@ -181,7 +183,7 @@ def test_libpq_uses_tls_and_finds_its_password_in_the_home_of_the_unit() -> None
     assert UNIT["Environment"] == f"HOME=/var/lib/{UNIT['StateDirectory']}"
     assert UNIT["ProtectHome"] == "tmpfs", "`yes` forbids the home in /etc/passwd, which an older libpq uses"
     nobody, (port,) = pwd.getpwnam("nobody"), free_ports(1)
-    # psycopg is imported as root, since nobody may be unable to read it.
+    # psycopg is imported as root, because the user `nobody` may be unable to read it.
     script = f"""
 import os, psycopg, sys
 os.setgid({nobody.pw_gid}); os.setuid({nobody.pw_uid})

@@ -1,4 +1,4 @@
-"""Fixtures for the tests of complaints: a node for each module, and a namespace for each test."""
+"""Fixtures for the regression tests: one node per module and one namespace per test."""
 
 import subprocess
 import sys
@@ -35,15 +35,15 @@ def namespace(request: pytest.FixtureRequest) -> str:
 
 @pytest.fixture
 def make(node: Embedded, namespace: str) -> Iterator[Make]:
-    """A function that creates clients. They are closed after the test."""
-    made: list[lessor.Client] = []
+    """Return a factory for clients, which are closed after the test."""
+    clients: list[lessor.Client] = []
 
     def connect() -> lessor.Client:
-        made.append(lessor.connect(node.endpoints, namespace))
-        return made[-1]
+        clients.append(lessor.connect(node.endpoints, namespace))
+        return clients[-1]
 
     yield connect
-    for client in made:
+    for client in clients:
         client.close()
 
 
@@ -54,10 +54,10 @@ def client(make: Make) -> lessor.Client:
 
 @pytest.fixture
 def run(node: Embedded, namespace: str) -> Run:
-    """A function that runs a program in a new process, with the endpoints and the namespace as arguments."""
+    """Return a function that runs a program in a subprocess, passing it the endpoints and the namespace."""
 
     def start(program: str) -> "subprocess.CompletedProcess[str]":
-        words = [sys.executable, "-c", UNHURRIED + program, node.endpoints, namespace]
-        return subprocess.run(words, capture_output=True, text=True, timeout=120, check=False)
+        argv = [sys.executable, "-c", UNHURRIED + program, node.endpoints, namespace]
+        return subprocess.run(argv, capture_output=True, text=True, timeout=120, check=False)
 
     return start

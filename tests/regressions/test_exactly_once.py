@@ -1,4 +1,4 @@
-"""Complaints that a lost answer causes a wrong release, a lock that stays held, or a lost lock (P6, P9)."""
+"""Bugs in other lock services where a lost response releases the wrong lock, leaks one or loses one (P6, P9)."""
 
 import asyncio
 from collections.abc import Sequence
@@ -51,8 +51,8 @@ def test_kazoo_failed_attempt_leaves_its_node(after_ms: int, *, taken: bool) -> 
     assert len(world.claims()) == (1 if taken or client.believes() else 0)
 
 
-def test_kazoo_lock_stays_held_after_a_crash_of_its_holder() -> None:
-    """With kazoo, others waited for ever. Here a majority has written the release to disk before it is answered."""
+def test_kazoo_lock_stays_held_after_its_holder_crashes() -> None:
+    """With kazoo, waiters blocked forever. Here a release is durable on a majority before it is acknowledged."""
     world = World()
     holder, other = world.client(), world.client()
     lease = held(holder)
@@ -91,15 +91,15 @@ def test_curator_forgets_a_lock_that_it_could_not_delete() -> None:
 
 
 def test_zk_ruby_and_aiozk_leave_the_node_after_a_timeout() -> None:
-    """Each later acquire, even of the same client, then waits behind an abandoned place in the queue."""
+    """Every later acquire, even by the same client, then waits behind the abandoned queue entry."""
     world = World()
     first, second, third = world.client(), world.client(), world.client()
     lease = held(first)
-    given_up = second.acquire(timeout_ms=400)
+    abandoned = second.acquire(timeout_ms=400)
     waiting = queued(third)
-    world.finish(given_up)
-    assert isinstance(given_up.value, AcquireTimeout)
-    assert not given_up.value.indefinite
+    world.finish(abandoned)
+    assert isinstance(abandoned.value, AcquireTimeout)
+    assert not abandoned.value.indefinite
     world.finish(first.release(lease))
     world.finish(waiting, within_ms=20)
 
@@ -118,19 +118,19 @@ def test_zk_ruby_leaves_the_node_after_an_interrupt() -> None:
     assert not world.claims(waiting.tag)
 
 
-def test_dynamolock_heartbeat_fails_after_a_lost_answer() -> None:
-    """cirello-io/dynamolock: the update succeeds, its answer is lost, and the next update expects the old version."""
+def test_dynamolock_heartbeat_fails_after_a_lost_response() -> None:
+    """cirello-io/dynamolock: an update succeeds but its response is lost, so the next one expects a stale version."""
     world = World()
     client = world.client()
     lease = held(client)
     renewals = 0
 
-    def lose_answers(hop: Hop) -> Sequence[float]:
+    def drop_responses(hop: Hop) -> Sequence[float]:
         nonlocal renewals
         renewals += requests(hop, Renew)
         return () if not hop.up and renewals == 1 else (1.0,)
 
-    world.fate = lose_answers
+    world.fate = drop_responses
     world.run(5 * TTL_MS)
     assert renewals > 5
     assert (states(client), client.believes()) == ([], [lease])
@@ -156,8 +156,8 @@ def test_redis_py_cancelled_release_leaves_the_lock_held(node: Embedded, namespa
     asyncio.run(main())
 
 
-def test_redis_py_failed_release_cannot_be_repeated() -> None:
-    """redis-py's blocking lock deletes its token before the call. Here the client repeats the release by itself."""
+def test_redis_py_failed_release_cannot_be_retried() -> None:
+    """redis-py's blocking lock deletes its token before the call. Here the client retries the release itself."""
     world = World()
     client, other = world.client(), world.client()
     lease = held(client, ttl_ms=600_000)

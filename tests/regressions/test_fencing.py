@@ -1,4 +1,4 @@
-"""Complaints that there is no fencing token, that tokens have no order, or that nothing checks them (P5)."""
+"""Issues in other lock services where fencing tokens are missing, unordered or never checked (P5)."""
 
 import sqlite3
 from collections.abc import Iterable
@@ -15,7 +15,7 @@ from .conftest import Make
 
 
 def overtake(make: Make) -> tuple[lessor.Lease, lessor.Lease]:
-    """Return the lease of an old holder, which an operator broke, and that of the next holder."""
+    """Return a stale lease that an operator broke, and its successor."""
     one, other = make(), make()
     first = one.acquire("job")
     other.break_lease(first.token, "for a test")
@@ -78,13 +78,13 @@ def test_shedlock_leaves_the_check_to_the_resource(make: Make) -> None:
     guarded = FencingMiddleware(service, TokenGate())
     statuses: list[int] = []
 
-    def answer(lease: lessor.Lease) -> None:
+    def respond(lease: lessor.Lease) -> None:
         [(_, value)] = token_headers(lease).items()
         request = {"REQUEST_METHOD": "PUT", "PATH_INFO": "/job", "HTTP_X_LESSOR_TOKEN": value}
         list(guarded(request, lambda status, *_: statuses.append(int(status.split()[0]))))
 
-    answer(second)
-    answer(first)
+    respond(second)
+    respond(first)
     assert statuses == [HTTPStatus.OK, HTTPStatus.PRECONDITION_FAILED]
     assert len(asked) == 1, "the refused request did not reach the service"
 

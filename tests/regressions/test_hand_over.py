@@ -1,4 +1,4 @@
-"""Complaints that a lock ends with its process, or that only one thread or object can release it (P6)."""
+"""Issues in other lock services where a lock is tied to the process, thread or object that acquired it (P6)."""
 
 from concurrent.futures import ThreadPoolExecutor
 

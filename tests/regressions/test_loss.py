@@ -1,4 +1,4 @@
-"""Complaints that a holder learns of its loss too late or never (P3, P8). Test names say what other clients do."""
+"""Bugs where a holder learns of a lost lock too late or never (P3, P8). Test names describe the other clients."""
 
 import subprocess
 import threading
@@ -35,8 +35,8 @@ def test_consul_kills_the_command_long_after_the_next_grant() -> None:
 
     def is_killed(ttl: str) -> bool:
         with lessor.embedded() as node:
-            words = ("lock", "x", "--endpoints", node.endpoints, "--ttl", ttl, "--grace", "500ms", "--")
-            process = lessor_process(*words, "sh", "-c", "echo go; exec sleep 80", stdout=subprocess.PIPE)
+            argv = ("lock", "x", "--endpoints", node.endpoints, "--ttl", ttl, "--grace", "500ms", "--")
+            process = lessor_process(*argv, "sh", "-c", "echo go; exec sleep 80", stdout=subprocess.PIPE)
             assert process.stdout is not None
             begun = process.stdout.readline() == "go\n"
         done = finish(process, timeout=60)
@@ -106,7 +106,7 @@ def test_curator_uses_the_node_of_its_old_session() -> None:
     world = World()
     client = world.client(session_timeout_ms=3_000)
     lease = held(client, ttl_ms=0)
-    world.depose()  # the lease clock stands still, so for the service the old session still holds the lease
+    world.depose()  # the lease clock is paused, so the service still sees the old session as the holder
     world.run(5_000)
     assert lease.state is LeaseState.LOST
     assert world.claims()
@@ -172,8 +172,8 @@ def test_kazoo_is_acquired_stays_true_after_the_session_expired() -> None:
     assert (lease.state, lease.loss, client.believes()) == (LeaseState.LOST, Loss.SESSION_ENDED, [])
 
 
-def test_etcd_counts_the_deadline_from_the_answer() -> None:
-    """etcd's Go client sets `ka.deadline = time.Now() + TTL` when the answer arrives: too late by the network delay."""
+def test_etcd_counts_the_deadline_from_the_response() -> None:
+    """etcd's Go client sets `ka.deadline = time.Now() + TTL` on the response, which is late by the network delay."""
     world = World()
     client = world.client()
     held(client, "warm")
@@ -188,7 +188,7 @@ def test_etcd_counts_the_deadline_from_the_answer() -> None:
 
 
 def test_dynamodb_client_reports_an_outage_like_a_lost_lock() -> None:
-    """amazon-dynamodb-lock-client has one error for both. Here an outage is JEOPARDY, and each loss has a name."""
+    """amazon-dynamodb-lock-client has one error for both. Here an outage is JEOPARDY, and each loss has a reason."""
     world = World()
     disconnected, holder, other = world.client(), world.client(), world.client()
     outage, lost = held(disconnected, "a"), held(holder, "b")

@@ -1,4 +1,4 @@
-"""Complaints about Python clients: forks, asyncio, and faults found in their code (P8, P9)."""
+"""Bugs in other Python lock clients: forking, asyncio and defects found in their source (P8, P9)."""
 
 import asyncio
 import inspect
@@ -37,7 +37,7 @@ assert lease.release()
 
 
 def test_kazoo_and_grpc_hang_after_a_fork(run: Run) -> None:
-    """kazoo in celery, and gRPC: the child inherits sockets, but no threads. Here its client starts again."""
+    """kazoo under Celery, and gRPC: the child inherits sockets but not threads. Here the client reinitializes."""
     child = """
     assert (lease.held, lease.loss, lease.release()) == (False, lessor.Loss.FORK, False)
     with client.lock("y", ttl=600) as other:
@@ -62,7 +62,7 @@ def test_kazoo_has_no_asyncio_client(node: Embedded, namespace: str) -> None:
     asyncio.run(main())
 
 
-def test_aiozk_leaves_the_queue_place_of_a_cancelled_wait(node: Embedded, namespace: str) -> None:
+def test_aiozk_leaves_the_queue_entry_of_a_cancelled_wait(node: Embedded, namespace: str) -> None:
     """In aiozk the node stayed, and all later clients waited for it. A task can be cancelled at any await."""
 
     async def main() -> None:
@@ -150,8 +150,8 @@ def test_kazoo_with_statement_returns_none(client: lessor.Client) -> None:
         assert (lease.held, other.held) == (True, True)
 
 
-def test_kazoo_timeout_starts_again_at_each_wake_up() -> None:
-    """Whenever the queue moves, the whole timeout starts again."""
+def test_kazoo_timeout_resets_on_each_wakeup() -> None:
+    """The timeout resets whenever the queue moves."""
     world = World()
     clients = [world.client() for _ in range(12)]
     first = held(clients[0])
@@ -205,7 +205,7 @@ def test_redis_py_locks_have_no_ttl_by_default(client: lessor.Client) -> None:
 
 @pytest.mark.parametrize("options", [{"ttl": -1}, {"timeout": "soon"}, {"holder": 7}, {"on_lost": "explode"}])
 def test_kubernetes_calls_sys_exit_on_bad_arguments(client: lessor.Client, options: dict[str, object]) -> None:
-    """The `Config` of its leader election ends the process after a wrong argument."""
+    """Its leader election `Config` exits the process on an invalid argument."""
     with pytest.raises(BadRequest) as caught:
         client.acquire("x", **options)  # type: ignore[arg-type]
     assert isinstance(caught.value, ValueError)

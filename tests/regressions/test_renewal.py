@@ -1,4 +1,4 @@
-"""Complaints that renewal stops during work, stops silently, or continues after the work has failed (P4, P8)."""
+"""Bugs in other lock clients where renewal stops mid-work, stops silently, or outlives failed work (P4, P8)."""
 
 import asyncio
 import signal
@@ -33,7 +33,7 @@ print(lease.held, lease.release())
 
 
 def test_dask_loses_its_lease_while_the_task_holds_the_gil(run: Run) -> None:
-    """Dask renews its semaphore in the worker's interpreter. When a task holds the GIL, others get its place."""
+    """Dask renews its semaphore in the worker's interpreter, so a task that holds the GIL loses its slot."""
     results = (run(f"TTL = {ttl}\n{HOLD_THE_GIL}") for ttl in longer(1.5))
     assert any((done.stdout.split(), done.stderr) == (["True", "True"], "") for done in results)
 
@@ -59,11 +59,11 @@ def test_agno_worker_blocks_its_own_renewals(node: Embedded, namespace: str, cli
                 await asyncio.sleep(0)
             first = sum(view.deadline_local_ms for view in client.describe("x"))
 
-            def is_over_or_renewed() -> bool:
+            def is_ended_or_renewed() -> bool:
                 ends = [view.deadline_local_ms for view in client.describe("x")]
                 return not ends or ends[0] > first + 1_000 * ttl
 
-            until(is_over_or_renewed, "it was renewed after its ttl")  # this blocks the event loop
+            until(is_ended_or_renewed, "it was renewed after its ttl")  # this blocks the event loop
             return lease.held and await lease.release()
 
     assert any(asyncio.run(outlives(ttl)) for ttl in longer(1.5))
@@ -76,13 +76,13 @@ def test_prefect_run_is_killed_by_one_failed_renewal() -> None:
     lease = held(client)
     lost: list[Hop] = []
 
-    def lose_one(hop: Hop) -> Sequence[float]:
+    def drop_one(hop: Hop) -> Sequence[float]:
         if requests(hop, Renew) and not lost:
             lost.append(hop)
             return ()
         return (1.0,)
 
-    world.fate = lose_one
+    world.fate = drop_one
     world.run(3 * TTL_MS)
     assert lost
     assert (states(client), client.believes()) == ([], [lease]), "the holder is not disturbed"
@@ -158,7 +158,7 @@ threading.Event().wait(60)
 
 
 def test_kubernetes_pod_continues_after_losing_its_leadership(run: Run) -> None:
-    """There the election's `run` returns, but the thread of the work keeps the process running."""
+    """There the election's `run` returns, but the worker thread keeps the process alive."""
     assert run(TERMINATED).returncode == -signal.SIGTERM
 
 
@@ -178,7 +178,7 @@ def test_kubernetes_renews_for_a_leader_whose_work_hangs() -> None:
     assert lease.loss is Loss.NO_PROGRESS
 
 
-def test_python_redis_lock_and_hazelcast_have_no_limit_for_holding() -> None:
+def test_python_redis_lock_and_hazelcast_have_no_maximum_hold_time() -> None:
     """Users asked python-redis-lock for a limit of renewals, and Hazelcast for a lease time. Here it is `max_hold`."""
     world = World()
     client, other = world.client(), world.client()

@@ -13,7 +13,7 @@ TTL_MS = 9_000
 
 
 def held(client: FakeClient, name: str = "x", ttl_ms: int = TTL_MS, **options: Any) -> LeaseRecord:
-    """Let a client acquire a free name, and return the lease."""
+    """Acquire a free name and return the lease."""
     outcome = client.acquire(name, ttl_ms, **options)
     client.world.finish(outcome)
     assert client.holds(outcome.lease)
@@ -21,7 +21,7 @@ def held(client: FakeClient, name: str = "x", ttl_ms: int = TTL_MS, **options: A
 
 
 def queued(client: FakeClient, **options: Any) -> Outcome:
-    """Let a client wait for a lease, and return the outcome that will come."""
+    """Queue a client for a lease and return the pending outcome."""
     outcome = client.acquire(**options)
     client.world.run(20)
     assert not outcome.done
@@ -29,12 +29,12 @@ def queued(client: FakeClient, **options: Any) -> Outcome:
 
 
 def disconnect(client: FakeClient, *, up: bool = True, down: bool = True) -> None:
-    """Lose all packets from a client (`up`) or to it (`down`). Other clients are not affected."""
+    """Drop all packets from a client (`up`) or to it (`down`). Other clients are unaffected."""
     client.world.fate = lambda hop: () if hop.client == client.number and (up if hop.up else down) else (1.0,)
 
 
 def pause(client: FakeClient, ms: float) -> None:
-    """Stop the process of a client for some time. It reads the packets that arrive meanwhile afterwards."""
+    """Suspend a client's process. Packets that arrive in the meantime are delivered when it resumes."""
     world = client.world
     until = world.now + ms
 
@@ -55,18 +55,18 @@ def states(client: FakeClient) -> list[LeaseState]:
 
 
 def time_of(client: FakeClient, state: LeaseState) -> float:
-    """Return when a client first reported this state, in the time of the world."""
-    local = next(at for at, _, each in client.states if each is state)
+    """Return the virtual time at which a client first reported this state."""
+    local = next(at for at, _, item in client.states if item is state)
     return (local - client.offset_ms) / client.rate
 
 
 def requests(hop: Hop, kind: type) -> bool:
     """Return whether a packet contains a request of this kind."""
-    return hop.up and any(isinstance(each, Request) and isinstance(each.operation, kind) for each in hop.messages)
+    return hop.up and any(isinstance(item, Request) and isinstance(item.operation, kind) for item in hop.messages)
 
 
 def nothing_left(world: World) -> bool:
-    """Return whether, after some time, the service stores nothing that no client knows of."""
+    """Return whether the service eventually holds no orphaned state."""
     world.heal()
     world.run(40_000)
     return not world.leftovers()

@@ -1,4 +1,4 @@
-"""The option `--rewrite` of the scenarios."""
+"""Adds the `--rewrite` option, which updates the scenario files."""
 
 import pytest
 
@@ -9,5 +9,5 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 @pytest.fixture
 def rewrite(request: pytest.FixtureRequest) -> bool:
-    # pytest reads this folder after the options if no path is on the command line, and then the option does not exist
+    # Without a path argument, pytest loads this file after parsing options, so the option may be undefined.
     return bool(request.config.getoption("--rewrite", default=False))

@@ -1,31 +1,31 @@
-"""The language of the scenarios: `run(text)` returns the text with the current output of its commands.
+"""The scenario language. `run(text)` executes a scenario and returns it with up-to-date output.
 
 A line that begins with `> ` is a command, the indented lines after it are its output, and everything else is prose.
-A FILTER is some words of a message's line (`n1->n2`, `->n2`, `Accept`, `slot=3`). Without words it matches everything.
+A FILTER lists words from a message's line (`n1->n2`, `->n2`, `Accept`, `slot=3`). An empty filter matches everything.
 
     nodes 3                     start nodes n1, n2, n3
-    client NAME [n2 n1 n3] [timeout=30s]    start a client with these nodes, and this timeout of its session
+    client NAME [n2 n1 n3] [timeout=30s]    start a client with these endpoints and this session timeout
     cluster 3 NAME NAME [timeout=30s]       nodes and clients, after a second with an election and new sessions
     limit NAME VALUE            change a limit of core/limits.py for this scenario
 
     deliver FILTER              deliver these messages, in the order in which they were sent
-    drop FILTER | duplicate FILTER          lose them | send them again; the second one is marked `(copy)`
+    drop FILTER | duplicate FILTER          drop them | resend them; the duplicate is marked `(copy)`
     hold FILTER                 from now on, hold such messages back; `free FILTER` ends it
-    cut FILTER                  from now on, lose such messages; `heal` ends every cut
-    flight                      print the messages that are sent but not delivered
+    cut FILTER                  from now on, drop such messages; `heal` removes every cut
+    flight                      print the messages in flight
     settle [TIME]               deliver everything while time passes, and print which values are chosen
-    run TIME                    the same, but print only leaders and events of leases
+    run TIME                    the same, but print only leaders and lease events
     advance TIME                let time pass without delivering anything
 
     suspect n2                  its connection to the leader breaks, so it may start an election, perhaps wrongly
     crash n1 | restart n1       stop it, losing all but its disk | start it from its disk
     wipe n1                     lose its disk, too
-    stall n1 TIME               it does nothing during this time
+    stall n1 TIME               pause it for this long
     nodes?                      the state of each node | leases?   holders and waiting clients (at the latest node)
 
     NAME acquire LOCK [ttl=10s] [wait=5s] [detached] [norenew] [data=TEXT]     without `wait` it does not wait
     NAME release token=1 | renew token=1 [ttl=10s] | cancel LOCK | describe LOCK | close
-    NAME dies                   it ends without closing its session
+    NAME dies                   it exits without closing its session
 """
 
 import re
@@ -53,12 +53,12 @@ COMMAND, INDENT = "> ", "    "
 
 
 def run(text: str) -> str:
-    """Return the scenario with the current output of its commands."""
+    """Run a scenario and return its text with up-to-date command output."""
     lines: list[str] = []
     script = Script()
     with pytest.MonkeyPatch.context() as patch:
         script.patch = patch
-        patch.setattr(limits, "EVENTS_COLLECTED_MS", 0)  # events are shown below the slot that they are from
+        patch.setattr(limits, "EVENTS_COLLECTED_MS", 0)  # events are shown below the slot that produced them
         for number, line in enumerate(text.splitlines(), start=1):
             if line.startswith(" "):
                 continue
@@ -69,12 +69,12 @@ def run(text: str) -> str:
                 except Exception as error:
                     error.add_note(f"in line {number}: {line}")
                     raise
-                lines += [f"{INDENT}{each}" for each in printed]
+                lines += [f"{INDENT}{item}" for item in printed]
     return "\n".join(lines).rstrip("\n") + "\n"
 
 
 class Script:
-    """The commands, one method each. The world collects their output."""
+    """Interprets scenario commands, one method per command. The world collects their output."""
 
     patch: pytest.MonkeyPatch
 
@@ -206,10 +206,10 @@ class Script:
     def suspect(self, words: list[str]) -> None:
         (name,) = words
         node = self.world.nodes[name]
-        luck, node.luck = node.luck, 0.0  # so that it starts an election at once
+        rng, node.luck = node.luck, 0.0  # so that it starts an election at once
         node.inboxes[Role.PROPOSER].append(PeerLost(node.proposer.leader.node))
         self.world.settle()
-        node.luck = luck
+        node.luck = rng
 
     def crash(self, words: list[str]) -> None:
         for name in words:
@@ -260,7 +260,7 @@ class Script:
         plain, options = split_options(list(words))
         token = int(options.get("token", 0))
 
-        def told(outcome: Any) -> None:
+        def on_event(outcome: Any) -> None:
             world.tell(OUTCOMES, f"{client.name} {verb}: {_outcome(client, outcome)}")
 
         match verb:
@@ -273,22 +273,25 @@ class Script:
                 def acquired(outcome: Any) -> None:
                     if isinstance(outcome, LeaseRecord):
                         outcome.on_change = _watch(world, client)
-                    told(outcome)
+                    on_event(outcome)
 
                 acquire = protocol.acquire(asked, on_done=acquired, deadline_ms=until_ms, terms=Terms(auto_renew=renew))
                 self.acquires[client.name, plain[0]] = acquire
             case "cancel":
                 protocol.abandon(self.acquires[client.name, plain[0]])
             case "release" if token in protocol.leases:
-                protocol.release(protocol.leases[token], on_done=told, deadline_ms=deadline_ms)
+                protocol.release(protocol.leases[token], on_done=on_event, deadline_ms=deadline_ms)
             case "renew" if token in protocol.leases:
                 protocol.renew(
-                    protocol.leases[token], duration(options.get("ttl", "0s")), on_done=told, deadline_ms=deadline_ms
+                    protocol.leases[token],
+                    duration(options.get("ttl", "0s")),
+                    on_done=on_event,
+                    deadline_ms=deadline_ms,
                 )
             case "release" | "renew" | "describe":
-                protocol.call(_operation(verb, plain, options), on_done=told, deadline_ms=deadline_ms)
+                protocol.call(_operation(verb, plain, options), on_done=on_event, deadline_ms=deadline_ms)
             case "close":
-                protocol.close(on_done=told, deadline_ms=deadline_ms)
+                protocol.close(on_done=on_event, deadline_ms=deadline_ms)
             case "dies":
                 del world.clients[client.name]
             case _:
@@ -307,7 +310,7 @@ def _operation(verb: str, words: list[str], options: dict[str, str]) -> Operatio
 
 def _watch(world: World, client: Client) -> Callable[[LeaseRecord], None]:
     def changed(lease: LeaseRecord) -> None:
-        if lease.state is LeaseState.LOST:  # the answer to a release is printed instead
+        if lease.state is LeaseState.LOST:  # the response to a release is printed instead
             path = "/".join(lease.path)
             world.tell(OUTCOMES, f"{client.name} has lost {path} token={lease.token}: {lease.reason}")
 

@@ -1,4 +1,4 @@
-"""Conversations between nodes and clients that readers should know. Each file must be exactly what its commands print.
+"""Golden-file tests of key protocol exchanges. Each file must match the output of its commands exactly.
 
 `pytest tests/scenarios --rewrite` updates the files; then review the diff. script.py describes the language.
 """
@@ -27,7 +27,7 @@ def test_each_scenario_has_the_output_of_its_commands(path: Path, rewrite: bool)
 
 
 @pytest.mark.parametrize("name", READ)
-def test_each_scenario_starts_with_its_purpose_and_names_a_promise(name: str) -> None:
+def test_each_scenario_starts_with_its_purpose_and_names_a_guarantee(name: str) -> None:
     opening, _, _ = READ[name].partition("\n> ")
     first = opening.split("\n", maxsplit=1)[0]
     assert re.search(r"[.:)]$", first), first

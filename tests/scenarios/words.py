@@ -1,7 +1,7 @@
-"""Short text forms: the requests of clients in the scenarios, and one line for any message.
+"""Parses client requests in scenarios, and formats messages as single lines.
 
-Fields are printed only if they are of interest: zero, empty and `USUAL` values are left out, and so is `NOISE`. So a
-new field of a message changes only the scenarios that use it.
+Zero, empty and default values (`DEFAULTS`) are omitted, as are the fields in `NOISE`, so that a
+new message field changes only the scenarios that use it.
 """
 
 import dataclasses
@@ -19,9 +19,9 @@ from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import ClaimInfo, ClaimPhase, ClaimStatus
 
 NAMESPACE: Final = "default"
-USUAL: Final = {"namespace": NAMESPACE}
+DEFAULTS: Final = {"namespace": NAMESPACE}
 NOISE: Final = frozenset({"tag", "acked_below", "node", "revision", "incarnation", "detail", "proof"})
-NOISE_OF: Final[dict[type, frozenset[str]]] = {
+TYPE_NOISE: Final[dict[type, frozenset[str]]] = {
     Event: frozenset({"slot", "clock_ms", "claim"}),
     SnapshotChunk: frozenset({"total", "data"}),  # the size of a snapshot is of no interest in a scenario
     ClaimInfo: frozenset({"since_ms", "session", "claim"}),
@@ -30,11 +30,11 @@ PLAIN: Final = (Answer, ClaimInfo, ClaimStatus, Command, Event, Notice, Request,
 """Recognizable by their fields, so their names are left out."""
 
 
-# --- requests of clients ---------------------------------------------------------------------------------------------
+# --- client requests -------------------------------------------------------------------------------------------------
 
 
 def duration(text: str) -> int:
-    """Return the milliseconds of `250ms`, `1.5s` or `forever`."""
+    """Parse `250ms`, `1.5s` or `forever` into milliseconds."""
     if text == "forever":
         return FOREVER
     number, factor = (text[:-2], 1) if text.endswith("ms") else (text.removesuffix("s"), 1000)
@@ -42,13 +42,13 @@ def duration(text: str) -> int:
 
 
 def split_options(words: list[str]) -> tuple[list[str], dict[str, str]]:
-    """Split the words of a command into plain ones and `name=value`."""
+    """Split a command's words into positional arguments and `name=value` options."""
     options = dict(word.split("=", 1) for word in words if "=" in word)
     return [word for word in words if "=" not in word], options
 
 
 def claim(holder: str, words: list[str]) -> Claim:
-    """Return the claim of `NAME [ttl=10s] [wait=5s] [data=TEXT] [detached]`."""
+    """Parse `NAME [ttl=10s] [wait=5s] [data=TEXT] [detached]` into a claim."""
     (name, *flags), options = split_options(words)
     built = Claim(
         namespace=NAMESPACE,
@@ -68,7 +68,7 @@ def claim(holder: str, words: list[str]) -> Claim:
 
 
 def ms(value: int) -> str:
-    """Return milliseconds in a readable form: `350ms`, `10.2s`, `forever`."""
+    """Format milliseconds as `350ms`, `10.2s` or `forever`."""
     if value == FOREVER:
         return "forever"
     return f"{value}ms" if 0 < value < 1000 else f"{f'{value / 1000:.3f}'.rstrip('0').rstrip('.')}s"
@@ -80,7 +80,7 @@ def span(what: str, first: int, last: int) -> str:
 
 
 def show(value: Any) -> str:
-    """Return a message, a command, a result or an event in one line."""
+    """Format a message, command, result or event as one line."""
     name = type(value).__name__
     if isinstance(value, Operation):
         name = re.sub(r"(?<=[a-z])(?=[A-Z])", "-", name).lower()
@@ -88,14 +88,14 @@ def show(value: Any) -> str:
 
 
 def _fields(value: Any) -> Iterator[str]:
-    quiet = NOISE | NOISE_OF.get(type(value), frozenset())
+    quiet = NOISE | TYPE_NOISE.get(type(value), frozenset())
     for field in dataclasses.fields(value):
         item, name = getattr(value, field.name), field.name
         if name in ("phase", "was"):
             yield ClaimPhase(item).name.lower()
         elif name == "granted" and not item:
             yield "denied"
-        elif item and item != NO_BALLOT and name not in quiet and item != USUAL.get(name):
+        elif item and item != NO_BALLOT and name not in quiet and item != DEFAULTS.get(name):
             yield _field(value, name, item)
 
 
@@ -124,7 +124,7 @@ def _field(value: Any, name: str, item: Any) -> str:
         case tuple() if name == "resources":
             return "+".join(show(resource) for resource in item)
         case tuple():
-            return f"[{'; '.join(show(each) if dataclasses.is_dataclass(each) else str(each) for each in item)}]"
+            return f"[{'; '.join(show(part) if dataclasses.is_dataclass(part) else str(part) for part in item)}]"
         case str() if name in ("kind", "code", "leader_endpoint"):
             return item
         case _ if dataclasses.is_dataclass(item):

@@ -1,4 +1,4 @@
-"""The world of a scenario: nodes and clients in memory, a clock controlled by the script, and messages to deliver.
+"""The simulated world of a scenario: in-memory nodes and clients, a scripted clock, and messages in flight.
 
 The nodes are the production cores, in a shell that works like actors/base.py, with the production check of packets
 from other nodes (actors/links.py). The clients are the production protocol. Messages within a node arrive at once.
@@ -37,13 +37,13 @@ MESSAGES, SLOTS, OUTCOMES, NOTHING = range(4)
 
 @dataclass(eq=False, slots=True)
 class Flight:
-    """One message that is sent but not delivered."""
+    """A message in flight."""
 
     sender: str
     to: str
     message: Any
     role: Role = Role.GATEWAY
-    identity: Sender | None = None  # of a node that sends to another node
+    identity: Sender | None = None  # set only for messages between nodes
     copy: bool = False
 
     def __str__(self) -> str:
@@ -58,14 +58,14 @@ class Flight:
 
 
 class Met(dict[int, int]):
-    """The known peers of a node with their incarnations, as in its data directory."""
+    """A node's known peers and their incarnations, as stored in its data directory."""
 
     def record(self, node: int, incarnation: int) -> None:
         self.setdefault(node, incarnation)
 
 
 class Door(Links):
-    """The production check of messages from other nodes, without sockets."""
+    """The production admission check for peer messages, without sockets."""
 
     def __init__(self, node: "Node", facts: NodeFacts) -> None:
         headers = Headers(Admission(facts, node.met))
@@ -77,11 +77,11 @@ class Door(Links):
             self.node.world.send(Flight(self.node.name, f"n{send.to.node}", send.message, send.to.role, self.sender))
 
     def enter(self, flight: Flight) -> list[Any]:
-        """Return the messages of a packet that the role receives."""
+        """Return the messages in a packet that are admitted to the role."""
         assert flight.identity is not None
         sender, messages = decode_peer_packet(encode_peer_packet(flight.identity, [flight.message]))
         batch: list[Any] = []
-        self._told_lost_journal.clear()  # as if a second had passed since the last answer
+        self._told_lost_journal.clear()  # as if a second had passed since the last response
         if self._judge(sender, Header(), flight.role) is Verdict.MEMBER:
             for message in messages:
                 self._take(message, sender, (type(flight.message),), batch)
@@ -104,7 +104,7 @@ class Node:
         self.wipe()
 
     def wipe(self) -> None:
-        """Give it an empty directory."""
+        """Reset the node to an empty data directory."""
         self.disk, self.met = Disk(), Met()
         self.incarnation += 10
 
@@ -114,7 +114,7 @@ class Node:
 
     @property
     def clock(self) -> int:
-        """Return the time of its clock, which differs from all others."""
+        """Return the node's local time, which is offset from every other clock."""
         return self.world.now + 1_000_000 * self.number
 
     @property
@@ -142,7 +142,7 @@ class Node:
             self.perform(role)
 
     def stop(self) -> None:
-        """Stop it: unfinished writes are lost, and all connections break."""
+        """Crash the node, discarding pending writes and breaking all connections."""
         self.up = False
         world = self.world
         world.flights = [flight for flight in world.flights if flight.to != self.name]
@@ -153,7 +153,7 @@ class Node:
             client.protocol.disconnected(self.name, world.now)
 
     def disowned(self, peer: int, age_ms: int) -> None:
-        """Do the same as actors/node.py when a peer knows this node with another incarnation."""
+        """Mirror actors/node.py when a peer knows this node by another incarnation."""
         if self.door.admission.gives_way(age_ms):
             self.world.tell(OUTCOMES, f"{self.name} stops for good: the cluster knows it with another journal")
             self.stop()
@@ -235,7 +235,7 @@ class Client:
         self.protocol.receive(flight.sender, encode_packet([flight.message]), self.world.now)
 
     def turn(self) -> bool:
-        """Send its output; return whether there was any."""
+        """Send pending output and return whether there was any."""
         sent = self.protocol.take_output()
         for packet in sent:
             self._send(packet)
@@ -268,14 +268,14 @@ class World:
         self._last_token = 0
 
     def tell(self, level: int, line: str) -> None:
-        """Print a line, unless the detail is set to less."""
+        """Print a line if the verbosity level allows it."""
         if level >= self.level:
             self.lines.append(self.prefix() + line)
 
-    def see_applied(self, node: Node, told: list[Any]) -> None:
+    def see_applied(self, node: Node, notifications: list[Any]) -> None:
         """Print newly chosen values and their effects, and check that all nodes agree (P1) and tokens grow (P5)."""
         applied, node.applied[:] = list(node.applied), []
-        events = [event for message in told if isinstance(message, Events) for event in message.events]
+        events = [event for message in notifications if isinstance(message, Events) for event in message.events]
         late = [vote.slot for vote in applied if vote.slot in self._chosen]
         if late:
             self.tell(MESSAGES, f"{node.name} applies {span('slot', late[0], late[-1])}")
@@ -285,10 +285,10 @@ class World:
                 continue
             self._chosen[vote.slot] = vote.entry
             entry = decode(vote.entry)
-            over = isinstance(entry, Batch) and entry.term != node.learner.state.header.term
+            ended = isinstance(entry, Batch) and entry.term != node.learner.state.header.term
             self.tell(
                 SLOTS,
-                f"slot {vote.slot} chosen: {show(entry)}" + (", without effect: that term is over" if over else ""),
+                f"slot {vote.slot} chosen: {show(entry)}" + (", without effect: that term is over" if ended else ""),
             )
             for event in events:
                 if event.slot == vote.slot:
@@ -357,7 +357,7 @@ class World:
     # --- time --------------------------------------------------------------------------------------------------------
 
     def advance(self, duration_ms: int, then: Callable[[], None]) -> None:
-        """Let time pass. Whenever a node or client wants to wake up, let it, and call `then`."""
+        """Advance time, waking each node or client when it is due and then calling `then`."""
         end = self.now + duration_ms
         while self.now < end:
             self.now = min(end, max(self.now + 1, min(self._wakes(), default=end)))
@@ -386,5 +386,5 @@ class World:
                 yield wake
 
     def stamp(self) -> str:
-        """Return the time as the start of a line."""
+        """Format the current time as a line prefix."""
         return f"{ms(self.now):>8}  "

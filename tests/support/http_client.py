@@ -1,4 +1,4 @@
-"""One HTTP request to a server of this machine, without the proxies and redirects of larger clients."""
+"""A minimal HTTP client for local servers that ignores proxies and does not follow redirects."""
 
 from contextlib import closing
 from http.client import HTTPConnection
@@ -6,9 +6,9 @@ from urllib.parse import urlsplit
 
 
 def get(url: str, method: str = "GET") -> tuple[int, bytes]:
-    """Return the status and the body of the answer."""
+    """Return the response status and body."""
     parts = urlsplit(url)
     with closing(HTTPConnection(parts.netloc, timeout=60)) as connection:
         connection.request(method, f"{parts.path}?{parts.query}" if parts.query else parts.path)
-        answer = connection.getresponse()
-        return answer.status, answer.read()
+        response = connection.getresponse()
+        return response.status, response.read()

@@ -1,4 +1,4 @@
-"""Minimal servers for the HTTP tests: the standard library's for WSGI, and one for ASGI applications."""
+"""Minimal WSGI and ASGI servers for the HTTP tests."""
 
 import asyncio
 import io
@@ -11,30 +11,30 @@ from wsgiref.simple_server import WSGIRequestHandler, WSGIServer, make_server
 from wsgiref.validate import validator
 
 
-class _Quiet(WSGIRequestHandler):
+class _QuietHandler(WSGIRequestHandler):
     def log_message(self, format: str, *args: object) -> None:  # noqa: A002 - the base class's own word
         pass
 
 
-class _Threaded(ThreadingMixIn, WSGIServer):
+class _ThreadedServer(ThreadingMixIn, WSGIServer):
     pass
 
 
-def _with_whole_body(app: Callable[..., Any]) -> Callable[..., Any]:
-    """Read the body first: closing a connection with unread bytes would reset it before the answer arrives."""
+def _with_buffered_body(app: Callable[..., Any]) -> Callable[..., Any]:
+    """Read the whole body first: closing with unread bytes would reset the connection before the response arrives."""
 
-    def answer(environ: dict[str, Any], start_response: Callable[..., Any]) -> Any:
+    def respond(environ: dict[str, Any], start_response: Callable[..., Any]) -> Any:
         body = environ["wsgi.input"].read(int(environ.get("CONTENT_LENGTH") or 0))
         return app({**environ, "wsgi.input": io.BytesIO(body)}, start_response)
 
-    return answer
+    return respond
 
 
 @contextmanager
 def wsgi_server(app: Callable[..., Any]) -> Iterator[str]:
     """Serve a WSGI application, checked against PEP 3333, and yield its address."""
-    whole = _with_whole_body(validator(app))
-    server: WSGIServer = make_server("127.0.0.1", 0, whole, _Threaded, _Quiet)
+    buffered = _with_buffered_body(validator(app))
+    server: WSGIServer = make_server("127.0.0.1", 0, buffered, _ThreadedServer, _QuietHandler)
     with server:
         thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
         thread.start()
@@ -50,9 +50,9 @@ def asgi_server(app: Callable[[Any, Any, Any], Awaitable[Any]]) -> Iterator[str]
     """Serve an ASGI application, one request per connection, and yield its address."""
     started, address = threading.Event(), []
     loop = asyncio.new_event_loop()
-    over = asyncio.Event()
+    stopped = asyncio.Event()
 
-    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         head = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
         method, path, _ = head[0].split(" ")
         pairs = [line.split(": ", 1) for line in head[1:] if line]
@@ -75,10 +75,10 @@ def asgi_server(app: Callable[[Any, Any, Any], Awaitable[Any]]) -> Iterator[str]
         await app({"type": "http", "method": method, "path": path, "headers": headers}, receive, send)
 
     async def serve() -> None:
-        server = await asyncio.start_server(answer, "127.0.0.1", 0)
+        server = await asyncio.start_server(respond, "127.0.0.1", 0)
         address.append(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/report")
         started.set()
-        await over.wait()
+        await stopped.wait()
         server.close()
         await server.wait_closed()
 
@@ -88,7 +88,7 @@ def asgi_server(app: Callable[[Any, Any, Any], Awaitable[Any]]) -> Iterator[str]
     try:
         yield address[0]
     finally:
-        loop.call_soon_threadsafe(over.set)
+        loop.call_soon_threadsafe(stopped.set)
         thread.join()
         loop.run_until_complete(loop.shutdown_default_executor())
         loop.close()

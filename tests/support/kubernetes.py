@@ -1,4 +1,4 @@
-"""A real Kubernetes in Linux namespaces of its own, which only this module enters. It ends with the test process."""
+"""Runs a real Kubernetes cluster in private Linux namespaces. It is torn down when the test process exits."""
 
 import json
 import os
@@ -31,8 +31,8 @@ SERVER = "https://127.0.0.1:6443"
 SOON_S = 120.0
 LAST_LINES = 15
 
-# The first process in the namespaces ends when its input ends, even if the test process is killed. With it the kernel
-# ends all others, and removes what they mounted, /run with all files of the cluster among it. Only the control groups
+# The namespaces' init process exits when its stdin closes, even if the test process is killed. The kernel then
+# kills the others and removes their mounts, including /run with all the cluster's files. Only the control groups
 # are left. Kubernetes uses the other two folders by fixed names.
 SPACE = """
 unshare --mount --net --pid --fork --kill-child sh -ec '
@@ -88,7 +88,7 @@ COREDNS = """
 
 
 def missing() -> str:
-    """Return what keeps Kubernetes from running here, or nothing."""
+    """Return the missing prerequisites for running Kubernetes here, if any."""
     if os.geteuid() != 0:
         return "Kubernetes needs root"
     absent = [program for program in PROGRAMS if not shutil.which(program)]
@@ -101,7 +101,7 @@ def missing() -> str:
 
 
 def network_plugins() -> str:
-    """Return the folder of the plugins, or nothing."""
+    """Return the directory of the CNI plugins, if installed."""
     return next((folder for folder in NETWORK_PLUGINS if Path(folder, "bridge").exists()), "")
 
 
@@ -121,7 +121,7 @@ class Kubernetes:
     """Three nodes, each with its own kubelet, containers and disk."""
 
     def __init__(self, name: str, process: int) -> None:
-        """`name`: that of the control groups. `process`: the first one in the namespaces."""
+        """`name` names the control groups, and `process` is the init process of the namespaces."""
         self._name = name
         self._enter = ["nsenter", "--target", str(process), "--mount", "--net", "--pid"]
         self._first = Path(f"/proc/{process}")
@@ -132,17 +132,17 @@ class Kubernetes:
         """Run kubectl and return its output. `given`: a manifest for its input."""
         command = [*self._enter[:3], "--net", "kubectl", f"--kubeconfig={self._home}/access", *arguments]
         text = json.dumps(given)
-        done = subprocess.run(command, input=text, capture_output=True, text=True, timeout=2 * SOON_S, check=False)
-        assert not check or done.returncode == 0, f"kubectl {' '.join(arguments)}\n{done.stdout}\n{done.stderr}"
-        return done.stdout
+        result = subprocess.run(command, input=text, capture_output=True, text=True, timeout=2 * SOON_S, check=False)
+        assert not check or result.returncode == 0, f"kubectl {' '.join(arguments)}\n{result.stdout}\n{result.stderr}"
+        return result.stdout
 
     def shell(self, script: str, folder: Path, *, check: bool = True) -> subprocess.CompletedProcess[str]:
-        """Run commands in a folder as an operator does, with `kubectl` and `lessor`. The first failure ends them."""
+        """Run shell commands in a directory with `kubectl` and `lessor` available, stopping at the first failure."""
         prepare = f"export KUBECONFIG={self._home}/access PATH={shlex.quote(str(Path(sys.executable).parent))}:$PATH"
         command = [*self._enter[:3], "--net", "sh", "-ec", f"{prepare}\n{script}"]
-        done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=3 * SOON_S, check=False)
-        assert not check or done.returncode == 0, f"{script}\n{done.stdout}\n{done.stderr}"
-        return done
+        result = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=3 * SOON_S, check=False)
+        assert not check or result.returncode == 0, f"{script}\n{result.stdout}\n{result.stderr}"
+        return result
 
     def offer_disk(self, node: str) -> None:
         """Offer an empty disk of a node to the pods."""
@@ -162,7 +162,7 @@ class Kubernetes:
         self.kubectl("create", "--filename=-", given=disk)
 
     def processes(self, command: Sequence[str]) -> list[Process]:
-        """Return the processes in pods that run a command. All of them exist between the first look and the second."""
+        """Return the pod processes that run a command. Scanning twice ensures that they all existed at once."""
         first = self._running(command)
         return [process for process in self._running(command) if process in first]
 
@@ -195,8 +195,8 @@ class Kubernetes:
 
     def print_state(self) -> None:
         """Print the pods, the events, and the last lines of all programs. Pytest shows them if the test failed."""
-        for what in ("pods", "events"):
-            print(self.kubectl("get", what, "--output=wide", "--request-timeout=10s", check=False))
+        for kind in ("pods", "events"):
+            print(self.kubectl("get", kind, "--output=wide", "--request-timeout=10s", check=False))
         for log in sorted(self._home.glob("*.log")):
             print(f"--- {log.name}", *log.read_text(errors="replace").splitlines()[-LAST_LINES:], sep="\n")
 
@@ -236,8 +236,10 @@ class Kubernetes:
             self._write(f"{home}/containerd.toml", CONTAINERD.format(**values))
         with subprocess.Popen(["docker", "save", *images], stdout=subprocess.PIPE) as saved:
             load = [*self._enter, "sh", "-c", LOAD, "load", *NODES]
-            done = subprocess.run(load, stdin=saved.stdout, capture_output=True, text=True, timeout=SOON_S, check=False)
-        assert done.returncode == 0, done.stderr
+            result = subprocess.run(
+                load, stdin=saved.stdout, capture_output=True, text=True, timeout=SOON_S, check=False
+            )
+        assert result.returncode == 0, result.stderr
 
     def _start_node(self, number: int, node: str) -> None:
         """Start a kubelet and its containerd."""
@@ -265,9 +267,9 @@ class Kubernetes:
             "clusterDNS": [GATEWAY],
             "clusterDomain": "cluster.local",
             "failSwapOn": False,
-            # how full this machine is does not matter here
+            # the host's resource usage is irrelevant here
             "imageGCHighThresholdPercent": 100,
-            "evictionHard": {f"{what}.available": "0%" for what in ("memory", "nodefs", "imagefs")},
+            "evictionHard": {f"{kind}.available": "0%" for kind in ("memory", "nodefs", "imagefs")},
         }
         self._write("resolv.conf", "")
         self._write(f"{node}/kubelet.json", settings)
@@ -283,9 +285,12 @@ class Kubernetes:
     def _running(self, command: Sequence[str]) -> list[Process]:
         found = []
         for path in Path("/proc").glob("[0-9]*"):
-            with suppress(OSError):  # it has ended
-                if words_of(path / "cmdline") == command and f"/{self._name}-" in (path / "cgroup").read_text():
-                    variables = dict(word.split("=", 1) for word in words_of(path / "environ"))
+            with suppress(OSError):  # the process has exited
+                if (
+                    read_proc_strings(path / "cmdline") == command
+                    and f"/{self._name}-" in (path / "cgroup").read_text()
+                ):
+                    variables = dict(word.split("=", 1) for word in read_proc_strings(path / "environ"))
                     found.append(Process(int(path.name), variables))
         return found
 
@@ -294,8 +299,8 @@ class Kubernetes:
         killed = 0
         space = self._first.joinpath("ns/pid").readlink()
         for path in Path("/proc").glob("[0-9]*"):
-            with suppress(OSError):  # it has ended
-                manages = any(f"/run/{node}/" in word for word in words_of(path / "cmdline"))
+            with suppress(OSError):  # the process has exited
+                manages = any(f"/run/{node}/" in word for word in read_proc_strings(path / "cmdline"))
                 manages = manages and path.joinpath("ns/pid").readlink() == space
                 if manages or f"/{self._name}-{node}/" in (path / "cgroup").read_text():
                     os.kill(int(path.name), signal.SIGKILL)
@@ -303,7 +308,7 @@ class Kubernetes:
         return killed
 
     def _write(self, name: str, content: object) -> None:
-        """Write a file below /run, in JSON unless it is a text."""
+        """Write a file under /run, encoding anything but a string as JSON."""
         path = self._home / name
         path.parent.mkdir(exist_ok=True)
         path.write_text(content if isinstance(content, str) else json.dumps(content))
@@ -315,8 +320,8 @@ class Kubernetes:
             self._programs.append(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log))
 
 
-def words_of(path: Path) -> list[str]:
-    """Return the arguments or variables of a process."""
+def read_proc_strings(path: Path) -> list[str]:
+    """Return a process's arguments or environment variables."""
     return path.read_text(errors="replace").split("\0")[:-1]
 
 

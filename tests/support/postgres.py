@@ -1,4 +1,4 @@
-"""A PostgreSQL server for the tests, on a socket in a temporary directory, if its programs are installed."""
+"""Runs a PostgreSQL server on a Unix socket in a temporary directory, if PostgreSQL is installed."""
 
 import os
 import pwd
@@ -15,7 +15,7 @@ from .waiting import until
 USER = "lessor"
 DATABASE = "postgres"
 
-# The server ends and its directory is removed when its input ends, even if the test process is killed.
+# The server exits and its directory is removed when stdin closes, even if the test process is killed.
 SERVE = """
 "$0" -D "$1/data" -k "$1" -c listen_addresses= </dev/null 2>"$1/log" &
 cat >/dev/null
@@ -36,7 +36,7 @@ def programs() -> Path | None:
 def server(folder: Path, primary: str = "") -> Iterator[str]:
     """Run a server and yield the directory of its socket, which is the `host` to connect to.
 
-    `primary`: the host of another server, which this one follows as an asynchronous standby.
+    If `primary` is given, the server runs as an asynchronous standby of that host.
     """
     home = Path(tempfile.mkdtemp(prefix="lessor-pg-"))
     owner: dict[str, Any] = {}
