@@ -1,8 +1,8 @@
-"""The last phase of some worlds: messages between nodes arrive in any order, and any node may start an election.
+"""An optional final phase: peer messages arrive in any order, and any node may start an election.
 
-A node does so even if there is a leader, and everybody grants the pre-vote: agreement must not depend on timeouts.
-In some of these worlds the clocks of nodes also run slow by up to 30 %. Leases last longer then, but no promise breaks:
-a holder counts by its own clock.
+Elections start even while there is a leader, and every pre-vote is granted, because agreement must not depend on
+timeouts. In some of these worlds the nodes' clocks also run up to 30% slow. Leases then last longer, but no guarantee
+is violated, because holders measure time on their own clocks.
 """
 
 from typing import TYPE_CHECKING, Any, Final
@@ -23,7 +23,7 @@ from lessor.core.wire.messages import (
 )
 
 from .clock import MS
-from .network import Waiting
+from .network import InFlight
 
 if TYPE_CHECKING:
     from .node import Node
@@ -31,17 +31,17 @@ if TYPE_CHECKING:
 
 STEPS: Final = 500
 STEP_US: Final = 300
-"""The time after each step, enough for a node to answer."""
+"""The time between steps: long enough for a node to respond."""
 
-REST_MS: Final = 100
-"""The longest time without any delivery: as long as leaders wait before they retransmit."""
+MAX_IDLE_MS: Final = 100
+"""The longest gap between deliveries. Matches the leader's retransmission interval."""
 
-WAITING_MAX: Final = 100
-"""Messages in transit; beyond this number, some are lost."""
+MAX_IN_FLIGHT: Final = 100
+"""Messages beyond this number are dropped at random."""
 
 SLOWEST_PPM: Final = -300_000
 
-QUICK: Final[dict[str, Any]] = {"hop_us": 5, "commit_us": 50, "slow_commit": 0}
+FAST_NODES: Final[dict[str, Any]] = {"hop_us": 5, "commit_us": 50, "slow_commit": 0}
 """Only the network is slow."""
 
 
@@ -49,39 +49,41 @@ class AnyOrder:
     """Decides which message arrives next and which node starts an election."""
 
     def __init__(self, world: "World") -> None:
-        """Draw how often things happen, so that each world emphasises some of them."""
+        """Draw the event rates, so that each world emphasises different events."""
         self.world = world
         rng = world.rng
-        self.stand, self.propose = rng.choice((0.02, 0.05, 0.1)), rng.choice((0.05, 0.1, 0.2))
-        self.across = rng.choice((0.02, 0.05, 0.15))  # messages that cross between the two sides
-        self.muted = rng.choice((None, Role.PROPOSER, Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER))  # hears little
+        self.election_rate, self.proposal_rate = rng.choice((0.02, 0.05, 0.1)), rng.choice((0.05, 0.1, 0.2))
+        self.crossing_rate = rng.choice((0.02, 0.05, 0.15))  # messages that cross between the two sides
+        self.muted = rng.choice(
+            (None, Role.PROPOSER, Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER)
+        )  # loses most messages
         self.slow_clocks = rng.random() < 0.3
         self.side: dict[int, bool] = {}
-        self.waiting: list[Waiting] = []
+        self.in_flight: list[InFlight] = []
 
     def run(self) -> None:
-        """Run the phase."""
         world = self.world
         world.count_fault("messages of nodes in any order")
-        options, world.options = world.options, world.options.changed(**QUICK)
+        options, world.options = world.options, world.options.replace(**FAST_NODES)
         if self.slow_clocks:
             world.count_fault("slow clocks of nodes")
             for node in world.nodes.values():
                 node.clock.slew(max(world.now_us, node.paused_until_us), int(SLOWEST_PPM * world.random()))
-        world.network.waiting = self.waiting
+        world.network.intercepted = self.in_flight
         self._outrun_leader()
         for _ in range(STEPS):
             self._step()
             world.run_until(world.now_us + STEP_US)
-        world.network.waiting = None
-        for message in self.waiting:
-            world.at(world.now_us + int(500 * MS * world.random()), world.network.arrive, *message)
+        world.network.intercepted = None
+        for message in self.in_flight:
+            world.call_at(world.now_us + int(500 * MS * world.random()), world.network.arrive, *message)
         world.options = options
 
     def _outrun_leader(self) -> None:
-        """Let a leader apply a successor's values unawares, while one follower still has its own. Chance rarely does.
+        """Make a leader apply its successor's values unknowingly, while one follower still has the old leader's values.
 
-        That takes five nodes: three elect the successor, and only the old leader's acceptor hears of it.
+        Random scheduling rarely gets here. It takes five nodes: three elect the successor, and only the old leader's
+        acceptor finds out.
         """
         world = self.world
         if len(world.members) != 5 or not (leaders := world.leaders()):
@@ -92,10 +94,10 @@ class AnyOrder:
         def deliver_for(duration_ms: int) -> None:
             for _ in range(duration_ms):
                 world.run_until(world.now_us + MS)
-                messages, self.waiting[:] = self.waiting[:], []
+                messages, self.in_flight[:] = self.in_flight[:], []
                 for message in messages:
                     sender, receiver = message[0]
-                    to_old = receiver == old.number and isinstance(_first(message), Accept)
+                    to_old = receiver == old.number and isinstance(_first_message(message), Accept)
                     if (sender, receiver) == (old.number, loyal) or (
                         sender in others and (receiver in others or to_old)
                     ):
@@ -113,18 +115,18 @@ class AnyOrder:
         world, rng = self.world, self.world.rng
         if rng.random() < 0.02:
             self.side = {number: rng.random() < 0.4 for number in world.members} if rng.random() < 0.8 else {}
-        chance = rng.random()
-        if chance < self.stand:
+        roll = rng.random()
+        if roll < self.election_rate:
             self._start_election(world.nodes[rng.choice(world.members)])
-        elif chance < self.stand + self.propose:
+        elif roll < self.election_rate + self.proposal_rate:
             for leader in world.leaders():
                 leader.arrive(Role.PROPOSER, [Nudge()])  # it proposes a batch with its time
-        elif chance < self.stand + self.propose + 0.1:
-            world.run_until(world.now_us + int(REST_MS * MS * rng.random()))
-        elif self.waiting:
+        elif roll < self.election_rate + self.proposal_rate + 0.1:
+            world.run_until(world.now_us + int(MAX_IDLE_MS * MS * rng.random()))
+        elif self.in_flight:
             self._deliver_one()
-        while len(self.waiting) > WAITING_MAX:
-            del self.waiting[rng.randrange(len(self.waiting))]
+        while len(self.in_flight) > MAX_IN_FLIGHT:
+            del self.in_flight[rng.randrange(len(self.in_flight))]
 
     def _start_election(self, node: "Node") -> None:
         """Make a node start an election and grant it every pre-vote."""
@@ -138,30 +140,40 @@ class AnyOrder:
             node.arrive(Role.PROPOSER, [PreVoteAnswer(ballot, peer, True, NO_BALLOT) for peer in peers])
 
     def _deliver_one(self) -> None:
-        """Deliver one message of any age; half of the time one of phase 1, otherwise few elections would finish."""
+        """Deliver a message of any age, favouring phase 1 because few elections would finish otherwise."""
         world, rng = self.world, self.world.rng
-        near = [at for at, ((one, other), *_) in enumerate(self.waiting) if self._same_side(one, other)]
-        phase_1 = [at for at in near if isinstance(_first(self.waiting[at]), Prepare | Promise)]
+        same_side = [
+            position
+            for position, ((sender, receiver), *_) in enumerate(self.in_flight)
+            if self._same_side(sender, receiver)
+        ]
+        phase_1 = [
+            position
+            for position in same_side
+            if isinstance(_first_message(self.in_flight[position]), Prepare | Promise)
+        ]
         if phase_1 and rng.random() < 0.5:
-            place = rng.choice(phase_1)
-        elif near and rng.random() > self.across:
-            place = rng.choice(near)
+            index = rng.choice(phase_1)
+        elif same_side and rng.random() > self.crossing_rate:
+            index = rng.choice(same_side)
         else:
-            place = rng.randrange(len(self.waiting))
-        message = self.waiting[place] if rng.random() < world.options.repeat else self.waiting.pop(place)
-        rare = isinstance(_first(message), Heartbeat | HeartbeatAnswer)  # otherwise every leader would soon be heard
-        if rng.random() >= (0.8 if rare or _role(message) is self.muted else world.options.loss):
+            index = rng.randrange(len(self.in_flight))
+        message = self.in_flight[index] if rng.random() < world.options.repeat else self.in_flight.pop(index)
+        rare = isinstance(
+            _first_message(message), Heartbeat | HeartbeatAnswer
+        )  # otherwise every leader would soon be heard
+        if rng.random() >= (0.8 if rare or _target_role(message) is self.muted else world.options.loss):
             world.network.arrive(*message)
 
-    def _same_side(self, one: int, other: int) -> bool:
-        return not self.side or self.side.get(one) == self.side.get(other)
+    def _same_side(self, sender: int, receiver: int) -> bool:
+        return not self.side or self.side.get(sender) == self.side.get(receiver)
 
 
-def _role(waiting: Waiting) -> Role:
+def _target_role(packet: InFlight) -> Role:
     """Return the role that a packet is for; see `SimLinks.send`."""
-    role: Role = waiting[-2]
+    role: Role = packet[-2]
     return role
 
 
-def _first(waiting: Waiting) -> Any:
-    return next(iter(waiting[-1]), None)  # a greeting has no messages
+def _first_message(packet: InFlight) -> Any:
+    return next(iter(packet[-1]), None)  # a greeting has no messages

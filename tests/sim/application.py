@@ -1,4 +1,4 @@
-"""The program of a simulated client: it acquires, holds, renews, releases, cancels and hands over leases."""
+"""The workload of a simulated client: it acquires, holds, renews, releases, cancels and hands over leases."""
 
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
@@ -22,10 +22,9 @@ TICKETS_MAX = 8
 
 
 class Application:
-    """The program of one client."""
+    """The application running in one client process."""
 
     def __init__(self, client: "SimClient") -> None:
-        """Plan the first action."""
         self.client = client
         self.world = client.world
         self.acquiring: dict[int, tuple[Op, Acquire]] = {}
@@ -33,34 +32,34 @@ class Application:
         self.holding: dict[int, tuple[Op, LeaseRecord]] = {}
         self.tickets: list[tuple[str, int, int]] = []  # old tokens: name, token, ttl
         self.losses = 0
-        self.quiet = False  # start nothing new, release what is granted
+        self.draining = False  # start nothing new, release what is granted
         self.closed = False
-        self._think()
+        self._schedule_action()
 
-    def start_again(self) -> None:
-        """Start as a new process that has found the old one's tokens in a file."""
+    def restart(self) -> None:
+        """Restart as a new process that has recovered its predecessor's tokens from a file."""
         self.tickets += [(op.name, token, op.ttl_ms) for token, (op, _) in self.holding.items()]
         self.acquiring, self.open_calls, self.holding = {}, {}, {}
         self.closed = False
-        self._think()
+        self._schedule_action()
 
     # --- actions -----------------------------------------------------------------------------------------------------
 
-    def _think(self) -> None:
+    def _schedule_action(self) -> None:
         world = self.world
         after_us = int(world.options.think_ms * MS * (0.1 + 1.8 * world.random()))
-        world.at(world.now_us + after_us, self._act, self.client.life)
+        world.call_at(world.now_us + after_us, self._act, self.client.generation)
 
-    def _act(self, life: int) -> None:
+    def _act(self, generation: int) -> None:
         client, world = self.client, self.world
-        if not client.alive or life != client.life or self.quiet or self.closed:
+        if not client.alive or generation != client.generation or self.draining or self.closed:
             return
         if world.now_us < client.paused_until_us:
-            world.at(client.paused_until_us + 1, self._act, life)
+            world.call_at(client.paused_until_us + 1, self._act, generation)
             return
-        options, chance = world.options, world.random()
+        options, roll = world.options, world.random()
         client.protocol.now_ms = client.now_ms
-        if options.ticket_share and chance < options.ticket_share and (self.tickets or world.tickets):
+        if options.ticket_share and roll < options.ticket_share and (self.tickets or world.tickets):
             self._use_ticket()
         elif self.acquiring and world.random() < options.cancel_share:
             self._cancel(world.rng.choice(list(self.acquiring)))
@@ -76,14 +75,14 @@ class Application:
             self._acquire()
         client.wake()
         if not self.closed:
-            self._think()
+            self._schedule_action()
 
     def _acquire(self) -> None:
         client, world = self.client, self.world
         options, rng, now = world.options, world.rng, client.now_ms
-        tries = rng.random() < options.try_share
+        try_only = rng.random() < options.try_share
         ttl_ms = rng.choice(options.ttls_ms)
-        wait_ms = 0 if tries else rng.choice(options.waits_ms)
+        wait_ms = 0 if try_only else rng.choice(options.waits_ms)
         op = self._begin("acquire", "abc"[rng.randrange(options.names)], ttl_ms=ttl_ms, wait_ms=wait_ms)
         op.holder = f"c{client.number}#{op.number}"
         world.history.acquires[op.holder] = op
@@ -99,14 +98,14 @@ class Application:
         deadline = None if wait_ms < 0 else now + (wait_ms or options.request_timeout_ms)
         acquire = client.protocol.acquire(
             claim,
-            on_done=lambda outcome: self._acquired(op, claim, outcome),
+            on_done=lambda outcome: self._on_acquired(op, claim, outcome),
             deadline_ms=deadline,
             terms=Terms(auto_renew=rng.random() < options.renew_share),
         )
         if op.verdict is Verdict.PENDING:
             self.acquiring[op.number] = (op, acquire)
 
-    def _acquired(self, op: Op, claim: Claim, outcome: Any) -> None:
+    def _on_acquired(self, op: Op, claim: Claim, outcome: Any) -> None:
         self.acquiring.pop(op.number, None)
         if not isinstance(outcome, LeaseRecord):
             self._end(op, outcome, Verdict.NOT_DONE if isinstance(outcome, Denied) else None)
@@ -114,28 +113,28 @@ class Application:
         op.token = outcome.token
         self._end(op, outcome, Verdict.DONE)
         world = self.world
-        outcome.on_change = self._changed
-        if self.quiet or self.closed:
-            self._plan_release(0, outcome.token)
+        outcome.on_change = self._on_lease_changed
+        if self.draining or self.closed:
+            self._schedule_release(0, outcome.token)
             self.holding[outcome.token] = (op, outcome)
         elif claim.detached and world.random() < 0.4:
-            # another program has the ticket now, and this one forgets the lease
+            # another application has the ticket now, and this one forgets the lease
             self.client.protocol.leases.pop(outcome.token, None)
             world.tickets.append((op.name, op.token, op.ttl_ms))
             world.mark("a ticket handed over")
         else:
             self.holding[outcome.token] = (op, outcome)
-            self._plan_release(int(world.options.hold_ms * MS * 2 * world.random()), outcome.token)
+            self._schedule_release(int(world.options.hold_ms * MS * 2 * world.random()), outcome.token)
 
-    def _changed(self, record: LeaseRecord) -> None:
-        """React to a change of a lease: lost, released, in jeopardy or out of it."""
+    def _on_lease_changed(self, record: LeaseRecord) -> None:
+        """Handle a lease that was lost or released, or that entered or left jeopardy."""
         if not record.over:
             self.world.mark("a lease in jeopardy")
             return
-        found = self.holding.pop(record.token, None)
-        if found is None:
+        held = self.holding.pop(record.token, None)
+        if held is None:
             return
-        op, _ = found
+        op, _ = held
         if record.state is LeaseState.LOST:
             op.lost_us = self.world.now_us
             self.losses += 1
@@ -143,26 +142,26 @@ class Application:
             if record.loss is Loss.REPLACED:
                 self.world.mark("a lease lost with its cluster")
             if not record.reason:
-                raise self.world.violated(
+                raise self.world.violation_error(
                     "P8", f"client {self.client.number} lost token {record.token} without a reason"
                 )
         if not self.world.replacement.is_former(self.client, record):
             self.tickets.append((op.name, record.token, op.ttl_ms))
         del self.tickets[:-TICKETS_MAX]
 
-    def _plan_release(self, after_us: int, token: int) -> None:
-        self.world.at(self.world.now_us + after_us, self._release_later, token, self.client.life)
+    def _schedule_release(self, after_us: int, token: int) -> None:
+        self.world.call_at(self.world.now_us + after_us, self._release, token, self.client.generation)
 
-    def _release_later(self, token: int, life: int) -> None:
+    def _release(self, token: int, generation: int) -> None:
         client, world = self.client, self.world
-        found = self.holding.get(token)
-        if found is None or life != client.life or not client.alive or self.closed:
+        held = self.holding.get(token)
+        if held is None or generation != client.generation or not client.alive or self.closed:
             return
         if world.now_us < client.paused_until_us:
-            world.at(client.paused_until_us + 1, self._release_later, token, life)
+            world.call_at(client.paused_until_us + 1, self._release, token, generation)
             return
-        op, record = found
-        if not self.quiet and not record.auto_renew and op.ttl_ms and world.random() < 0.5:
+        op, record = held
+        if not self.draining and not record.auto_renew and op.ttl_ms and world.random() < 0.5:
             return  # let it expire
         client.protocol.now_ms = client.now_ms
         release = self._begin("release", op.name, token=token)
@@ -187,7 +186,7 @@ class Application:
             self._end(op, None, Verdict.UNKNOWN)
 
     def _use_ticket(self) -> None:
-        """Renew or release a lease by an old token or one that was handed over."""
+        """Renew or release a lease using a stale or handed-over token."""
         world, rng = self.world, self.world.rng
         name, token, ttl_ms = rng.choice(self.tickets + world.tickets[-TICKETS_MAX:])
         self.world.mark("an old token used")
@@ -211,28 +210,28 @@ class Application:
         self.closed = True
         client.protocol.now_ms = client.now_ms
         op = self._begin("close", "")
-        life = client.life
+        generation = client.generation
 
         def done(outcome: Any) -> None:
             self._end(op, outcome)
-            if not self.quiet:
-                world.at(world.now_us + 20 * MS, self._reopen, life)
+            if not self.draining:
+                world.call_at(world.now_us + 20 * MS, self._reopen, generation)
 
         client.protocol.close(on_done=done, deadline_ms=client.now_ms + world.options.request_timeout_ms)
         world.mark("a client closed")
         client.wake()
 
-    def _reopen(self, life: int) -> None:
+    def _reopen(self, generation: int) -> None:
         client = self.client
-        if client.alive and client.life == life and not self.quiet:
+        if client.alive and client.generation == generation and not self.draining:
             client.die()
-            client.start_again()
+            client.restart()
 
     def wind_down(self) -> None:
-        """Start nothing new and release everything: the world heals."""
-        self.quiet = True
+        """Stop starting calls and release all leases, so that the world can converge."""
+        self.draining = True
         for token in list(self.holding):
-            self._plan_release(0, token)
+            self._schedule_release(0, token)
 
     # --- the history -------------------------------------------------------------------------------------------------
 
@@ -244,10 +243,10 @@ class Application:
         op = Op(len(world.history.ops), self.client.number, kind, name, world.now_us, "", ttl_ms, wait_ms, token)
         world.history.ops.append(op)
         if token in self.holding:
-            op.of_former = world.replacement.is_former(self.client, self.holding[token][1])
+            op.from_former_cluster = world.replacement.is_former(self.client, self.holding[token][1])
         self.open_calls[op.number] = op
-        for checker in world.hooks.began:
-            checker.began(op)
+        for checker in world.hooks.call_started:
+            checker.call_started(op)
         return op
 
     def _end(self, op: Op, outcome: Any, verdict: Verdict | None = None) -> None:
@@ -255,7 +254,7 @@ class Application:
         if op.verdict is not Verdict.PENDING:
             if op.abandoned:
                 return
-            raise self.world.violated("P6", f"a call was answered twice: {op}, then {outcome}")
+            raise self.world.violation_error("P6", f"a call was answered twice: {op}, then {outcome}")
         if verdict is None:
             if isinstance(outcome, LessorError):
                 verdict = Verdict.UNKNOWN if outcome.indefinite else Verdict.NOT_DONE
@@ -266,9 +265,9 @@ class Application:
         op.end_us, op.verdict, op.result = self.world.now_us, verdict, outcome
         if self.world.trace is not None:
             self.world.trace.append(f"{self.world.now_us / 1000:10.3f} {op}")
-        if not op.of_former:
-            for checker in self.world.hooks.ended:
-                checker.ended(op)
+        if not op.from_former_cluster:
+            for checker in self.world.hooks.call_ended:
+                checker.call_ended(op)
 
 
 def _ignore(_: Any) -> None:

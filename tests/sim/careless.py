@@ -1,8 +1,8 @@
-"""A careless operator, who makes one mistake after another while everything else fails, and repairs them at the end.
+"""A careless operator, who makes mistakes while other faults are injected. repair.py fixes them afterwards.
 
-At most one member has lost its directory at a time, and only while the others are a majority: anything else needs a
-backup. A node without `--join` appears only once the members' directories are on record. Until then the nodes trust
-their first contact, and a cluster gives way to an older one, as documented.
+At most one member loses its directory at a time, and only if the rest form a majority; anything worse needs a backup.
+Nodes without `--join` appear only after the members' directories have been recorded. Before that, nodes trust their
+first contact and a cluster yields to an older one, as documented.
 """
 
 from collections.abc import Callable
@@ -18,9 +18,9 @@ from lessor.core.wire.messages import Found
 from lessor.core.wire.requests import Change, ChangeMember, InitCluster
 
 from .clock import MS
-from .member_changes import NODES_MOST, PATIENCE_MS
+from .member_changes import COMMAND_TIMEOUTS_MS, MAX_NODES
 from .node import Node
-from .replacement import disk_of
+from .replacement import make_disk
 
 if TYPE_CHECKING:
     from .world import World
@@ -29,9 +29,9 @@ IMPLICIT, INIT, RESTORE = 0, 1, 2
 """The values of `options.founding`."""
 
 OWN_ID, FOREIGN_ID = 815, 816
-"""The identities of a restored cluster, and of the one that foreign directories are from."""
+"""The IDs of a restored cluster and of the cluster that foreign directories come from."""
 
-NO_ENDPOINTS: Final = (
+INVALID_ENDPOINTS: Final = (
     "",
     " ",
     "n1:7411",
@@ -42,52 +42,62 @@ NO_ENDPOINTS: Final = (
     "tcp://a b:1",
     "ipc://x",
 )
-NUMBERS: Final = (0, 1, 2, 3, 10, 2**16, INT_MAX)
+BOUNDARY_VALUES: Final = (0, 1, 2, 3, 10, 2**16, INT_MAX)
 
 INIT_EVERY_MS: Final = 100
 TERMINAL: Final = Connection(b"terminal")
-"""The connection of requests whose answers the operator does not read."""
+"""The connection for requests whose responses are ignored."""
 
 
 class CarelessOperator:
-    """Founds the cluster of a world, and mistreats it."""
+    """Bootstraps a world's cluster and then mismanages it."""
 
     def __init__(self, world: "World") -> None:
-        """Start without a mistake."""
         self.world = world
         self.rng = world.rng
         self.changes = world.member_changes
         self.lost: Node | None = None  # the directory that is gone
-        self.lists = [world.endpoints()]  # every `--cluster` that was right at some time
+        self.past_configs = [world.endpoints()]  # every `--cluster` that was right at some time
         self.mistakes: list[Callable[[], None]] = []
 
     def begin(self) -> None:
-        """Prepare the founders, before they start, and plan the first mistake."""
+        """Prepare the founders before they start, and schedule the first mistake."""
         world, rng, founding = self.world, self.rng, self.world.options.founding
         if not world.options.careless:
             return
-        every = (self._lose_directory, self._misconfigure, self._move, self._malformed, self._init, self._roll_back)
-        self.mistakes = [self._change, self._change, *(mistake for mistake in every if rng.random() < 0.5)]
+        optional = (
+            self._lose_directory,
+            self._misconfigure,
+            self._move,
+            self._send_malformed,
+            self._init,
+            self._roll_back,
+        )
+        self.mistakes = [
+            self._change_members,
+            self._change_members,
+            *(mistake for mistake in optional if rng.random() < 0.5),
+        ]
         if founding == INIT:
-            world.at(0, self._init_until_founded)
+            world.call_at(0, self._init_until_founded)
         elif founding == RESTORE:
             incarnations = {number: node.incarnation for number, node in world.nodes.items()}
             state = first_state(Found(OWN_ID, founders(world.endpoints(), incarnations), 0))
             self.founded(state)
             for node in world.nodes.values():
-                node.disk = disk_of(state)
+                node.disk = make_disk(state)
         elif self._roll_back in self.mistakes:
-            self._some_member().older_since_us = 0
+            self._pick_member().downgraded_since_us = 0
         if founding != INIT and len(world.nodes) >= 3 and rng.random() < 0.4:
-            self.lost = self._some_member()
-            world.unseat(self.lost)
+            self.lost = self._pick_member()
+            world.undeploy(self.lost)
             world.count_fault("a restore that misses a node" if founding else "a founder that never starts")
             if founding:
-                world.at(0, world.seat, self._empty(self.lost, joined=rng.random() < 0.5))
-        self._plan()
+                world.call_at(0, world.deploy, self._new_empty_node(self.lost, joined=rng.random() < 0.5))
+        self._schedule_next()
 
     def founded(self, state: LeaseState) -> None:
-        """Let the checkers follow the log from this first state on."""
+        """Give the checkers the initial state of the log."""
         world = self.world
         world.referee.state = LeaseState.restore(state.snapshot())
         world.referee.applied_us.append(world.now_us)
@@ -95,27 +105,29 @@ class CarelessOperator:
         for checker in world.hooks.founded:
             checker.founded()
 
-    def _plan(self) -> None:
+    def _schedule_next(self) -> None:
         world = self.world
-        world.at(world.now_us + int(world.options.careless * MS * 2 * world.random()), self._happen)
+        world.call_at(world.now_us + int(world.options.careless * MS * 2 * world.random()), self._make_mistake)
 
-    def _happen(self) -> None:
-        if self.world.faulty:
-            if self.world.endpoints() not in self.lists:
-                self.lists.append(self.world.endpoints())
+    def _make_mistake(self) -> None:
+        if self.world.faults_enabled:
+            if self.world.endpoints() not in self.past_configs:
+                self.past_configs.append(self.world.endpoints())
             self.rng.choice(self.mistakes)()
-            self._plan()
+            self._schedule_next()
 
-    def _some_member(self) -> Node:
-        return self.rng.choice([node for node in self.world.nodes.values() if node is not self.lost] or self.world.made)
+    def _pick_member(self) -> Node:
+        return self.rng.choice(
+            [node for node in self.world.nodes.values() if node is not self.lost] or self.world.all_nodes
+        )
 
-    def _present(self) -> list[Node]:
+    def _intact_members(self) -> list[Node]:
         return [node for node in self.world.nodes.values() if node is not self.lost]
 
     def _is_established(self) -> bool:
-        """Return whether all members know the last change and each other's directories, and none would give way."""
-        views = [node.admission.membership for node in self._present() if node.up]
-        return len(views) == len(self._present()) and all(
+        """Return whether all members know the latest epoch and each other's incarnations, and none would yield."""
+        views = [node.admission.membership for node in self._intact_members() if node.up]
+        return len(views) == len(self._intact_members()) and all(
             view.epoch == self.changes.epoch
             and (view.epoch > bool(self.world.options.founding) or len(view.voters) >= 3)
             and all(voter.incarnation for voter in view.voters)
@@ -123,13 +135,13 @@ class CarelessOperator:
         )
 
     def restart(self, node: Node, endpoints: dict[int, str]) -> None:
-        """Start a node with another `--cluster`. A founder refuses other numbers until it knows of a change."""
+        """Restart a node with a new `--cluster`. A founder rejects other node IDs until it has seen a change."""
         if not node.joined and not node.disk.lease_state().header.members.epoch:
-            endpoints = {number: endpoints.get(number, at) for number, at in node.endpoints.items()}
+            endpoints = {number: endpoints.get(number, address) for number, address in node.endpoints.items()}
         if endpoints != node.endpoints:
-            self.world.unseat(node)
+            self.world.undeploy(node)
             node.endpoints = dict(sorted(endpoints.items()))
-        self.world.seat(node)
+        self.world.deploy(node)
 
     # --- directories -------------------------------------------------------------------------------------------------
 
@@ -139,50 +151,53 @@ class CarelessOperator:
         if not self._is_established() or len(world.nodes) < 3:
             return
         if self.lost not in world.nodes.values():
-            self.lost = self._some_member()
+            self.lost = self._pick_member()
         assert self.lost is not None
-        world.unseat(self.lost)
+        world.undeploy(self.lost)
         kind = rng.choice(("with --join", "without --join", "alone", "of another cluster"))
         world.count_fault(f"a wrong directory: {kind}")
-        wrong = self._empty(self.lost, joined=kind == "with --join")
+        wrong = self._new_empty_node(self.lost, joined=kind == "with --join")
         if kind == "alone":  # as the founder of a cluster that has grown
             wrong.endpoints = {wrong.number: wrong.endpoint}
         elif kind == "of another cluster":
             incarnations = dict.fromkeys(wrong.endpoints, INT_MAX) | {wrong.number: wrong.incarnation}
-            wrong.disk = disk_of(first_state(Found(FOREIGN_ID, founders(wrong.endpoints, incarnations), 0)))
+            wrong.disk = make_disk(first_state(Found(FOREIGN_ID, founders(wrong.endpoints, incarnations), 0)))
             wrong.joined = rng.random() < 0.5
-        world.seat(wrong)
+        world.deploy(wrong)
 
-    def _empty(self, member: Node, *, joined: bool) -> Node:
+    def _new_empty_node(self, member: Node, *, joined: bool) -> Node:
         node = self.changes.new_node(member.number, member.endpoint, joined=joined)
         node.stray = not joined
         return node
 
     def _roll_back(self) -> None:
         """Before the upgrade, start one member with an older release, and the others with this one."""
-        world, older = self.world, self._some_member()
+        world, older = self.world, self._pick_member()
         if world.referee.state.header.version == versions.LATEST:
             return
         world.count_fault("a node with an older release")
-        for node in self._present():
-            if (node is older) != (node.older_since_us is not None):
-                world.unseat(node)
-                node.older_since_us = world.now_us if node is older else None
-                world.seat(node)
+        for node in self._intact_members():
+            if (node is older) != (node.downgraded_since_us is not None):
+                world.undeploy(node)
+                node.downgraded_since_us = world.now_us if node is older else None
+                world.deploy(node)
 
     # --- addresses ---------------------------------------------------------------------------------------------------
 
     def _misconfigure(self) -> None:
-        for node in self._present():
+        for node in self._intact_members():
             if self.rng.random() < 0.4:
                 self.world.count_fault("a wrong --cluster")
-                self.restart(node, self._wrong_list(node))
+                self.restart(node, self._draw_wrong_config(node))
 
-    def _wrong_list(self, node: Node) -> dict[int, str]:
+    def _draw_wrong_config(self, node: Node) -> dict[int, str]:
         """Return a `--cluster` that is stale, or has the addresses of peers mixed up, or a typo."""
         rng = self.rng
-        peers = {number: at for number, at in rng.choice(self.lists).items() if number != node.number}
-        addresses = [at if at != node.endpoint else self.world.new_endpoint(number) for number, at in peers.items()]
+        peers = {number: address for number, address in rng.choice(self.past_configs).items() if number != node.number}
+        addresses = [
+            address if address != node.endpoint else self.world.new_endpoint(number)
+            for number, address in peers.items()
+        ]
         if rng.random() < 0.4:
             rng.shuffle(addresses)
         if addresses and rng.random() < 0.4:
@@ -190,17 +205,17 @@ class CarelessOperator:
         return dict(zip(peers, addresses, strict=True)) | {node.number: node.endpoint}
 
     def _move(self) -> None:
-        """Give one member or all a new address, or let two swap theirs. The others may not be told."""
-        world, rng, nodes = self.world, self.rng, self._present()
-        moved = {node.number: world.new_endpoint(node.number) for node in rng.choice((nodes, [self._some_member()]))}
+        """Move one or all members to new addresses, or swap two. The other members may not be reconfigured."""
+        world, rng, nodes = self.world, self.rng, self._intact_members()
+        moved = {node.number: world.new_endpoint(node.number) for node in rng.choice((nodes, [self._pick_member()]))}
         if len(nodes) > 1 and rng.random() < 0.3:
-            one, other = rng.sample(nodes, 2)
-            moved = {one.number: other.endpoint, other.number: one.endpoint}
+            first, second = rng.sample(nodes, 2)
+            moved = {first.number: second.endpoint, second.number: first.endpoint}
         world.count_fault("nodes at other addresses")
-        right, tells = world.endpoints() | moved, rng.random() < 0.7
+        correct, update_all = world.endpoints() | moved, rng.random() < 0.7
         for node in nodes:
-            if tells or node.number in moved:
-                self.restart(node, right)
+            if update_all or node.number in moved:
+                self.restart(node, correct)
 
     # --- commands ----------------------------------------------------------------------------------------------------
 
@@ -208,45 +223,47 @@ class CarelessOperator:
         world = self.world
         if not world.referee.state.applied_upto:
             self.changes.send(world.nodes[min(world.nodes)], TERMINAL, InitCluster(1, self.rng.choice((0, 5000))))
-            world.at(world.now_us + int(INIT_EVERY_MS * MS * 2 * world.random()), self._init_until_founded)
+            world.call_at(world.now_us + int(INIT_EVERY_MS * MS * 2 * world.random()), self._init_until_founded)
 
     def _init(self) -> None:
-        """Ask every node that runs to found a cluster, even those that wait to be admitted."""
+        """Send `lessor init` to every running node, even those awaiting admission."""
         self.world.count_fault("lessor init at every node")
         for node in list(self.world.hosts.values()):
             if len(node.endpoints) > 1 or node in self.world.nodes.values():  # alone it would rightly found one
-                self.changes.send(node, TERMINAL, InitCluster(1, self.rng.choice(NUMBERS[::2])))
+                self.changes.send(node, TERMINAL, InitCluster(1, self.rng.choice(BOUNDARY_VALUES[::2])))
 
-    def _change(self) -> None:
+    def _change_members(self) -> None:
         """Run `lessor member`, without waiting for anything, and often with a mistake."""
         world, rng, changes = self.world, self.rng, self.changes
         if len(changes.running) >= 2 or not world.referee.state.applied_upto:
             return
-        kind, patience_ms = rng.choice([*Change, Change.ADD, Change.REPLACE]), rng.choice(PATIENCE_MS)
+        kind, timeout_ms = rng.choice([*Change, Change.ADD, Change.REPLACE]), rng.choice(COMMAND_TIMEOUTS_MS)
         member = rng.choice(list(world.nodes.values()))
-        typo = rng.choice((world.new_endpoint(0), self._some_member().endpoint)) if rng.random() < 0.25 else ""
+        typo = rng.choice((world.new_endpoint(0), self._pick_member().endpoint)) if rng.random() < 0.25 else ""
         world.count_fault(f"asked carelessly to {kind.name.lower()} a node")
         if changes.requested and rng.random() < 0.15:
-            changes.run(rng.choice(changes.requested), patience_ms)
+            changes.run(rng.choice(changes.requested), timeout_ms)
         elif kind in (Change.REMOVE, Change.UPDATE):
-            changes.run(ChangeMember(1, kind, member.number, typo or member.endpoint, 0, changes.epoch), patience_ms)
-        elif kind is Change.REPLACE or len(world.nodes) < NODES_MOST:
+            changes.run(ChangeMember(1, kind, member.number, typo or member.endpoint, 0, changes.epoch), timeout_ms)
+        elif kind is Change.REPLACE or len(world.nodes) < MAX_NODES:
             number = member.number if kind is Change.REPLACE else changes.free_number()
-            at = member.endpoint if kind is Change.REPLACE and rng.random() < 0.5 else ""
-            new = changes.new_node(number, at, joined=rng.random() < 0.85 or not self._is_established())
+            address = member.endpoint if kind is Change.REPLACE and rng.random() < 0.5 else ""
+            new = changes.new_node(number, address, joined=rng.random() < 0.85 or not self._is_established())
             new.stray = not new.joined
-            if rng.random() < 0.2 and (wrong := self._wrong_list(new)).keys() != {number}:
+            if rng.random() < 0.2 and (wrong := self._draw_wrong_config(new)).keys() != {number}:
                 new.endpoints = dict(sorted(wrong.items()))
-            changes.admit(kind, new, patience_ms, typo)
+            changes.admit(kind, new, timeout_ms, typo)
 
-    def _malformed(self) -> None:
+    def _send_malformed(self) -> None:
         world, rng = self.world, self.rng
         world.count_fault("a malformed request of an operator")
-        for node in world.leaders() or [self._some_member()]:
-            number = rng.choice((*NUMBERS, *world.nodes))
-            at = rng.choice((*NO_ENDPOINTS, f"tcp://{'n' * 240}:7411", self._some_member().endpoint))
-            epoch = rng.choice((self.changes.epoch, self.changes.epoch, rng.choice(NUMBERS)))
-            request = ChangeMember(rng.choice(NUMBERS), rng.randrange(6), number, at, rng.choice((0, INT_MAX)), epoch)
+        for node in world.leaders() or [self._pick_member()]:
+            number = rng.choice((*BOUNDARY_VALUES, *world.nodes))
+            address = rng.choice((*INVALID_ENDPOINTS, f"tcp://{'n' * 240}:7411", self._pick_member().endpoint))
+            epoch = rng.choice((self.changes.epoch, self.changes.epoch, rng.choice(BOUNDARY_VALUES)))
+            request = ChangeMember(
+                rng.choice(BOUNDARY_VALUES), rng.randrange(6), number, address, rng.choice((0, INT_MAX)), epoch
+            )
             self.changes.requested.append(request)
             self.changes.send(node, TERMINAL, request)
             self.changes.send(node, TERMINAL, InitCluster(1, limits.TOKENS_ABOVE_MAX + 1))

@@ -1,4 +1,4 @@
-"""A simulated client: the production protocol, driven as by real sockets, over connections that come and go."""
+"""A simulated client: the production sans-I/O protocol, driven over unreliable simulated connections."""
 
 from typing import TYPE_CHECKING
 
@@ -16,40 +16,39 @@ if TYPE_CHECKING:
     from .world import World
 
 RECONNECT_MS = 100
-SPIN_TURNS = 200
-"""Engine turns in one millisecond of its clock; more is a busy loop."""
+MAX_TURNS_PER_MS = 200
+"""More engine turns than this within one millisecond indicate a busy loop."""
 
 
 class Link:
     """A connection from a client to a node."""
 
-    __slots__ = ("connection", "life", "node")
+    __slots__ = ("boot", "connection", "node")
 
     def __init__(self, connection: Connection) -> None:
         self.node: Node | None = None  # once it is connected
         self.connection = connection
-        self.life = 0  # of the node
+        self.boot = 0  # of the node
 
 
 class SimClient:
     """One process that uses the service. It may stall, die and restart."""
 
     def __init__(self, world: "World", number: int) -> None:
-        """Start with a new clock and no connections."""
         self.world = world
         self.number = number
         self.alive = True
-        self.life = 0
+        self.generation = 0
         self.paused_until_us = 0
-        self.suspended = False  # without having noticed yet
+        self.suspended = False  # and the engine has not noticed yet
         self.clock = Clock.draw(world.rng, world.now_us, world.drift_ppm)
         if world.clients_slewed:
             self.clock.slew(world.now_us, -SLEW_PPM)
         self.links: dict[str, Link] = {}
         self.frames: list[tuple[str, bytes]] = []
         self.changes: list[tuple[str, bool]] = []
-        self.planned_us: int | None = None
-        self.alarm_us: int | None = None  # the next event that checks whether it must run
+        self.scheduled_us: int | None = None
+        self.alarm_us: int | None = None  # when the next wake-up event fires
         self._turns = (0, 0)
         self.protocol = self._new_protocol()
         self.app = world.program(self)
@@ -74,11 +73,10 @@ class SimClient:
 
     @property
     def now_ms(self) -> int:
-        """The time on its clock."""
         return self.clock.now_ms(self.world.now_us)
 
-    def believes(self, record: LeaseRecord) -> bool:
-        """Return whether its program would see this lease as held now."""
+    def considers_held(self, record: LeaseRecord) -> bool:
+        """Return whether the application would currently see this lease as held."""
         return (
             self.alive
             and self.protocol.leases.get(record.token) is record
@@ -88,72 +86,72 @@ class SimClient:
     # --- stalls, death and restart -----------------------------------------------------------------------------------
 
     def pause(self, for_us: int, *, suspend: bool = False) -> None:
-        """Stall the process. Its clock runs on, even in a suspend of the machine, which the engine notices."""
+        """Stall the process. Its clock keeps running, even during a suspend, which the engine detects."""
         self.paused_until_us = max(self.paused_until_us, self.world.now_us + for_us)
         if suspend:
             self.suspended = for_us >= SUSPEND_MS * MS
             if self.world.clocks_sleep:
-                self.clock.stand_still(for_us)
+                self.clock.suspend(for_us)
 
     def die(self) -> None:
-        """End abruptly: the connections break, and the program forgets everything except its tokens."""
+        """Crash: all connections break, and the application forgets everything except its tokens."""
         self.alive = False
-        self.life += 1
+        self.generation += 1
         for link in self.links.values():
             self.world.connections.pop(link.connection.identity, None)
         self.links = {}
         self.frames, self.changes = [], []
-        self.planned_us = self.alarm_us = None
+        self.scheduled_us = self.alarm_us = None
 
-    def start_again(self) -> None:
+    def restart(self) -> None:
         """Start as a new process with a new session."""
         self.alive = True
-        self.life += 1
+        self.generation += 1
         self.links, self.frames, self.changes = {}, [], []
         self.protocol = self._new_protocol()
-        self.app.start_again()
+        self.app.restart()
 
     # --- the engine --------------------------------------------------------------------------------------------------
 
     def wake(self) -> None:
         """Make the engine send what is due."""
-        self._plan(self.world.now_us + self.world.options.hop_us)
+        self._schedule(self.world.now_us + self.world.options.hop_us)
 
     def arrive(self, connection: Connection, source: str, frame: bytes) -> None:
         """Receive a packet from a node."""
         link = self.links.get(source)
         if self.alive and link is not None and link.connection == connection:
             self.frames.append((source, frame))
-            self._plan(self.world.now_us)
+            self._schedule(self.world.now_us)
 
-    def _plan(self, at_us: int) -> None:
+    def _schedule(self, at_us: int) -> None:
         at_us = max(at_us, self.paused_until_us)
-        if self.planned_us is None or at_us < self.planned_us:
-            self.planned_us = at_us
+        if self.scheduled_us is None or at_us < self.scheduled_us:
+            self.scheduled_us = at_us
             self._set_alarm(at_us)
 
     def _set_alarm(self, at_us: int) -> None:
         if self.alarm_us is None or at_us < self.alarm_us:
             self.alarm_us = at_us
-            self.world.at(at_us, self._run, at_us, self.life)
+            self.world.call_at(at_us, self._run, at_us, self.generation)
 
-    def _run(self, at_us: int, life: int) -> None:
-        if not self.alive or life != self.life:
+    def _run(self, at_us: int, generation: int) -> None:
+        if not self.alive or generation != self.generation:
             return
         if self.alarm_us == at_us:
             self.alarm_us = None
-        if self.planned_us is None or self.planned_us > at_us:  # it has run since and sleeps longer now
-            if self.planned_us is not None:
-                self._set_alarm(self.planned_us)
+        if self.scheduled_us is None or self.scheduled_us > at_us:  # it has run in the meantime and was rescheduled
+            if self.scheduled_us is not None:
+                self._set_alarm(self.scheduled_us)
             return
-        self.planned_us = None
+        self.scheduled_us = None
         if at_us < self.paused_until_us:
-            self._plan(self.paused_until_us)
+            self._schedule(self.paused_until_us)
             return
         self.turn()
 
     def turn(self) -> None:
-        """Do what client/shared/sockets.py does in one turn."""
+        """Run one iteration of the client's I/O loop."""
         world, protocol = self.world, self.protocol
         now = self.now_ms
         if self.suspended:
@@ -177,21 +175,23 @@ class SimClient:
         self._count_turn(now)
         wake_at = protocol.wake_at_ms()
         if wake_at is not None:
-            self._plan(max(self.clock.when_us(wake_at), world.now_us + 50))
+            self._schedule(max(self.clock.when_us(wake_at), world.now_us + 50))
 
     def _receive(self, source: str, frame: bytes, now: int) -> None:
         try:
             self.protocol.receive(source, frame, now)
-        except self.world.passing:
+        except self.world.propagated_errors:
             raise
         except Exception as error:  # any exception would end a real client's engine
-            raise self.world.violated("client", f"client {self.number} raised {error!r}") from error
+            raise self.world.violation_error("client", f"client {self.number} raised {error!r}") from error
 
     def _count_turn(self, now: int) -> None:
-        at, turns = self._turns
-        self._turns = (now, turns + 1 if at == now else 0)
-        if turns > SPIN_TURNS:
-            raise self.world.violated("P10", f"the engine of client {self.number} spins at {now} ms of its clock")
+        last_ms, turns = self._turns
+        self._turns = (now, turns + 1 if last_ms == now else 0)
+        if turns > MAX_TURNS_PER_MS:
+            raise self.world.violation_error(
+                "P10", f"the engine of client {self.number} spins at {now} ms of its clock"
+            )
 
     # --- connections -------------------------------------------------------------------------------------------------
 
@@ -205,9 +205,9 @@ class SimClient:
             return False
         if world.trace is not None:
             world.trace_client(self, packet)
-        world.network.send(self.number, node.number, node.arrive_from_client, link.life, link.connection, packet.frame)
-        if world.damages():
-            world.network.send(self.number, node.number, world.damage.from_client, node, link.life, packet.frame)
+        world.network.send(self.number, node.number, node.arrive_from_client, link.boot, link.connection, packet.frame)
+        if world.should_fuzz():
+            world.network.send(self.number, node.number, world.fuzzer.from_client, node, link.boot, packet.frame)
         return True
 
     def _dial(self, target: str) -> None:
@@ -215,33 +215,33 @@ class SimClient:
         world.last_connection += 1
         link = Link(Connection(b"%d" % world.last_connection))
         self.links[target] = link
-        world.at(world.now_us + 2 * world.options.latency_us, self._connect, target, link)
+        world.call_at(world.now_us + 2 * world.options.latency_us, self._connect, target, link)
 
     def _connect(self, target: str, link: Link) -> None:
         if self.links.get(target) is not link or link.node is not None:
             return
         world = self.world
         node = world.hosts.get(target)
-        # a second cluster may grant until it is contacted, so no promise holds for its clients
+        # a second cluster may grant until it is contacted, so no guarantee holds for its clients
         if node is not None and node.up and not node.stray and world.network.reachable(self.number, node.number):
-            link.node, link.life = node, node.life
+            link.node, link.boot = node, node.boot
             world.connections[link.connection.identity] = (self, target)
-            self._change(target, up=True)
+            self._report_connection(target, up=True)
         else:
-            self._change(target, up=False)
-            world.at(world.now_us + RECONNECT_MS * MS, self._connect, target, link)
+            self._report_connection(target, up=False)
+            world.call_at(world.now_us + RECONNECT_MS * MS, self._connect, target, link)
 
-    def broken(self, connection: Connection) -> None:
-        """Notice that the other side closed the connection or does not know it."""
-        found = self.world.connections.pop(connection.identity, None)
-        if found is None:
+    def on_disconnect(self, connection: Connection) -> None:
+        """Handle a connection that the node has closed or reset."""
+        entry = self.world.connections.pop(connection.identity, None)
+        if entry is None:
             return
-        _, target = found
+        _, target = entry
         del self.links[target]
         if self.alive:
-            self._change(target, up=False)
+            self._report_connection(target, up=False)
             self._dial(target)
 
-    def _change(self, target: str, *, up: bool) -> None:
+    def _report_connection(self, target: str, *, up: bool) -> None:
         self.changes.append((target, up))
-        self._plan(self.world.now_us)
+        self._schedule(self.world.now_us)

@@ -1,4 +1,4 @@
-"""The clock of a simulated machine: it starts at any value and runs slightly wrong."""
+"""The clock of a simulated machine, with an arbitrary offset and a small drift."""
 
 import random
 from math import ceil
@@ -20,16 +20,15 @@ class Clock:
 
     @classmethod
     def draw(cls, rng: random.Random, now_us: int, drift_ppm: int) -> "Clock":
-        """Draw a clock whose rate is wrong within the bound, often by exactly the bound."""
+        """Draw a clock that drifts by at most `drift_ppm`, and often by exactly that much."""
         drift = rng.choice((-1.0, -1.0, 0.0, 1.0, 1.0, rng.uniform(-1, 1))) * drift_ppm / 1_000_000
         return cls(now_us, rng.uniform(0, 1_000_000), drift)
 
     def now_ms(self, now_us: int) -> int:
-        """Return the time on the clock."""
         return int(self._base_ms + (now_us - self._from_us) * self._rate)
 
-    def exactly_ms(self, now_us: int) -> float:
-        """Return the time on the clock with fractions."""
+    def exact_ms(self, now_us: int) -> float:
+        """Return the clock's time without rounding."""
         return self._base_ms + (now_us - self._from_us) * self._rate
 
     def when_us(self, at_ms: int) -> int:
@@ -41,10 +40,10 @@ class Clock:
         return self._from_us + after_us
 
     def slew(self, now_us: int, ppm: int) -> None:
-        """Continue from the present value at another rate, wrong by `ppm`."""
-        self._base_ms, self._from_us = self.exactly_ms(now_us), now_us
+        """Change the drift to `ppm` without a jump in the clock's value."""
+        self._base_ms, self._from_us = self.exact_ms(now_us), now_us
         self._rate = (1 + ppm / 1_000_000) / MS
 
-    def stand_still(self, for_us: int) -> None:
-        """Stop for a while: CLOCK_MONOTONIC does so while the machine is suspended."""
+    def suspend(self, for_us: int) -> None:
+        """Pause the clock, as CLOCK_MONOTONIC pauses while the machine is suspended."""
         self._from_us += for_us

@@ -1,7 +1,7 @@
 """The disk of a simulated node, with the contracts of `storage/journal.py` and `storage/lease_tables.py`.
 
-Committed data survives; a transaction torn by a crash is there completely or not at all; the lease tables lag behind
-the journal; after a failed write the node must stop, and the write may or may not be there.
+Committed data survives a crash, and an interrupted transaction is atomic. The lease tables lag behind the journal.
+After a failed write the node must stop, and the write may or may not have been persisted.
 """
 
 from collections.abc import Iterable, Sequence
@@ -82,7 +82,7 @@ class Disk:
             self.snapshot_upto = state.applied_upto
 
     def write(self, state: LeaseState, writes: Iterable[Any]) -> None:
-        """Do what the learner asked for; nothing counts before its transaction ends."""
+        """Apply the learner's writes. Partial saves are not durable until their transaction ends."""
         kinds = {type(write) for write in writes}
         if kinds & {SaveState, ReplaceState}:
             self.save(state, replaced=ReplaceState in kinds)
@@ -99,12 +99,12 @@ class Disk:
         return state
 
     def reconcile(self) -> None:
-        """Do what `Journal.reconcile` does: forget votes below a snapshot that was installed before a crash."""
+        """Mirror `Journal.reconcile`: drop votes below a snapshot that was installed before a crash."""
         if self.snapshot_upto > self.truncated_upto:
             self.commit([Truncate(self.snapshot_upto)])
 
     def plain_acceptor(self, node: int, members: tuple[int, ...], applied_upto: int = 0) -> Acceptor:
-        """Return the acceptor that starts from this journal without comparing it with its peers' knowledge."""
+        """Return an acceptor that starts from this journal, without rollback detection."""
         votes = [self.votes[slot] for slot in sorted(self.votes)]
         return Acceptor(node, members, self.promised, votes, self.truncated_upto, self.watermark, applied_upto)
 

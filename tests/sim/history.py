@@ -1,4 +1,4 @@
-"""The calls of the clients' programs and their results in true time: the history that checkers judge."""
+"""The history that checkers inspect: every client call and its result, in true time."""
 
 import enum
 from dataclasses import dataclass, field
@@ -31,13 +31,12 @@ class Op:
     verdict: Verdict = Verdict.PENDING
     result: Any = None
     abandoned: bool = False
-    of_former: bool = False  # names a lease of a replaced cluster
+    from_former_cluster: bool = False  # names a lease of a replaced cluster
     lost_us: int = 0  # when its client reported the loss; afterwards it may release the lease by itself
 
     def __str__(self) -> str:
-        """Return one line."""
-        what = f"{self.kind} {self.name} token={self.token} holder={self.holder} ttl={self.ttl_ms} wait={self.wait_ms}"
-        return f"#{self.number} c{self.client} {what} {self.start_us}-{self.end_us} {self.verdict.value} {self.result}"
+        call = f"{self.kind} {self.name} token={self.token} holder={self.holder} ttl={self.ttl_ms} wait={self.wait_ms}"
+        return f"#{self.number} c{self.client} {call} {self.start_us}-{self.end_us} {self.verdict.value} {self.result}"
 
 
 @dataclass(slots=True)

@@ -1,4 +1,4 @@
-"""A learner that shows each applied vote to the world."""
+"""An instrumented learner for the simulator and the scenario tests."""
 
 from collections.abc import Callable
 

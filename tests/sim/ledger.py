@@ -9,7 +9,7 @@ from lessor.core.wire.entries import Batch, Entry
 from lessor.core.wire.events import Event
 
 from .checkers.base import Checker
-from .reading import read
+from .reading import decode_cached
 
 if TYPE_CHECKING:
     from .world import World
@@ -18,8 +18,8 @@ ENDINGS = ("released", "expired", "broken", "cancelled", "timed_out")
 
 
 @dataclass(slots=True)
-class ClaimStory:
-    """A claim as the events show it, in true time; with `ended_us` None, it still waits or holds."""
+class ClaimHistory:
+    """A claim's lifecycle in true time. `ended_us` is None while it is waiting or held."""
 
     claim: int
     name: str
@@ -32,38 +32,36 @@ class ClaimStory:
 
 
 class Ledger(Checker):
-    """Follows the events of the log when they first happen on any node; never fails."""
+    """Records the events of each slot when it is first applied on any node. Never fails."""
 
     def __init__(self, world: "World") -> None:
-        """Start with nothing held."""
         super().__init__(world)
-        self.claims: dict[int, ClaimStory] = {}
-        self.grants: dict[int, ClaimStory] = {}
-        self.by_holder: dict[str, list[ClaimStory]] = {}
-        self.live: dict[str, dict[int, ClaimStory]] = {}  # by name and token; more than one only if P3 is broken
+        self.claims: dict[int, ClaimHistory] = {}
+        self.grants: dict[int, ClaimHistory] = {}
+        self.by_holder: dict[str, list[ClaimHistory]] = {}
+        self.live: dict[str, dict[int, ClaimHistory]] = {}  # by name and token; more than one only if P3 is broken
         self.commands: list[Command] = []  # of the current slot, if it has an effect
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
-        """Process one slot."""
         self.commands = []
         if isinstance(entry, Batch) and entry.term == self.world.referee.state.header.term:
-            self.commands = [read(data) for data in entry.commands]
+            self.commands = [decode_cached(data) for data in entry.commands]
         for event in outcome.events:
-            self._take(event)
+            self._record(event)
 
-    def _take(self, event: Event) -> None:
+    def _record(self, event: Event) -> None:
         if not event.claim:
             return
-        story = self.claims.get(event.claim)
-        if story is None:
+        claim = self.claims.get(event.claim)
+        if claim is None:
             name = "/".join(event.path)
-            story = self.claims[event.claim] = ClaimStory(event.claim, name, event.holder, event.session)
-            self.by_holder.setdefault(event.holder, []).append(story)
+            claim = self.claims[event.claim] = ClaimHistory(event.claim, name, event.holder, event.session)
+            self.by_holder.setdefault(event.holder, []).append(claim)
         if event.kind == "granted":
-            story.token, story.granted_us = event.token, self.world.now_us
-            self.grants[event.token] = story
-            self.live.setdefault(story.name, {})[event.token] = story
+            claim.token, claim.granted_us = event.token, self.world.now_us
+            self.grants[event.token] = claim
+            self.live.setdefault(claim.name, {})[event.token] = claim
         elif event.kind in ENDINGS:
-            story.ended_us, story.ending = self.world.now_us, event.kind
-            if story.token:
-                self.live[story.name].pop(story.token, None)
+            claim.ended_us, claim.ending = self.world.now_us, event.kind
+            if claim.token:
+                self.live[claim.name].pop(claim.token, None)

@@ -1,4 +1,4 @@
-"""What actors/links.py does for a simulated node: `Admission` decides where its packets go, and whose it reads."""
+"""The simulated counterpart of actors/links.py: `Admission` routes outgoing packets and filters incoming ones."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -20,19 +20,18 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Header:
-    """What a packet says besides its messages."""
+    """The metadata of a packet."""
 
     sender: "Node"
     origin: Origin
-    mark: JournalMark
+    journal_position: JournalMark
     greeting: Greeting | None
 
 
 class SimLinks:
-    """The links of one life of a node. All its roles share them."""
+    """The links of one boot of a node, shared by all its roles."""
 
     def __init__(self, node: "Node", admission: Admission) -> None:
-        """Start without having heard a peer."""
         self.node = node
         self.admission = admission
         self.founding = Founding(admission)
@@ -46,7 +45,7 @@ class SimLinks:
 
     @property
     def routes(self) -> dict[int, tuple[str, ...]]:
-        """The addresses of each peer, and for a moment its former ones."""
+        """The addresses of each peer, briefly including its former ones."""
         current, now_us = self.admission.routes, self.node.world.now_us
         if current is not self._current:
             self._current, self._former_until_us = current, now_us + int(FORMER_S * 1000 * MS)
@@ -62,19 +61,19 @@ class SimLinks:
         """Send a packet to whichever node listens at `endpoint`."""
         node, admission, world = self.node, self.admission, self.node.world
         other = world.hosts.get(endpoint)
-        if other is None or role in node.barred:
+        if other is None or role in node.blocked_outbound:
             return
-        if node.older_since_us is not None:
+        if node.downgraded_since_us is not None:
             messages = [message for message in messages if type(message) is not KnownVersion]
         incarnation = 0 if node.joined and not admission.called_by else node.incarnation
-        alike = node.endpoints.keys() == other.endpoints.keys()
-        origin = Origin(node.number, incarnation, admission.cluster, node.joined, alike)
+        same_members = node.endpoints.keys() == other.endpoints.keys()
+        origin = Origin(node.number, incarnation, admission.cluster, node.joined, same_members)
         remembered = node.disk.life and node.acceptor.is_remembered
-        mark = JournalMark(node.disk.life, node.disk.position) if remembered else UNKNOWN_MARK
-        header = Header(node, origin, mark, greeting)
-        world.network.send(node.number, other.number, other.hear, endpoint, header, role, messages)
-        if messages and world.damages():
-            world.network.send(node.number, other.number, world.damage.from_node, node, other, role, messages)
+        position = JournalMark(node.disk.life, node.disk.position) if remembered else UNKNOWN_MARK
+        header = Header(node, origin, position, greeting)
+        world.network.send(node.number, other.number, other.arrive_from_peer, endpoint, header, role, messages)
+        if messages and world.should_fuzz():
+            world.network.send(node.number, other.number, world.fuzzer.from_node, node, other, role, messages)
 
     def greet(self, now_ms: int) -> None:
         """Greet every peer."""
@@ -86,9 +85,9 @@ class SimLinks:
     # --- receiving ---------------------------------------------------------------------------------------------------
 
     def read(self, header: Header, messages: Sequence[Any]) -> list[Any]:
-        """Return the messages of a packet that its role gets."""
+        """Return the messages of a packet that pass admission."""
         node, origin = self.node, header.origin
-        if node.older_since_us is not None:
+        if node.downgraded_since_us is not None:
             messages = [message for message in messages if type(message) is not VersionQuery]
         verdict = self.admission.judge(origin)
         if verdict is Verdict.FIRST_CONTACT:
@@ -99,17 +98,17 @@ class SimLinks:
             if any(verdict.binds(message) for message in messages):
                 node.roster.setdefault(JOINING, origin.cluster)
         else:
-            for checker in node.hooks.took_for_member:
-                checker.took_for_member(node, header.sender)
-            if not self.journals.hear((origin.node, origin.incarnation), header.mark):
+            for checker in node.hooks.accepted_as_member:
+                checker.accepted_as_member(node, header.sender)
+            if not self.journals.hear((origin.node, origin.incarnation), header.journal_position):
                 messages = [message for message in messages if type(message) is Compare]
         return [
             Comparison(origin.node, origin.incarnation, message.life) if type(message) is Compare else message
             for message in messages
         ]
 
-    def must_give_way(self, peer: int, greeting: Greeting) -> bool:
-        """Read a greeting, and return whether the node must stop for good."""
+    def must_yield(self, peer: int, greeting: Greeting) -> bool:
+        """Process a greeting, and return whether the node must stop permanently."""
         node, admission = self.node, self.admission
         self.founding.hear(peer, greeting, node.clock.now_ms(node.world.now_us))
         disowned = admission.is_disowned(greeting.cluster_name, greeting.to_node, greeting.to_incarnation)

@@ -1,7 +1,7 @@
-"""A simulated node: the production cores in shells that do what actors/base.py does, on a simulated disk and clock.
+"""A simulated node: the production cores on a simulated disk and clock, driven the way actors/base.py drives them.
 
-Each role steps all arrived messages, then a Tick, then commits once and sends when the commit is done. In between,
-a node may crash or stall, as a real process may, and a role may be held up between any two of its sends.
+Each role steps its pending messages and a Tick, commits once, and sends after the commit. Like a real process, a node
+may crash or stall at any of these points, and a role may be delayed between any two sends.
 """
 
 from collections.abc import Callable, Sequence
@@ -24,7 +24,7 @@ from lessor.transport.packets import decode_packet, encode_packet
 
 from .checkers.base import Hooks
 from .clock import Clock
-from .damage import Door
+from .damage import PeerIngress
 from .disk import Disk, DiskFailed
 from .learner import WatchedLearner
 from .links import Header, SimLinks
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 ROLES = (Role.LEARNER, Role.GATEWAY, Role.EXPIRY_TIMER, Role.ACCEPTOR, Role.PROPOSER)
 """In the start order of actors/node.py."""
 
-WATCHED = (Role.ACCEPTOR, Role.LEARNER, Role.PROPOSER)
+OBSERVED_ROLES = (Role.ACCEPTOR, Role.LEARNER, Role.PROPOSER)
 """The roles whose messages the checkers see."""
 
 
@@ -44,7 +44,7 @@ CLUSTER_NAME = "sim"
 HOSTS = 100
 """Node n is founded on host n. Later hosts have the number of their first node plus a multiple of this."""
 
-UNWATCHED = Hooks(())
+NO_HOOKS = Hooks(())
 
 
 def endpoint(host: int) -> str:
@@ -55,90 +55,95 @@ def endpoint(host: int) -> str:
 class RunningRole:
     """One role of a running node: its core and its pending messages."""
 
-    __slots__ = ("alarm_us", "asked", "busy", "core", "deferrable", "inbox", "planned_us", "role", "waits", "wakes")
+    __slots__ = (
+        "alarm_us",
+        "busy",
+        "can_defer",
+        "core",
+        "deferrable",
+        "has_timer",
+        "inbox",
+        "liveness_requested",
+        "role",
+        "scheduled_us",
+    )
 
     def __init__(self, role: Role, core: Any) -> None:
         self.role = role
         self.core = core
-        self.wakes = hasattr(core, "wake_at_ms")
-        self.waits = hasattr(core, "deferrable")
+        self.has_timer = hasattr(core, "wake_at_ms")
+        self.can_defer = hasattr(core, "deferrable")
         self.deferrable: tuple[type, ...] = ()  # arrived since the last turn, without waking the role
         self.inbox: list[Any] = []
         self.busy = False  # a commit is in progress
-        self.asked = False  # to show that it is alive
-        self.planned_us: int | None = None
-        self.alarm_us: int | None = None  # the next event that checks whether it must run
+        self.liveness_requested = False
+        self.scheduled_us: int | None = None
+        self.alarm_us: int | None = None  # when the next wake-up event fires
 
 
 class Node:
-    """One data directory, and the process that runs on it."""
+    """A data directory and the process that runs on it. The cores are only available while it is up."""
 
     links: SimLinks  # since its first start
 
     def __init__(self, world: "World", number: int, endpoints: dict[int, str], *, joined: bool) -> None:
-        """Start stopped, with an empty disk. `endpoints` and `joined` are `--cluster` and `--join`."""
+        """Create a stopped node with an empty disk. `endpoints` and `joined` mirror `--cluster` and `--join`."""
         self.world = world
         self.number = number
-        self.name = len(world.made) + 1  # no other node ever has it
-        self.incarnation = self.name
+        self.uid = len(world.all_nodes) + 1  # unique across all nodes of the world
+        self.incarnation = self.uid
         self.endpoints = dict(sorted(endpoints.items()))
         self.joined = joined
         self.roster: dict[int, int] = {}
-        self.stray = False  # it has, or would found, another log than the one that the checkers follow
-        self.has_listened_at: dict[str, None] = {}
-        self.older_since_us: int | None = None  # since when it runs a release that does not know the latest version
-        self.ended = False  # it has given way to an older cluster, and refuses to start
-        self.limits = world.options.limits_of(number)
+        self.stray = False  # belongs to (or would found) a cluster that the checkers do not follow
+        self.past_endpoints: dict[str, None] = {}
+        self.downgraded_since_us: int | None = None  # set while it runs an older release
+        self.retired = False  # has yielded to an older cluster and refuses to start
+        self.limits = world.options.node_limits(number)
         self.disk = Disk()
         self.up = False
-        self.life = 1000 * self.name  # so that no two nodes share a life
+        self.boot = 1000 * self.uid  # so that no two nodes share a boot number
         self.clock = Clock(0, 0.0, 0.0)
         self.paused_until_us = 0
         self.slow_disk_until_us = 0
-        self.slow_commit_until_us = 0  # it takes its time, even if the disk is fast again meanwhile
-        self.full_until_us = 0  # the disk
+        self.slow_commit_until_us = 0  # a slow commit stays slow even after the disk recovers
+        self.full_until_us = 0  # the disk is full until then
         self.running_roles: dict[Role, RunningRole] = {}
         self.hung: dict[Role, list[Callable[[], None]]] = {}  # hanging roles with their pending commits
-        self.shut: tuple[Role, ...] = ()  # ports that receive nothing
-        self.barred: tuple[Role, ...] = ()  # ports of other nodes that receive nothing from here
-        self.door = Door(number, tuple(endpoints))
+        self.blocked_inbound: tuple[Role, ...] = ()  # ports that receive nothing
+        self.blocked_outbound: tuple[Role, ...] = ()  # peer ports that this node cannot reach
+        self.ingress = PeerIngress(number, tuple(endpoints))
 
     @property
     def endpoint(self) -> str:
-        """Where it listens."""
         return self.endpoints[self.number]
 
     @property
     def hooks(self) -> Hooks:
-        """The checkers that watch it."""
-        return UNWATCHED if self.stray else self.world.hooks
+        return NO_HOOKS if self.stray else self.world.hooks
 
     @property
     def admission(self) -> Admission:
-        """Its view of its peers, while it is up."""
         return self.links.admission
 
     @property
     def proposer(self) -> Proposer:
-        """Its proposer, while it is up."""
         core: Proposer = self.running_roles[Role.PROPOSER].core
         return core
 
     @property
     def learner(self) -> Learner:
-        """Its learner, while it is up."""
         core: Learner = self.running_roles[Role.LEARNER].core
         return core
 
     @property
     def acceptor(self) -> ComparingAcceptor:
-        """Its acceptor, while it is up."""
         core: ComparingAcceptor = self.running_roles[Role.ACCEPTOR].core
         return core
 
     @property
-    def leads(self) -> bool:
-        """Whether it considers itself leader."""
+    def is_leader(self) -> bool:
+        """Whether the node considers itself leader."""
         return self.up and self.proposer.stage is Stage.LEADER
 
     # --- start and stop ----------------------------------------------------------------------------------------------
@@ -148,8 +153,8 @@ class Node:
         world = self.world
         self._set_limits()
         self.up = True
-        self.life += 1
-        self.has_listened_at[self.endpoint] = None
+        self.boot += 1
+        self.past_endpoints[self.endpoint] = None
         self.disk.failing = world.now_us < self.full_until_us
         self.paused_until_us = 0
         self.clock = Clock.draw(world.rng, world.now_us, world.drift_ppm)
@@ -157,7 +162,7 @@ class Node:
         try:
             state = self.disk.lease_state()
         except Malformed as error:
-            world.stopped_itself(self, Role.LEARNER, error)
+            world.on_role_failed(self, Role.LEARNER, error)
             return
         members = tuple(self.endpoints)
         learner = WatchedLearner(self.number, members, state, self.incarnation, joined=self.joined)
@@ -181,13 +186,13 @@ class Node:
         proposer.step(learner.membership)
         recovered = acceptor.recover()
         self.disk.commit([*joined.writes, *recovered.writes])
-        self._speak(self.running_roles[Role.ACCEPTOR], recovered.sends)
+        self._emit(self.running_roles[Role.ACCEPTOR], recovered.sends)
         for running in self.running_roles.values():
-            self._plan(running, world.now_us)
+            self._schedule(running, world.now_us)
         world.node_up(self)
 
     def _publish(self, learner: Learner) -> None:
-        """Let all roles go by the members and the cluster in the lease state; see `actors/learner.py`."""
+        """Publish the lease state's membership and cluster ID to all roles; see `actors/learner.py`."""
         admission = self.links.admission
         admission.follow(learner.state.header)
         if learner.membership is not admission.membership:
@@ -200,11 +205,11 @@ class Node:
         self.world.node_down(self)
 
     def hand_over(self, successor: int = 0) -> None:
-        """Let another node lead, if this one does."""
+        """Transfer leadership if this node is the leader."""
         self.arrive(Role.PROPOSER, [HandOver(successor)])
 
     def stop(self) -> None:
-        """Stop cleanly: hand the leadership over, and let the learner's shell save the rest."""
+        """Stop cleanly: transfer leadership and save the lease state."""
         self.hand_over()
         learner = self.learner
         if not self.running_roles[Role.LEARNER].busy:
@@ -212,7 +217,7 @@ class Node:
         self.crash()
 
     def _set_limits(self) -> None:
-        """Apply this node's own limits to what it does next."""
+        """Install this node's limits before it runs."""
         for name, value in self.limits.items():
             setattr(limits, name, value)
 
@@ -220,60 +225,60 @@ class Node:
         """Stall; with `suspend`, its monotonic clock stops, too."""
         if suspend:
             self.paused_until_us = max(self.paused_until_us, self.world.now_us) + for_us
-            self.clock.stand_still(for_us)
+            self.clock.suspend(for_us)
         else:
             self.paused_until_us = max(self.paused_until_us, self.world.now_us + for_us)
 
     def break_machine(self, kind: str, roles: tuple[Role, ...]) -> None:
-        """Break something on this machine until `repair`; see `one_faulty.py`."""
+        """Inject a machine fault that lasts until `repair`."""
         if kind == "hangs":
             self.hung = {role: [] for role in roles}
         elif kind == "hears nothing":
-            self.shut = roles
+            self.blocked_inbound = roles
         else:
-            self.barred = roles
+            self.blocked_outbound = roles
 
     def repair(self) -> None:
         """Repair the machine: hanging roles continue where they stopped."""
-        hung, self.hung, self.shut, self.barred = self.hung, {}, (), ()
+        hung, self.hung, self.blocked_inbound, self.blocked_outbound = self.hung, {}, (), ()
         for role, commits in hung.items():
             for commit in commits:
                 commit()
             if self.up:
-                self._plan(self.running_roles[role], self.world.now_us)
+                self._schedule(self.running_roles[role], self.world.now_us)
 
     # --- receiving ---------------------------------------------------------------------------------------------------
 
     def arrive(self, role: Role, messages: Sequence[Any]) -> None:
-        """Receive a packet from another node."""
-        if self.up and (role not in self.shut or type(messages[0]) is PeerLost):
+        """Queue messages for a role and wake it."""
+        if self.up and (role not in self.blocked_inbound or type(messages[0]) is PeerLost):
             running = self.running_roles[role]
             running.inbox += messages
             self._wake_now(running)
 
-    def hear(self, at: str, header: Header, role: Role, messages: Sequence[Any]) -> None:
-        """Receive a packet that another node has sent to the endpoint `at`."""
-        if not self.up or at != self.endpoint or role in self.shut:
+    def arrive_from_peer(self, address: str, header: Header, role: Role, messages: Sequence[Any]) -> None:
+        """Receive a packet that a peer sent to `address`."""
+        if not self.up or address != self.endpoint or role in self.blocked_inbound:
             return
-        heard = self.links.read(header, messages)
-        if header.greeting is not None and self.links.must_give_way(header.origin.node, header.greeting):
-            self.world.gave_way(self)
-        elif heard:
-            self.arrive(role, heard)
+        accepted = self.links.read(header, messages)
+        if header.greeting is not None and self.links.must_yield(header.origin.node, header.greeting):
+            self.world.on_yield(self)
+        elif accepted:
+            self.arrive(role, accepted)
 
-    def arrive_from_client(self, life: int, connection: Connection, frame: bytes) -> None:
+    def arrive_from_client(self, boot: int, connection: Connection, frame: bytes) -> None:
         """Receive a packet from a client."""
-        if not self.up or life != self.life:
+        if not self.up or boot != self.boot:
             self.world.refuse_connection(connection)
             return
         try:
             messages = decode_packet(frame)
         except Malformed as error:
-            raise self.world.violated("P11", f"a client sent what cannot be read: {error}") from error
+            raise self.world.violation_error("P11", f"a client sent what cannot be read: {error}") from error
         running = self.running_roles[Role.GATEWAY]
         for message in messages:
             if not isinstance(message, Announce | Request | StatusRequest | ChangeMember | InitCluster):
-                raise self.world.violated("P11", f"a client sent a {type(message).__name__}")
+                raise self.world.violation_error("P11", f"a client sent a {type(message).__name__}")
             running.inbox.append(FromClient(connection, message))
         self._wake_now(running)
 
@@ -288,36 +293,36 @@ class Node:
         if running.busy:
             return
         if self.world.now_us < self.paused_until_us:
-            self._plan(running, self.paused_until_us)
+            self._schedule(running, self.paused_until_us)
         else:
-            running.planned_us = None
-            self._perform(running)
+            running.scheduled_us = None
+            self._take_turn(running)
 
-    def _plan(self, running: RunningRole, at_us: int) -> None:
-        if running.busy or (running.planned_us is not None and running.planned_us <= at_us):
+    def _schedule(self, running: RunningRole, at_us: int) -> None:
+        if running.busy or (running.scheduled_us is not None and running.scheduled_us <= at_us):
             return
-        running.planned_us = at_us
+        running.scheduled_us = at_us
         if running.alarm_us is None or at_us < running.alarm_us:
             running.alarm_us = at_us
-            self.world.at(at_us, self._run, running, at_us)
+            self.world.call_at(at_us, self._run, running, at_us)
 
     def _run(self, running: RunningRole, at_us: int) -> None:
         if running.alarm_us == at_us:
             running.alarm_us = None
-        if running.planned_us is None or running.busy or self.running_roles.get(running.role) is not running:
+        if running.scheduled_us is None or running.busy or self.running_roles.get(running.role) is not running:
             return
-        if running.planned_us > at_us:  # it was woken since and sleeps longer now
+        if running.scheduled_us > at_us:  # it has run in the meantime and was rescheduled
             if running.alarm_us is None:
-                running.alarm_us = running.planned_us
-                self.world.at(running.planned_us, self._run, running, running.planned_us)
+                running.alarm_us = running.scheduled_us
+                self.world.call_at(running.scheduled_us, self._run, running, running.scheduled_us)
             return
-        running.planned_us = None
+        running.scheduled_us = None
         if at_us < self.paused_until_us:
-            self._plan(running, self.paused_until_us)
+            self._schedule(running, self.paused_until_us)
         else:
-            self._perform(running)
+            self._take_turn(running)
 
-    def _perform(self, running: RunningRole) -> None:
+    def _take_turn(self, running: RunningRole) -> None:
         """Step all arrived messages, then a Tick, commit once, then send."""
         if running.role in self.hung:
             return
@@ -337,10 +342,10 @@ class Node:
                     if effects.sends:
                         sends += effects.sends
             effects = step(Tick(self.clock.now_ms(world.now_us), world.random()))
-        except world.passing:
+        except world.propagated_errors:
             raise
         except Exception as error:  # noqa: BLE001 - any exception ends a real node
-            world.stopped_itself(self, running.role, error)
+            world.on_role_failed(self, running.role, error)
             return
         if world.trace is not None and (batch or effects.sends):
             world.trace_step(self, running.role, batch)
@@ -350,29 +355,31 @@ class Node:
             sends += effects.sends
         if writes:
             running.busy = True
-            commit_us = world.commit_us()
+            commit_us = world.draw_commit_us()
             if world.now_us < self.slow_disk_until_us:
                 commit_us *= 20
                 self.slow_commit_until_us = max(self.slow_commit_until_us, world.now_us + commit_us)
-            world.at(world.now_us + commit_us, self._commit, running, writes, sends)
-            if world.speaks_early:
-                self._speak(running, sends)
+            world.call_at(world.now_us + commit_us, self._commit, running, writes, sends)
+            if world.sends_early:
+                self._emit(running, sends)
         else:
             self._end_turn(running, sends)
 
     def _commit(self, running: RunningRole, writes: list[Any], sends: list[Send]) -> None:
         world = self.world
         if self.running_roles.get(running.role) is not running:
-            return  # it has crashed meanwhile, and nothing was written
+            return  # the node crashed before anything was written
         if running.role in self.hung:
             self.hung[running.role].append(partial(self._commit, running, writes, sends))
             return
         if world.now_us < self.paused_until_us:
-            world.at(self.paused_until_us, self._commit, running, writes, sends)
+            world.call_at(self.paused_until_us, self._commit, running, writes, sends)
             return
         self._set_limits()
         crash = (
-            world.random() / world.options.crash_at_commit if world.options.crash_at_commit and world.faulty else 9.0
+            world.random() / world.options.crash_at_commit
+            if world.options.crash_at_commit and world.faults_enabled
+            else 9.0
         )
         try:
             if crash < 0.3:
@@ -387,45 +394,45 @@ class Node:
             world.count_fault("a write that failed" if self.disk.failing else "a torn transaction")
             self._die()
             return
-        if running.role is Role.LEARNER and type(writes[-1]) is ReplaceState and world.faulty:
+        if running.role is Role.LEARNER and type(writes[-1]) is ReplaceState and world.faults_enabled:
             crash = (
                 min(crash, world.random() / world.options.crash_at_install) if world.options.crash_at_install else crash
             )
         if crash < 1.0:
-            told = world.rng.randint(0, len(sends))
-            world.count_fault("crash between commit and send" if told < len(sends) else "crash after the send")
-            self._speak(running, sends[:told])
+            sent_count = world.rng.randint(0, len(sends))
+            world.count_fault("crash between commit and send" if sent_count < len(sends) else "crash after the send")
+            self._emit(running, sends[:sent_count])
             self._die()
             return
         running.busy = False
-        self._end_turn(running, [] if world.speaks_early else sends)
+        self._end_turn(running, [] if world.sends_early else sends)
 
     def _end_turn(self, running: RunningRole, sends: list[Send]) -> None:
-        """Send, and perhaps be held up on the way."""
+        """Send the turn's messages, possibly with a delay partway through."""
         world = self.world
         if running.role is Role.LEARNER:
             self._publish(running.core)
-        if len(sends) > 1 and world.options.held_up and world.faulty:
+        if len(sends) > 1 and world.options.held_up and world.faults_enabled:
             rare = running.role is Role.LEARNER and any(type(send.message) is Membership for send in sends)
-            if held_us := world.faults.hold_up(self, rare=rare):
+            if delay_us := world.faults.draw_send_delay_us(self, rare=rare):
                 sent = world.rng.randrange(1, len(sends))
                 running.busy = True
-                self._speak(running, sends, sent)
-                world.at(world.now_us + held_us, self._go_on_sending, running, sends[sent:])
+                self._emit(running, sends, sent)
+                world.call_at(world.now_us + delay_us, self._resume_sending, running, sends[sent:])
                 return
         if sends:
-            self._speak(running, sends)
-        self._rest(running)
+            self._emit(running, sends)
+        self._go_idle(running)
 
-    def _go_on_sending(self, running: RunningRole, sends: list[Send]) -> None:
+    def _resume_sending(self, running: RunningRole, sends: list[Send]) -> None:
         if self.running_roles.get(running.role) is not running:
             return
         if self.world.now_us < self.paused_until_us:
-            self.world.at(self.paused_until_us, self._go_on_sending, running, sends)
+            self.world.call_at(self.paused_until_us, self._resume_sending, running, sends)
             return
         running.busy = False
         self._send(sends)
-        self._rest(running)
+        self._go_idle(running)
 
     def _fail_to_write(self, running: RunningRole, writes: list[Any]) -> None:
         if self.world.now_us >= self.full_until_us and self.world.random() < 0.5:
@@ -449,56 +456,56 @@ class Node:
                 self.world.mark("catch-up by a snapshot")
             self.disk.write(running.core.state, writes)
 
-    def _rest(self, running: RunningRole) -> None:
+    def _go_idle(self, running: RunningRole) -> None:
         world = self.world
-        if running.asked:
-            running.asked = False
-            self._tell(Role.PROPOSER, Alive(running.role))
+        if running.liveness_requested:
+            running.liveness_requested = False
+            self._deliver_local(Role.PROPOSER, Alive(running.role))
         greets = running.role is Role.PROPOSER
         if greets and (now_ms := running.core.now_ms) >= self.links.greet_at_ms:
             self.links.greet(now_ms)
         if running.inbox:
-            self._plan(running, max(world.now_us + world.options.hop_us, self.paused_until_us))
+            self._schedule(running, max(world.now_us + world.options.hop_us, self.paused_until_us))
             return
-        if running.waits:
+        if running.can_defer:
             running.deferrable = running.core.deferrable
-        if running.wakes and (wake_at_ms := running.core.wake_at_ms) is not None:
+        if running.has_timer and (wake_at_ms := running.core.wake_at_ms) is not None:
             if greets and self.links.founding.waits:
                 wake_at_ms = min(wake_at_ms, self.links.greet_at_ms)
-            self._plan(running, max(self.clock.when_us(wake_at_ms), world.now_us + 100))
+            self._schedule(running, max(self.clock.when_us(wake_at_ms), world.now_us + 100))
 
     # --- sending -----------------------------------------------------------------------------------------------------
 
-    def _speak(self, running: RunningRole, sends: list[Send], count: int | None = None) -> None:
-        """Show the messages to the checkers, and send them, or only the first `count`."""
-        if running.role in WATCHED and not self.stray:
-            self.world.see_sends(self, running.role, sends)
+    def _emit(self, running: RunningRole, sends: list[Send], count: int | None = None) -> None:
+        """Report the messages to the checkers, then send them (only the first `count`, if given)."""
+        if running.role in OBSERVED_ROLES and not self.stray:
+            self.world.observe_sends(self, running.role, sends)
         self._send(sends[:count])
 
     def _send(self, sends: list[Send]) -> None:
         world = self.world
         packets: dict[tuple[str, Role], list[Any]] = {}
-        answers: dict[Connection, list[Any]] = {}
+        responses: dict[Connection, list[Any]] = {}
         for send in sends:
             to = send.to
             if type(to) is Address:
                 if to.node == self.number:
-                    self._tell(to.role, send.message)
+                    self._deliver_local(to.role, send.message)
                 else:
-                    for at in self.links.routes.get(to.node, ()):
-                        packets.setdefault((at, to.role), []).append(send.message)
+                    for address in self.links.routes.get(to.node, ()):
+                        packets.setdefault((address, to.role), []).append(send.message)
             elif type(to) is Direct:
                 packets.setdefault((to.endpoint, to.role), []).append(send.message)
             elif type(to) is Connection:
-                answers.setdefault(to, []).append(send.message)
+                responses.setdefault(to, []).append(send.message)
                 if type(send.message) is Redirect and not send.message.number:
                     world.mark("a client told that its node leads no more")
-        for (at, role), messages in packets.items():
-            self.links.send(at, role, messages)
-        for connection, messages in answers.items():
-            world.answer(self, connection, encode_packet(messages))
+        for (address, role), messages in packets.items():
+            self.links.send(address, role, messages)
+        for connection, messages in responses.items():
+            world.send_response(self, connection, encode_packet(messages))
 
-    def _tell(self, role: Role, message: Any) -> None:
+    def _deliver_local(self, role: Role, message: Any) -> None:
         world = self.world
         if role is Role.FEED:
             if isinstance(message, Events):
@@ -508,9 +515,9 @@ class Node:
         running = self.running_roles.get(role)
         if running is not None:
             if type(message) is LivenessCheck:
-                running.asked = True
+                running.liveness_requested = True
             else:
                 running.inbox.append(message)
             # deferrable messages are read when something else wakes the role
             if not running.busy and (type(message) not in running.deferrable or len(running.inbox) > DEFERRED_MAX):
-                self._plan(running, max(world.now_us + world.options.hop_us, self.paused_until_us))
+                self._schedule(running, max(world.now_us + world.options.hop_us, self.paused_until_us))

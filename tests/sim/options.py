@@ -31,7 +31,7 @@ SMALL_LIMITS: dict[str, tuple[int, ...]] = {
 """Limits that a world may reduce so that a short run reaches them."""
 
 
-OF_A_NODE = (
+PER_NODE_LIMITS = (
     "JOURNAL_RETAIN_SLOTS",
     "PAGE_SLOTS",
     "SNAPSHOT_CHUNK_BYTES",
@@ -40,7 +40,7 @@ OF_A_NODE = (
     "WINDOW_SLOTS",
     "GATEWAY_IN_FLIGHT_MAX",
 )
-"""Limits that affect how a node works, not what the log means; each node may have its own."""
+"""Limits that do not affect the meaning of the log, so they may differ between nodes."""
 
 
 NOT_WITH_CARELESS = ("members", "one_faulty", "older_copy", "replaced", "slewed", "any_order", "damage")
@@ -55,12 +55,12 @@ BOUNDS: dict[str, tuple[int, int]] = {
 }
 """The ranges of `--set`; a probability is from 0 to 1, everything else starts at 0."""
 
-MOST = 10**9
+DEFAULT_MAX = 10**9
 
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """The kind of world. Probabilities are per message or per commit, weights are relative."""
+    """The parameters of a world. Probabilities are per message or per commit; weights are relative."""
 
     nodes: int
     clients: int
@@ -113,10 +113,10 @@ class Options:
     detached_share: float
     renew_share: float  # leases renewed in the background
     cancel_share: float
-    ticket_share: float  # actions with an old token or one from another program
+    ticket_share: float  # actions with an old token or one from another application
     close_share: float
     hold_ms: int
-    wide: int = 0  # not 0: programs use the whole lease model, and this number selects their habits
+    wide: int = 0  # not 0: applications use the full lease model, and this number selects their workload
     limits: tuple[tuple[str, int], ...] = ()
     older_copy: int = 0  # not 0: after the faults, a disk is restored from a copy, and this number selects which
     one_faulty: int = 0  # 1: at the end, one machine is faulty and all else healthy
@@ -129,30 +129,30 @@ class Options:
     founding: int = 0  # by a careless operator: 0 implicitly, 1 with `lessor init`, 2 by a restore
     hurried: int = 0  # 1: changes of members and upgrades have a tenth of their timeouts
     longer_ms: int = 0  # added to the fault phase: a change of members takes its time
-    held_up: float = 0  # batches in which a role is held up between two sends
+    held_up: float = 0  # batches in which a role is delayed between two sends
     snapshot_every: int = 8  # number of slots between two comparisons of the states
 
     @classmethod
     def draw(cls, rng: random.Random) -> "Options":
         """Draw the options of a world, before anything else from its seed."""
-        pick, chance = rng.choice, rng.random
+        pick, roll = rng.choice, rng.random
 
-        def some(*weights: int) -> int:
-            return 0 if chance() < 0.5 else pick(weights)
+        def maybe(*weights: int) -> int:
+            return 0 if roll() < 0.5 else pick(weights)
 
-        small = {name: pick(values) for name, values in SMALL_LIMITS.items() if chance() < 0.2}
-        if chance() < 0.5:
+        small = {name: pick(values) for name, values in SMALL_LIMITS.items() if roll() < 0.2}
+        if roll() < 0.5:
             # limits on catch-up belong together: snapshots are needed only when a journal forgets
             small |= {"JOURNAL_RETAIN_SLOTS": pick((6, 20)), "SAVE_EVERY_SLOTS": pick((3, 8))}
             small |= {"SNAPSHOT_SLICE_RECORDS": 2, "JOURNAL_HELD_MS": 300}
             if small["SAVE_EVERY_SLOTS"] == 8:
                 small["SAVE_SLICE_RECORDS"] = 3  # only in some worlds: tables that are saved later hide other bugs
-        calm = chance() < 0.05
-        hurried = chance() < 0.7
+        calm = roll() < 0.05
+        hurried = roll() < 0.7
         # most bugs show early, so most worlds are short; but clock errors and the effects of many leaders add up
-        many_leaders = chance() < 0.12
-        long_leases = chance() < 0.06
-        one_faulty = chance() < 0.05
+        many_leaders = roll() < 0.12
+        long_leases = roll() < 0.06
+        one_faulty = roll() < 0.05
         if one_faulty:
             small = {}  # requests must not be refused at a limit then
         options = cls(
@@ -175,22 +175,22 @@ class Options:
             repeat_client=pick((0, 0, 0.05, 0.4)),
             replay_client=pick((0, 0, 0.01, 0.1)),
             fault_every_ms=0 if calm else pick((100, 250) if many_leaders else (100, 250, 700)),
-            cut=some(1, 5),
-            split=some(1, 3),
-            cut_client=some(1, 3),
-            kill=some(1, 4),
-            stop=some(1, 2),
-            stall=some(1, 4),
-            stall_leader=some(1, 4),
-            suspend=some(1, 2),
-            slow_node=some(1, 3),
-            rotate=8 if many_leaders else some(2, 6),
-            depose=some(1, 4, 8),
-            fail_disk=some(1, 3),
-            slow_link=some(1, 3),
-            stall_client=some(1, 4),
-            suspend_client=some(1, 2),
-            kill_client=some(1, 3),
+            cut=maybe(1, 5),
+            split=maybe(1, 3),
+            cut_client=maybe(1, 3),
+            kill=maybe(1, 4),
+            stop=maybe(1, 2),
+            stall=maybe(1, 4),
+            stall_leader=maybe(1, 4),
+            suspend=maybe(1, 2),
+            slow_node=maybe(1, 3),
+            rotate=8 if many_leaders else maybe(2, 6),
+            depose=maybe(1, 4, 8),
+            fail_disk=maybe(1, 3),
+            slow_link=maybe(1, 3),
+            stall_client=maybe(1, 4),
+            suspend_client=maybe(1, 2),
+            kill_client=maybe(1, 3),
             crash_at_commit=pick((0, 0, 0, 0.005, 0.02)),
             crash_at_install=pick((0, 0.5)),
             think_ms=pick((60, 120, 300)),
@@ -211,10 +211,10 @@ class Options:
             snapshot_every=pick((1, 8, 8, 32)),
             older_copy=pick((0, 0, 0, rng.randrange(1, 1000))),
         )
-        return options._with_newer_ones(_apart(rng))
+        return options._draw_later_options(_fork_rng(rng))
 
-    def _with_newer_ones(self, rng: random.Random) -> "Options":
-        """Draw later options from separate random numbers, so that the worlds of older seeds do not change."""
+    def _draw_later_options(self, rng: random.Random) -> "Options":
+        """Draw newer options from a separate generator, so that existing seeds keep their worlds."""
         kinds = (1, 2) if "CONNECTIONS_TRACKED_MAX" in dict(self.limits) else (1, 2, 3)  # see `World.run`
         replaced = rng.choice(kinds) if rng.random() < 0.3 else 0
         slewed = int(rng.random() < 0.3)
@@ -236,47 +236,47 @@ class Options:
             later |= {"careless": rng.choice((60, 150, 400)), "founding": rng.choice((0, 0, 1, 2))}
         if members or "careless" in later:
             later |= {"hurried": int(rng.random() < 0.8), "longer_ms": max(0, 1500 - self.duration_ms)}
-        return self.changed(**later).consistent()
+        return self.replace(**later).consistent()
 
     def consistent(self) -> "Options":
-        """Return the options without incompatible ones: a world has one last phase, and some only if it is narrow."""
+        """Turn off incompatible options: a world has at most one final phase, and some need a basic world."""
         if self.careless:
-            return self.changed(**dict.fromkeys(NOT_WITH_CARELESS, 0))
-        alone = not (self.wide or self.one_faulty or self.older_copy)
-        replaced, uneven = self.replaced * alone, self.uneven * (not self.one_faulty)
-        slewed = self.slewed * (alone and not replaced)
+            return self.replace(**dict.fromkeys(NOT_WITH_CARELESS, 0))
+        eligible = not (self.wide or self.one_faulty or self.older_copy)
+        replaced, uneven = self.replaced * eligible, self.uneven * (not self.one_faulty)
+        slewed = self.slewed * (eligible and not replaced)
         any_order = self.any_order * (not (self.one_faulty or self.older_copy or replaced or slewed))
         members = self.members * (not (self.one_faulty or replaced))
         damage = self.damage * (not members)
         phases = {"replaced": replaced, "slewed": slewed, "uneven": uneven, "any_order": any_order}
         calm = {"held_up": 0, "hurried": 0} if self.one_faulty else {}
-        return self.changed(**phases, **calm, members=members, damage=damage, founding=0)
+        return self.replace(**phases, **calm, members=members, damage=damage, founding=0)
 
-    def limits_of(self, node: int) -> dict[str, int]:
+    def node_limits(self, node: int) -> dict[str, int]:
         """Return the limits of one node."""
         if not self.uneven:
             return {}
-        luck = random.Random(1000 * node + self.uneven)
-        return {name: luck.choice((*SMALL_LIMITS[name], getattr(limits, name))) for name in OF_A_NODE}
+        rng = random.Random(1000 * node + self.uneven)
+        return {name: rng.choice((*SMALL_LIMITS[name], getattr(limits, name))) for name in PER_NODE_LIMITS}
 
-    def changed(self, **changes: Any) -> "Options":
+    def replace(self, **changes: Any) -> "Options":
         """Return a copy with some options replaced."""
         return dataclasses.replace(self, **changes)
 
     def __str__(self) -> str:
         """Return one line with all options that are on."""
-        shown = ((field.name, getattr(self, field.name)) for field in dataclasses.fields(self))
-        return " ".join(f"{name}={_text(value)}" for name, value in shown if value)
+        values = ((field.name, getattr(self, field.name)) for field in dataclasses.fields(self))
+        return " ".join(f"{name}={_format_value(value)}" for name, value in values if value)
 
 
-def _apart(rng: random.Random) -> random.Random:
-    """Return random numbers that depend on `rng` without consuming any of its own."""
-    ahead = random.Random()
-    ahead.setstate(rng.getstate())
-    return random.Random(ahead.getrandbits(64))
+def _fork_rng(rng: random.Random) -> random.Random:
+    """Return a generator derived from `rng`, without advancing `rng`."""
+    clone = random.Random()
+    clone.setstate(rng.getstate())
+    return random.Random(clone.getrandbits(64))
 
 
-def _text(value: Any) -> str:
+def _format_value(value: Any) -> str:
     if isinstance(value, tuple):
         return ",".join(f"{item[0]}:{item[1]}" if isinstance(item, tuple) else str(item) for item in value)
     return str(value)
@@ -288,7 +288,7 @@ def parse(text: str) -> dict[str, Any]:
     Raises:
         ValueError: the option or its value does not exist.
     """
-    found: dict[str, Any] = {}
+    options: dict[str, Any] = {}
     kinds = {field.name: field.type for field in dataclasses.fields(Options)}
     for part in filter(None, text.split(",")):
         name, _, value = part.partition("=")
@@ -298,20 +298,20 @@ def parse(text: str) -> dict[str, Any]:
         if name == "limits":
             if value not in ("()", ""):
                 raise ValueError("limits can only be set to ()")
-            found[name] = ()
+            options[name] = ()
         elif kind in (int, float):
-            found[name] = _number(name, value, kind)
+            options[name] = _parse_number(name, value, kind)
         else:
-            found[name] = tuple(_number(name, item, int) for item in value.split("+"))
-    return found
+            options[name] = tuple(_parse_number(name, item, int) for item in value.split("+"))
+    return options
 
 
-def _number(name: str, text: str, kind: Any) -> Any:
+def _parse_number(name: str, text: str, kind: Any) -> Any:
     try:
         value = kind(text)
     except ValueError:
         raise ValueError(f"{name} is a number, not {text!r}") from None
-    least, most = BOUNDS.get(name, (0, 1) if kind is float else (-1 if name == "waits_ms" else 0, MOST))
-    if not least <= value <= most:
-        raise ValueError(f"{name} is from {least} to {most}, not {text}")
+    low, high = BOUNDS.get(name, (0, 1) if kind is float else (-1 if name == "waits_ms" else 0, DEFAULT_MAX))
+    if not low <= value <= high:
+        raise ValueError(f"{name} is from {low} to {high}, not {text}")
     return value

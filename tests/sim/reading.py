@@ -1,4 +1,4 @@
-"""Decodes each log entry of a simulated world only once, since decoded entries are immutable."""
+"""Caches decoded log entries within a world. They are immutable, so all nodes can share them."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -9,30 +9,33 @@ from lessor.core.paxos import learner
 from lessor.core.state import machine
 from lessor.core.wire.codec import decode, decode_trusted
 
-_read: dict[bytes | tuple[bytes, ...], Any] = {}
+_cache: dict[bytes | tuple[bytes, ...], Any] = {}
 """The entries and the commands of batches that were decoded in this world."""
 
 
-def read(data: bytes) -> Any:
+def decode_cached(data: bytes) -> Any:
     """Decode a log entry or a command in it."""
-    found = _read.get(data)
-    if found is None:
-        found = _read[data] = decode(data)
-    return found
+    decoded = _cache.get(data)
+    if decoded is None:
+        decoded = _cache[data] = decode(data)
+    return decoded
 
 
-def read_commands(encoded: tuple[bytes, ...]) -> Any:
-    """Decode the commands of a batch. Nodes do not check their fields again, so this does."""
-    found = _read.get(encoded)
-    if found is None:
-        found = _read[encoded] = decode_trusted(encoded)
-        assert found == list(map(read, encoded))
-    return found
+def decode_commands_cached(encoded: tuple[bytes, ...]) -> Any:
+    """Decode a batch's commands, and assert that the unvalidated fast path matches the validating decoder."""
+    decoded = _cache.get(encoded)
+    if decoded is None:
+        decoded = _cache[encoded] = decode_trusted(encoded)
+        assert decoded == list(map(decode_cached, encoded))
+    return decoded
 
 
 @contextmanager
-def reading_once() -> Iterator[None]:
+def decode_cache() -> Iterator[None]:
     """Let all learners and lease states of this process share decoded entries."""
-    _read.clear()
-    with mock.patch.object(learner, "decode", read), mock.patch.object(machine, "decode_trusted", read_commands):
+    _cache.clear()
+    with (
+        mock.patch.object(learner, "decode", decode_cached),
+        mock.patch.object(machine, "decode_trusted", decode_commands_cached),
+    ):
         yield

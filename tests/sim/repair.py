@@ -1,7 +1,7 @@
-"""What the manual tells an operator to do after mistakes.
+"""The documented recovery from operator mistakes.
 
-Start each member with the right options, store the new addresses, and replace or remove a member whose directory is
-gone. Afterwards the world must converge.
+Restart each member with the correct options, store the new addresses, and replace or remove any member that has lost
+its directory. The world must then converge.
 """
 
 from typing import TYPE_CHECKING, Final
@@ -18,12 +18,12 @@ if TYPE_CHECKING:
     from .world import World
 
 CONTACT_MS: Final = 10_000
-"""Longer than any stall, and a greeting."""
+"""Longer than any stall plus one greeting interval."""
 
 COMMAND_MS: Final = 30_000
 """The timeout of `lessor member`."""
 
-STEPS_MOST: Final = 15
+MAX_STEPS: Final = 15
 
 
 class Repair:
@@ -33,24 +33,24 @@ class Repair:
         """End the faults and the operator's commands."""
         self.world = world
         self.careless, self.changes = world.careless, world.member_changes
-        world.mend()
+        world.stop_faults()
         self.changes.finish()
 
     def run(self) -> None:
-        """Repair one thing after another. An interrupted change may still follow at any time, so look again."""
+        """Fix one problem at a time. Recheck after each, since an interrupted change can still be committed."""
         world, command = self.world, None
         self._wait_for_second_clusters()
         for node in list(world.hosts.values()):
             if node not in (*world.nodes.values(), *self.changes.former):
-                world.unseat(node)
-        for _ in range(STEPS_MOST):
+                world.undeploy(node)
+        for _ in range(MAX_STEPS):
             self._start_members()
-            if not self._wait_for_rest():
+            if not self._wait_until_stable():
                 continue
             if (command := self._next_command()) is None:
                 return
-            world.demand("a command ends", lambda: not self.changes.running, 2 * COMMAND_MS)
-        raise world.violated("liveness", f"the documented repair does not end: {command}")
+            world.wait_until("a command ends", lambda: not self.changes.running, 2 * COMMAND_MS)
+        raise world.violation_error("liveness", f"the documented repair does not end: {command}")
 
     def _wait_for_second_clusters(self) -> None:
         world = self.world
@@ -59,8 +59,8 @@ class Repair:
             while self._is_contacted(node) and world.now_us < end_us:
                 world.run_until(world.now_us + 20 * MS)
             if self._is_contacted(node):
-                for checker in world.hooks.second_cluster_runs:
-                    checker.second_cluster_runs(node)
+                for checker in world.hooks.second_cluster_survived:
+                    checker.second_cluster_survived(node)
 
     def _is_contacted(self, node: Node) -> bool:
         """Return whether a node has founded a cluster by accident, at an address where a member looks for a peer."""
@@ -78,38 +78,38 @@ class Repair:
         world, careless = self.world, self.careless
         if len(world.nodes) < 3:
             careless.lost = None  # the majority is gone with it, so it had better be found again
-        right: dict[int, str] = {}
-        for number, at in world.endpoints().items():
-            right[number] = at if at not in right.values() else world.new_endpoint(number)
+        correct: dict[int, str] = {}
+        for number, address in world.endpoints().items():
+            correct[number] = address if address not in correct.values() else world.new_endpoint(number)
         for number, node in world.nodes.items():
-            if node.older_since_us is not None:
-                world.unseat(node)
-                node.older_since_us = None
+            if node.downgraded_since_us is not None:
+                world.undeploy(node)
+                node.downgraded_since_us = None
             if node is not careless.lost:
-                careless.restart(node, right)
+                careless.restart(node, correct)
             else:
-                node.endpoints[number] = right[number]
-        self.changes.tell_clients()
+                node.endpoints[number] = correct[number]
+        self.changes.update_clients()
 
-    def _wait_for_rest(self) -> bool:
+    def _wait_until_stable(self) -> bool:
         """Wait until no change is planned, and all members follow a leader. Return False if the members change."""
         world, nodes = self.world, self.world.nodes
-        present = [node for node in nodes.values() if node is not self.careless.lost]
+        intact = [node for node in nodes.values() if node is not self.careless.lost]
 
-        def at_rest() -> bool:
+        def is_stable() -> bool:
             if world.nodes is not nodes:
                 return True
-            if not all(node.up for node in present) or len(leaders := world.leaders()) != 1:
+            if not all(node.up for node in intact) or len(leaders := world.leaders()) != 1:
                 return False
             leader = leaders[0].proposer
             return (
                 leader.applied_upto >= leader.term.lead_slot
-                and all(node.acceptor.epoch == self.changes.epoch for node in present)
-                and all(node.admission._planned == NO_CHANGE for node in present)
+                and all(node.acceptor.epoch == self.changes.epoch for node in intact)
+                and all(node.admission._planned == NO_CHANGE for node in intact)
                 and not (leader.term.change or leader.term.sealed)
             )
 
-        world.demand("the members follow a leader, and nothing is left of a change", at_rest, COMMAND_MS)
+        world.wait_until("the members follow a leader, and nothing is left of a change", is_stable, COMMAND_MS)
         return world.nodes is nodes
 
     def _next_command(self) -> Command | None:

@@ -1,10 +1,10 @@
-"""The last phase of some worlds: the whole cluster is replaced while its clients keep running.
+"""An optional final phase: the whole cluster is replaced while its clients keep running.
 
-All nodes stop. Then they return with empty disks as a new cluster, or with old copies of their disks; or another
-cluster of the same age answers at their addresses; or a new one that was restored from a backup. The log starts anew
-there, and so do the checkers that follow it.
-The clients' leases belong to the former cluster. Clients may consider them held until their deadline at the time of
-the replacement, and only until they have started over with the new cluster.
+All nodes stop. They are replaced by a new cluster, by old copies of their own disks, by an unrelated cluster of the
+same age, or by a cluster restored from a backup. The log starts over, and so do the checkers that follow it.
+
+Clients may consider their old leases held only until the deadlines they had at the time of the replacement, and only
+until they open a session with the new cluster.
 """
 
 import copy
@@ -19,8 +19,8 @@ from lessor.core.state.restore import new_cluster
 from lessor.core.wire.entries import Batch, Lead
 
 from .checkers.base import Checker
-from .checkers.p5_fenced import Fenced
-from .checkers.p5_tokens_grow import TokensGrow
+from .checkers.p5_fenced import Fencing
+from .checkers.p5_tokens_grow import MonotonicTokens
 from .clock import MS
 from .disk import Disk
 
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 NEW, OLD_COPIES, ANOTHER, RESTORED = 1, 2, 3, 4
 """The values of `options.replaced`."""
 
-TOLD: Final = {
+FAULT_NAMES: Final = {
     NEW: "a new cluster in the place of the old one",
     OLD_COPIES: "all disks put back to old copies",
     ANOTHER: "the addresses of the cluster given to another one",
@@ -39,17 +39,17 @@ TOLD: Final = {
 }
 
 BEHIND_MS: Final = 1_000
-"""The lease clock must be behind each client's knowledge by at least this. Otherwise a client cannot notice an old
-copy, or a new cluster if it knows no identity."""
+"""How far the new lease clock must lag behind what each client has seen. Otherwise a client cannot detect an old
+copy, or a new cluster if it never learned the cluster ID."""
 
 RESTORED_ID: Final = 4711
 """The identity of a restored cluster."""
 
 DOWN_MS: Final = (20, 300, 1500)
 AFTERWARDS_MS: Final = 1_500
-"""How long programs continue in the new cluster before the world ends."""
+"""How long applications run against the new cluster before the world ends."""
 
-PATIENCE_MS: Final = 60_000
+TIMEOUT_MS: Final = 60_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +65,6 @@ class Replacement:
     """Replaces the cluster of a world and remembers the leases of the former one."""
 
     def __init__(self, world: "World") -> None:
-        """Start with the first cluster."""
         self.world = world
         self.since_us = 0
         self.closed_until_ms = 0  # after a restore: when names can be granted, on the lease clock
@@ -73,7 +72,7 @@ class Replacement:
 
     # --- leases of the former cluster --------------------------------------------------------------------------------
 
-    def excuses(self, client: "SimClient", record: LeaseRecord) -> bool:
+    def is_exempt(self, client: "SimClient", record: LeaseRecord) -> bool:
         """Return whether a client may still consider a lease of the former cluster held."""
         if not self.is_former(client, record):
             return False
@@ -95,33 +94,35 @@ class Replacement:
     # --- the replacement ---------------------------------------------------------------------------------------------
 
     def run(self) -> None:
-        """Replace the cluster while programs keep running, and continue for a while."""
+        """Replace the cluster while applications keep running, and continue for a while."""
         world, kind = self.world, self.world.options.replaced
-        world.mend()
+        world.stop_faults()
         disks = {number: _copy(node.disk) for number, node in world.nodes.items()}
-        judges = self._copy_of_judges() if kind == OLD_COPIES else []
+        checkers = self._copy_checkers() if kind == OLD_COPIES else []
         backup = world.referee.state.snapshot()
         since_ms = world.referee.state.clock_ms if kind in (OLD_COPIES, RESTORED) else 0
-        world.demand("every client knows a later time", lambda: self._all_know(since_ms + BEHIND_MS), PATIENCE_MS)
+        world.wait_until(
+            "every client knows a later time", lambda: self._all_clients_reached(since_ms + BEHIND_MS), TIMEOUT_MS
+        )
         for node in world.nodes.values():
             if node.up:
                 node.crash()
         world.run_until(world.now_us + world.rng.choice(DOWN_MS) * MS)
-        world.count_fault(TOLD[kind])
-        self._note_former_leases()
-        former_judges = world.judges
-        world.judge_by(judges or [type(judge)(world) for judge in world.judges])
+        world.count_fault(FAULT_NAMES[kind])
+        self._record_former_leases()
+        former_checkers = world.checkers
+        world.set_checkers(checkers or [type(checker)(world) for checker in world.checkers])
         if kind in (ANOTHER, RESTORED):
-            state = _state_of_another(world.now_us // MS) if kind == ANOTHER else self._restored(backup)
+            state = _foreign_cluster_state(world.now_us // MS) if kind == ANOTHER else self._restore_backup(backup)
             world.referee.state = state
             world.referee.applied_us += [world.now_us] * state.applied_upto
         if kind == RESTORED:
-            _go_on_with_tokens(former_judges, world.judges)
+            _carry_over_tokens(former_checkers, world.checkers)
         self._make_nodes(disks)
         for node in world.nodes.values():
-            world.seat(node)
+            world.deploy(node)
         world.run_until(world.now_us + AFTERWARDS_MS * MS)
-        world.demand("names are open", lambda: world.referee.state.clock_ms >= self.closed_until_ms, PATIENCE_MS)
+        world.wait_until("names are open", lambda: world.referee.state.clock_ms >= self.closed_until_ms, TIMEOUT_MS)
 
     def _make_nodes(self, copies: dict[int, Disk]) -> None:
         """Make new nodes, since messages in transit to the former ones must not reach them."""
@@ -136,9 +137,9 @@ class Replacement:
                 former = before[number]
                 node.disk, node.incarnation, node.roster = copies[number], former.incarnation, former.roster
             elif kind != NEW:
-                node.disk = disk_of(state)
+                node.disk = make_disk(state)
 
-    def _restored(self, backup: bytes) -> LeaseState:
+    def _restore_backup(self, backup: bytes) -> LeaseState:
         """Return the first state of a cluster restored from this backup."""
         options = self.world.options
         longest_ms = max(*options.ttls_ms, options.session_timeout_ms)
@@ -146,8 +147,8 @@ class Replacement:
         self.closed_until_ms = state.clock_ms + longest_ms
         return LeaseState.restore(state.snapshot())
 
-    def _all_know(self, clock_ms: int) -> bool:
-        """Return whether each client that ever got an answer is awake and knows its cluster and this time."""
+    def _all_clients_reached(self, clock_ms: int) -> bool:
+        """Return whether every client that has had a response is awake, knows its cluster, and has seen `clock_ms`."""
         world = self.world
         return all(
             world.now_us >= client.paused_until_us
@@ -157,47 +158,49 @@ class Replacement:
             if client.protocol.anchor.known and not client.protocol.closed
         )
 
-    def _note_former_leases(self) -> None:
+    def _record_former_leases(self) -> None:
         world = self.world
         self.since_us = world.now_us
         for client in world.clients:
             session = client.protocol.session
             client.app.tickets.clear()
             for op in client.app.open_calls.values():
-                op.of_former = op.kind in ("release", "renew")
+                op.from_former_cluster = op.kind in ("release", "renew")
             for token, record in client.protocol.leases.items():
                 until_us = client.clock.when_us(client.protocol.safe_until_ms(record))
                 key = session.ticket.key if session is not None else b""
                 self.former_leases[client.number, token] = FormerLease(record, until_us, key)
         world.tickets.clear()
         # a client that has not noticed yet may release another client's lease with the same token
-        released = [op.token for client in world.clients for op in client.app.open_calls.values() if op.of_former]
+        released = [
+            op.token for client in world.clients for op in client.app.open_calls.values() if op.from_former_cluster
+        ]
         world.released_by_others = dict.fromkeys([token for _, token in self.former_leases] + released)
 
-    def _copy_of_judges(self) -> list[Checker]:
+    def _copy_checkers(self) -> list[Checker]:
         """Return copies of the checkers that share the calls, clients and nodes."""
         world = self.world
-        same = (world, *world.nodes.values(), *world.clients, *world.history.ops)
-        memo = {id(each): each for each in same}
+        shared = (world, *world.nodes.values(), *world.clients, *world.history.ops)
+        memo = {id(item): item for item in shared}
         state = world.referee.state
         memo[id(state)] = LeaseState.restore(state.snapshot())  # type: ignore[assignment]
-        return copy.deepcopy(world.judges, memo)
+        return copy.deepcopy(world.checkers, memo)
 
 
-def _go_on_with_tokens(former: list[Checker], judges: list[Checker]) -> None:
-    """Let the checkers of tokens remember those of the former cluster."""
-    for before, judge in zip(former, judges, strict=True):
-        if isinstance(before, TokensGrow) and isinstance(judge, TokensGrow):
-            judge.last = before.last
-        if isinstance(before, Fenced) and isinstance(judge, Fenced):
-            judge.tokens = before.tokens
+def _carry_over_tokens(former: list[Checker], checkers: list[Checker]) -> None:
+    """Carry the former cluster's tokens over to the new token checkers."""
+    for before, checker in zip(former, checkers, strict=True):
+        if isinstance(before, MonotonicTokens) and isinstance(checker, MonotonicTokens):
+            checker.last = before.last
+        if isinstance(before, Fencing) and isinstance(checker, Fencing):
+            checker.tokens = before.tokens
 
 
 def _copy(disk: Disk) -> Disk:
     return replace(disk, votes=dict(disk.votes), failing=False)
 
 
-def _state_of_another(clock_ms: int) -> LeaseState:
+def _foreign_cluster_state(clock_ms: int) -> LeaseState:
     """Return the empty state of a cluster that has run this long."""
     state, term = LeaseState(), Ballot(1, 1)
     state.apply(1, Lead(term))
@@ -205,7 +208,7 @@ def _state_of_another(clock_ms: int) -> LeaseState:
     return state
 
 
-def disk_of(state: LeaseState) -> Disk:
+def make_disk(state: LeaseState) -> Disk:
     """Return a disk with this state, and an empty journal."""
     return Disk(
         promised=state.header.term,

@@ -18,7 +18,7 @@ from lessor.core.wire.codec import decode, dumps, to_list
 from lessor.core.wire.commands import QUERIES
 from lessor.core.wire.entries import Batch
 
-OF_A_NODE = (
+PER_NODE_PREFIXES = (
     "CONNECTIONS_ ELECTION_ EVENTS_KEPT FETCH_ GATEWAY_ HEARTBEAT_ HELD_BACK_ JOURNAL_ LEADER_ PAGE_ PINGS_FOLDED_ "
     "PROPOSER_ RETRANSMIT_ SAVE_ SLOTS_ SNAPSHOT_ SUMMARY_ WINDOW_"
 ).split()
@@ -27,7 +27,7 @@ OF_A_NODE = (
 
 def _order_by_hash() -> None:
     original = Claims.records
-    Claims.records = lambda self: sorted(original(self), key=lambda one: hash(one.holder))  # type: ignore[method-assign]
+    Claims.records = lambda self: sorted(original(self), key=lambda claim: hash(claim.holder))  # type: ignore[method-assign]
 
 
 def _decide_by_own_limit() -> None:
@@ -38,7 +38,7 @@ BUGS: dict[str, Callable[[], None]] = {"hash": _order_by_hash, "limit": _decide_
 """Bugs that this must reveal: an order that depends on hashes, and a decision by a limit of this node alone."""
 
 
-def replay(entries: list[bytes], luck: random.Random) -> str:
+def replay(entries: list[bytes], rng: random.Random) -> str:
     """Return a digest of everything that a node does with this log, with occasional restarts."""
     digest, state = hashlib.sha256(), LeaseState()
     for slot, data in enumerate(entries, start=1):
@@ -50,23 +50,23 @@ def replay(entries: list[bytes], luck: random.Random) -> str:
             for command, (tag, result) in zip(commands, outcome.answers, strict=False)
             if not isinstance(command.operation, QUERIES)  # each node has its own memory of events
         ]
-        digest.update(dumps([changes, [to_list(each) for each in (*outcome.notices, *outcome.events)]]))
+        digest.update(dumps([changes, [to_list(item) for item in (*outcome.notices, *outcome.events)]]))
         if slot % 10 == 0:
             digest.update(state.snapshot())
-        if luck.random() < 0.05:
+        if rng.random() < 0.05:
             state = LeaseState.restore(state.snapshot())
     return digest.hexdigest()
 
 
 def main(log: str, seed: str, bug: str = "") -> None:
     """Replay a file with one entry per line as the node of this seed."""
-    luck = random.Random(int(seed))
+    rng = random.Random(int(seed))
     for name, value in list(vars(limits).items()):
-        if name.startswith(tuple(OF_A_NODE)) and isinstance(value, int):
-            setattr(limits, name, luck.randint(1, 2 * value) if luck.random() < 0.5 else luck.randint(1, 5))
+        if name.startswith(tuple(PER_NODE_PREFIXES)) and isinstance(value, int):
+            setattr(limits, name, rng.randint(1, 2 * value) if rng.random() < 0.5 else rng.randint(1, 5))
     if bug:
         BUGS[bug]()
-    print(replay([bytes.fromhex(line) for line in Path(log).read_text().split()], luck))
+    print(replay([bytes.fromhex(line) for line in Path(log).read_text().split()], rng))
 
 
 if __name__ == "__main__":

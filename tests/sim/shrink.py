@@ -1,7 +1,7 @@
 """Reduces a failing world while it still fails in the same way: fewer faults, fewer clients, a shorter time.
 
 Each changed option changes all later random numbers, so a smaller world is a different world; it only has to break
-the same promise. The result is a seed and the options that differ from what the seed draws.
+the same guarantee. The result is a seed and the options that differ from what the seed draws.
 """
 
 import dataclasses
@@ -20,13 +20,13 @@ OFF = (
     "fail_disk slow_link stall_client suspend_client kill_client try_share detached_share cancel_share ticket_share "
     "close_share fault_every_ms replaced slewed uneven any_order held_up careless longer_ms"
 ).split()
-"""Options that are off at 0."""
+"""Options that are disabled by setting them to 0."""
 
 RUNS_MAX = 400
 
 
 @dataclass(slots=True)
-class Shrunk:
+class ShrinkResult:
     """The smallest world found; `--seed` and `--set` reproduce it."""
 
     verdict: Verdict
@@ -45,28 +45,28 @@ def command(seed: int, changes: dict[str, Any] | None = None, mutant: str = "") 
     if mutant:
         line += f" --mutant {mutant}"
     if changes:
-        line += " --set " + ",".join(f"{name}={_told(value)}" for name, value in changes.items())
+        line += " --set " + ",".join(f"{name}={_format_value(value)}" for name, value in changes.items())
     return f"{line} --trace"
 
 
-def _told(value: Any) -> str:
+def _format_value(value: Any) -> str:
     return "+".join(map(str, value)) if isinstance(value, tuple) and value else str(value)
 
 
 def shrink(
     options: Options, failing: Verdict, checkers: Sequence[type[Checker]] = ALL, mutant: str = "", seeds: int = 3
-) -> Shrunk:
-    """Return a smaller world that breaks the same promise; each step may try a few other seeds."""
-    best = Shrunk(failing)
+) -> ShrinkResult:
+    """Return a smaller world that breaks the same guarantee; each step may try a few other seeds."""
+    best = ShrinkResult(failing)
     progress = True
     while progress and best.runs < RUNS_MAX:
         progress = False
-        for change in _smaller(dataclasses.replace(options, **best.changes)):
+        for change in _simplifications(dataclasses.replace(options, **best.changes)):
             for seed in (best.verdict.seed, *range(failing.seed + 1, failing.seed + seeds)):
                 best.runs += 1
                 verdict = run_seed(seed, checkers, mutant, best.changes | change)
                 if verdict.promise == failing.promise:
-                    best = Shrunk(verdict, best.changes | change, best.runs)
+                    best = ShrinkResult(verdict, best.changes | change, best.runs)
                     progress = True
                     break
             if best.runs >= RUNS_MAX:
@@ -74,7 +74,7 @@ def shrink(
     return best
 
 
-def _smaller(options: Options) -> Iterator[dict[str, Any]]:
+def _simplifications(options: Options) -> Iterator[dict[str, Any]]:
     """Yield changes that each simplify a world, the largest first."""
     if options.duration_ms > 200:
         yield {"duration_ms": options.duration_ms // 2}
@@ -84,9 +84,9 @@ def _smaller(options: Options) -> Iterator[dict[str, Any]]:
             yield {name: 0}
     if options.limits:
         yield {"limits": ()}
-    for name, least in (("clients", 1), ("names", 1), ("nodes", 1)):
-        if getattr(options, name) > least:
-            yield {name: least}
+    for name, minimum in (("clients", 1), ("names", 1), ("nodes", 1)):
+        if getattr(options, name) > minimum:
+            yield {name: minimum}
             yield {name: getattr(options, name) - 1}
     if options.jitter_us:
         yield {"jitter_us": 0}

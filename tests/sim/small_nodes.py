@@ -1,4 +1,4 @@
-"""The nodes of a small world: production cores as numbered, immutable states, so that each step is computed once."""
+"""The node model for exhaustive.py: production cores as interned, immutable states with memoized steps."""
 
 import copy
 from collections import deque
@@ -42,14 +42,14 @@ from .learner import WatchedLearner
 
 MEMBERS: Final = (1, 2, 3)
 ROLES: Final = (Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER)
-UNHEARD: Final = (PreVote, HeartbeatAnswer, Leadership)
-"""Messages that are not delivered: pre-votes are always granted, the others concern only liveness or client answers."""
+UNDELIVERED: Final = (PreVote, HeartbeatAnswer, Leadership)
+"""Never delivered: pre-votes are always granted, and the others only affect liveness or client responses."""
 
-PATIENCE: Final = 100
-"""More timers than fire until an isolated leader has given up and started an election; a single node never does."""
+MAX_ELECTION_TICKS: Final = 100
+"""Enough ticks for an isolated leader to step down and start an election. A single-node cluster never does."""
 
 Label = tuple[Any, ...]
-"""What happens at a node: a verb, its argument, and perhaps that the node dies of it."""
+"""An event at a node: a verb, its argument, and an optional crash point."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,39 +68,37 @@ class Bounds:
     proposers: tuple[int, ...] = (1, 2)
 
     def __str__(self) -> str:
-        """Describe the world."""
-        counted = (
+        counts = (
             (self.slots, "slot"),
             (self.elections, "election"),
             (self.crashes, "crash"),
             (self.timers, "timer"),
             (self.submits, "command"),
         )
-        words = [
-            f"{count} {what}{('es' if what == 'crash' else 's') * (count > 1)}" for count, what in counted if count
-        ]
+        words = [f"{count} {noun}{('es' if noun == 'crash' else 's') * (count > 1)}" for count, noun in counts if count]
         words += ["heartbeats"] * self.heartbeats + ["no learners"] * (not self.learners)
         words += ["roles apart"] * self.split + [f"to depth {self.depth}"] * (self.depth is not None)
         return ", ".join(words)
 
 
 @dataclass(frozen=True, slots=True)
-class Stand:
-    """Tells a proposer that time passes without messages until it starts an election, and grants it the pre-vote."""
+class StartElection:
+    """Advances a proposer's clock until it starts an election, and grants it the pre-vote."""
 
 
 @dataclass(frozen=True, slots=True)
-class Fire:
-    """Tells a proposer or a learner that time passes until its next timer fires."""
+class FireTimer:
+    """Advances a proposer's or learner's clock until its next timer fires."""
 
 
 # --- keys ------------------------------------------------------------------------------------------------------------
 
-COUNTED = frozenset({"counters", "_counters", "_abstention", "_unsaved_bytes", "_reports", "_voters", "fan_out"})
-"""What decides nothing here: figures for operators, or far below their limit, and answers that are not delivered.
+IGNORED_FIELDS = frozenset({"counters", "_counters", "_abstention", "_unsaved_bytes", "_reports", "_voters", "fan_out"})
+"""Fields that do not affect behaviour here: statistics, counts far below their limits, and undelivered responses.
 
-No learner hears that its node leads, so leaders send each `Accept` to all at once. The network may delay any of
-them."""
+No learner is told that its node is the leader, so leaders send each `Accept` to all peers at once. The network can
+still delay any of them.
+"""
 
 
 PARTS = (
@@ -141,26 +139,28 @@ def freeze(value: Any) -> Hashable:
 
 def freeze_core(core: Any) -> Hashable:
     """Return the key of a core, or of one of its parts."""
-    return type(core), tuple(freeze(item) for name, item in vars(core).items() if name not in COUNTED)
+    return type(core), tuple(freeze(item) for name, item in vars(core).items() if name not in IGNORED_FIELDS)
 
 
-def set_back(core: Proposer | Acceptor | Learner) -> None:
+def reset_clock(core: Proposer | Acceptor | Learner) -> None:
     """Reset a core's clock, and all times that it remembers, to 0."""
     now_ms = core.now_ms if isinstance(core, Proposer) else core._now_ms
     _shift_times(core, now_ms)
 
 
 def _shift_times(part: Any, by_ms: int) -> None:
-    own = vars(part)
-    for name, item in own.items():
+    attributes = vars(part)
+    for name, item in attributes.items():
         if isinstance(item, PARTS):
             _shift_times(item, by_ms)
         elif name == "in_flight":
-            own[name] = {slot: (entry, first - by_ms, last - by_ms) for slot, (entry, first, last) in item.items()}
+            attributes[name] = {
+                slot: (entry, first - by_ms, last - by_ms) for slot, (entry, first, last) in item.items()
+            }
         elif name.endswith("at_ms") and isinstance(item, dict):
-            own[name] = {key: at - by_ms for key, at in item.items()}
+            attributes[name] = {key: at - by_ms for key, at in item.items()}
         elif name.endswith(("now_ms", "at_ms", "since_ms")) and item is not None:
-            own[name] = item - by_ms
+            attributes[name] = item - by_ms
 
 
 # --- stored states ---------------------------------------------------------------------------------------------------
@@ -183,7 +183,7 @@ class NodeState:
 
     disk: int
     cores: tuple[int, int, int]
-    told: tuple[tuple[Any, ...], ...] = ((), (), ())
+    inboxes: tuple[tuple[Any, ...], ...] = ((), (), ())
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,50 +197,49 @@ class Outcome:
     problem: str
 
 
-class Numbers:
-    """Gives equal keys the same number and keeps one example of each."""
+class Interner:
+    """Assigns consecutive numbers to distinct keys, and stores one value for each."""
 
     def __init__(self) -> None:
         self.by_key: dict[Hashable, int] = {}
-        self.specimens: list[Any] = []
+        self.values: list[Any] = []
 
-    def number(self, key: Hashable, specimen: Any) -> int:
+    def intern(self, key: Hashable, value: Any) -> int:
         """Return the number of `key`."""
-        found = self.by_key.setdefault(key, len(self.specimens))
-        if found == len(self.specimens):
-            self.specimens.append(specimen)
-        return found
+        index = self.by_key.setdefault(key, len(self.values))
+        if index == len(self.values):
+            self.values.append(value)
+        return index
 
 
 ELECTIONS, CRASHES, TIMERS, SUBMITS = range(4)
 BEFORE, AFTER = "dies before the commit", "dies between commit and send"
 
 
-def less(left: tuple[int, ...], which: int) -> tuple[int, ...]:
+def spend(budgets: tuple[int, ...], index: int) -> tuple[int, ...]:
     """Subtract one from a budget."""
-    return (*left[:which], left[which] - 1, *left[which + 1 :])
+    return (*budgets[:index], budgets[index] - 1, *budgets[index + 1 :])
 
 
 # --- all nodes -------------------------------------------------------------------------------------------------------
 
 
-class Nodes:
-    """Everything that can happen at a node of a small world, by the numbers of its states."""
+class NodeModel:
+    """The transition function of a node, over interned states."""
 
-    def __init__(self, bounds: Bounds, *, check_disk: bool, speaks_early: bool) -> None:
-        """Start without known states."""
+    def __init__(self, bounds: Bounds, *, check_disk: bool, sends_early: bool) -> None:
         self.bounds = bounds
         self.check_disk = check_disk
-        self.speaks_early = speaks_early
-        self.cores = Numbers()
+        self.sends_early = sends_early
+        self.cores = Interner()
         self.steps: dict[tuple[int, Any], Step] = {}
-        self.disks = Numbers()
-        self.states = Numbers()
-        self.facts = Numbers()
+        self.disks = Interner()
+        self.states = Interner()
+        self.facts = Interner()
         self.addressed = dict.fromkeys(MEMBERS, 0)  # the facts that are messages to a node
         self.votes = 0  # the facts that are votes
-        self.heard: list[dict[int, Outcome]] = []  # by node state: the result of each message
-        self.deaf: list[int] = []  # by node state: the messages without any effect
+        self.delivered: list[dict[int, Outcome]] = []  # by node state: the result of each message
+        self.ignored: list[int] = []  # by node state: the messages without any effect
         self._outcomes: dict[Label, Outcome] = {}
         self._choices: dict[tuple[int, tuple[int, ...]], list[tuple[Label, tuple[int, ...]]]] = {}
 
@@ -248,115 +247,115 @@ class Nodes:
 
     def start(self, number: int) -> int:
         """Return the node that starts with an empty disk."""
-        return self._restart(number, self._disk_number(_first_disk()), [])[0]
+        return self._restart(number, self._disk_number(_initial_disk()), [])[0]
 
     def outcome(self, node: int, label: Label) -> Outcome:
         """Return the result of this event at that node."""
-        found = self._outcomes.get((node, *label))
-        if found is None:
-            found = self._outcomes[node, *label] = self._happen(node, label)
-        return found
+        result = self._outcomes.get((node, *label))
+        if result is None:
+            result = self._outcomes[node, *label] = self._compute_outcome(node, label)
+        return result
 
-    def hear(self, node: int, fact: int) -> Outcome:
-        """Compute the result of a message at that node; later it is found in `heard`."""
-        found = self.heard[node][fact] = self._happen(node, ("gets", fact))
-        if found == Outcome(node, 0, (), wrote=False, problem=""):
-            self.deaf[node] |= 1 << fact
-        return found
+    def deliver(self, node: int, fact: int) -> Outcome:
+        """Compute the result of a message at a node, and cache it in `delivered`."""
+        result = self.delivered[node][fact] = self._compute_outcome(node, ("gets", fact))
+        if result == Outcome(node, 0, (), wrote=False, problem=""):
+            self.ignored[node] |= 1 << fact
+        return result
 
-    def choices(self, node: int, left: tuple[int, ...]) -> list[tuple[Label, tuple[int, ...]]]:
-        """Return what a node can do without a message from another, and the remaining budgets."""
-        found = self._choices.get((node, left))
-        if found is None:
-            found = self._choices[node, left] = list(self._choose(node, left))
-        return found
+    def choices(self, node: int, budgets: tuple[int, ...]) -> list[tuple[Label, tuple[int, ...]]]:
+        """Return the events that need no message from a peer, each with the remaining budgets."""
+        result = self._choices.get((node, budgets))
+        if result is None:
+            result = self._choices[node, budgets] = list(self._choose(node, budgets))
+        return result
 
-    def _choose(self, node: int, left: tuple[int, ...]) -> Iterator[tuple[Label, tuple[int, ...]]]:
-        state: NodeState = self.states.specimens[node]
-        proposer: Proposer = self.cores.specimens[state.cores[0]]
-        learner: Learner = self.cores.specimens[state.cores[2]]
-        for role, told in zip(ROLES, state.told, strict=True):
-            if told:
-                yield ("takes", role), left
-                if left[CRASHES] and role is Role.ACCEPTOR:
-                    yield ("takes", role, AFTER), less(left, CRASHES)
-        if left[CRASHES]:
-            yield ("crashes",), less(left, CRASHES)
-        if left[ELECTIONS] and proposer.node in self.bounds.proposers:
-            yield ("stands",), less(left, ELECTIONS)
-            if left[CRASHES] and not self.bounds.split:
-                yield ("stands", BEFORE), less(less(left, ELECTIONS), CRASHES)
-                yield ("stands", AFTER), less(less(left, ELECTIONS), CRASHES)
-        if left[SUBMITS] and proposer.stage is Stage.LEADER:
-            yield ("is asked", left[SUBMITS]), less(left, SUBMITS)
-            if left[CRASHES] and not self.bounds.split:
-                yield ("is asked", left[SUBMITS], BEFORE), less(less(left, SUBMITS), CRASHES)
-                yield ("is asked", left[SUBMITS], AFTER), less(less(left, SUBMITS), CRASHES)
-        if left[TIMERS]:
+    def _choose(self, node: int, budgets: tuple[int, ...]) -> Iterator[tuple[Label, tuple[int, ...]]]:
+        state: NodeState = self.states.values[node]
+        proposer: Proposer = self.cores.values[state.cores[0]]
+        learner: Learner = self.cores.values[state.cores[2]]
+        for role, inbox in zip(ROLES, state.inboxes, strict=True):
+            if inbox:
+                yield ("takes", role), budgets
+                if budgets[CRASHES] and role is Role.ACCEPTOR:
+                    yield ("takes", role, AFTER), spend(budgets, CRASHES)
+        if budgets[CRASHES]:
+            yield ("crashes",), spend(budgets, CRASHES)
+        if budgets[ELECTIONS] and proposer.node in self.bounds.proposers:
+            yield ("stands",), spend(budgets, ELECTIONS)
+            if budgets[CRASHES] and not self.bounds.split:
+                yield ("stands", BEFORE), spend(spend(budgets, ELECTIONS), CRASHES)
+                yield ("stands", AFTER), spend(spend(budgets, ELECTIONS), CRASHES)
+        if budgets[SUBMITS] and proposer.stage is Stage.LEADER:
+            yield ("is asked", budgets[SUBMITS]), spend(budgets, SUBMITS)
+            if budgets[CRASHES] and not self.bounds.split:
+                yield ("is asked", budgets[SUBMITS], BEFORE), spend(spend(budgets, SUBMITS), CRASHES)
+                yield ("is asked", budgets[SUBMITS], AFTER), spend(spend(budgets, SUBMITS), CRASHES)
+        if budgets[TIMERS]:
             if proposer.stage is Stage.LEADER:
-                yield ("fires", Role.PROPOSER), less(left, TIMERS)
+                yield ("fires", Role.PROPOSER), spend(budgets, TIMERS)
             if learner.wake_at_ms is not None:
-                yield ("fires", Role.LEARNER), less(left, TIMERS)
+                yield ("fires", Role.LEARNER), spend(budgets, TIMERS)
 
-    def _happen(self, node: int, label: Label) -> Outcome:
-        state: NodeState = self.states.specimens[node]
-        dies = label[-1] if label[-1] in (BEFORE, AFTER) else ""
+    def _compute_outcome(self, node: int, label: Label) -> Outcome:
+        state: NodeState = self.states.values[node]
+        crash_point = label[-1] if label[-1] in (BEFORE, AFTER) else ""
         match label:
             case ("gets", fact, *_):
-                to, message = self.facts.specimens[fact]
-                return self._run(node, to.role, message, dies=dies)
+                to, message = self.facts.values[fact]
+                return self._run(node, to.role, message, crash_point=crash_point)
             case ("takes", role, *_):
                 index = ROLES.index(role)
-                message, *rest = state.told[index]
-                told = (*state.told[:index], tuple(rest), *state.told[index + 1 :])
-                without = self._node_number(replace(state, told=told))
-                return self._run(without, role, message, dies=dies)
+                message, *rest = state.inboxes[index]
+                inboxes = (*state.inboxes[:index], tuple(rest), *state.inboxes[index + 1 :])
+                dequeued = self._node_number(replace(state, inboxes=inboxes))
+                return self._run(dequeued, role, message, crash_point=crash_point)
             case ("stands", *_):
-                return self._run(node, Role.PROPOSER, Stand(), dies=dies)
+                return self._run(node, Role.PROPOSER, StartElection(), crash_point=crash_point)
             case ("is asked", number, *_):
-                proposer = self.cores.specimens[state.cores[0]]
+                proposer = self.cores.values[state.cores[0]]
                 command = encode(Command(number, 0, number, 0, Ping(())))
-                return self._run(node, Role.PROPOSER, Submit(proposer.ballot, (command,)), dies=dies)
+                return self._run(node, Role.PROPOSER, Submit(proposer.ballot, (command,)), crash_point=crash_point)
             case ("fires", role):
-                return self._run(node, role, Fire())
+                return self._run(node, role, FireTimer())
             case _:
                 claims: list[Vote] = []
-                number = self.cores.specimens[state.cores[0]].node
+                number = self.cores.values[state.cores[0]].node
                 return Outcome(*self._restart(number, state.disk, claims), tuple(claims), False, "")
 
     def _restart(self, number: int, disk_number: int, claims: list[Vote]) -> tuple[int, int]:
         """Return the node that starts from a disk, and what it has sent by then."""
-        disk: Disk = self.disks.specimens[disk_number]
+        disk: Disk = self.disks.values[disk_number]
         learner = WatchedLearner(number, MEMBERS, disk.lease_state())
         acceptor = disk.plain_acceptor(number, MEMBERS, learner.applied_upto)
         proposer = Proposer(number, MEMBERS, acceptor.promised, learner.applied_upto, LATEST)
         cores: list[Any] = [proposer, acceptor, learner]
         for core in cores:
             core.step(Tick(0, 0.0))
-        first, second, third = (self.cores.number(freeze_core(core), core) for core in cores)
+        first, second, third = (self.cores.intern(freeze_core(core), core) for core in cores)
         node = self._node_number(NodeState(disk_number, (first, second, third)))
-        said = 0
+        facts = 0
         for send in acceptor.recover().sends:
             if self.bounds.split:
-                node = self._tell(node, send)
+                node = self._enqueue_local(node, send)
             else:
                 outcome = self._run(node, Role.LEARNER, send.message)
-                node, said = outcome.node, said | outcome.facts
+                node, facts = outcome.node, facts | outcome.facts
                 claims += outcome.claims
-        return node, said
+        return node, facts
 
-    def _tell(self, node: int, send: Send) -> int:
-        state: NodeState = self.states.specimens[node]
+    def _enqueue_local(self, node: int, send: Send) -> int:
+        state: NodeState = self.states.values[node]
         assert isinstance(send.to, Address)
         index = ROLES.index(send.to.role)
-        told = (*state.told[:index], (*state.told[index], send.message), *state.told[index + 1 :])
-        return self._node_number(replace(state, told=told))
+        inboxes = (*state.inboxes[:index], (*state.inboxes[index], send.message), *state.inboxes[index + 1 :])
+        return self._node_number(replace(state, inboxes=inboxes))
 
-    def _run(self, node: int, role: Role, message: Any, *, dies: str = "") -> Outcome:
-        """Give a message to a role, and the resulting ones to the other roles; or die at the first commit."""
-        state: NodeState = self.states.specimens[node]
-        number = self.cores.specimens[state.cores[0]].node
-        disk, cores, inboxes = state.disk, list(state.cores), [list(told) for told in state.told]
+    def _run(self, node: int, role: Role, message: Any, *, crash_point: str = "") -> Outcome:
+        """Deliver a message and all local messages that follow from it, optionally crashing at the first commit."""
+        state: NodeState = self.states.values[node]
+        number = self.cores.values[state.cores[0]].node
+        disk, cores, inboxes = state.disk, list(state.cores), [list(inbox) for inbox in state.inboxes]
         todo = deque([(role, message)])
         claims: list[Vote] = []
         facts, wrote, problem = 0, False, ""
@@ -367,32 +366,32 @@ class Nodes:
             cores[index] = step.core
             problem = step.problem
             claims += step.claims
-            if dies == BEFORE and step.writes and role is Role.ACCEPTOR:
+            if crash_point == BEFORE and step.writes and role is Role.ACCEPTOR:
                 last, facts_after = self._restart(number, disk, claims)
                 return Outcome(last, facts | facts_after, tuple(claims), True, problem)
-            spoken_over = disk
+            disk_at_send = disk
             if step.writes:
                 wrote = wrote or role is Role.ACCEPTOR
                 disk = self._commit(disk, role, step.writes, cores[2])
                 if isinstance(message, Accept):
-                    facts |= self._written(number, step.writes)
-                spoken_over = spoken_over if self.speaks_early else disk
-            said = 0
+                    facts |= self._record_votes(number, step.writes)
+                disk_at_send = disk_at_send if self.sends_early else disk
+            sent = 0
             for send in step.sends:
-                said |= self._send(number, send, todo, inboxes)
+                sent |= self._send(number, send, todo, inboxes)
             if self.check_disk and not problem:
-                problem = self._check(number, self.cores.specimens[step.core], spoken_over, step.sends)
-            if dies == AFTER and step.writes and role is Role.ACCEPTOR:
+                problem = self._check(number, self.cores.values[step.core], disk_at_send, step.sends)
+            if crash_point == AFTER and step.writes and role is Role.ACCEPTOR:
                 last, facts_after = self._restart(number, disk, claims)
                 return Outcome(last, facts | facts_after, tuple(claims), True, problem)
-            facts |= said
-        after = NodeState(disk, (cores[0], cores[1], cores[2]), tuple(tuple(told) for told in inboxes))
+            facts |= sent
+        after = NodeState(disk, (cores[0], cores[1], cores[2]), tuple(tuple(inbox) for inbox in inboxes))
         return Outcome(self._node_number(after), facts, tuple(claims), wrote, problem)
 
     def _send(self, number: int, send: Send, todo: deque[Any], inboxes: list[list[Any]]) -> int:
         """Deliver a message within the node, or return the fact that it becomes if it leaves the node."""
         to, message = send.to, send.message
-        if not isinstance(to, Address) or to.role not in ROLES or isinstance(message, UNHEARD):
+        if not isinstance(to, Address) or to.role not in ROLES or isinstance(message, UNDELIVERED):
             return 0
         if isinstance(message, Accept) and message.slot > self.bounds.slots:
             return 0
@@ -403,7 +402,7 @@ class Nodes:
         if to.role is Role.LEARNER and not self.bounds.learners:
             return 0
         if to.node != number:
-            fact = 1 << self.facts.number((to, message), (to, message))
+            fact = 1 << self.facts.intern((to, message), (to, message))
             self.addressed[to.node] |= fact
             return fact
         if self.bounds.split:
@@ -412,49 +411,49 @@ class Nodes:
             todo.append((to.role, message))
         return 0
 
-    def _written(self, number: int, writes: tuple[Any, ...]) -> int:
+    def _record_votes(self, number: int, writes: tuple[Any, ...]) -> int:
         facts = 0
         for row in writes:
             if isinstance(row, WriteVote):
-                facts |= 1 << self.facts.number((number, row.vote), (number, row.vote))
+                facts |= 1 << self.facts.intern((number, row.vote), (number, row.vote))
         self.votes |= facts
         return facts
 
     def _commit(self, number: int, role: Role, writes: tuple[Any, ...], learner: int) -> int:
-        disk: Disk = self.disks.specimens[number]
+        disk: Disk = self.disks.values[number]
         after = replace(disk, votes=dict(disk.votes))
         if role is Role.ACCEPTOR:
             after.commit(writes)
         else:
-            after.write(copy.deepcopy(self.cores.specimens[learner].state), writes)
+            after.write(copy.deepcopy(self.cores.values[learner].state), writes)
         return self._disk_number(after)
 
     def _disk_number(self, disk: Disk) -> int:
-        key = tuple(freeze(getattr(disk, each.name)) for each in fields(Disk))
-        return self.disks.number(key, disk)
+        key = tuple(freeze(getattr(disk, spec.name)) for spec in fields(Disk))
+        return self.disks.intern(key, disk)
 
     def _node_number(self, node: NodeState) -> int:
-        found = self.states.number(node, node)
-        if found == len(self.deaf):
-            self.deaf.append(0)
-            self.heard.append({})
-        return found
+        index = self.states.intern(node, node)
+        if index == len(self.ignored):
+            self.ignored.append(0)
+            self.delivered.append({})
+        return index
 
     # --- one core and one message ------------------------------------------------------------------------------------
 
     def _step(self, core: int, message: Any) -> Step:
-        found = self.steps.get((core, message))
-        if found is None:
-            found = self.steps[core, message] = self._take(core, message)
-        return found
+        result = self.steps.get((core, message))
+        if result is None:
+            result = self.steps[core, message] = self._compute_step(core, message)
+        return result
 
-    def _take(self, number: int, message: Any) -> Step:
-        core = copy.deepcopy(self.cores.specimens[number])
+    def _compute_step(self, number: int, message: Any) -> Step:
+        core = copy.deepcopy(self.cores.values[number])
         claims: list[Vote] = []
         if isinstance(core, WatchedLearner):
             core.watch = claims.append
         try:
-            effects = _stepped(core, message)
+            effects = _step_with_tick(core, message)
         except Exception as error:  # noqa: BLE001 - any exception ends a real node
             return Step(number, (), (), (), f"a node stopped itself: {type(error).__name__}: {error}")
         if isinstance(core, WatchedLearner):
@@ -465,12 +464,12 @@ class Nodes:
                     claims += votes
                 case Chosen(vote):
                     claims.append(vote)
-        after = self.cores.number(freeze_core(core), core)
+        after = self.cores.intern(freeze_core(core), core)
         return Step(after, tuple(effects.writes), tuple(effects.sends), tuple(claims))
 
     def _check(self, number: int, core: Any, disk_number: int, sends: tuple[Send, ...]) -> str:
         """P2: everything sent was written, and a restart leads to the running state."""
-        disk: Disk = self.disks.specimens[disk_number]
+        disk: Disk = self.disks.values[disk_number]
         if isinstance(core, Acceptor):
             try:
                 check_durable(core, disk, sends)
@@ -483,26 +482,26 @@ class Nodes:
         return ""
 
 
-def _first_disk() -> Disk:
+def _initial_disk() -> Disk:
     """Return the disk of a node in a new cluster with the newest state version."""
     disk = Disk()
     disk.save(LeaseState(StateHeader(version=LATEST)), replaced=False)
     return disk
 
 
-def _stepped(core: Any, message: Any) -> Effects:
-    """Step as a shell does: the message, then a tick."""
+def _step_with_tick(core: Any, message: Any) -> Effects:
+    """Step like an actor: the message, then a tick."""
     effects = Effects()
 
-    def step(each: Any) -> None:
-        done = core.step(each)
-        effects.writes.extend(done.writes)
-        effects.sends.extend(done.sends)
+    def step(event: Any) -> None:
+        result = core.step(event)
+        effects.writes.extend(result.writes)
+        effects.sends.extend(result.sends)
 
     match message:
-        case Stand():
+        case StartElection():
             before = core.ballot
-            for _ in range(PATIENCE):
+            for _ in range(MAX_ELECTION_TICKS):
                 if core.stage in (Stage.PRE_CANDIDATE, Stage.CANDIDATE) and core.ballot != before:
                     break
                 step(Tick(core.wake_at_ms, 0.0))
@@ -510,10 +509,10 @@ def _stepped(core: Any, message: Any) -> Effects:
                 if core.stage is Stage.PRE_CANDIDATE:
                     step(PreVoteAnswer(core.ballot, peer, True, NO_BALLOT))
             step(Tick(core.now_ms, 0.0))
-            set_back(core)
-        case Fire():
+            reset_clock(core)
+        case FireTimer():
             step(Tick(core.wake_at_ms, 0.0))
-            set_back(core)
+            reset_clock(core)
         case _:
             step(message)
             step(Tick(0, 0.0))

@@ -1,4 +1,4 @@
-"""Interesting states that a swarm must reach: a swarm that misses one has tested less than it seems."""
+"""Coverage goals ("sometimes" assertions): a swarm that misses one has tested less than it appears to."""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -14,8 +14,8 @@ from lessor.core.wire.messages import Accept, CatchUpFrom, Fetched, Prepare, Tru
 from lessor.core.wire.results import TOO_MANY, Failed
 
 from .checkers.base import Checker
-from .full_model.sometimes import WIDE_SOMETIMES
-from .reading import read
+from .full_model.sometimes import FULL_MODEL_SOMETIMES
+from .reading import decode_cached
 
 if TYPE_CHECKING:
     from .client import SimClient
@@ -65,9 +65,9 @@ SOMETIMES: Final = (
     "an address repaired",
     "a lost directory repaired",
 )
-"""All of them; a large swarm that misses one fails."""
+"""A large swarm fails if it misses any of these."""
 
-WORLDS_ENOUGH: Final = 2000
+LARGE_SWARM: Final = 2000
 """Enough worlds to reach each state many times: the rarest appears in one world of a hundred."""
 
 COMMON: Final = (
@@ -88,11 +88,11 @@ COMMON: Final = (
 )
 """States that appear in at least one world of five."""
 
-WORLDS_FEW: Final = 100
+SMALL_SWARM: Final = 100
 """Enough worlds to reach every common state, so that a small swarm can fail, too."""
 
-EVERY: Final = (*SOMETIMES, *WIDE_SOMETIMES)
-"""Including those of wide worlds."""
+EVERY: Final = (*SOMETIMES, *FULL_MODEL_SOMETIMES)
+"""All required states, including those of full-model worlds."""
 
 RARE: Final = (
     "a lease whose session an operator has ended",
@@ -101,7 +101,7 @@ RARE: Final = (
     "an overdue pinned lease that changed hands",
     "an older holder kept out by its token",
 )
-"""Reached by only 2 to 7 of 2,000 worlds, so no swarm must reach them; `lessor sim --json` counts them, too."""
+"""Only 2 to 7 of 2,000 worlds reach these, so they are not required. `lessor sim --json` still counts them."""
 
 
 def never(marks: Counter[str]) -> list[str]:
@@ -111,28 +111,26 @@ def never(marks: Counter[str]) -> list[str]:
 
 def missed(marks: Counter[str], worlds: int) -> list[str]:
     """Return the states that this many worlds should have reached but did not."""
-    return [mark for mark in never(marks) if worlds >= (WORLDS_FEW if mark in COMMON else WORLDS_ENOUGH)]
+    return [mark for mark in never(marks) if worlds >= (SMALL_SWARM if mark in COMMON else LARGE_SWARM)]
 
 
-class Observer(Checker):
-    """Marks these states; never fails."""
+class Coverage(Checker):
+    """Records which of these states are reached. Never fails."""
 
     def __init__(self, world: "World") -> None:
-        """Start before the first leader."""
         super().__init__(world)
-        self.leads = 0
-        self.since_lead = 0
-        self.granted_at_lead: dict[int, int] = {}
+        self.terms = 0
+        self.batches_in_term = 0
+        self.granted_in_term: dict[int, int] = {}
         self.lost: dict[int, None] = {}
 
     def proposer_sends(self, node: "Node", sends: Sequence[Send]) -> None:
-        """Check elections."""
         mark = self.world.mark
         for send in sends:
             message = send.message
             if type(message) is Accept:
                 if node.proposer.term and node.proposer.term.backlog and message.slot <= node.learner.applied_upto + 3:
-                    entry = read(message.entry)
+                    entry = decode_cached(message.entry)
                     if isinstance(entry, NoOp):
                         mark("a no-op in a gap")
                     elif isinstance(entry, Batch) and entry.term != message.ballot:
@@ -149,50 +147,46 @@ class Observer(Checker):
                 mark("a candidate that had to catch up first")
 
     def acceptor_sends(self, node: "Node", sends: Sequence[Send]) -> None:
-        """Check catch-up."""
         for send in sends:
             message = send.message
             if type(message) is Fetched and message.votes:
                 self.world.mark("catch-up by votes")
 
     def committed(self, node: "Node", writes: Sequence[Any]) -> None:
-        """Check truncation."""
         if any(type(write) is Truncate for write in writes):
             self.world.mark("a journal truncated")
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
-        """Check the effects of the log."""
         mark, ledger = self.world.mark, self.world.ledger
         if isinstance(entry, Lead):
-            self.leads += 1
-            self.since_lead = 0
+            self.terms += 1
+            self.batches_in_term = 0
             return
-        self.since_lead += isinstance(entry, Batch)
+        self.batches_in_term += isinstance(entry, Batch)
         if any(isinstance(result, Failed) and result.code == TOO_MANY for _, result in outcome.answers):
             mark("a claim refused for lack of room")
         for event in outcome.events:
             match event.kind:
                 case "granted":
-                    self.granted_at_lead[event.token] = self.leads
+                    self.granted_in_term[event.token] = self.terms
                 case "expired":
                     mark("a lease that expired")
-                    if self.since_lead == 1 and self.leads > 1:
+                    if self.batches_in_term == 1 and self.terms > 1:
                         mark("an expiry in the first batch of a leader")
                 case "timed_out":
                     mark("a wait that timed out")
                 case "session_expired":
                     mark("a session that expired")
-                    if any(story.session == event.session for live in ledger.live.values() for story in live.values()):
+                    if any(grant.session == event.session for live in ledger.live.values() for grant in live.values()):
                         mark("a lease that outlived its session")
                 case "released" | "renewed" if (
-                    event.token and self.leads >= self.granted_at_lead.get(event.token, 99) + 2
+                    event.token and self.terms >= self.granted_in_term.get(event.token, 99) + 2
                 ):
                     mark("a lease kept over three leaders")
                 case _:
                     pass
 
-    def ended(self, op: "Op") -> None:
-        """Check the outcomes of calls."""
+    def call_ended(self, op: "Op") -> None:
         if op.kind != "acquire":
             return
         if op.token and op.client in self.lost:
@@ -201,6 +195,5 @@ class Observer(Checker):
             self.world.mark("an acquire of which nothing is known")
 
     def client_turn(self, client: "SimClient") -> None:
-        """Check losses."""
         if client.app.losses:
             self.lost[client.number] = None

@@ -1,4 +1,4 @@
-"""Runs many worlds, one after another or on several cores, and adds up their results."""
+"""Runs many worlds, sequentially or in parallel, and aggregates their results."""
 
 import contextlib
 import gc
@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from multiprocessing.pool import AsyncResult
 from typing import Any
 
-from .checkers.base import Checker, Violated
+from .checkers.base import Checker, Violation
 from .checkers.catalogue import ALL
 from .full_model import version_mutants  # noqa: F401 - they register their mutants
 from .mutants import careless, clock, event, hostile, member, older_copy, outdated, replacement, serving, snapshot  # noqa: F401 - they register their mutants
@@ -21,13 +21,15 @@ from .world import World
 COLLECT_EVERY = 20
 """Worlds between two garbage collections: a world is full of reference cycles and is discarded as a whole."""
 
-PLAIN = dict.fromkeys("replaced slewed uneven any_order members careless hurried longer_ms held_up".split(), 0)
-"""Options that are off while looking for a known bug, unless the bug needs them."""
+MUTANT_DEFAULTS = dict.fromkeys(
+    "replaced slewed uneven any_order members careless hurried longer_ms held_up".split(), 0
+)
+"""Options that are off when searching for a mutant, unless the mutant enables them."""
 
 
 @dataclass(slots=True)
 class Verdict:
-    """The result of one world; `failure` is empty if it kept every promise."""
+    """The result of one world; `failure` is empty if no guarantee was violated."""
 
     seed: int
     virtual_s: float = 0.0
@@ -55,7 +57,6 @@ class Figures:
     failures: list[Verdict] = field(default_factory=list)
 
     def add(self, verdict: Verdict) -> None:
-        """Add a world."""
         self.worlds += 1
         self.virtual_s += verdict.virtual_s
         self.packets += verdict.packets
@@ -77,12 +78,12 @@ class Figures:
         return missed(self.marks, self.worlds)
 
 
-def judge(world: World) -> Verdict:
+def run_world(world: World) -> Verdict:
     """Run a world and return its result."""
     verdict = Verdict(world.seed, options=str(world.options))
     try:
         world.run()
-    except Violated as error:
+    except Violation as error:
         verdict.promise, verdict.failure = error.promise, str(error)
     except AssertionError as error:
         verdict.promise, verdict.failure = "client", f"an assertion of the client failed: {error!r}"
@@ -93,7 +94,7 @@ def judge(world: World) -> Verdict:
     verdict.packets = world.network.packets
     verdict.calls = len(world.history.ops)
     verdict.slots = world.referee.state.applied_upto
-    verdict.faults, verdict.marks = world.faults_seen, world.marks
+    verdict.faults, verdict.marks = world.fault_counts, world.marks
     return verdict
 
 
@@ -107,12 +108,12 @@ def run_seed(
     """Run the world of a seed, with the bug of `mutant` if one is named; add its events to `trace`."""
     with MUTANTS[mutant].patched() if mutant else contextlib.nullcontext():
         if mutant:
-            wide = {"wide": 1 + seed % 997 if MUTANTS[mutant].wide else 0}
-            changes = PLAIN | wide | MUTANTS[mutant].changes | (changes or {})
+            model = {"wide": 1 + seed % 997 if MUTANTS[mutant].full_model else 0}
+            changes = MUTANT_DEFAULTS | model | MUTANTS[mutant].changes | (changes or {})
         world = World(seed, checkers, trace=trace, changes=changes)
         if mutant:
             MUTANTS[mutant].prepare(world)
-        return judge(world)
+        return run_world(world)
 
 
 def run_seeds(
@@ -125,15 +126,15 @@ def run_seeds(
     """Run the worlds of these seeds, on several cores if `jobs` is more than 1."""
     if jobs > 1:
         with multiprocessing.get_context("fork").Pool(jobs) as pool:
-            under_way: deque[AsyncResult[Verdict]] = deque()  # few: a pool's own `imap` takes all seeds at once
+            pending: deque[AsyncResult[Verdict]] = deque()  # few: a pool's own `imap` takes all seeds at once
             for seed in seeds:
-                under_way.append(pool.apply_async(run, (seed,), {"mutant": mutant, "changes": changes}))
-                if len(under_way) >= 4 * jobs:
-                    yield under_way.popleft().get()
-            while under_way:
-                yield under_way.popleft().get()
+                pending.append(pool.apply_async(run, (seed,), {"mutant": mutant, "changes": changes}))
+                if len(pending) >= 4 * jobs:
+                    yield pending.popleft().get()
+            while pending:
+                yield pending.popleft().get()
         return
-    collecting = gc.isenabled()
+    gc_enabled = gc.isenabled()
     gc.collect()
     gc.freeze()  # objects from before the first world need no garbage collection
     gc.disable()
@@ -144,7 +145,7 @@ def run_seeds(
                 gc.collect()
     finally:
         gc.unfreeze()
-        if collecting:
+        if gc_enabled:
             gc.enable()
 
 

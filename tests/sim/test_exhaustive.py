@@ -9,7 +9,7 @@ from lessor.cli.app import main
 from lessor.core.ballot import NO_BALLOT
 from lessor.core.paxos.proposer import Proposer
 
-from .exhaustive import DEEP, QUICK, RESTARTED, SHOWN, Shown, explore
+from .exhaustive import DEEP, MUTANT_CASES, QUICK, RESTARTED, MutantCase, explore
 from .mutants.registry import MUTANTS
 from .small_nodes import Bounds
 
@@ -37,19 +37,19 @@ def test_a_world_with_timers_includes_the_catch_up_of_a_follower() -> None:
     assert report.messages == ("Accept", "Accepted", "Fetch", "Fetched", "Heartbeat", "Prepare", "Promise")
 
 
-@pytest.mark.parametrize("shown", SHOWN, ids=lambda shown: f"{shown.mutant}-{shown.promise}")
-def test_a_known_bug_is_found_with_a_shortest_trace(shown: Shown) -> None:
-    report = shown.explore()
+@pytest.mark.parametrize("case", MUTANT_CASES, ids=lambda case: f"{case.mutant}-{case.promise}")
+def test_a_known_bug_is_found_with_a_shortest_trace(case: MutantCase) -> None:
+    report = case.explore()
     print(report)
-    assert report.problem.startswith(shown.promise), f"{MUTANTS[shown.mutant].what}: not found\n{report}"
-    assert len(report.trace) == shown.steps, f"the shortest trace has another length\n{report}"
+    assert report.problem.startswith(case.promise), f"{MUTANTS[case.mutant].what}: not found\n{report}"
+    assert len(report.trace) == case.steps, f"the shortest trace has another length\n{report}"
 
 
 def test_reusing_a_ballot_after_a_restart_is_found() -> None:
-    started = Proposer.__init__
+    original = Proposer.__init__
 
-    def forgetful(self: Proposer, node: int, members: Any, promised: Any, *more: Any) -> None:
-        started(self, node, members, NO_BALLOT, *more)
+    def forgetful(self: Proposer, node: int, members: Any, promised: Any, *args: Any) -> None:
+        original(self, node, members, NO_BALLOT, *args)
 
     with mock.patch.object(Proposer, "__init__", forgetful):
         report = explore(RESTARTED)

@@ -1,4 +1,4 @@
-"""Each mutant is caught by its own checker, and without it by no other checker of the same promise."""
+"""Each mutant is caught by its own checker, and without it by no other checker of the same guarantee."""
 
 import os
 
@@ -7,7 +7,7 @@ import pytest
 from .checkers.base import Checker
 from .checkers.catalogue import ALL
 from .checkers.linearizable import Linearizable
-from .checkers.stops import Stops
+from .checkers.stops import NoInternalErrors
 from .mutants.registry import MUTANTS, Mutant
 from .swarm import Verdict, run_seed
 
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.mutants
 FIRST_SEED = 1
 
 EVERY = int(os.environ.get("LESSOR_MUTANTS_EVERY", "1"))
-"""Search for only one mutant in so many: all of them take more time than CI has."""
+"""Search for only every nth mutant, since the full set takes too long for CI."""
 
 
 def first_caught(mutant: Mutant) -> Verdict | None:
@@ -41,10 +41,10 @@ def test_only_its_own_checker_catches_a_mutant_under_its_promise(name: str) -> N
     assert caught is not None, f"{mutant.checker.__name__} missed {mutant.what!r} in {mutant.worlds} worlds"
     own = {mutant.checker, *mutant.also}
     others = tuple(checker for checker in ALL if checker not in own)
-    seen = {run_seed(seed, others, name).promise for seed in range(FIRST_SEED, caught.seed + 1)} - {""}
+    violated = {run_seed(seed, others, name).promise for seed in range(FIRST_SEED, caught.seed + 1)} - {""}
     names = ", ".join(sorted(checker.__name__ for checker in own))
-    print(f"{name}: caught in world {caught.seed}; without {names}: {', '.join(sorted(seen)) or '-'}")
-    assert mutant.checker.promise not in seen
+    print(f"{name}: caught in world {caught.seed}; without {names}: {', '.join(sorted(violated)) or '-'}")
+    assert mutant.checker.promise not in violated
     without = run_seed(caught.seed, (), name)
     # only the end of the world may notice that it does not settle, or a client that fails because of the bug
     assert without.promise in ("", "liveness", "client"), without.promise
@@ -55,7 +55,7 @@ def test_only_its_own_checker_catches_a_mutant_under_its_promise(name: str) -> N
     [
         ("two_holders", (Linearizable,), "linearizability"),
         ("release_by_name", (Linearizable,), "linearizability"),
-        ("token_not_growing", (Stops,), "stops"),
+        ("token_not_growing", (NoInternalErrors,), "stops"),
         ("dead_waiter", (), "liveness"),
         ("head_of_line_broken", (), "liveness"),
     ],

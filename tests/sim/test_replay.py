@@ -7,18 +7,25 @@ from pathlib import Path
 
 import pytest
 
-from .full_model.mutants import LIVELY
+from .full_model.mutants import BUSY_WORLD
 from .replay import BUGS
 from .world import World
 
 ROOT = Path(__file__).resolve().parents[2]
 NODES = 3
-BUSY = LIVELY | {"one_faulty": 0, "limits": (), "loss": 0, "fault_every_ms": 0, "latency_us": 60, "commit_us": 300}
+BUSY = BUSY_WORLD | {
+    "one_faulty": 0,
+    "limits": (),
+    "loss": 0,
+    "fault_every_ms": 0,
+    "latency_us": 60,
+    "commit_us": 300,
+}
 
 
 @pytest.fixture(scope="module")
 def log(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The logs of a few wide worlds, one file each."""
+    """The logs of a few full-model worlds, one file each."""
     directory = tmp_path_factory.mktemp("logs")
     for seed in (3, 4, 5):
         world = World(seed, changes=BUSY | {"wide": seed, "careless": 0})
@@ -42,9 +49,9 @@ def digests(log: Path, bug: str = "") -> list[str]:
         )
         for seed in range(1, NODES + 1)
     ]
-    told = [node.communicate(timeout=100)[0].strip() for node in nodes]
+    outputs = [node.communicate(timeout=100)[0].strip() for node in nodes]
     assert all(node.returncode == 0 for node in nodes)
-    return told
+    return outputs
 
 
 def test_nodes_with_different_hash_seeds_and_limits_agree_on_a_log(log: Path) -> None:

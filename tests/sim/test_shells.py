@@ -1,4 +1,4 @@
-"""The production shells under a seeded scheduler: promises hold, runs are repeatable, known bugs are caught."""
+"""The production actors under a seeded scheduler: guarantees hold, runs are repeatable, mutants are caught."""
 
 import hashlib
 import os
@@ -14,14 +14,14 @@ from .actors import swarm
 from .actors.mutants import CHANGING_MEMBERS, MUTANTS
 from .actors.world import ShellWorld
 from .one_faulty import HANGS, MachineFault
-from .swarm import Figures, judge
+from .swarm import Figures, run_world
 
 ROOT = Path(__file__).resolve().parents[2]
 SECONDS = float(os.environ.get("LESSOR_SHELLS_SECONDS", "7"))
 """How long the swarm runs; `LESSOR_SHELLS_SECONDS=600 make deep` runs a large one."""
 
-WORLDS_A_SECOND = 5
-"""A machine that is faster than this ends early, so that no machine runs worlds that others never run."""
+WORLDS_PER_SECOND = 5
+"""Caps the number of worlds, so that fast machines do not run seeds that slow ones never reach."""
 
 FAILED_SEEDS = (95,)
 """Worlds that have failed. 95: a Cancel refused at a limit was not retried, although an earlier copy might have taken
@@ -31,7 +31,7 @@ IN_EVERY_RUN = ("spoken_before_commit", "stepped_twice", "effects_dropped")
 """Mutants that `make deep` looks for; `make mutants` looks for the others."""
 
 
-def caught(name: str) -> bool:
+def is_caught(name: str) -> bool:
     """Return whether the mutant's own checker, alone, reports it in one of the first worlds."""
     mutant = MUTANTS[name]
     verdicts = (swarm.run_seed(seed, (mutant.checker,), name) for seed in range(1, 1 + mutant.worlds))
@@ -43,7 +43,7 @@ def test_a_swarm_of_production_shells_keeps_every_promise() -> None:  # P1 to P1
     first = int(os.environ.get("LESSOR_SHELLS_SEED", "1"))
     print(f"worlds from seed {first} on")
     figures = Figures()
-    for verdict in swarm.run_seeds(swarm.until(SECONDS, range(first, first + int(SECONDS * WORLDS_A_SECOND)))):
+    for verdict in swarm.run_seeds(swarm.until(SECONDS, range(first, first + int(SECONDS * WORLDS_PER_SECOND)))):
         figures.add(verdict)
         assert not verdict.failure, f"{verdict.failure}\nreproduce: {swarm.command(verdict.seed)}"
     print(f"{figures.worlds} worlds, {figures.virtual_s:.0f} virtual seconds, {sum(figures.faults.values())} faults")
@@ -60,9 +60,9 @@ def test_a_shell_world_that_failed_before_keeps_every_promise(seed: int) -> None
 @pytest.mark.parametrize("hangs", [Role.GATEWAY, Role.ACCEPTOR])
 def test_another_node_leads_when_a_role_of_the_leader_hangs(hangs: Role) -> None:
     world = ShellWorld(1, changes={"nodes": 3, "duration_ms": 300, "one_faulty": 1, "wide": 0, "limits": ()})
-    world.machine_fault = MachineFault(HANGS, (hangs,), leads=True, leader_dies=False)
-    assert not judge(world).failure
-    assert world.faults_seen[f"one machine that {HANGS}"]
+    world.machine_fault = MachineFault(HANGS, (hangs,), on_leader=True, leader_dies=False)
+    assert not run_world(world).failure
+    assert world.fault_counts[f"one machine that {HANGS}"]
 
 
 def test_crashes_around_commits_lose_nothing() -> None:  # P1, P2
@@ -76,7 +76,7 @@ def test_crashes_around_commits_lose_nothing() -> None:  # P1, P2
         assert figures.faults[fault], fault
 
 
-def test_nodes_join_and_go_while_everything_else_fails() -> None:  # P1
+def test_nodes_join_and_leave_under_faults() -> None:  # P1
     figures = Figures()
     for seed in range(1, 40):
         # after ten worlds of any kind, those in which a replacement has the time to finish
@@ -93,7 +93,7 @@ def test_nodes_join_and_go_while_everything_else_fails() -> None:  # P1
 def test_a_seed_gives_the_same_shell_run_with_any_hash_seed() -> None:
     digests = set()
     for hash_seed in ("0", "4242"):
-        done = subprocess.run(
+        process = subprocess.run(
             [sys.executable, "-m", "lessor", "sim", "--shells", "--seed", "17", "--trace"],
             capture_output=True,
             env={**os.environ, "PYTHONHASHSEED": hash_seed},
@@ -101,27 +101,27 @@ def test_a_seed_gives_the_same_shell_run_with_any_hash_seed() -> None:
             check=False,
             timeout=80,
         )
-        assert b"1 worlds," in done.stdout, done.stderr
-        assert done.stdout.count(b"\n") > 100
-        digests.add(hashlib.sha256(done.stdout).hexdigest())
+        assert b"1 worlds," in process.stdout, process.stderr
+        assert process.stdout.count(b"\n") > 100
+        digests.add(hashlib.sha256(process.stdout).hexdigest())
     assert len(digests) == 1
 
 
 def test_checkers_do_not_affect_the_shells() -> None:
-    with_them: list[str] = []
+    with_checkers: list[str] = []
     without: list[str] = []
-    swarm.run_seed(12, trace=with_them)
+    swarm.run_seed(12, trace=with_checkers)
     swarm.run_seed(12, (), trace=without)
-    assert with_them == without
+    assert with_checkers == without
 
 
 @pytest.mark.parametrize("name", IN_EVERY_RUN)
 def test_a_shell_bug_is_caught(name: str) -> None:
-    assert caught(name)
+    assert is_caught(name)
 
 
 @pytest.mark.mutants
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("name", [name for name in MUTANTS if name not in IN_EVERY_RUN])
 def test_a_rarer_shell_bug_is_caught(name: str) -> None:
-    assert caught(name)
+    assert is_caught(name)

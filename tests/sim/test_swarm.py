@@ -11,11 +11,11 @@ from .swarm import Figures, Verdict, run_seed, run_seeds, until
 SECONDS = float(os.environ.get("LESSOR_SWARM_SECONDS", "8"))
 """How long each part of the swarm runs; `LESSOR_SWARM_SECONDS=600 make test` runs a large one."""
 
-MORE = 3
+DEEP_PARTS = 3
 """Parts that only `make deep` runs, several at once, each for four times as long."""
 
-WORLDS_A_SECOND = 20
-"""A machine that is faster than this ends early, so that no machine runs worlds that others never run."""
+WORLDS_PER_SECOND = 20
+"""Caps the number of worlds, so that fast machines do not run seeds that slow ones never reach."""
 
 FAILED_SEEDS = Path(__file__).with_name("failed_seeds.txt")
 
@@ -25,20 +25,22 @@ def failed_seeds() -> list[int]:
     return [int(line.split()[0]) for line in lines if line.strip() and not line.startswith("#")]
 
 
-def complaint(verdict: Verdict) -> str:
+def failure_message(verdict: Verdict) -> str:
     return f"{verdict.failure}\nreproduce: {command(verdict.seed)}\nand add the seed to {FAILED_SEEDS.name}"
 
 
 @pytest.mark.timeout(4 * SECONDS + 120)
-@pytest.mark.parametrize("part", [0, *(pytest.param(part, marks=pytest.mark.deep) for part in range(1, MORE + 1))])
+@pytest.mark.parametrize(
+    "part", [0, *(pytest.param(part, marks=pytest.mark.deep) for part in range(1, DEEP_PARTS + 1))]
+)
 def test_a_swarm_keeps_every_promise(part: int) -> None:
     first = int(os.environ.get("LESSOR_SWARM_SEED", "1")) + part * 1_000_000_000
     print(f"worlds from seed {first} on")
     figures = Figures()
     seconds = 4 * SECONDS if part else SECONDS
-    for verdict in run_seeds(until(seconds, range(first, first + int(seconds * WORLDS_A_SECOND)))):
+    for verdict in run_seeds(until(seconds, range(first, first + int(seconds * WORLDS_PER_SECOND)))):
         figures.add(verdict)
-        assert not verdict.failure, complaint(verdict)
+        assert not verdict.failure, failure_message(verdict)
     print(f"{figures.worlds} worlds, {figures.virtual_s:.0f} virtual seconds, {sum(figures.faults.values())} faults")
     assert not figures.missed, "interesting states that no world has reached"
 
@@ -48,4 +50,4 @@ def test_a_world_that_failed_before_keeps_every_promise(seed: int) -> None:
     # some failed before nodes could have different limits and messages could arrive in any order
     for changes in ({}, {"uneven": 0, "any_order": 0}):
         verdict = run_seed(seed, changes=changes)
-        assert not verdict.failure, complaint(verdict)
+        assert not verdict.failure, failure_message(verdict)

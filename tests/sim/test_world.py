@@ -20,25 +20,25 @@ from .clock import MS, Clock
 from .mutants.registry import MUTANTS
 from .options import Options, parse
 from .shrink import OFF, command, shrink
-from .sometimes import COMMON, EVERY, RARE, WORLDS_ENOUGH, WORLDS_FEW
+from .sometimes import COMMON, EVERY, LARGE_SWARM, RARE, SMALL_SWARM
 from .swarm import Verdict, run_seed
 
 ROOT = Path(__file__).resolve().parents[2]
 
 
-def digest_in_a_process(seed: int, hash_seed: str) -> str:
+def digest_in_subprocess(seed: int, hash_seed: str) -> str:
     """Return a digest of the trace of a world that ran in its own process."""
     environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
     arguments = [sys.executable, "-m", "lessor", "sim", "--seed", str(seed), "--trace"]
-    done = subprocess.run(arguments, capture_output=True, env=environment, cwd=ROOT, check=False, timeout=60)
-    assert b"worlds," in done.stdout or b"FAILED" in done.stdout, done.stderr
-    return hashlib.sha256(done.stdout).hexdigest()
+    process = subprocess.run(arguments, capture_output=True, env=environment, cwd=ROOT, check=False, timeout=60)
+    assert b"worlds," in process.stdout or b"FAILED" in process.stdout, process.stderr
+    return hashlib.sha256(process.stdout).hexdigest()
 
 
 @pytest.mark.deep
 @pytest.mark.parametrize("seed", [3, 17])
 def test_a_seed_gives_the_same_world_with_any_hash_seed(seed: int) -> None:
-    assert len({digest_in_a_process(seed, hash_seed) for hash_seed in ("0", "1", "4242")}) == 1
+    assert len({digest_in_subprocess(seed, hash_seed) for hash_seed in ("0", "1", "4242")}) == 1
 
 
 def test_two_runs_of_a_seed_have_the_same_trace() -> None:
@@ -50,11 +50,11 @@ def test_two_runs_of_a_seed_have_the_same_trace() -> None:
 
 
 def test_checkers_do_not_affect_the_world() -> None:
-    with_them: list[str] = []
+    with_checkers: list[str] = []
     without: list[str] = []
-    run_seed(12, ALL, trace=with_them)
+    run_seed(12, ALL, trace=with_checkers)
     run_seed(12, (), trace=without)
-    assert with_them == without
+    assert with_checkers == without
 
 
 @pytest.mark.parametrize("drift_ppm", [0, 500])
@@ -70,7 +70,7 @@ def test_when_us_returns_the_first_moment_of_a_clock_time(drift_ppm: int) -> Non
 def test_a_suspended_clock_stops_and_continues() -> None:
     clock = Clock(0, 100.0, 0.0)
     before = clock.now_ms(5 * MS)
-    clock.stand_still(20 * MS)
+    clock.suspend(20 * MS)
     assert clock.now_ms(25 * MS) == before
 
 
@@ -81,13 +81,14 @@ def test_options_are_parsed() -> None:
 
 
 @pytest.mark.parametrize(
-    "told", ["nodes=0", "nodes=6", "clients=0", "names=4", "nodes=three", "loss=1.5", "loss=nan", "kill=-1", "ttls_ms="]
+    "setting",
+    ["nodes=0", "nodes=6", "clients=0", "names=4", "nodes=three", "loss=1.5", "loss=nan", "kill=-1", "ttls_ms="],
 )
-def test_invalid_options_are_refused(told: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_options_are_refused(setting: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as refused:
-        main(["sim", "--seed", "1", "--set", told])
+        main(["sim", "--seed", "1", "--set", setting])
     assert refused.value.code == 2
-    assert f"argument --set: {told.partition('=')[0]} is " in capsys.readouterr().err
+    assert f"argument --set: {setting.partition('=')[0]} is " in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
@@ -122,41 +123,41 @@ def test_a_run_reports_how_many_interesting_states_it_reached(wide: int, capsys:
     main(["sim", "--seed", "9", *arguments])
     main(["sim", "--seed", "9", "--worlds", "1", *arguments])
     verdict = run_seed(9, changes={"wide": wide, "duration_ms": 300, "limits": ()})
-    told = (str(len({*verdict.marks} & {*EVERY})), str(len(EVERY)))
-    assert re.findall(r"(\S+) of (\d+) interesting states", capsys.readouterr().out) == [told, told]
+    expected = (str(len({*verdict.marks} & {*EVERY})), str(len(EVERY)))
+    assert re.findall(r"(\S+) of (\d+) interesting states", capsys.readouterr().out) == [expected, expected]
 
 
 @pytest.mark.parametrize(
-    ("worlds", "demanded"),
-    [(WORLDS_FEW - 1, ()), (WORLDS_FEW, COMMON), (WORLDS_ENOUGH - 1, COMMON), (WORLDS_ENOUGH, EVERY)],
+    ("worlds", "required"),
+    [(SMALL_SWARM - 1, ()), (SMALL_SWARM, COMMON), (LARGE_SWARM - 1, COMMON), (LARGE_SWARM, EVERY)],
 )
 def test_a_swarm_that_misses_an_interesting_state_fails(
-    worlds: int, demanded: tuple[str, ...], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    worlds: int, required: tuple[str, ...], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def without(mark: str) -> int:
-        verdict = Verdict(1, marks=Counter(each for each in EVERY if each != mark))
+        verdict = Verdict(1, marks=Counter(state for state in EVERY if state != mark))
         monkeypatch.setattr(swarm, "run_seeds", lambda *_: [verdict] * worlds)
         return main(["sim"])
 
     for mark in EVERY:
-        assert without(mark) == (mark in demanded)
-        assert (f"FAILED  never reached: {mark}\n" in capsys.readouterr().out) == (mark in demanded)
+        assert without(mark) == (mark in required)
+        assert (f"FAILED  never reached: {mark}\n" in capsys.readouterr().out) == (mark in required)
 
 
 @pytest.mark.parametrize("name", ["two_holders", "drift_margin_added"])
 def test_a_mutant_is_searched_in_as_many_worlds_as_it_promises(
     name: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    looked_at: list[int] = []
+    searched: list[int] = []
 
     def run(seeds: Iterable[int], jobs: int, mutant: str, changes: object) -> list[Verdict]:
         assert mutant == name
-        looked_at.extend(seeds)
+        searched.extend(seeds)
         return [Verdict(7, promise="P3", failure="P3: caught")]
 
     monkeypatch.setattr(swarm, "run_seeds", run)
     assert main(["sim", "--mutant", name]) == 1
-    assert looked_at == [*range(1, 1 + MUTANTS[name].worlds)]
+    assert searched == [*range(1, 1 + MUTANTS[name].worlds)]
     assert f"FAILED  P3: caught\nreproduce: lessor sim --seed 7 --mutant {name}" in capsys.readouterr().out
 
 
@@ -166,11 +167,11 @@ def test_a_mutant_that_was_not_caught_is_reported(capsys: pytest.CaptureFixture[
 
 
 def test_the_simulator_refuses_to_run_without_assertions() -> None:
-    done = subprocess.run(
+    process = subprocess.run(
         [sys.executable, "-O", "-m", "lessor", "sim", "--worlds", "1"], capture_output=True, text=True, check=False
     )
-    assert done.returncode == 2
-    assert "without -O" in done.stderr
+    assert process.returncode == 2
+    assert "without -O" in process.stderr
 
 
 def test_every_marked_state_is_required_or_listed_as_rare() -> None:
@@ -183,8 +184,8 @@ def test_every_marked_state_is_required_or_listed_as_rare() -> None:
 def test_a_failing_world_is_shrunk_and_fails_in_the_same_way() -> None:
     name = "clock_runs_fast"
     failing = next(verdict for seed in range(1, 200) if (verdict := run_seed(seed, ALL, name)).promise == "P4")
-    found = shrink(Options.draw(Random(failing.seed)), failing, mutant=name)
-    assert found.verdict.promise == "P4"
-    assert len(found.changes) > 3
-    changes = parse(found.command.split("--set ")[1].removesuffix(" --trace"))
-    assert run_seed(found.verdict.seed, ALL, name, changes) == found.verdict
+    result = shrink(Options.draw(Random(failing.seed)), failing, mutant=name)
+    assert result.verdict.promise == "P4"
+    assert len(result.changes) > 3
+    changes = parse(result.command.split("--set ")[1].removesuffix(" --trace"))
+    assert run_seed(result.verdict.seed, ALL, name, changes) == result.verdict

@@ -1,7 +1,7 @@
-"""A simulated world: a cluster and its clients in virtual time, single-threaded, all of it decided by one seed.
+"""A simulated world: a cluster and its clients in virtual time, single-threaded and determined by one seed.
 
-First, everything fails that the options allow, and the promises must hold nevertheless. Then the world heals and must
-converge: every call is answered, all nodes have the same state, and no dead claim is left in a queue.
+In the first phase, the faults that the options allow are injected and all guarantees must hold. Then the world heals
+and must converge: every call completes, all nodes have the same state, and no dead claim remains in a queue.
 """
 
 import random
@@ -21,29 +21,29 @@ from lessor.core.wire.messages import Accept, Vote, WriteVote
 from .any_order import AnyOrder
 from .application import Application
 from .careless import CarelessOperator
-from .checkers.base import Checker, Hooks, Violated
+from .checkers.base import Checker, Hooks, Violation
 from .client import SimClient
 from .clock import MS
-from .damage import Damage
+from .damage import PacketFuzzer
 from .failover import kill_leader_with_waiters
 from .faults import Faults
-from .full_model.application import WideApplication
-from .full_model.board import Board, Habits
+from .full_model.application import FullModelApplication
+from .full_model.board import SharedState, Workload
 from .full_model.operator import Sweeper
-from .full_model.sometimes import WideObserver
+from .full_model.sometimes import FullModelCoverage
 from .history import History
 from .ledger import Ledger
-from .member_changes import HURRIED, MemberChanges
+from .member_changes import SHORT_TIMEOUTS, MemberChanges
 from .network import Network
 from .node import HOSTS, Node, endpoint
-from .older_copy import OlderCopy
-from .one_faulty import PATIENCE_MS, MachineFault, OneFaulty
-from .options import OF_A_NODE, Options
-from .reading import read, reading_once
+from .older_copy import DiskRollback
+from .one_faulty import TIMEOUT_MS, MachineFault, SingleFaultPhase
+from .options import PER_NODE_LIMITS, Options
+from .reading import decode_cache, decode_cached
 from .repair import Repair
 from .replacement import ANOTHER, Replacement
 from .slewing import run_with_slewed_clocks
-from .sometimes import Observer
+from .sometimes import Coverage
 
 FIRST_CLIENT = 101
 HEAL_MS = 20_000
@@ -51,15 +51,14 @@ HEAL_MS = 20_000
 
 
 class Referee(Checker):
-    """Knows what no node can know: what is chosen, when it was stamped, and the effects of each slot."""
+    """The omniscient view: which values are chosen, when they were stamped, and the effects of each slot."""
 
     def __init__(self, world: "World") -> None:
-        """Start with nothing chosen."""
         super().__init__(world)
         self.voters: dict[tuple[int, Ballot], dict[int, None]] = {}
         self.chosen: dict[int, bytes] = {}
         self.chosen_under: dict[int, Ballot] = {}  # the lowest ballot under which a quorum voted
-        self.twice: tuple[int, Ballot] | None = None  # a slot in which a second value was chosen
+        self.conflict: tuple[int, Ballot] | None = None  # a slot in which a second value was chosen
         self.stamped_us: dict[tuple[int, Ballot], int] = {}
         self.state = LeaseState()
         self.applied_us: list[int] = [0]
@@ -72,12 +71,12 @@ class Referee(Checker):
                 voters = self.voters.setdefault((vote.slot, vote.ballot), {})
                 members = self.world.member_changes.epochs[vote.ballot.epoch]
                 if node not in members:
-                    continue  # nobody may count it
+                    continue  # votes of non-members do not count
                 voters[node.number] = None
                 if len(voters) >= quorum(len(members)):
                     self.chosen_under[vote.slot] = min(vote.ballot, self.chosen_under.get(vote.slot, vote.ballot))
                     if self.chosen.setdefault(vote.slot, vote.entry) != vote.entry:
-                        self.twice = (vote.slot, vote.ballot)
+                        self.conflict = (vote.slot, vote.ballot)
 
     def proposer_sends(self, node: Node, sends: Sequence[Send]) -> None:
         """Record when each batch was stamped."""
@@ -88,7 +87,7 @@ class Referee(Checker):
 
 
 class World:
-    """One world. `run` returns when it has converged, or raises `Violated`."""
+    """One simulation run. `run` returns once the world has converged, or raises `Violation`."""
 
     def __init__(
         self,
@@ -98,89 +97,90 @@ class World:
         trace: list[str] | None = None,
         changes: dict[str, Any] | None = None,
     ) -> None:
-        """Draw the options and then everything else from the seed; `changes` replace options; events go to `trace`."""
+        """Draw the world from the seed. `changes` override its options, and events are appended to `trace`."""
         self.seed = seed
         self.rng = random.Random(seed)
         self.random = self.rng.random
-        self.options = Options.draw(self.rng).changed(**(changes or {})).consistent()
+        self.options = Options.draw(self.rng).replace(**(changes or {})).consistent()
         self.trace = trace
         self.now_us = 0
-        self.faulty = True
+        self.faults_enabled = True
         self.drift_ppm = self.options.drift_ppm  # of clocks drawn from now on
-        self.clocks_sleep = False  # those of clients, with their machine; for a mutant
-        self.clocks_slewed = False  # all of them, beyond their bound
-        self.clients_slewed = False  # their clocks, by NTP; for a mutant
+        self.clocks_sleep = False  # for a mutant: client clocks stop during a suspend
+        self.clocks_slewed = False  # all clocks drift beyond their bound
+        self.clients_slewed = False  # for a mutant: NTP slews client clocks
         self.released_by_others: dict[int, None] = {}
-        self.speaks_early = False  # for a mutant
+        self.sends_early = False  # for a mutant
         self.machine_fault: MachineFault | None = None  # drawn if None; for a mutant
-        self.passing: tuple[type[BaseException], ...] = (Violated,)
+        self.propagated_errors: tuple[type[BaseException], ...] = (Violation,)
         self.marks: Counter[str] = Counter()
-        self.faults_seen: Counter[str] = Counter()
+        self.fault_counts: Counter[str] = Counter()
         self.members = tuple(range(1, self.options.nodes + 1))
         self.events: list[tuple[int, int, Callable[..., None], tuple[Any, ...]]] = []
         self.sequence = 0
         self.last_connection = 0
         self.connections: dict[bytes, tuple[SimClient, str]] = {}
         self.history = History()
-        self.tickets: list[tuple[str, int, int]] = []  # leases handed from program to program
+        self.tickets: list[tuple[str, int, int]] = []  # leases handed over between applications
         self.network = Network(self)
-        self.damage = Damage(self)
+        self.fuzzer = PacketFuzzer(self)
         self.replacement = Replacement(self)
-        self.board = Board(Habits.draw(random.Random(self.options.wide)))
-        self.program: type[Application] = WideApplication if self.options.wide else Application
-        observers = (Observer, WideObserver) if self.options.wide else (Observer,)
-        looking = [kind for kind in checkers if kind.wide in (None, bool(self.options.wide))]
-        self.judge_by([kind(self) for kind in (Referee, Ledger, *observers, *looking)])
-        self.made: list[Node] = []
+        self.shared = SharedState(Workload.draw(random.Random(self.options.wide)))
+        self.program: type[Application] = FullModelApplication if self.options.wide else Application
+        observers = (Coverage, FullModelCoverage) if self.options.wide else (Coverage,)
+        applicable = [kind for kind in checkers if kind.full_model in (None, bool(self.options.wide))]
+        self.set_checkers([kind(self) for kind in (Referee, Ledger, *observers, *applicable)])
+        self.all_nodes: list[Node] = []
         self.last_host = 0
         founders, joined = {member: endpoint(member) for member in self.members}, bool(self.options.founding)
         self.nodes = {member: self.new_node(member, founders, joined=joined) for member in self.members}
-        """The members, according to the latest slot that any node has applied."""
         self.hosts = {node.endpoint: node for node in self.nodes.values()}
-        """Which node runs at each endpoint, or is restarted there if it is down."""
+        """The node that runs at each endpoint, or will be restarted there."""
         self.clients: list[SimClient] = []
         self.faults = Faults(self)
-        self.older_copy = OlderCopy(self)
+        self.disk_rollback = DiskRollback(self)
         self.member_changes = MemberChanges(self)
         self.careless = CarelessOperator(self)
 
-    def judge_by(self, judges: "list[Checker]") -> None:
-        """Let these follow the log from now on: the referee, the ledger, then the checkers that use them."""
-        self.judges = judges
-        referee, ledger = judges[:2]
+    def set_checkers(self, checkers: "list[Checker]") -> None:
+        """Install the checkers: the referee and the ledger first, then those that depend on them."""
+        self.checkers = checkers
+        referee, ledger = checkers[:2]
         assert isinstance(referee, Referee)
         assert isinstance(ledger, Ledger)
         self.referee, self.ledger = referee, ledger
-        self.hooks = Hooks(judges)
+        self.hooks = Hooks(checkers)
 
     # --- running -----------------------------------------------------------------------------------------------------
 
     def run(self) -> None:
         """Run both phases."""
-        small = dict(self.options.limits)
+        overrides = dict(self.options.limits)
         if self.options.uneven:
-            small = {name: getattr(limits, name) for name in OF_A_NODE} | small  # to restore them at the end
+            overrides = {
+                name: getattr(limits, name) for name in PER_NODE_LIMITS
+            } | overrides  # to restore them at the end
         if self.options.wide:
-            small.pop("SESSIONS_MAX", None)  # the operator needs one when the world heals
+            overrides.pop("SESSIONS_MAX", None)  # the operator needs one when the world heals
         if self.options.replaced == ANOTHER:
-            small.pop("CONNECTIONS_TRACKED_MAX", None)  # each client must have learned the identity of its cluster
+            overrides.pop("CONNECTIONS_TRACKED_MAX", None)  # each client must have learned the identity of its cluster
         if self.options.hurried:
-            small |= HURRIED
-        with small_limits(small), reading_once():
+            overrides |= SHORT_TIMEOUTS
+        with override_limits(overrides), decode_cache():
             self.careless.begin()
             for node in self.nodes.values():
                 if self.random() < 0.9:
-                    self._start_if_down(node, node.life)
+                    self._start_if_down(node, node.boot)
                 else:
-                    self.at(int(self.random() * 1000 * MS), self._start_if_down, node, node.life)
-            self.clients = [SimClient(self, FIRST_CLIENT + place) for place in range(self.options.clients)]
+                    self.call_at(int(self.random() * 1000 * MS), self._start_if_down, node, node.boot)
+            self.clients = [SimClient(self, FIRST_CLIENT + index) for index in range(self.options.clients)]
             self.faults.begin()
-            self.older_copy.begin()
+            self.disk_rollback.begin()
             self.member_changes.begin()
             self.run_until((self.options.duration_ms + self.options.longer_ms) * MS)
             if self.options.one_faulty:
-                OneFaulty(self).run(self.machine_fault)
-                self.mend()
+                SingleFaultPhase(self).run(self.machine_fault)
+                self.stop_faults()
                 kill_leader_with_waiters(self)
             if self.options.replaced:
                 self.replacement.run()
@@ -194,83 +194,85 @@ class World:
             for checker in self.hooks.finished:
                 checker.finished()
 
-    def at(self, at_us: int, do: Callable[..., None], *what: Any) -> None:
-        """Call `do(*what)` at a time; calls at the same time keep the order in which they were planned."""
+    def call_at(self, at_us: int, callback: Callable[..., None], *args: Any) -> None:
+        """Schedule `callback(*args)`. Callbacks for the same time run in the order they were scheduled."""
         self.sequence = sequence = self.sequence + 1
-        heappush(self.events, (at_us, sequence, do, what))
+        heappush(self.events, (at_us, sequence, callback, args))
 
     def run_until(self, end_us: int) -> None:
         """Execute everything that is due before `end_us`."""
         events, pop = self.events, heappop
         while events and events[0][0] <= end_us:
-            self.now_us, _, do, what = pop(events)
-            do(*what)
+            self.now_us, _, callback, args = pop(events)
+            callback(*args)
         self.now_us = end_us
 
-    def violated(self, promise: str, what: str) -> Violated:
-        """Return the failure of a promise with its time."""
-        return Violated(promise, f"{what} (at {self.now_us / 1000:.3f} ms)")
+    def violation_error(self, promise: str, detail: str) -> Violation:
+        """Return a violation stamped with the current time."""
+        return Violation(promise, f"{detail} (at {self.now_us / 1000:.3f} ms)")
 
-    def mark(self, what: str) -> None:
+    def mark(self, state: str) -> None:
         """Record that an interesting state was reached."""
-        self.marks[what] += 1
+        self.marks[state] += 1
 
-    def count_fault(self, what: str) -> None:
+    def count_fault(self, fault: str) -> None:
         """Count a fault and add it to the trace."""
-        self.faults_seen[what] += 1
+        self.fault_counts[fault] += 1
         if self.trace is not None:
-            self.trace.append(f"{self.now_us / 1000:10.3f} -- {what}")
+            self.trace.append(f"{self.now_us / 1000:10.3f} -- {fault}")
 
     # --- healing -----------------------------------------------------------------------------------------------------
 
-    def mend(self) -> None:
+    def stop_faults(self) -> None:
         """End the faults and make every node and client run."""
-        self.faulty = False
+        self.faults_enabled = False
         if self.trace is not None:
             self.trace.append(f"{self.now_us / 1000:10.3f} -- healed")
         self.network.heal()
-        for node in self.made:
+        for node in self.all_nodes:
             node.slow_disk_until_us = node.full_until_us = 0
             node.disk.failing = False
-            self._start_if_down(node, node.life)
+            self._start_if_down(node, node.boot)
         for client in self.clients:
             if not client.alive:
-                client.start_again()
+                client.restart()
 
     def _heal(self) -> None:
         """End the faults, close every client, and check that the world converges."""
-        self.mend()
+        self.stop_faults()
         self.member_changes.finish()
-        self.older_copy.put_back()
+        self.disk_rollback.roll_back()
         for client in self.clients:
             client.app.wind_down()
             client.wake()
         options = self.options
         sweeper = Sweeper(self, FIRST_CLIENT + len(self.clients)) if options.wide else None
-        asked_ms = PATIENCE_MS if options.one_faulty else 0  # a lease whose client was never told of it
-        patience_ms = HEAL_MS + 2 * max(*options.ttls_ms, *options.waits_ms, options.session_timeout_ms, asked_ms)
-        self.demand("every call is answered", self._all_answered, patience_ms)
+        probe_ttl_ms = TIMEOUT_MS if options.one_faulty else 0  # a grant whose notice was lost
+        timeout_ms = HEAL_MS + 2 * max(*options.ttls_ms, *options.waits_ms, options.session_timeout_ms, probe_ttl_ms)
+        self.wait_until("every call is answered", self._all_calls_ended, timeout_ms)
         for client in self.clients:
             client.app.close()
-        self.demand("every client is closed", self._all_answered, patience_ms)
+        self.wait_until("every client is closed", self._all_calls_ended, timeout_ms)
         if sweeper is not None:
-            sweeper.finish(patience_ms)
-        self.demand("there is one leader, and all nodes have the same empty state", self._at_rest, patience_ms)
+            sweeper.finish(timeout_ms)
+        self.wait_until("there is one leader, and all nodes have the same empty state", self._has_converged, timeout_ms)
 
-    def demand(self, what: str, holds: Callable[[], bool], patience_ms: int) -> None:
-        """Let time pass until a condition holds; fail if it never does."""
-        end_us = self.now_us + patience_ms * MS
-        while not holds():
+    def wait_until(self, description: str, condition: Callable[[], bool], timeout_ms: int) -> None:
+        """Run until the condition holds, or fail with a liveness violation after the timeout."""
+        end_us = self.now_us + timeout_ms * MS
+        while not condition():
             if self.now_us >= end_us:
-                raise self.violated("liveness", f"after healing, this was never true: {what}: {self._state()}")
+                raise self.violation_error(
+                    "liveness", f"after healing, this was never true: {description}: {self._describe_state()}"
+                )
             self.run_until(self.now_us + 20 * MS)
 
-    def _all_answered(self) -> bool:
+    def _all_calls_ended(self) -> bool:
         return not any(client.app.open_calls for client in self.clients)
 
-    def _at_rest(self) -> bool:
+    def _has_converged(self) -> bool:
         nodes = list(self.nodes.values())
-        if not all(node.up for node in nodes) or sum(node.leads for node in nodes) != 1:
+        if not all(node.up for node in nodes) or sum(node.is_leader for node in nodes) != 1:
             return False
         states = [node.learner.state for node in nodes]
         return all(
@@ -278,7 +280,7 @@ class World:
             for state in states
         )
 
-    def _state(self) -> str:
+    def _describe_state(self) -> str:
         open_calls = [str(op) for client in self.clients for op in client.app.open_calls.values()]
         nodes = [
             f"n{node.number} {node.proposer.stage.value} at slot {node.learner.applied_upto}, "
@@ -292,9 +294,9 @@ class World:
     # --- nodes -------------------------------------------------------------------------------------------------------
 
     def new_node(self, number: int, endpoints: dict[int, str], *, joined: bool) -> Node:
-        """Return a node with an empty directory. It runs once it has a seat."""
-        self.made.append(Node(self, number, endpoints, joined=joined))
-        return self.made[-1]
+        """Return a node with an empty directory. It does not run until it is deployed."""
+        self.all_nodes.append(Node(self, number, endpoints, joined=joined))
+        return self.all_nodes[-1]
 
     def new_endpoint(self, number: int) -> str:
         """Return the endpoint of a new machine for the node with this number."""
@@ -305,42 +307,42 @@ class World:
         """Return where the members listen: the correct `--cluster`."""
         return {number: node.endpoint for number, node in self.nodes.items()}
 
-    def seat(self, node: Node) -> None:
+    def deploy(self, node: Node) -> None:
         """Start a node at its endpoint, in place of any other."""
-        there = self.hosts.get(node.endpoint)
-        if there is not None and there is not node:
-            self.unseat(there)
+        occupant = self.hosts.get(node.endpoint)
+        if occupant is not None and occupant is not node:
+            self.undeploy(occupant)
         self.hosts[node.endpoint] = node
-        self._start_if_down(node, node.life)
+        self._start_if_down(node, node.boot)
 
-    def unseat(self, node: Node) -> None:
+    def undeploy(self, node: Node) -> None:
         """Kill a node, and do not restart it."""
         if self.hosts.get(node.endpoint) is node:
             del self.hosts[node.endpoint]
         if node.up:
             node.crash()
 
-    def gave_way(self, node: Node) -> None:
-        """A node has heard from an older cluster that knows its number with another directory."""
-        for checker in self.hooks.gave_way:
-            checker.gave_way(node)
+    def on_yield(self, node: Node) -> None:
+        """Stop a node permanently, because an older cluster knows its ID under another incarnation."""
+        for checker in self.hooks.yielded:
+            checker.yielded(node)
         if node.stray:
             self.mark("a second cluster that gave way")
-        node.ended = True
+        node.retired = True
         node.crash()
 
-    def commit_us(self) -> int:
+    def draw_commit_us(self) -> int:
         """Return the duration of a commit."""
         options = self.options
         us = int(options.commit_us * (0.5 + self.random()))
-        if options.slow_commit and self.faulty and self.random() < options.slow_commit:
+        if options.slow_commit and self.faults_enabled and self.random() < options.slow_commit:
             us *= self.rng.randint(2, 50)
         return us
 
     def node_up(self, node: Node) -> None:
         """A node has started and accepts connections."""
         if self.trace is not None:
-            self.trace.append(f"{self.now_us / 1000:10.3f} n{node.number} starts, life {node.life}")
+            self.trace.append(f"{self.now_us / 1000:10.3f} n{node.number} starts, life {node.boot}")
 
     def node_down(self, node: Node) -> None:
         """A process has died: the kernel closes its sockets, and reachable peers notice at once."""
@@ -348,42 +350,42 @@ class World:
             self.trace.append(f"{self.now_us / 1000:10.3f} n{node.number} is down")
         for other in self.nodes.values():
             if other is not node and self.network.reachable(node.number, other.number):
-                self.at(self.now_us + self.options.latency_us, other.lose_peer, node.number)
+                self.call_at(self.now_us + self.options.latency_us, other.lose_peer, node.number)
         for client, target in list(self.connections.values()):
             link = client.links.get(target)
             if link is not None and link.node is node and self.network.reachable(client.number, node.number):
-                self.at(self.now_us + self.options.latency_us, client.broken, link.connection)
+                self.call_at(self.now_us + self.options.latency_us, client.on_disconnect, link.connection)
 
     def restart_later(self, node: Node) -> None:
-        """Plan the restart of a node, as by a supervisor."""
+        """Schedule a node's restart, as a supervisor would."""
         after_us = int(self.random() * (1500 if self.random() < 0.5 else 100) * MS)
-        self.at(self.now_us + after_us, self._start_if_down, node, node.life)
+        self.call_at(self.now_us + after_us, self._start_if_down, node, node.boot)
 
-    def _start_if_down(self, node: Node, life: int) -> None:
-        if not node.up and node.life == life and not node.ended and self.hosts.get(node.endpoint) is node:
+    def _start_if_down(self, node: Node, boot: int) -> None:
+        if not node.up and node.boot == boot and not node.retired and self.hosts.get(node.endpoint) is node:
             node.start()
 
-    def stopped_itself(self, node: Node, role: Role, error: Exception) -> None:
-        """A core raised an exception: the node ends, as in production."""
+    def on_role_failed(self, node: Node, role: Role, error: Exception) -> None:
+        """Crash a node whose core raised an exception, as production does."""
         for checker in self.hooks.role_failed:
             checker.role_failed(node, role, error)
         self.count_fault(f"the {role.name.lower()} of a node failed")
         node.crash()
         self.restart_later(node)
 
-    def damages(self) -> bool:
+    def should_fuzz(self) -> bool:
         """Draw whether a damaged copy of a packet follows."""
         damage = self.options.damage
-        return damage > 0 and self.faulty and self.random() < damage
+        return damage > 0 and self.faults_enabled and self.random() < damage
 
     def leaders(self) -> list[Node]:
         """Return the nodes that consider themselves leader."""
-        return [node for node in self.nodes.values() if node.leads]
+        return [node for node in self.nodes.values() if node.is_leader]
 
     # --- observation -------------------------------------------------------------------------------------------------
 
     def applied(self, node: Node, vote: Vote) -> None:
-        """A node has applied a slot; the first time, so does the referee."""
+        """Report an applied slot, and apply it to the referee's state if it is new."""
         if node.stray:
             return
         referee, slot = self.referee, vote.slot
@@ -391,18 +393,18 @@ class World:
             checker.applied(node, slot, vote.entry)
         if slot != referee.state.applied_upto + 1:
             return
-        entry = read(vote.entry)
+        entry = decode_cached(vote.entry)
         referee.applied_us.append(self.now_us)
         outcome = referee.state.apply(slot, entry)
         if isinstance(entry, Members) and entry.epoch == referee.state.header.members.epoch:
-            self.member_changes.changed(entry)
+            self.member_changes.on_members_changed(entry)
         if isinstance(entry, Batch) and entry.term != referee.state.header.term:
             self.mark("a straggler found and discarded")
         for checker in self.hooks.outcome:
             checker.outcome(slot, entry, outcome)
 
-    def see_sends(self, node: Node, role: Role, sends: Sequence[Send]) -> None:
-        """An acceptor, a learner or a proposer sends messages."""
+    def observe_sends(self, node: Node, role: Role, sends: Sequence[Send]) -> None:
+        """Report the messages of an acceptor, learner or proposer to the checkers."""
         if role is Role.ACCEPTOR:
             for checker in self.hooks.acceptor_sends:
                 checker.acceptor_sends(node, sends)
@@ -415,52 +417,56 @@ class World:
 
     # --- clients -----------------------------------------------------------------------------------------------------
 
-    def answer(self, node: Node, connection: Connection, frame: bytes) -> None:
+    def send_response(self, node: Node, connection: Connection, frame: bytes) -> None:
         """Deliver a packet to a client if the connection still exists."""
-        found = self.connections.get(connection.identity)
-        if found is not None:
-            client, target = found
+        entry = self.connections.get(connection.identity)
+        if entry is not None:
+            client, target = entry
             self.network.send(node.number, client.number, client.arrive, connection, target, frame)
-            if self.damages():
-                self.network.send(node.number, client.number, self.damage.to_client, client, connection, target, frame)
+            if self.should_fuzz():
+                self.network.send(node.number, client.number, self.fuzzer.to_client, client, connection, target, frame)
         elif connection in self.member_changes.running:
-            self.member_changes.answered(connection, frame)
+            self.member_changes.on_response(connection, frame)
 
     def refuse_connection(self, connection: Connection) -> None:
         """Reset a connection that the node does not know."""
-        found = self.connections.get(connection.identity)
-        if found is not None:
-            client, _ = found
-            self.at(self.now_us + self.options.latency_us, client.broken, connection)
+        entry = self.connections.get(connection.identity)
+        if entry is not None:
+            client, _ = entry
+            self.call_at(self.now_us + self.options.latency_us, client.on_disconnect, connection)
 
     # --- the trace ---------------------------------------------------------------------------------------------------
 
     def trace_step(self, node: Node, role: Role, batch: Sequence[Any]) -> None:
-        """Add the messages given to a role."""
+        """Trace the messages delivered to a role."""
         assert self.trace is not None
         for message in batch:
-            self.trace.append(f"{self.now_us / 1000:10.3f} n{node.number} {role.name.lower():12} <- {_shown(message)}")
+            self.trace.append(
+                f"{self.now_us / 1000:10.3f} n{node.number} {role.name.lower():12} <- {_format_message(message)}"
+            )
 
     def trace_client(self, client: SimClient, packet: Any) -> None:
-        """Add what a client sends."""
+        """Trace a packet that a client sends."""
         assert self.trace is not None
         calls = {call.number: call for call in client.protocol._requests.under_way()}
-        shown = [f"{number}:{calls[number].operation}" for number in packet.numbers if number in calls]
-        self.trace.append(f"{self.now_us / 1000:10.3f} c{client.number} -> {packet.endpoint} {' '.join(shown)}")
+        descriptions = [f"{number}:{calls[number].operation}" for number in packet.numbers if number in calls]
+        self.trace.append(f"{self.now_us / 1000:10.3f} c{client.number} -> {packet.endpoint} {' '.join(descriptions)}")
 
 
-def _shown(message: Any) -> str:
+def _format_message(message: Any) -> str:
     if isinstance(message, Accept):
-        return f"Accept({message.ballot}, slot={message.slot}, {read(message.entry)}, upto={message.chosen_upto})"
+        return (
+            f"Accept({message.ballot}, slot={message.slot}, {decode_cached(message.entry)}, upto={message.chosen_upto})"
+        )
     return str(message)
 
 
 @contextmanager
-def small_limits(small: dict[str, int]) -> Iterator[None]:
+def override_limits(overrides: dict[str, int]) -> Iterator[None]:
     """Set limits for the duration of a world."""
-    before = {name: getattr(limits, name) for name in small}
+    before = {name: getattr(limits, name) for name in overrides}
     try:
-        for name, value in small.items():
+        for name, value in overrides.items():
             setattr(limits, name, value)
         yield
     finally:

@@ -1,4 +1,4 @@
-"""The rules of a shell: step each arrived message, then a tick; commit all writes once; then send everything."""
+"""Checks the actor contract: step each received message, then a tick; commit all writes once; then send."""
 
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -16,19 +16,19 @@ if TYPE_CHECKING:
     from ..world import World
     from .world import ShellNode
 
-COMPLAINTS = frozenset(
+ERROR_COUNTERS = frozenset(
     "packets_malformed messages_malformed messages_misplaced packets_foreign packets_of_strangers called_a_stranger "
     "handshakes_failed".split()
 )
-"""Counters that rise only if somebody misbehaves, which nobody does here."""
+"""Counters that only rise when a peer misbehaves, which never happens in these worlds."""
 
-OF_STRANGERS = frozenset("packets_foreign packets_of_strangers called_a_stranger".split())
-"""Those that also rise if members change: nodes that are not members yet, or no more, go on sending. Then `Reading`
-checks each packet."""
+NON_MEMBER_COUNTERS = frozenset("packets_foreign packets_of_strangers called_a_stranger".split())
+"""Counters that also rise during membership changes, because future and former members keep sending.
+`AdmissionMonitor` then checks each packet instead."""
 
 
-SPINS = 10
-"""Turns without any effect that a role may have in one millisecond of its clock."""
+MAX_IDLE_TURNS = 10
+"""The number of turns without any effect that a role may take in one millisecond of its clock."""
 
 
 @dataclass(slots=True)
@@ -44,13 +44,13 @@ class Turn:
     committed: list[Any] = field(default_factory=list)
     commits: int = 0
     commit_us: int = 0
-    said: list[Send] = field(default_factory=list)
+    sent: list[Send] = field(default_factory=list)
     outputs: list[Callable[[], None]] = field(default_factory=list)  # sent once the commit is done
     crashes: bool = False
 
 
 Arrival = tuple[Any, Callable[[Any], bool]]
-"""A message, and a function that tells whether the node has read it and not given it to the core."""
+"""A message, and a predicate that is true if the node read it but withheld it from the core."""
 
 
 def _never(_: Any) -> bool:
@@ -59,14 +59,14 @@ def _never(_: Any) -> bool:
 
 @dataclass(slots=True)
 class Arrivals:
-    """The arrived messages of a role that were not stepped yet, in order: from this node, and in packets."""
+    """A role's messages that have not been stepped yet, in order of arrival."""
 
-    told: deque[Arrival] = field(default_factory=deque)
-    received: deque[Arrival] = field(default_factory=deque)
+    local: deque[Arrival] = field(default_factory=deque)
+    remote: deque[Arrival] = field(default_factory=deque)
 
     def take(self, message: Any) -> bool:
-        """Return whether this message is the next one."""
-        for queue in (self.told, self.received):
+        """Consume the message and return True if it is next in either queue."""
+        for queue in (self.local, self.remote):
             while queue and queue[0][1](queue[0][0]):
                 queue.popleft()
             if queue and queue[0][0] == message:
@@ -75,20 +75,19 @@ class Arrivals:
         return False
 
 
-class ShellLaw(Checker):
-    """Compares each turn of each shell with what arrived and what its core requested."""
+class ActorContract(Checker):
+    """Compares each turn of an actor with the messages it received and the effects its core requested."""
 
     promise = "shell"
 
     def __init__(self, world: "World") -> None:
-        """Start with no running role."""
         super().__init__(world)
         self.arrivals: dict[tuple[int, Role], Arrivals] = {}
-        self.idle: dict[tuple[int, Role], tuple[int, int]] = {}  # since when on its clock, and for how many turns
+        self.idle: dict[tuple[int, Role], tuple[int, int]] = {}  # (clock time, idle turns at that time)
 
     def forget(self, node: "ShellNode") -> None:
         """Forget a dead process and its messages."""
-        self.arrivals = {key: arrivals for key, arrivals in self.arrivals.items() if key[0] != node.name}
+        self.arrivals = {key: arrivals for key, arrivals in self.arrivals.items() if key[0] != node.uid}
 
     def arrived(
         self,
@@ -96,75 +95,75 @@ class ShellLaw(Checker):
         role: Role,
         messages: Sequence[Any],
         *,
-        told: bool,
+        local: bool,
         skips: Callable[[Any], bool] = _never,
     ) -> None:
         """Record a message for a role."""
-        arrivals = self.arrivals.setdefault((node.name, role), Arrivals())
-        (arrivals.told if told else arrivals.received).extend([(message, skips) for message in messages])
+        arrivals = self.arrivals.setdefault((node.uid, role), Arrivals())
+        (arrivals.local if local else arrivals.remote).extend([(message, skips) for message in messages])
 
     def stepped(self, node: "ShellNode", turn: Turn, message: Any, effects: Effects) -> None:
         """Check a message given to a core."""
         turn.writes += effects.writes
         turn.sends += effects.sends
         if turn.ticks:
-            raise self._of(node, turn, f"steps {message} after the tick, so that a time stamp is too old")
+            raise self._violation(node, turn, f"steps {message} after the tick, so that a time stamp is too old")
         if type(message) is Tick:
             turn.ticks += 1
             if message.now_ms != node.now_ms:
-                raise self._of(node, turn, f"ticks {message.now_ms}, but the clock shows {node.now_ms}")
+                raise self._violation(node, turn, f"ticks {message.now_ms}, but the clock shows {node.now_ms}")
             return
         if type(message) is Counters:
-            return  # from the shell itself
+            return  # generated by the actor itself
         if type(message) is PeerLost:
             return  # ZeroMQ may merge several such hints
         if type(message) is Comparison:
             message = Compare(message.node, message.life)
-        arrivals = self.arrivals.get((node.name, turn.role))
+        arrivals = self.arrivals.get((node.uid, turn.role))
         if arrivals is None or not arrivals.take(message):
-            raise self._of(node, turn, f"steps what has not arrived, is out of order, or was stepped: {message}")
+            raise self._violation(node, turn, f"steps what has not arrived, is out of order, or was stepped: {message}")
 
-    def commits(self, node: "ShellNode", turn: Turn, writes: Sequence[Any]) -> None:
+    def before_commit(self, node: "ShellNode", turn: Turn, writes: Sequence[Any]) -> None:
         """Check a role that is about to commit."""
         turn.commits += 1
         turn.committed += writes
-        if turn.said:
-            raise self._of(node, turn, f"sends before it commits: {turn.said[0].message}")
+        if turn.sent:
+            raise self._violation(node, turn, f"sends before it commits: {turn.sent[0].message}")
         if turn.commits > 1:
-            raise self._of(node, turn, "splits one commit in two")
+            raise self._violation(node, turn, "splits one commit in two")
 
     def turn_ended(self, node: "ShellNode", turn: Turn) -> None:
         """Check that every request was fulfilled once and in order."""
         if turn.ticks > 1 or (turn.stepped and not turn.ticks):
-            raise self._of(node, turn, f"ticks {turn.ticks} times for one batch")
+            raise self._violation(node, turn, f"ticks {turn.ticks} times for one batch")
         if bool(turn.writes) != bool(turn.commits) or (turn.role is Role.ACCEPTOR and turn.writes != turn.committed):
-            raise self._of(node, turn, f"was asked to write {turn.writes}, but wrote {turn.committed}")
+            raise self._violation(node, turn, f"was asked to write {turn.writes}, but wrote {turn.committed}")
         assert node.production is not None
-        allowed = OF_STRANGERS if self.world.options.members else frozenset()
-        complaints = (COMPLAINTS - allowed) & node.production.counters.counts.keys()
-        if complaints:
-            raise self._of(node, turn, f"complains although nobody misbehaves: {sorted(complaints)}")
-        if not turn.sends and not turn.said:
+        allowed = NON_MEMBER_COUNTERS if self.world.options.members else frozenset()
+        errors = (ERROR_COUNTERS - allowed) & node.production.counters.counts.keys()
+        if errors:
+            raise self._violation(node, turn, f"complains although nobody misbehaves: {sorted(errors)}")
+        if not turn.sends and not turn.sent:
             if turn.ticks and not turn.stepped and not turn.writes:
                 self._count_idle(node, turn)
             return
         sends = [send for send in turn.sends if not _has_stopped(node, send.to)] if node.stopping else turn.sends
-        asked, said = _by_receiver(_routed(node, turn.role, sends)), _by_receiver(turn.said)
-        if asked != said:
-            differing = next(to for to in asked | said if asked.get(to) != said.get(to))
-            raise self._of(
-                node, turn, f"was asked to send {differing} {asked.get(differing)}, but sent {said.get(differing)}"
+        requested, sent = _group_by_receiver(_expand_routes(node, turn.role, sends)), _group_by_receiver(turn.sent)
+        if requested != sent:
+            differing = next(to for to in requested | sent if requested.get(to) != sent.get(to))
+            raise self._violation(
+                node, turn, f"was asked to send {differing} {requested.get(differing)}, but sent {sent.get(differing)}"
             )
 
     def _count_idle(self, node: "ShellNode", turn: Turn) -> None:
-        key, now = (node.name, turn.role), node.now_ms
+        key, now = (node.uid, turn.role), node.now_ms
         since, turns = self.idle.get(key, (now, 0))
         self.idle[key] = (now, turns + 1 if since == now else 0)
-        if turns > SPINS:
-            raise self._of(node, turn, f"spins at {now} ms of its clock")
+        if turns > MAX_IDLE_TURNS:
+            raise self._violation(node, turn, f"spins at {now} ms of its clock")
 
-    def _of(self, node: "ShellNode", turn: Turn, what: str) -> Exception:
-        return self.fail(f"the {turn.role.name.lower()} of node {node.number} {what}")
+    def _violation(self, node: "ShellNode", turn: Turn, detail: str) -> Exception:
+        return self.fail(f"the {turn.role.name.lower()} of node {node.number} {detail}")
 
 
 def _has_stopped(node: "ShellNode", to: Address | Direct | Connection) -> bool:
@@ -173,26 +172,26 @@ def _has_stopped(node: "ShellNode", to: Address | Direct | Connection) -> bool:
     return shell is not None and shell.actor_stopped.is_set()
 
 
-def _routed(node: "ShellNode", role: Role, sends: Sequence[Send]) -> list[Send]:
-    """Return a message for each address of a peer: those that are valid now, and former ones that are still tried."""
-    present, tried = node.admission.routes, node.shells[role].links.routes
+def _expand_routes(node: "ShellNode", role: Role, sends: Sequence[Send]) -> list[Send]:
+    """Expand each send to all addresses of its peer, including former ones that are still being tried."""
+    current, former = node.admission.routes, node.shells[role].links.routes
     routed = []
     for send in sends:
         to = send.to
         if type(to) is Address and to.node != node.number:
-            endpoints = dict.fromkeys((*present.get(to.node, ()), *tried.get(to.node, ())))
+            endpoints = dict.fromkeys((*current.get(to.node, ()), *former.get(to.node, ())))
             routed += [Send(Direct(endpoint, to.role), send.message) for endpoint in endpoints]
         else:
             routed.append(send)
     return routed
 
 
-def _by_receiver(sends: Sequence[Send]) -> dict[Address | Direct | Connection, list[Any]]:
-    found: dict[Address | Direct | Connection, list[Any]] = {}
+def _group_by_receiver(sends: Sequence[Send]) -> dict[Address | Direct | Connection, list[Any]]:
+    grouped: dict[Address | Direct | Connection, list[Any]] = {}
     for send in sends:
-        told = found.setdefault(send.to, [])
+        messages = grouped.setdefault(send.to, [])
         if isinstance(send.message, Events):
-            told += send.message.events  # the feed gets each event separately
+            messages += send.message.events  # the feed gets each event separately
         else:
-            told.append(send.message)
-    return {to: told for to, told in found.items() if told}
+            messages.append(send.message)
+    return {to: messages for to, messages in grouped.items() if messages}

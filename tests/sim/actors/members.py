@@ -1,4 +1,4 @@
-"""Watches whose packets a production node reads, while members change."""
+"""Checks which peers a production node accepts packets from during membership changes."""
 
 from collections import deque
 from dataclasses import dataclass
@@ -20,42 +20,41 @@ class Packet:
 
     sender: "ShellNode"
     verdict: Verdict = Verdict.MEMBER
-    over: bool = False  # from an ended life of its sender
+    stale: bool = False  # from an earlier boot of its sender
 
     def skips(self, message: Any) -> bool:
         """Return whether this message of the packet was not given to the core."""
-        return not self.verdict.allows(message) or (self.over and type(message) is not Compare)
+        return not self.verdict.allows(message) or (self.stale and type(message) is not Compare)
 
 
-class Reading:
-    """A node must take exactly those for members that are, as far as it knows."""
+class AdmissionMonitor:
+    """Checks that a node accepts a sender if and only if it is a member in the epoch that the node knows."""
 
     def __init__(self, node: "ShellNode") -> None:
-        """Start with the node."""
         self.node = node
         self.arrived: dict[Role, deque[Packet]] = {}
 
     def expect(self, role: Role, sender: "ShellNode") -> Packet:
-        """Note a packet that a role will read after those that arrived before."""
+        """Record a packet that is queued for a role."""
         packet = Packet(sender)
         self.arrived.setdefault(role, deque()).append(packet)
         return packet
 
     def watch(self, role: Role, links: Any) -> None:
-        """Watch how the links of a role judge the sender of each packet."""
+        """Intercept the admission verdict for each packet that a role reads."""
         decide, node = links._judge, self.node
 
-        def judge(sender: Sender, header: Header, *more: Any) -> Verdict:
+        def judge(sender: Sender, header: Header, *args: Any) -> Verdict:
             packet = self.arrived[role].popleft()
-            packet.verdict = decide(sender, header, *more)
-            taken = packet.verdict is Verdict.MEMBER
-            packet.over = taken and links.headers.is_over((sender.node, sender.incarnation), header.journal.life)
-            law, known = node.world.law, links.admission.membership
-            is_member = packet.sender in node.world.member_changes.epochs[known.epoch]
+            packet.verdict = decide(sender, header, *args)
+            accepted = packet.verdict is Verdict.MEMBER
+            packet.stale = accepted and links.headers.is_over((sender.node, sender.incarnation), header.journal.life)
+            law, membership = node.world.contract, links.admission.membership
+            is_member = packet.sender in node.world.member_changes.epochs[membership.epoch]
             # a node that joins hides its incarnation until it is called
-            if law is not None and known.votes and sender.incarnation and taken != is_member:
-                what = f"takes node {sender.node} for a member" if taken else f"refuses node {sender.node}"
-                raise law.fail(f"the {role.name.lower()} of node {node.number} {what} in epoch {known.epoch}")
+            if law is not None and membership.votes and sender.incarnation and accepted != is_member:
+                action = f"takes node {sender.node} for a member" if accepted else f"refuses node {sender.node}"
+                raise law.fail(f"the {role.name.lower()} of node {node.number} {action} in epoch {membership.epoch}")
             return packet.verdict
 
         links._judge = judge

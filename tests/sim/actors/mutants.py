@@ -1,4 +1,4 @@
-"""Known bugs of the shells and their wiring, put in for a test; the cores are correct."""
+"""Mutants of the actors and their wiring. The cores are left intact."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -18,11 +18,11 @@ from lessor.core.wire.messages import Tick
 
 from ..checkers.base import Checker
 from ..checkers.p1_agreement import Agreement
-from ..checkers.p2_durable import Durable
-from ..checkers.stops import Stops
-from ..mutants.member import judging_by_number
+from ..checkers.p2_durable import Durability
+from ..checkers.stops import NoInternalErrors
+from ..mutants.member import judge_by_number
 from ..mutants.registry import Mutant, _replacing
-from .law import ShellLaw
+from .law import ActorContract
 
 MUTANTS: dict[str, Mutant] = {}
 
@@ -30,18 +30,18 @@ CHANGING_MEMBERS = {"members": 60, "hurried": 1, "longer_ms": 800, "one_faulty":
 
 
 def _mutant(
-    what: str, checker: type[Checker], worlds: int, changes: dict[str, Any] | None = None
+    description: str, checker: type[Checker], worlds: int, changes: dict[str, Any] | None = None
 ) -> Callable[[Callable[[], Iterator[None]]], Callable[[], Iterator[None]]]:
     def register(patch: Callable[[], Iterator[None]]) -> Callable[[], Iterator[None]]:
         name = patch.__name__.strip("_")
-        MUTANTS[name] = Mutant(name, what, checker, worlds, contextmanager(patch), changes=changes or {})
+        MUTANTS[name] = Mutant(name, description, checker, worlds, contextmanager(patch), changes=changes or {})
         return patch
 
     return register
 
 
-class _Other:
-    """A core that a faulty shell steps wrongly; everything else is the core's own."""
+class _CoreProxy:
+    """Delegates everything except `step` to the real core."""
 
     def __init__(self, core: Any, step: Callable[[Any], Effects]) -> None:
         self._core = core
@@ -51,13 +51,13 @@ class _Other:
         return getattr(self._core, name)
 
 
-def _stepping(make: Callable[[Any, list[Any]], Callable[[Any], Effects]]) -> Any:
-    """Replace how shells step their cores; `make` returns the step function for a core and a batch."""
+def _patch_step(make_step: Callable[[Any, list[Any]], Callable[[Any], Effects]]) -> Any:
+    """Patch how actors step their cores. `make_step` builds the step function for a core and a batch."""
     original = Shell.on_receive
 
     def on_receive(self: Shell, batch: Batch) -> None:
         core = self.core
-        self.core = _Other(core, make(core, batch.messages))
+        self.core = _CoreProxy(core, make_step(core, batch.messages))
         try:
             original(self, batch)
         finally:
@@ -66,50 +66,50 @@ def _stepping(make: Callable[[Any, list[Any]], Callable[[Any], Effects]]) -> Any
     return mock.patch.object(Shell, "on_receive", on_receive)
 
 
-@_mutant("a reply before the commit", Durable, 10)
+@_mutant("a reply before the commit", Durability, 10)
 def _spoken_before_commit() -> Iterator[None]:
-    commit, speak, receive = AcceptorShell.commit, AcceptorShell.send_all, AcceptorShell.on_receive
-    late: list[Any] = []
+    commit, send_all, receive = AcceptorShell.commit, AcceptorShell.send_all, AcceptorShell.on_receive
+    deferred: list[Any] = []
 
-    def later(self: AcceptorShell, writes: Any) -> None:
-        late.extend(writes)
+    def defer_commit(self: AcceptorShell, writes: Any) -> None:
+        deferred.extend(writes)
 
-    def first(self: AcceptorShell, sends: list[Send]) -> None:
-        speak(self, sends)
+    def send_at_once(self: AcceptorShell, sends: list[Send]) -> None:
+        send_all(self, sends)
 
     def on_receive(self: AcceptorShell, batch: Batch) -> None:
-        late.clear()
+        deferred.clear()
         receive(self, batch)
-        if late:
-            commit(self, late)
+        if deferred:
+            commit(self, deferred)
 
     with (
-        mock.patch.object(AcceptorShell, "commit", later),
-        mock.patch.object(AcceptorShell, "send_all", first),
+        mock.patch.object(AcceptorShell, "commit", defer_commit),
+        mock.patch.object(AcceptorShell, "send_all", send_at_once),
         mock.patch.object(AcceptorShell, "on_receive", on_receive),
     ):
         yield
 
 
-@_mutant("the last message of a batch is stepped twice", ShellLaw, 10)
+@_mutant("the last message of a batch is stepped twice", ActorContract, 10)
 def _stepped_twice() -> Iterator[None]:
-    def make(core: Any, messages: list[Any]) -> Callable[[Any], Effects]:
+    def make_step(core: Any, messages: list[Any]) -> Callable[[Any], Effects]:
         def step(message: Any) -> Effects:
             effects: Effects = core.step(message)
             if messages and message is messages[-1]:
-                again = core.step(message)
-                return Effects(effects.writes + again.writes, effects.sends + again.sends)
+                repeated = core.step(message)
+                return Effects(effects.writes + repeated.writes, effects.sends + repeated.sends)
             return effects
 
         return step
 
-    with _stepping(make):
+    with _patch_step(make_step):
         yield
 
 
-@_mutant("only the effects of the last message in a batch count", ShellLaw, 10)
+@_mutant("only the effects of the last message in a batch count", ActorContract, 10)
 def _effects_dropped() -> Iterator[None]:
-    def make(core: Any, messages: list[Any]) -> Callable[[Any], Effects]:
+    def make_step(core: Any, messages: list[Any]) -> Callable[[Any], Effects]:
         def step(message: Any) -> Effects:
             effects: Effects = core.step(message)
             dropped = type(message) is not Tick and message is not messages[-1]
@@ -117,39 +117,39 @@ def _effects_dropped() -> Iterator[None]:
 
         return step
 
-    with _stepping(make):
+    with _patch_step(make_step):
         yield
 
 
-@_mutant("the clock is read before the messages, so time stamps are too old", ShellLaw, 10)
+@_mutant("the clock is read before the messages, so time stamps are too old", ActorContract, 10)
 def _tick_first() -> Iterator[None]:
-    def make(core: Any, messages: list[Any]) -> Callable[[Any], Effects]:
+    def make_step(core: Any, messages: list[Any]) -> Callable[[Any], Effects]:
         waiting: list[Any] = []
 
         def step(message: Any) -> Effects:
             waiting.append(message)
             effects = Effects()
             if type(message) is Tick:
-                for each in [waiting.pop(), *waiting]:
-                    found = core.step(each)
-                    effects.writes += found.writes
-                    effects.sends += found.sends
+                for queued in [waiting.pop(), *waiting]:
+                    result = core.step(queued)
+                    effects.writes += result.writes
+                    effects.sends += result.sends
             return effects
 
         return step
 
-    with _stepping(make):
+    with _patch_step(make_step):
         yield
 
 
-@_mutant("messages to one peer are also sent to the next", ShellLaw, 20)
+@_mutant("messages to one peer are also sent to the next", ActorContract, 20)
 def _wrong_packet() -> Iterator[None]:
     # links.py encodes the same messages once for all peers, by their identities: here all messages are the same
     with mock.patch("lessor.actors.links.id", return_value=0, create=True):
         yield
 
 
-@_mutant("an inbox with more than two messages loses one", ShellLaw, 10)
+@_mutant("an inbox with more than two messages loses one", ActorContract, 10)
 def _inbox_overflows() -> Iterator[None]:
     put = Inbox.put
 
@@ -176,7 +176,7 @@ def _promise_not_handed_on() -> Iterator[None]:
 
 @_mutant(
     "a journal is not reconciled with the snapshot in the lease tables",
-    Stops,
+    NoInternalErrors,
     60,
     {"crash_at_install": 0.8, "nodes": 3, "cut": 10, "duration_ms": 3000},
 )
@@ -184,14 +184,14 @@ def _snapshot_not_handed_on() -> Iterator[None]:
     set_up = LearnerShell.set_up
 
     def forgetful(self: LearnerShell) -> Any:
-        applied, _, *more = set_up(self)
-        return applied, 0, *more
+        applied, _, *rest = set_up(self)
+        return applied, 0, *rest
 
     with mock.patch.object(LearnerShell, "set_up", forgetful):
         yield
 
 
-@_mutant("links keep to the members with which the node was started", ShellLaw, 60, CHANGING_MEMBERS)
+@_mutant("links keep to the members with which the node was started", ActorContract, 60, CHANGING_MEMBERS)
 def _members_not_followed() -> Iterator[None]:
     update = Links._update_routes
 
@@ -203,7 +203,9 @@ def _members_not_followed() -> Iterator[None]:
         yield
 
 
-@_mutant("a node that waits to be admitted is taken for the member with its number", ShellLaw, 100, CHANGING_MEMBERS)
+@_mutant(
+    "a node that waits to be admitted is taken for the member with its number", ActorContract, 100, CHANGING_MEMBERS
+)
 def _new_node_taken_for_member() -> Iterator[None]:
-    with _replacing(Admission, "judge", judging_by_number):
+    with _replacing(Admission, "judge", judge_by_number):
         yield

@@ -1,8 +1,8 @@
-"""Simulated replacements below the production shells: ZeroMQ, the node's loop, the clock and random numbers.
+"""Fakes for the nondeterministic layers below the production actors: ZeroMQ, scheduling, clocks and randomness.
 
-The shells, their inbox, the links, the socket options and the codec are the product's own. The unpredictable things
-below them are replaced: `zmq.Socket`, the loop that gives actors their turns (through the methods that Pykka documents
-for new types of actors), and the modules `time`, `random` and `secrets`.
+The actors, their inbox, the links, the socket options and the codec are production code. The fakes replace
+`zmq.Socket`, the loop that runs the actors (through Pykka's documented extension points), and the modules `time`,
+`random` and `secrets`.
 """
 
 import logging
@@ -36,8 +36,8 @@ if TYPE_CHECKING:
 
 BASE_PORT = 7411
 OUT, IN = int(zmq.POLLOUT), int(zmq.POLLIN | zmq.POLLOUT)
-STOP_TURNS = 10_000
-"""Turns within which an actor must stop when asked to."""
+MAX_STOP_TURNS = 10_000
+"""An actor must stop within this many turns of being asked to."""
 
 
 # --- ZeroMQ ----------------------------------------------------------------------------------------------------------
@@ -52,15 +52,14 @@ class SimFrame:
 
 
 class SimSocket:
-    """A socket of one node, with the calls that the product uses. The world carries what it sends."""
+    """The subset of `zmq.Socket` that lessor uses, on top of the simulated network."""
 
     def __init__(self, node: "ShellNode", kind: int) -> None:
-        """Start without an address."""
         self.node = node
         self.kind = kind
         self.arrived: deque[list[bytes]] = deque()
         self.frames: list[bytes] = []  # of the message being sent
-        self.place: tuple[int, Role] | None = None  # its own address, or that of its peer
+        self.address: tuple[int, Role] | None = None  # its own address, or that of its peer
         self.inbox: SimInbox | None = None
         self.monitor: SimSocket | None = None
         self.closed = False
@@ -79,24 +78,21 @@ class SimSocket:
         return IN if self.arrived else OUT
 
     def bind(self, endpoint: str) -> None:
-        """Listen."""
-        self.place = _place(endpoint)
-        self.node.ports[self.place[1]] = self
+        self.address = _parse_address(endpoint)
+        self.node.ports[self.address[1]] = self
         if self.kind == zmq.XPUB:
             self.arrived.append([b"\x01"])  # a subscriber of the whole feed
 
     def connect(self, endpoint: str) -> None:
-        """Connect to another node."""
-        self.place = _place(endpoint)
+        self.address = _parse_address(endpoint)
         self.node.dealers.append(self)
 
     go = connect
 
     def getsockopt(self, option: int) -> bytes:
-        """Return the address."""
         assert option == zmq.LAST_ENDPOINT
-        assert self.place is not None
-        return b"tcp://n%d:%d\0" % (self.place[0], BASE_PORT + self.place[1])
+        assert self.address is not None
+        return b"tcp://n%d:%d\0" % (self.address[0], BASE_PORT + self.address[1])
 
     def get_monitor_socket(self, events: int, address: str) -> "SimSocket":
         """Return a socket with the events of this one."""
@@ -104,11 +100,10 @@ class SimSocket:
         return self.monitor
 
     def learn(self, event: int, detail: int) -> str:
-        """Return why the other node refuses this one for its key: it never does."""
+        """Return the reason for a failed handshake. Simulated handshakes never fail."""
         return ""
 
     def disable_monitor(self) -> None:
-        """Report no more events."""
         self.monitor = None
 
     def recv(self, flags: int = 0, *, copy: bool) -> "SimFrame":
@@ -130,27 +125,26 @@ class SimSocket:
         return [*frames] if copy else [zmq.Frame(frame) for frame in frames]
 
     def send(self, frame: bytes, flags: int = 0) -> None:
-        """Send the message once its last frame is there."""
+        """Buffer the frame, and send the message once it is complete."""
         assert not self.closed, "send on a closed socket"
         self.frames.append(frame)
         if not flags & zmq.SNDMORE:
             frames, self.frames = self.frames, []
-            self.node.speak(self, frames)
+            self.node.send_frames(self, frames)
 
     def arrive(self, frames: list[bytes]) -> None:
-        """Add a message to read."""
+        """Queue an incoming message and wake the actor."""
         self.arrived.append(frames)
         if self.inbox is not None:
             self.inbox.signal(cast(Any, self))
             self.inbox.wake(0)
 
     def close(self, linger: int | None = None) -> None:
-        """Stop sending and receiving."""
         self.closed = True
         self.arrived.clear()
 
 
-def _place(endpoint: str) -> tuple[int, Role]:
+def _parse_address(endpoint: str) -> tuple[int, Role]:
     host, port = parse(endpoint)
     return int(host.removeprefix("n")), Role(port - BASE_PORT)
 
@@ -159,27 +153,24 @@ class SimContext:
     """The context of one node."""
 
     def __init__(self, node: "ShellNode") -> None:
-        """Belong to `node`."""
         self.node = node
 
     def socket(self, kind: int, socket_class: object = None) -> SimSocket:
-        """Return a new socket."""
         return SimSocket(self.node, kind)
 
     def destroy(self, linger: int | None = None) -> None:
-        """Do nothing."""
+        """Do nothing: there is nothing to release."""
 
 
 # --- the loop --------------------------------------------------------------------------------------------------------
 
 
 class SimInbox(Inbox):
-    """The production inbox with a scheduler of its own: roles run in any order, as they may beside a slow one."""
+    """The production inbox with its own scheduler, so that roles can run in any order."""
 
     asleep = True
 
     def __init__(self, node: "ShellNode") -> None:
-        """Belong to an actor of `node` that is about to start."""
         super().__init__()
         self.node = node
         self.role = Role.GATEWAY  # until it is known
@@ -190,15 +181,14 @@ class SimInbox(Inbox):
         socket.inbox = self
 
     def stop_reading(self, socket: Any) -> None:
-        """Let it do so no more."""
         super().stop_reading(socket)
         socket.inbox = None
 
     def call_regularly(self, function: Callable[[], int]) -> None:
-        """Ignore the callback: these connections have no kernel to ask."""
+        """Ignore the callback: simulated connections have no kernel state to poll."""
 
     def put(self, envelope: Envelope, /) -> None:
-        """Let the world deliver a message between actors; a stop request arrives at once."""
+        """Route a message between actors through the simulator. A stop request is delivered immediately."""
         if envelope.reply_to is not None:
             envelope.reply_to.inbox = self
             super().put(envelope)
@@ -206,43 +196,40 @@ class SimInbox(Inbox):
             self.node.tell(self, envelope)
 
     def put_now(self, envelope: Envelope) -> None:
-        """Do what the production inbox does."""
+        """Enqueue a message directly, bypassing the simulator."""
         super().put(envelope)
 
     def wake(self, after_us: int | None = None) -> None:
-        """Plan the actor's next turn."""
+        """Schedule the actor's next turn."""
         world = self.node.world
-        self.node.plan_turn(self.role, world.now_us + (world.options.hop_us if after_us is None else after_us))
+        self.node.schedule_turn(self.role, world.now_us + (world.options.hop_us if after_us is None else after_us))
 
     def sockets_changed(self) -> None:
         """Do nothing: each socket knows its inbox."""
 
 
 class SimFuture(pykka.ThreadingFuture[Any]):
-    """A future that runs the actor's turns until there is an answer, instead of waiting for its thread."""
+    """A future that runs the actor until it responds, instead of blocking on its thread."""
 
     inbox: SimInbox | None = None
-    answered = False
+    resolved = False
 
     def get(self, *, timeout: float | None = None) -> Any:
-        """Return the answer."""
         turns = 0
-        while self.inbox is not None and not self.answered:
+        while self.inbox is not None and not self.resolved:
             if self.inbox.role not in self.inbox.node.shells:
                 raise pykka.ActorDeadError(f"the {self.inbox.role.name} has died")
             self.inbox.node.take_turn(self.inbox.role)
             turns += 1
-            assert turns < STOP_TURNS, f"the {self.inbox.role.name} does not stop"
+            assert turns < MAX_STOP_TURNS, f"the {self.inbox.role.name} does not stop"
         return super().get(timeout=timeout)
 
     def set(self, value: Any | None = None) -> None:
-        """Store the answer."""
-        self.answered = True
+        self.resolved = True
         super().set(value)
 
     def set_exception(self, exc_info: Any = None) -> None:
-        """Store an error as the answer."""
-        self.answered = True
+        self.resolved = True
         super().set_exception(exc_info)
 
 
@@ -253,15 +240,15 @@ class NoThread:
     """A thread that never runs: a node starts one only to end itself, and by then the process is dead."""
 
     def __init__(self, **_: Any) -> None:
-        """Accept any arguments."""
+        pass
 
     def start(self) -> None:
-        """Do nothing."""
+        """Do nothing: there is nothing to release."""
 
 
 @contextmanager
 def simulated(world: "ShellWorld") -> Iterator[None]:
-    """Replace these parts of the product with simulated ones for the duration of a block."""
+    """Install the fakes for the duration of the block."""
     clock = SimpleNamespace(
         monotonic_ns=lambda: world.running.now_ms * 1_000_000,
         monotonic=lambda: world.running.now_ms / 1000,

@@ -1,4 +1,4 @@
-"""Runs many worlds of production shells, one after another or on several cores, with the interface of swarm.py."""
+"""Runs worlds of production actors, with the same interface as ../swarm.py."""
 
 import contextlib
 from collections.abc import Iterable, Iterator, Sequence
@@ -6,7 +6,7 @@ from typing import Any
 
 from .. import shrink, swarm
 from ..checkers.base import Checker
-from ..swarm import Figures, Verdict, judge, until
+from ..swarm import Figures, Verdict, run_world, until
 from .mutants import MUTANTS
 from .world import CHECKERS as ALL
 from .world import ShellWorld
@@ -24,7 +24,7 @@ def run_seed(
     """Run the world of a seed, with the bug of `mutant` if one is named; add its events to `trace`."""
     with MUTANTS[mutant].patched() if mutant else contextlib.nullcontext():
         changes = (MUTANTS[mutant].changes if mutant else {}) | (changes or {})
-        return judge(ShellWorld(seed, checkers, trace=trace, changes=changes))
+        return run_world(ShellWorld(seed, checkers, trace=trace, changes=changes))
 
 
 def run_seeds(

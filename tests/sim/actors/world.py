@@ -1,8 +1,8 @@
-"""A simulated world of production nodes: the real shells in Pykka's loop, without threads, on the real SQLite files.
+"""A simulated world of production nodes: the real actors and SQLite files, without threads.
 
-`actors/node.py` starts the roles, `actors/inbox.py` collects their batches, `actors/links.py` and the transport send
-their encoded packets, and the journal is on a disk. The seed decides when each role runs, what happens to each packet,
-and at which commit a process dies. Everything else is as in the worlds of the pure cores.
+`actors/node.py` starts the roles, `actors/inbox.py` batches their messages, `actors/links.py` and the transport send
+encoded packets, and the journal is a real file. The seed determines when each role runs, what happens to each packet,
+and at which commit a process dies. Everything else works as in the worlds of pure cores.
 """
 
 import os
@@ -36,43 +36,42 @@ from lessor.storage.failures import StorageFailed
 from lessor.transport.feed import topic_of
 from lessor.transport.packets import decode_packet, decode_peer_packet
 
-from ..checkers.base import Checker, Violated
+from ..checkers.base import Checker, Violation
 from ..checkers.catalogue import ALL
 from ..clock import Clock
-from ..node import HOSTS, WATCHED, Node, endpoint
+from ..node import HOSTS, OBSERVED_ROLES, Node, endpoint
 from ..world import World
 from .disk import WatchedDirectory
-from .law import ShellLaw, Turn
-from .members import Reading
+from .law import ActorContract, Turn
+from .members import AdmissionMonitor
 from .seams import SimInbox, SimSocket, simulated
 
-CHECKERS: tuple[type[Checker], ...] = (*ALL, ShellLaw)
-MEMORY = Path("/dev/shm")
-"""A directory in memory; tests/storage tests real disks."""
+CHECKERS: tuple[type[Checker], ...] = (*ALL, ActorContract)
+RAM_DISK = Path("/dev/shm")
+"""Used for speed; tests/storage covers real disks."""
 
 ROOT_NAME = "lessor-sim"
-"""Prefix of the directory of a world, followed by the number of its process."""
+"""Prefix of a world's directory. The process ID follows."""
 
 
-LEFT_OUT = ("older_copy", "replaced", "slewed", "uneven", "any_order", "careless")
-"""Options of worlds that need more than real nodes can do."""
+UNSUPPORTED_OPTIONS = ("older_copy", "replaced", "slewed", "uneven", "any_order", "careless")
+"""Options that production nodes cannot support in the simulator."""
 
 
 class ShellNode(Node):
-    """A node with the interface of the pure cores' one and the production node behind it."""
+    """Adapts a production node to the interface of the simulated `Node`."""
 
     world: "ShellWorld"
 
     def __init__(self, world: "ShellWorld", number: int, endpoints: dict[int, str], *, joined: bool) -> None:
-        """Start stopped, without a data directory."""
         super().__init__(world, number, endpoints, joined=joined)
-        self.reading = Reading(self)
+        self.admission_monitor = AdmissionMonitor(self)
         self.production: ProductionNode | None = None
         self.shells: dict[Role, Shell] = {}
         self.ports: dict[Role, SimSocket] = {}
         self.dealers: list[SimSocket] = []
         self.turn: Turn | None = None
-        self.planned: dict[Role, int] = {}
+        self.scheduled: dict[Role, int] = {}
         self.busy_until_us: dict[Role, int] = {}
         self.dying = False  # the process is dead, and only the rest of its turn must be unwound
         self.stopping = False
@@ -80,29 +79,24 @@ class ShellNode(Node):
 
     @property
     def now_ms(self) -> int:
-        """The time on its clock."""
         return self.clock.now_ms(self.world.now_us)
 
     @property
     def admission(self) -> Admission:
-        """Its view of its peers, while it is up."""
         return self.shells[Role.LEARNER].links.admission
 
     @property
     def proposer(self) -> Proposer:
-        """Its proposer, while it is up."""
         core: Proposer = self.shells[Role.PROPOSER].core
         return core
 
     @property
     def learner(self) -> Learner:
-        """Its learner, while it is up."""
         core: Learner = self.shells[Role.LEARNER].core
         return core
 
     @property
     def acceptor(self) -> ComparingAcceptor:
-        """Its acceptor, while it is up."""
         core: ComparingAcceptor = self.shells[Role.ACCEPTOR].core
         return core
 
@@ -111,8 +105,8 @@ class ShellNode(Node):
     def start(self) -> None:
         """Start the production node from its directory, with a new clock."""
         world = self.world
-        self.life += 1
-        self.has_listened_at[self.endpoint] = None
+        self.boot += 1
+        self.past_endpoints[self.endpoint] = None
         self.up = True
         self.dying = self.stopping = False
         self.disk.failing = world.now_us < self.full_until_us
@@ -124,8 +118,8 @@ class ShellNode(Node):
             self.production = ProductionNode(self.config, self._fatal)
             self.production.start()
         except Exception as error:  # noqa: BLE001 - any exception ends a real process
-            world.raise_found()
-            world.stopped_itself(self, Role.LEARNER, error)
+            world.raise_violation()
+            world.on_role_failed(self, Role.LEARNER, error)
             return
         for checker in world.hooks.started:
             checker.started(self)
@@ -133,23 +127,22 @@ class ShellNode(Node):
 
     @property
     def config(self) -> NodeConfig:
-        """Its configuration, which never changes."""
-        return NodeConfig(self.number, self.endpoints, self.world.root / f"n{self.name}", joins=self.joined)
+        return NodeConfig(self.number, self.endpoints, self.world.root / f"n{self.uid}", joins=self.joined)
 
     def make_directory(self) -> None:
-        """Make its data directory, which draws its incarnation."""
+        """Create the data directory, which assigns the node's incarnation."""
         config = self.config
         identity = Identity(config.cluster, self.number, tuple(self.endpoints))
         with WatchedDirectory(config.data, identity, self, joins=self.joined) as directory:
             self.incarnation = directory.incarnation
 
     def launch(self, actor: Shell) -> None:
-        """Start an actor: run the start of its thread now, and the rest in its turns."""
-        role = Role[_key(actor.role_name)]
+        """Run an actor's setup now, and schedule its first turn."""
+        role = Role[_role_key(actor.role_name)]
         self.shells[role] = actor
         inbox = _inbox(actor)
         inbox.role, inbox.scheduler = role, inbox
-        self.reading.watch(role, actor.links)
+        self.admission_monitor.watch(role, actor.links)
         self.turn = turn = Turn(role, starting=True)
         try:
             actor._actor_loop_setup()
@@ -159,22 +152,22 @@ class ShellNode(Node):
             output()
         if not actor.actor_stopped.is_set():
             self._spy(role, actor.core)
-            self.plan_turn(role, self.world.now_us)
+            self.schedule_turn(role, self.world.now_us)
 
     def _spy(self, role: Role, core: Any) -> None:
-        """Show each step to the shell checker and each applied value to the world."""
+        """Report each step to the contract checker, and each applied value to the world."""
         step = core.step
 
-        def seen(message: Any) -> Any:
+        def checked_step(message: Any) -> Any:
             effects = step(message)
-            turn, law = self.turn, self.world.law
+            turn, contract = self.turn, self.world.contract
             if turn is not None and type(message) is not Tick:
                 turn.stepped.append(message)
-            if turn is not None and law is not None and not self.dying:
-                law.stepped(self, turn, message, effects)
+            if turn is not None and contract is not None and not self.dying:
+                contract.stepped(self, turn, message, effects)
             return effects
 
-        core.step = seen
+        core.step = checked_step
         if role is Role.LEARNER:
             apply = core._apply
 
@@ -190,7 +183,7 @@ class ShellNode(Node):
         super().crash()
 
     def hand_over(self, successor: int = 0) -> None:
-        """Let another node lead, if this one does."""
+        """Transfer leadership if this node is the leader."""
         assert self.production is not None
         self.production._recipients[Role.PROPOSER].tell(HandOver(successor))
 
@@ -214,40 +207,39 @@ class ShellNode(Node):
             self.production.directory.close()
         self.production = None
         self.shells, self.ports, self.dealers = {}, {}, []
-        self.planned, self.busy_until_us = {}, {}
-        self.reading = Reading(self)
-        if self.world.law is not None:
-            self.world.law.forget(self)
+        self.scheduled, self.busy_until_us = {}, {}
+        self.admission_monitor = AdmissionMonitor(self)
+        if self.world.contract is not None:
+            self.world.contract.forget(self)
 
     def _fatal(self, role_name: str, error: BaseException) -> None:
         """Handle the failure of a role like `lessor serve`: the process ends at once."""
         self.dying = True
-        self.error = (Role.__members__.get(_key(role_name), Role.GATEWAY), error)
+        self.error = (Role.__members__.get(_role_key(role_name), Role.GATEWAY), error)
 
     def repair(self) -> None:
-        """Repair the machine."""
-        hung, self.hung, self.shut, self.barred = self.hung, {}, (), ()
+        hung, self.hung, self.blocked_inbound, self.blocked_outbound = self.hung, {}, (), ()
         for role in hung if self.up else ():
-            self.plan_turn(role, self.world.now_us)
+            self.schedule_turn(role, self.world.now_us)
 
     # --- turns -------------------------------------------------------------------------------------------------------
 
-    def plan_turn(self, role: Role, at_us: int) -> None:
-        """Plan the next turn of an actor, unless it runs earlier anyway."""
+    def schedule_turn(self, role: Role, at_us: int) -> None:
+        """Schedule an actor's next turn, unless an earlier one is already scheduled."""
         at_us = max(at_us, self.busy_until_us.get(role, 0), self.paused_until_us)
-        planned = self.planned.get(role)
-        if planned is None or at_us < planned:
-            self.planned[role] = at_us
-            self.world.at(at_us, self._go_on, role, at_us, self.life)
+        scheduled_us = self.scheduled.get(role)
+        if scheduled_us is None or at_us < scheduled_us:
+            self.scheduled[role] = at_us
+            self.world.call_at(at_us, self._run_scheduled_turn, role, at_us, self.boot)
 
-    def _go_on(self, role: Role, at_us: int, life: int) -> None:
-        if not self.up or life != self.life or self.planned.get(role) != at_us:
+    def _run_scheduled_turn(self, role: Role, at_us: int, boot: int) -> None:
+        if not self.up or boot != self.boot or self.scheduled.get(role) != at_us:
             return
-        del self.planned[role]
+        del self.scheduled[role]
         if role in self.hung:
             return
         if at_us < self.paused_until_us:
-            self.plan_turn(role, self.paused_until_us)
+            self.schedule_turn(role, self.paused_until_us)
         else:
             self.take_turn(role)
 
@@ -263,21 +255,21 @@ class ShellNode(Node):
             actor.take_turn()
         finally:
             self.turn = None
-        world.raise_found()
+        world.raise_violation()
         self.busy_until_us[role] = world.now_us + turn.commit_us
-        if world.trace is not None and (turn.stepped or turn.said):
+        if world.trace is not None and (turn.stepped or turn.sent):
             world.trace_step(self, role, turn.stepped)
         if self._after_turn():
             return
-        if world.law is not None and not turn.crashes:
-            world.law.turn_ended(self, turn)
+        if world.contract is not None and not turn.crashes:
+            world.contract.turn_ended(self, turn)
         self._send_outputs(turn)
         if not self.up or actor.actor_stopped.is_set():
             return
         if inbox.woken or inbox.due_ms <= self.now_ms:
-            self.plan_turn(role, world.now_us + world.options.hop_us)
+            self.schedule_turn(role, world.now_us + world.options.hop_us)
         elif inbox.due_ms != NEVER:
-            self.plan_turn(role, max(self.clock.when_us(inbox.due_ms), world.now_us + 100))
+            self.schedule_turn(role, max(self.clock.when_us(inbox.due_ms), world.now_us + 100))
 
     def _after_turn(self) -> bool:
         """Clean up if the process died in this turn; return whether it did."""
@@ -290,62 +282,60 @@ class ShellNode(Node):
             self.crash()
             world.restart_later(self)
         elif isinstance(error, ForeignDatabase) and self in world.member_changes.former:
-            world.gave_way(self)
+            world.on_yield(self)
         else:
             assert isinstance(error, Exception)
-            world.stopped_itself(self, role, error)
+            world.on_role_failed(self, role, error)
         return True
 
     def _send_outputs(self, turn: Turn) -> None:
-        """Send everything from this turn after its commit, or only a part if the process dies."""
+        """Send the turn's output after its commit, or only part of it if the process dies."""
         world = self.world
         if turn.crashes:
-            kept = 0 if self.dying else world.rng.randint(0, len(turn.outputs))
+            sent_count = 0 if self.dying else world.rng.randint(0, len(turn.outputs))
             if not self.dying:
                 world.count_fault(
-                    "crash between commit and send" if kept < len(turn.outputs) else "crash after the send"
+                    "crash between commit and send" if sent_count < len(turn.outputs) else "crash after the send"
                 )
-            self._release(self.life, turn.outputs[:kept])
+            self._release(self.boot, turn.outputs[:sent_count])
             self.crash()
             world.restart_later(self)
-        elif held_us := self._held_up_us(turn):
+        elif delay_us := self._draw_send_delay_us(turn):
             sent, at_us = world.rng.randrange(1, len(turn.outputs)), world.now_us + turn.commit_us
-            self.busy_until_us[turn.role] = at_us + held_us
-            world.at(at_us, self._release, self.life, turn.outputs[:sent])
-            world.at(at_us + held_us, self._release, self.life, turn.outputs[sent:])
+            self.busy_until_us[turn.role] = at_us + delay_us
+            world.call_at(at_us, self._release, self.boot, turn.outputs[:sent])
+            world.call_at(at_us + delay_us, self._release, self.boot, turn.outputs[sent:])
         elif turn.outputs and turn.commit_us and not self.stopping:
-            world.at(world.now_us + turn.commit_us, self._release, self.life, turn.outputs)
+            world.call_at(world.now_us + turn.commit_us, self._release, self.boot, turn.outputs)
         else:
-            self._release(self.life, turn.outputs)
+            self._release(self.boot, turn.outputs)
 
-    def _held_up_us(self, turn: Turn) -> int:
-        """Draw for how long a role is held up between two of its sends."""
+    def _draw_send_delay_us(self, turn: Turn) -> int:
+        """Draw the delay between two sends of a role."""
         world = self.world
-        if len(turn.outputs) < 2 or self.stopping or not (world.options.held_up and world.faulty):
+        if len(turn.outputs) < 2 or self.stopping or not (world.options.held_up and world.faults_enabled):
             return 0
-        return world.faults.hold_up(self, rare=any(type(send.message) is Membership for send in turn.said))
+        return world.faults.draw_send_delay_us(self, rare=any(type(send.message) is Membership for send in turn.sent))
 
-    def _release(self, life: int, outputs: Sequence[Callable[[], None]]) -> None:
-        if not self.up or life != self.life:
+    def _release(self, boot: int, outputs: Sequence[Callable[[], None]]) -> None:
+        if not self.up or boot != self.boot:
             return
         if self.world.now_us < self.paused_until_us:
-            self.world.at(self.paused_until_us, self._release, life, outputs)
+            self.world.call_at(self.paused_until_us, self._release, boot, outputs)
             return
         for output in outputs:
             output()
 
     # --- the disk ----------------------------------------------------------------------------------------------------
 
-    def commit(
-        self, role: Role, writes: Sequence[Any], carry_out: Callable[[], None], *, replaced: bool = False
-    ) -> None:
+    def commit(self, role: Role, writes: Sequence[Any], execute: Callable[[], None], *, replaced: bool = False) -> None:
         """Execute a transaction, unless the process dies before it or the disk fails."""
         world, turn, options = self.world, self.turn, self.world.options
         assert turn is not None
         assert turn.role is role
 
-        def written() -> None:
-            carry_out()
+        def write() -> None:
+            execute()
             if role is Role.ACCEPTOR:
                 self.disk.commit(writes)
                 for checker in world.hooks.committed:
@@ -356,23 +346,23 @@ class ShellNode(Node):
         if replaced:
             world.mark("catch-up by a snapshot")
         finishing = self.shells[role].actor_stopped.is_set()
-        if world.law is not None and not turn.starting and not finishing:
-            world.law.commits(self, turn, writes)
+        if world.contract is not None and not turn.starting and not finishing:
+            world.contract.before_commit(self, turn, writes)
         if turn.starting or self.stopping:
-            written()
+            write()
             return
-        turn.commit_us = world.commit_us() * (20 if world.now_us < self.slow_disk_until_us else 1)
-        crash = world.random() / options.crash_at_commit if options.crash_at_commit and world.faulty else 9.0
+        turn.commit_us = world.draw_commit_us() * (20 if world.now_us < self.slow_disk_until_us else 1)
+        crash = world.random() / options.crash_at_commit if options.crash_at_commit and world.faults_enabled else 9.0
         if crash < 0.3:
             world.count_fault("crash before the commit")
             self.dying = turn.crashes = True
             return
         if self.disk.failing or crash < 0.5:
             if world.now_us >= self.full_until_us and world.random() < 0.5:
-                written()  # torn: after recovery, SQLite has the transaction completely or not at all
+                write()  # torn: after recovery, SQLite has the transaction completely or not at all
             raise StorageFailed("simulated")
-        written()
-        if replaced and options.crash_at_install and world.faulty:
+        write()
+        if replaced and options.crash_at_install and world.faults_enabled:
             crash = min(crash, world.random() / options.crash_at_install)
         turn.crashes = crash < 1.0
 
@@ -381,24 +371,26 @@ class ShellNode(Node):
     def tell(self, inbox: SimInbox, envelope: Any) -> None:
         """Deliver a message from one role of this node to another."""
         to = inbox.role
-        if isinstance(envelope.message, ProxyCall):  # a request of the core, sent by the shell through Pykka
-            question = Send(Address(self.number, to), LivenessCheck())
-            self._said([question], partial(self._told, to, self.life, envelope))
+        if isinstance(envelope.message, ProxyCall):  # a request from the core, sent by the actor through Pykka
+            check = Send(Address(self.number, to), LivenessCheck())
+            self._queue_output([check], partial(self._deliver_envelope, to, self.boot, envelope))
             return
         if isinstance(envelope.message, Alive):  # not requested by a core
-            self.world.at(self.world.now_us, self._told, to, self.life, envelope)
+            self.world.call_at(self.world.now_us, self._deliver_envelope, to, self.boot, envelope)
             return
-        self._said([Send(Address(self.number, to), envelope.message)], partial(self._told, to, self.life, envelope))
+        self._queue_output(
+            [Send(Address(self.number, to), envelope.message)], partial(self._deliver_envelope, to, self.boot, envelope)
+        )
 
-    def _told(self, role: Role, life: int, envelope: Any) -> None:
+    def _deliver_envelope(self, role: Role, boot: int, envelope: Any) -> None:
         actor = self.shells.get(role)
-        if life != self.life or self.dying or actor is None or actor.actor_stopped.is_set():
+        if boot != self.boot or self.dying or actor is None or actor.actor_stopped.is_set():
             return
-        if self.world.law is not None and not isinstance(envelope.message, ProxyCall):
-            self.world.law.arrived(self, role, [envelope.message], told=True)
+        if self.world.contract is not None and not isinstance(envelope.message, ProxyCall):
+            self.world.contract.arrived(self, role, [envelope.message], local=True)
         _inbox(actor).put_now(envelope)
 
-    def speak(self, socket: SimSocket, frames: list[bytes]) -> None:
+    def send_frames(self, socket: SimSocket, frames: list[bytes]) -> None:
         """Deliver what a socket sends."""
         world = self.world
         if socket.kind == zmq.XPUB:
@@ -406,80 +398,84 @@ class ShellNode(Node):
             # changes to a set are published once more under each further path
             events = [event for event in events if frames[0] == topic_of(event.namespace, event.path)]
             if self.turn is not None:
-                self.turn.said += [Send(Address(self.number, Role.FEED), event) for event in events]
+                self.turn.sent += [Send(Address(self.number, Role.FEED), event) for event in events]
             for checker in world.hooks.events:
                 checker.events(self, events)
         elif socket.kind == zmq.ROUTER:
             connection = Connection(frames[0])
-            answers = [Send(connection, message) for message in decode_packet(frames[-1])]
-            if any(type(send.message) is Redirect and not send.message.number for send in answers):
+            responses = [Send(connection, message) for message in decode_packet(frames[-1])]
+            if any(type(send.message) is Redirect and not send.message.number for send in responses):
                 world.mark("a client told that its node leads no more")
-            self._said(answers, lambda: world.answer(self, connection, frames[-1]))
+            self._queue_output(responses, lambda: world.send_response(self, connection, frames[-1]))
         else:
-            assert socket.place is not None
-            host, role = socket.place
+            assert socket.address is not None
+            host, role = socket.address
             _, messages = decode_peer_packet(frames[-1])
-            # no core asks for these, and none gets them: links tell each other
+            # exchanged between links; cores neither send nor receive these
             messages = [message for message in messages if not isinstance(message, LostJournal)]
-            other, leave = world.hosts.get(endpoint(host)), _nothing
-            if other is not None and role not in self.barred:
+            other, transmit = world.hosts.get(endpoint(host)), _discard
+            if other is not None and role not in self.blocked_outbound:
                 packet = (role, self, frames, messages)
-                leave = partial(world.network.send, self.number, other.number, other.arrive_packet, *packet)
+                transmit = partial(world.network.send, self.number, other.number, other.arrive_packet, *packet)
             to = Address(host % HOSTS, role)
-            self._said([Send(to, message) for message in messages], leave, Direct(endpoint(host), role))
+            self._queue_output([Send(to, message) for message in messages], transmit, Direct(endpoint(host), role))
             if other is None or not other.up:
                 raise zmq.Again  # no peer is connected
 
-    def _said(self, sends: list[Send], output: Callable[[], None], at: Direct | None = None) -> None:
-        """Show messages to the checkers when they are sent, and deliver them later. `at`: where a packet goes."""
+    def _queue_output(self, sends: list[Send], output: Callable[[], None], destination: Direct | None = None) -> None:
+        """Report messages to the checkers now, and defer their delivery until the turn has committed."""
         turn, world = self.turn, self.world
         if self.dying:
             return
         if turn is None:
             output()
             return
-        turn.said += sends if at is None else [Send(at, send.message) for send in sends]
-        if turn.role in WATCHED:
-            world.see_sends(self, turn.role, sends)
+        turn.sent += sends if destination is None else [Send(destination, send.message) for send in sends]
+        if turn.role in OBSERVED_ROLES:
+            world.observe_sends(self, turn.role, sends)
         turn.outputs.append(output)
 
     # --- receiving ---------------------------------------------------------------------------------------------------
 
     def arrive_packet(self, role: Role, sender: "ShellNode", frames: Sequence[bytes], messages: Sequence[Any]) -> None:
         """Receive a packet from another node."""
-        if self.up and role not in self.shut:
-            packet = self.reading.expect(role, sender)
-            if self.world.law is not None:
-                self.world.law.arrived(self, role, messages, told=False, skips=packet.skips)
+        if self.up and role not in self.blocked_inbound:
+            packet = self.admission_monitor.expect(role, sender)
+            if self.world.contract is not None:
+                self.world.contract.arrived(self, role, messages, local=False, skips=packet.skips)
             self.ports[role].arrive([b"peer", *frames])
 
-    def arrive_from_client(self, life: int, connection: Connection, frame: bytes) -> None:
+    def arrive_from_client(self, boot: int, connection: Connection, frame: bytes) -> None:
         """Receive a packet from a client."""
-        if not self.up or life != self.life:
+        if not self.up or boot != self.boot:
             self.world.refuse_connection(connection)
             return
         try:
             messages = [FromClient(connection, message) for message in decode_packet(frame)]
         except Malformed as error:
-            raise self.world.violated("P11", f"a client sent what cannot be read: {error}") from error
-        if self.world.law is not None:
-            self.world.law.arrived(self, Role.GATEWAY, messages, told=False)
+            raise self.world.violation_error("P11", f"a client sent what cannot be read: {error}") from error
+        if self.world.contract is not None:
+            self.world.contract.arrived(self, Role.GATEWAY, messages, local=False)
         self.ports[Role.GATEWAY].arrive([connection.identity, frame])
 
     def arrive(self, role: Role, messages: Sequence[Any]) -> None:
-        """Notice that connections to peers broke; nothing else arrives here."""
+        """Report broken peer connections. All other messages arrive as packets."""
         for message in messages:
             assert isinstance(message, PeerLost)
             for dealer in self.dealers:
-                if dealer.place is not None and dealer.place[0] % HOSTS == message.node and dealer.monitor is not None:
+                if (
+                    dealer.address is not None
+                    and dealer.address[0] % HOSTS == message.node
+                    and dealer.monitor is not None
+                ):
                     dealer.monitor.arrive([struct.pack("=hi", zmq.EVENT_DISCONNECTED, 0), b""])
 
 
-def _nothing() -> None:
+def _discard() -> None:
     """Drop the output."""
 
 
-def _key(role_name: str) -> str:
+def _role_key(role_name: str) -> str:
     return role_name.upper().replace(" ", "_")
 
 
@@ -488,16 +484,16 @@ def _inbox(actor: Shell) -> SimInbox:
 
 
 def _new_root() -> Path:
-    """Return a new directory; remove those of killed processes."""
-    where = MEMORY if MEMORY.is_dir() else Path(tempfile.gettempdir())
-    for left in where.glob(f"{ROOT_NAME}-*"):
-        pid = left.name.removeprefix(f"{ROOT_NAME}-").split("-")[0]
-        if pid.isdecimal() and not _runs(int(pid)):
-            shutil.rmtree(left, ignore_errors=True)
-    return Path(tempfile.mkdtemp(prefix=f"{ROOT_NAME}-{os.getpid()}-", dir=where))
+    """Create a directory for a world, and remove those left behind by killed processes."""
+    parent = RAM_DISK if RAM_DISK.is_dir() else Path(tempfile.gettempdir())
+    for stale in parent.glob(f"{ROOT_NAME}-*"):
+        pid = stale.name.removeprefix(f"{ROOT_NAME}-").split("-")[0]
+        if pid.isdecimal() and not _is_running(int(pid)):
+            shutil.rmtree(stale, ignore_errors=True)
+    return Path(tempfile.mkdtemp(prefix=f"{ROOT_NAME}-{os.getpid()}-", dir=parent))
 
 
-def _runs(pid: int) -> bool:
+def _is_running(pid: int) -> bool:
     try:
         os.kill(pid, 0)
     except ProcessLookupError:
@@ -512,7 +508,7 @@ class ShellWorld(World):
 
     nodes: dict[int, ShellNode]  # type: ignore[assignment]
     hosts: dict[str, ShellNode]  # type: ignore[assignment]
-    made: list[ShellNode]  # type: ignore[assignment]
+    all_nodes: list[ShellNode]  # type: ignore[assignment]
     running: ShellNode
     root: Path
 
@@ -524,16 +520,15 @@ class ShellWorld(World):
         trace: list[str] | None = None,
         changes: dict[str, Any] | None = None,
     ) -> None:
-        """Draw the world."""
-        self.found: Violated | None = None
+        self.violation: Violation | None = None
         # tests/actors/test_older_copy.py puts real directories back
         super().__init__(
             seed,
             checkers,
             trace=trace,
-            changes=dict.fromkeys(LEFT_OUT, 0) | (changes or {}),
+            changes=dict.fromkeys(UNSUPPORTED_OPTIONS, 0) | (changes or {}),
         )
-        self.law = next((checker for checker in self.judges if isinstance(checker, ShellLaw)), None)
+        self.contract = next((checker for checker in self.checkers if isinstance(checker, ActorContract)), None)
 
     def run(self) -> None:
         """Run both phases in a temporary directory."""
@@ -541,11 +536,11 @@ class ShellWorld(World):
         try:
             with simulated(self):
                 try:
-                    for node in self.made:
+                    for node in self.all_nodes:
                         node.make_directory()
                     super().run()
                 finally:
-                    for node in self.made:
+                    for node in self.all_nodes:
                         node._unwind()
         finally:
             shutil.rmtree(self.root)
@@ -553,13 +548,13 @@ class ShellWorld(World):
     def new_node(self, number: int, endpoints: dict[int, str], *, joined: bool) -> ShellNode:
         """Return a node with an empty directory; founders get theirs when the world runs."""
         node = ShellNode(self, number, endpoints, joined=joined)
-        self.made.append(node)
+        self.all_nodes.append(node)
         if joined:
             node.make_directory()
         return node
 
-    def damages(self) -> bool:
-        """There are no hostile packets here: the shell checker treats every complaint as a failure."""
+    def should_fuzz(self) -> bool:
+        """Never inject hostile packets: the contract checker treats every error counter as a failure."""
         return False
 
     def open_directory(
@@ -569,13 +564,13 @@ class ShellWorld(World):
         assert store is None
         return WatchedDirectory(path, identity, self.running, joins=joins)
 
-    def violated(self, promise: str, what: str) -> Violated:
-        """Record the failure of a promise; raised within a shell, it would only end the node."""
-        violated = super().violated(promise, what.replace(str(self.root), "..."))
-        self.found = self.found or violated
+    def violation_error(self, promise: str, detail: str) -> Violation:
+        """Record the violation as well, because raising it inside an actor would only stop that node."""
+        violated = super().violation_error(promise, detail.replace(str(self.root), "..."))
+        self.violation = self.violation or violated
         return violated
 
-    def raise_found(self) -> None:
-        """Raise a failure that was recorded while a shell was running."""
-        if self.found is not None:
-            raise self.found
+    def raise_violation(self) -> None:
+        """Raise a violation that was recorded while an actor was running."""
+        if self.violation is not None:
+            raise self.violation

@@ -1,4 +1,4 @@
-"""The base of checkers: each has a promise and hooks that are called while a world runs."""
+"""The base class of checkers. Each checks one guarantee through hooks that the world calls as it runs."""
 
 import json
 from collections.abc import Sequence
@@ -19,34 +19,32 @@ if TYPE_CHECKING:
 _as_json = json.JSONEncoder(default=lambda data: {"bytes": data.hex()}, check_circular=False).encode
 
 
-def exactly(state: LeaseState) -> str:
-    """Return a text that is equal for two states if and only if their snapshots are, in two thirds of the time."""
+def fingerprint(state: LeaseState) -> str:
+    """Return a string that is equal for two states exactly when their snapshots are. A third faster than a snapshot."""
     return _as_json(state.plain())
 
 
-class Violated(AssertionError):
-    """A promise was broken; the text says which, when and how."""
+class Violation(AssertionError):
+    """A guarantee was violated. `promise` is its number (such as "P3") or the name of the check."""
 
-    def __init__(self, promise: str, what: str) -> None:
-        """Store the number of the promise, or the name of the check."""
-        super().__init__(f"{promise}: {what}")
+    def __init__(self, promise: str, detail: str) -> None:
+        super().__init__(f"{promise}: {detail}")
         self.promise = promise
 
 
 class Checker:
-    """Watches a world. A subclass defines the hooks that it needs; the others cost nothing."""
+    """Observes a world. Subclasses override the hooks they need; the other hooks are never called."""
 
     promise = ""
-    wide: ClassVar[bool | None] = None
-    """True: only for wide worlds. False: only for narrow ones, whose claims are exclusive and for one name."""
+    full_model: ClassVar[bool | None] = None
+    """True: full-model worlds only. False: basic worlds only (exclusive claims on single names). None: both."""
 
     def __init__(self, world: "World") -> None:
-        """Watch `world` from its start."""
         self.world = world
 
-    def fail(self, what: str) -> Violated:
-        """Return the failure, to be raised."""
-        return self.world.violated(self.promise, what)
+    def fail(self, detail: str) -> Violation:
+        """Return a violation for the caller to raise."""
+        return self.world.violation_error(self.promise, detail)
 
     def founded(self) -> None:
         """The log starts from a state that an operator has made, not from the empty one."""
@@ -55,7 +53,7 @@ class Checker:
         """A node has started from its disk."""
 
     def committed(self, node: "Node", writes: Sequence[Any]) -> None:
-        """A transaction of a journal is on the disk."""
+        """A journal transaction has been committed."""
 
     def acceptor_sends(self, node: "Node", sends: Sequence[Send]) -> None:
         """An acceptor sends messages."""
@@ -78,35 +76,37 @@ class Checker:
     def client_turn(self, client: "SimClient") -> None:
         """A client's engine has run, at the time on its clock."""
 
-    def began(self, op: "Op") -> None:
-        """A client's program has started a call."""
+    def call_started(self, op: "Op") -> None:
+        """An application has started a call."""
 
-    def ended(self, op: "Op") -> None:
-        """A call of a client's program has ended."""
+    def call_ended(self, op: "Op") -> None:
+        """An application's call has ended."""
 
-    def hostile(self, node: "Node", what: str, reached: Sequence[Any], counted: int, error: Exception | None) -> None:
-        """A node has read a hostile packet: what reached a role, and what was counted."""
+    def hostile(self, node: "Node", kind: str, reached: Sequence[Any], counted: int, error: Exception | None) -> None:
+        """A node has read a hostile packet. `reached` got through to a role; `counted` errors were recorded."""
 
     def role_failed(self, node: "Node", role: Role, error: Exception) -> None:
-        """A core has raised an error, so the node ends."""
+        """A core has raised an exception, which stops the node."""
 
-    def took_for_member(self, node: "Node", sender: "Node") -> None:
-        """A node reads a packet as that of a member."""
+    def accepted_as_member(self, node: "Node", sender: "Node") -> None:
+        """A node has accepted a packet as coming from a member."""
 
-    def gave_way(self, node: "Node") -> None:
-        """A node stops for good, since a cluster knows its number with another directory."""
+    def yielded(self, node: "Node") -> None:
+        """A node has stopped permanently because an older cluster knows its ID under another incarnation."""
 
-    def second_cluster_runs(self, node: "Node") -> None:
+    def second_cluster_survived(self, node: "Node") -> None:
         """A cluster that was founded by accident still runs, long after the members could reach it."""
 
-    def unserved(self, for_us: int, fault: str) -> None:
-        """One machine is faulty, a majority is healthy, and nothing was granted for this long."""
+    def unavailable(self, for_us: int, fault: str) -> None:
+        """Nothing has been granted for `for_us`, although only one machine is faulty."""
 
     def finished(self) -> None:
         """The world has converged, and every client has closed."""
 
 
-HOOKS = tuple(name for name in vars(Checker) if not name.startswith("_") and name not in ("promise", "fail", "wide"))
+HOOKS = tuple(
+    name for name in vars(Checker) if not name.startswith("_") and name not in ("promise", "fail", "full_model")
+)
 
 
 class Hooks:
@@ -122,18 +122,17 @@ class Hooks:
     outcome: list[Checker]
     events: list[Checker]
     client_turn: list[Checker]
-    began: list[Checker]
-    ended: list[Checker]
+    call_started: list[Checker]
+    call_ended: list[Checker]
     hostile: list[Checker]
     role_failed: list[Checker]
-    took_for_member: list[Checker]
-    gave_way: list[Checker]
-    second_cluster_runs: list[Checker]
-    unserved: list[Checker]
+    accepted_as_member: list[Checker]
+    yielded: list[Checker]
+    second_cluster_survived: list[Checker]
+    unavailable: list[Checker]
     finished: list[Checker]
 
     def __init__(self, checkers: Sequence[Checker]) -> None:
-        """Sort the checkers by their hooks."""
         for name in HOOKS:
-            using = [checker for checker in checkers if getattr(type(checker), name) is not getattr(Checker, name)]
-            setattr(self, name, using)
+            overriding = [checker for checker in checkers if getattr(type(checker), name) is not getattr(Checker, name)]
+            setattr(self, name, overriding)

@@ -1,72 +1,72 @@
-"""All checkers by name: one for each promise, and some more."""
+"""The list of checkers: at least one per guarantee, plus a few general ones."""
 
 from .base import Checker
 from .linearizable import Linearizable
-from .operated import Operated
+from .operated import OperatorSafety
 from .p1_agreement import Agreement
-from .p1_older_copy import VotesRemembered
-from .p2_durable import Durable
+from .p1_older_copy import RollbackSafety
+from .p2_durable import Durability
 from .p3_exclusion import Exclusion
-from .p4_at_least import AtLeast
-from .p5_fenced import Fenced
-from .p5_tokens_grow import TokensGrow
+from .p4_at_least import MinimumDuration
+from .p5_fenced import Fencing
+from .p5_tokens_grow import MonotonicTokens
 from .p6_exactly_once import ExactlyOnce
-from .p7_fair import Fair
-from .p8_loss_told import LossTold
-from .p9_definite import Definite
-from .p10_bounded import Bounded
+from .p7_fair import Fairness
+from .p8_loss_told import LossReported
+from .p9_definite import DefiniteOutcomes
+from .p10_bounded import ResourceBounds
 from .p11_hostile_input import HostileInput
-from .serves import Serves
-from .stops import Stops
-from .wide_p1_restored import WideRestored
-from .wide_p3_ended import WideEnded
-from .wide_p3_exclusion import WideClosed, WideExclusion
-from .wide_p4_configured import WideConfigured
-from .wide_p4_pinned import WidePinned
-from .wide_p4_told import WideTold
-from .wide_p5_registers import WideRegisters
-from .wide_p6_named import WideNamed, WideStolen, WideTransactions
-from .wide_p7_fair import WideDeadlocks, WideFair
-from .wide_p10_bounded import WideBounded
+from .serves import Availability
+from .stops import NoInternalErrors
+from .wide_p1_restored import RestoreEquivalence
+from .wide_p3_ended import EndedSessions
+from .wide_p3_exclusion import FullModelExclusion, LockDelay
+from .wide_p4_configured import NamespaceSettings
+from .wide_p4_pinned import PinnedLeases
+from .wide_p4_told import HolderNotified
+from .wide_p5_registers import FencedRegisters
+from .wide_p6_named import AtomicTransactions, SessionTakeover, TargetedEffects
+from .wide_p7_fair import DeadlockDetection, FullModelFairness
+from .wide_p10_bounded import FullModelBounds
 
-WIDE: tuple[type[Checker], ...] = (
-    WideRestored,
-    WideExclusion,
-    WideClosed,
-    WideEnded,
-    WidePinned,
-    WideConfigured,
-    WideTold,
-    WideRegisters,
-    WideTransactions,
-    WideNamed,
-    WideStolen,
-    WideFair,
-    WideDeadlocks,
-    WideBounded,
+FULL_MODEL: tuple[type[Checker], ...] = (
+    RestoreEquivalence,
+    FullModelExclusion,
+    LockDelay,
+    EndedSessions,
+    PinnedLeases,
+    NamespaceSettings,
+    HolderNotified,
+    FencedRegisters,
+    AtomicTransactions,
+    TargetedEffects,
+    SessionTakeover,
+    FullModelFairness,
+    DeadlockDetection,
+    FullModelBounds,
 )
-"""Checkers of wide worlds, whose programs use the whole lease model."""
+"""Checkers for worlds whose applications use the full lease model."""
 
 ALL: tuple[type[Checker], ...] = (
     Agreement,
-    VotesRemembered,
-    Durable,
+    RollbackSafety,
+    Durability,
     Exclusion,
-    AtLeast,
-    TokensGrow,
-    Fenced,
+    MinimumDuration,
+    MonotonicTokens,
+    Fencing,
     ExactlyOnce,
-    Fair,
-    LossTold,
-    Definite,
-    Bounded,
+    Fairness,
+    LossReported,
+    DefiniteOutcomes,
+    ResourceBounds,
     HostileInput,
     Linearizable,
-    Stops,
-    Serves,
-    Operated,
-    *WIDE,
+    NoInternalErrors,
+    Availability,
+    OperatorSafety,
+    *FULL_MODEL,
 )
-"""In the order of the promises. The world itself checks liveness."""
+"""Ordered by guarantee. The world itself checks liveness."""
 
 BY_NAME = {checker.__name__: checker for checker in ALL}

@@ -12,7 +12,7 @@ from lessor.core.wire.results import NotHeld, Released, Renewed
 from ..clock import MS
 from ..history import Op, Verdict
 from .base import Checker
-from .p4_at_least import WHOLE_MS
+from .p4_at_least import ROUNDING_MS
 
 if TYPE_CHECKING:
     from ..world import World
@@ -21,20 +21,19 @@ DRIFT = limits.CLOCK_RATE_DRIFT_PPM / 1_000_000
 
 
 class Linearizable(Checker):
-    """Judges only the requests and answers of programs after the end of the world; does not know the log."""
+    """Checks the clients' requests and responses after the run, without access to the log."""
 
     promise = "linearizability"
-    wide = False
+    full_model = False
 
     def finished(self) -> None:
-        """Judge each name."""
-        # each cluster has its own history; this is that of the last one
+        # each cluster has its own history; check only the last one
         since_us = self.world.replacement.since_us
-        ops = [op for op in self.world.history.ops if not (op.of_former or 0 < op.end_us < since_us)]
-        # a client that never heard the former cluster cannot know that a token is of it, and may release a new lease
-        stale = [op for op in self.world.history.ops if op.of_former and op.kind == "release"]
+        ops = [op for op in self.world.history.ops if not (op.from_former_cluster or 0 < op.end_us < since_us)]
+        # a client that never contacted the former cluster cannot recognize its tokens, and may release a new lease
+        stale = [op for op in self.world.history.ops if op.from_former_cluster and op.kind == "release"]
         for name in dict.fromkeys(op.name for op in ops if op.kind == "acquire"):
-            _Lock(self, name, [op for op in ops if op.name == name], stale).judge()
+            _Lock(self, name, [op for op in ops if op.name == name], stale).check()
 
 
 class _Lock:
@@ -50,8 +49,8 @@ class _Lock:
             if op.kind in ("release", "renew"):
                 self.by_token.setdefault(op.token, []).append(op)
 
-    def judge(self) -> None:
-        """Give every grant and every end its earliest time; none may come after the call that reported it."""
+    def check(self) -> None:
+        """Assign each grant and release its earliest possible time, which must not be after its call returned."""
         free_us = 0
         world: World = self.checker.world
         for grant in self.grants:
@@ -64,26 +63,26 @@ class _Lock:
 
     def _earliest_end(self, grant: Op, taken_us: int, world: "World") -> int:
         """Return the earliest possible end of the grant."""
-        slack_us = WHOLE_MS * MS
-        about = self.by_token.get(grant.token, [])
-        # by any release, since the client retries a failed one; or with the session; or after it was lost
-        gives_back = [op.start_us for op in about if op.kind == "release"]
-        gives_back += [op.start_us for op in self.stale if op.token == grant.token and op.result == Released()]
-        gives_back += [grant.lost_us] if grant.lost_us else []
-        gives_back += [
+        slack_us = ROUNDING_MS * MS
+        related = self.by_token.get(grant.token, [])
+        # it may end by any release (the client retries failed ones), with its session, or after a reported loss
+        release_times = [op.start_us for op in related if op.kind == "release"]
+        release_times += [op.start_us for op in self.stale if op.token == grant.token and op.result == Released()]
+        release_times += [grant.lost_us] if grant.lost_us else []
+        release_times += [
             op.start_us
             for op in world.history.ops
-            if op.kind == "close" and op.client == grant.client and (op.end_us >= taken_us or _may_yet_happen(op))
+            if op.kind == "close" and op.client == grant.client and (op.end_us >= taken_us or _may_still_apply(op))
         ]
         held_until_us = taken_us
         if grant.ttl_ms:
             held_until_us = grant.start_us + int(grant.ttl_ms * MS / (1 + DRIFT)) - slack_us
-        for op in about:
+        for op in related:
             if op.kind == "renew" and isinstance(op.result, Renewed):
                 held_until_us = max(held_until_us, op.start_us + int(op.ttl_ms * MS / (1 + DRIFT)) - slack_us)
-        given_back_us = min((max(start_us, taken_us) for start_us in gives_back), default=None)
-        earliest_us = held_until_us if given_back_us is None else min(held_until_us, given_back_us)
-        for op in about:
+        released_us = min((max(start_us, taken_us) for start_us in release_times), default=None)
+        earliest_us = held_until_us if released_us is None else min(held_until_us, released_us)
+        for op in related:
             # a success shows that it was held at least when that call started
             if isinstance(op.result, Renewed | Released):
                 earliest_us = max(earliest_us, op.start_us)
@@ -92,5 +91,5 @@ class _Lock:
         return max(earliest_us, taken_us)
 
 
-def _may_yet_happen(op: Op) -> bool:
+def _may_still_apply(op: Op) -> bool:
     return op.verdict in (Verdict.PENDING, Verdict.UNKNOWN)

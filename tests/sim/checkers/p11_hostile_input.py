@@ -14,13 +14,12 @@ class HostileInput(Checker):
 
     promise = "P11"
 
-    def hostile(self, node: "Node", what: str, reached: Sequence[Any], counted: int, error: Exception | None) -> None:
-        """Check the result of one packet."""
+    def hostile(self, node: "Node", kind: str, reached: Sequence[Any], counted: int, error: Exception | None) -> None:
         if error is not None:
-            raise self.fail(f"node {node.number} raises on {what}: {error!r}") from error
-        if what == "flipped bits":
+            raise self.fail(f"node {node.number} raises on {kind}: {error!r}") from error
+        if kind == "flipped bits":
             return  # the other messages in the packet are valid
         if reached:
-            raise self.fail(f"node {node.number} accepts {what}: {reached}")
+            raise self.fail(f"node {node.number} accepts {kind}: {reached}")
         if not counted:
-            raise self.fail(f"node {node.number} does not count {what}")
+            raise self.fail(f"node {node.number} does not count {kind}")

@@ -12,7 +12,7 @@ from lessor.core.wire.entries import Entry
 from lessor.core.wire.events import Event
 from lessor.core.wire.messages import Accept, Chosen, Fetched, Heartbeat, Prepare, WriteVote
 
-from .base import Checker, exactly
+from .base import Checker, fingerprint
 
 if TYPE_CHECKING:
     from ..node import Node
@@ -25,14 +25,13 @@ class Agreement(Checker):
     promise = "P1"
 
     def __init__(self, world: "World") -> None:
-        """Start with nothing proposed."""
         super().__init__(world)
         self.proposed: dict[tuple[int, Ballot], bytes] = {}
-        self.lives: dict[Ballot, tuple[int, int]] = {}
-        self.claimed: dict[Ballot, int] = {}  # up to which slot the leader of a ballot has announced all as chosen
+        self.ballot_owners: dict[Ballot, tuple[int, int]] = {}
+        self.announced_upto: dict[Ballot, int] = {}  # the highest watermark announced under each ballot
         self.states: dict[int, str] = {}
         self.published: dict[int, Event] = {}
-        self.kept_after: int | None = None  # every node must still have the events after this revision
+        self.retained_after: int | None = None  # every node must still have the events after this revision
 
     def started(self, node: "Node") -> None:
         """The journal must have the chosen value of every applied slot, because it would serve it as chosen."""
@@ -40,13 +39,13 @@ class Agreement(Checker):
         for slot, vote in node.acceptor.votes.items():
             if slot <= applied_upto and chosen.get(slot) != vote.entry:
                 raise self.fail(f"node {node.number} starts with a value that was not chosen in applied slot {slot}")
-        self._look_back(node)
+        self._check_event_history(node)
 
     def committed(self, node: "Node", writes: Sequence[Any]) -> None:
-        """A quorum may now have a second value in a slot, or a journal a wrong one in an applied slot."""
+        """Check that no slot has a second chosen value, and that no applied slot was overwritten."""
         referee = self.world.referee
-        if referee.twice is not None:
-            slot, ballot = referee.twice
+        if referee.conflict is not None:
+            slot, ballot = referee.conflict
             raise self.fail(f"a second value was chosen in slot {slot}, under {ballot}")
         votes = node.disk.votes
         for write in writes:  # a truncation at a node's start comes before there is an acceptor
@@ -63,7 +62,7 @@ class Agreement(Checker):
             self._compare(node, slot)
 
     def _compare(self, node: "Node", slot: int) -> None:
-        state = exactly(node.learner.state)
+        state = fingerprint(node.learner.state)
         if self.states.setdefault(slot, state) != state:
             raise self.fail(f"node {node.number} has a different state after slot {slot}")
 
@@ -76,18 +75,21 @@ class Agreement(Checker):
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         """From the slot with the new state version on, nodes save the events and send them with snapshots."""
         state = self.world.referee.state
-        if self.kept_after is None and state.header.version >= versions.EVENTS_ARE_SAVED:
-            self.kept_after = state.revision
+        if self.retained_after is None and state.header.version >= versions.EVENTS_ARE_SAVED:
+            self.retained_after = state.revision
 
-    def _look_back(self, node: "Node") -> None:
+    def _check_event_history(self, node: "Node") -> None:
         """A node's past events must be the published ones, complete up to its newest revision."""
         state = node.learner.state
-        known = state.history.after(0)
-        self.events(node, known)
-        first = state.revision - len(known) + 1
-        if [event.revision for event in known] != list(range(first, state.revision + 1)):
+        events = state.history.after(0)
+        self.events(node, events)
+        first = state.revision - len(events) + 1
+        if [event.revision for event in events] != list(range(first, state.revision + 1)):
             raise self.fail(f"node {node.number} lacks events between {first} and {state.revision}")
-        if self.kept_after is not None and first > max(self.kept_after, state.revision - limits.EVENTS_KEPT) + 1:
+        if (
+            self.retained_after is not None
+            and first > max(self.retained_after, state.revision - limits.EVENTS_KEPT) + 1
+        ):
             raise self.fail(f"node {node.number} has lost the events before revision {first}")
 
     def acceptor_sends(self, node: "Node", sends: Sequence[Send]) -> None:
@@ -101,41 +103,43 @@ class Agreement(Checker):
                     raise self.fail(f"node {node.number} serves a value in slot {vote.slot} that was not chosen")
 
     def proposer_sends(self, node: "Node", sends: Sequence[Send]) -> None:
-        """A ballot belongs to one life of one node, with one value per slot; no leader announces what others chose."""
-        life = (node.number, node.life)
+        """A ballot belongs to one boot of one node, has one value per slot, and announces only its own slots."""
+        boot = (node.number, node.boot)
         for send in sends:
             message = send.message
             if type(message) is Prepare:
                 remote = type(send.to) is Address and send.to.node != node.number
-                if remote and self.lives.setdefault(message.ballot, life) != life:
+                if remote and self.ballot_owners.setdefault(message.ballot, boot) != boot:
                     raise self.fail(f"ballot {message.ballot} was prepared in two lives")
             elif type(message) is Accept:
-                if self.lives.setdefault(message.ballot, life) != life:
+                if self.ballot_owners.setdefault(message.ballot, boot) != boot:
                     raise self.fail(f"a value under {message.ballot} by a node that has not prepared it")
                 if self.proposed.setdefault((message.slot, message.ballot), message.entry) != message.entry:
                     raise self.fail(f"two values were proposed in slot {message.slot} under {message.ballot}")
-                self._claims(message.ballot, message.chosen_upto)
+                self._check_announcement(message.ballot, message.chosen_upto)
             elif type(message) is Heartbeat and not message.steps_down:
-                self._claims(message.ballot, message.chosen_upto)
+                self._check_announcement(message.ballot, message.chosen_upto)
 
-    def _claims(self, ballot: Ballot, chosen_upto: int) -> None:
-        """Followers apply what they accepted from a leader in the slots that it announces as chosen.
+    def _check_announcement(self, ballot: Ballot, chosen_upto: int) -> None:
+        """Check that a leader does not announce a slot that was chosen under a higher ballot.
 
-        In a slot that was chosen under a higher ballot, the value may be a different one.
+        Followers would apply the value that they accepted from this leader, which may differ from the chosen one.
         """
-        before = self.claimed.get(ballot, 0)
+        before = self.announced_upto.get(ballot, 0)
         if chosen_upto > before:
-            self.claimed[ballot] = chosen_upto
-            under = self.world.referee.chosen_under
+            self.announced_upto[ballot] = chosen_upto
+            ballots = self.world.referee.chosen_under
             for slot in range(before + 1, chosen_upto + 1):
-                if under.get(slot, ballot) > ballot:
-                    raise self.fail(f"the leader of {ballot} claims slot {slot}, which was chosen under {under[slot]}")
+                if ballots.get(slot, ballot) > ballot:
+                    raise self.fail(
+                        f"the leader of {ballot} claims slot {slot}, which was chosen under {ballots[slot]}"
+                    )
 
     def finished(self) -> None:
-        """At rest, all nodes have the same state."""
+        """After convergence, all nodes must have the same state."""
         snapshots = {number: node.learner.state.snapshot() for number, node in self.world.nodes.items()}
         for number, snapshot in snapshots.items():
             if snapshot != snapshots[min(snapshots)]:
                 raise self.fail(f"node {number} has a different state than node {min(snapshots)} at rest")
         for node in self.world.nodes.values():
-            self._look_back(node)
+            self._check_event_history(node)

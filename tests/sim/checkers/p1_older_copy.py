@@ -1,4 +1,4 @@
-"""P1: a node whose disk was restored from an older copy does not vote while a peer remembers more."""
+"""P1: a node whose disk was rolled back does not vote while a peer has seen a later journal position."""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
@@ -12,15 +12,14 @@ if TYPE_CHECKING:
     from ..node import Node
 
 
-class VotesRemembered(Checker):
+class RollbackSafety(Checker):
     """The node has lost promises and votes, so a majority with it may not know what was chosen."""
 
     promise = "P1"
 
     def acceptor_sends(self, node: "Node", sends: Sequence[Send]) -> None:
-        """Check who votes."""
-        older = self.world.older_copy
-        if older.votes_count and node is older.node:
+        older = self.world.disk_rollback
+        if older.must_not_vote and node is older.node:
             for send in sends:
                 if isinstance(send.message, Promise | Accepted):
                     raise self.fail(f"node {node.number} votes with an older copy of its disk: {send.message}")

@@ -24,38 +24,37 @@ if TYPE_CHECKING:
     from ..node import Node
 
 
-class Durable(Checker):
+class Durability(Checker):
     """Compares each message of an acceptor and each ballot of a proposer with the node's own disk."""
 
     promise = "P2"
 
     def acceptor_sends(self, node: "Node", sends: Sequence[Send]) -> None:
-        """Check each claim when it is sent."""
         disk = node.disk
         for send in sends:
             match send.message:
                 case Promise(ballot, _, _, votes, _, truncated_upto):
-                    held = all(_known(disk, vote) for vote in votes)
-                    held = held and disk.promised >= ballot and disk.truncated_upto >= truncated_upto
+                    durable = all(_is_on_disk(disk, vote) for vote in votes)
+                    durable = durable and disk.promised >= ballot and disk.truncated_upto >= truncated_upto
                 case Accepted(ballot, _, slot):
                     vote = disk.votes.get(slot)
-                    held = disk.promised >= ballot and (
+                    durable = disk.promised >= ballot and (
                         slot <= disk.truncated_upto or (vote is not None and vote.ballot >= ballot)
                     )
                 case Learn(vote):
-                    held = _known(disk, vote)
+                    durable = _is_on_disk(disk, vote)
                 case Chosen(vote):
-                    mine = disk.votes.get(vote.slot)
-                    held = (mine is not None and mine.entry == vote.entry) or vote.slot <= disk.truncated_upto
+                    stored = disk.votes.get(vote.slot)
+                    durable = (stored is not None and stored.entry == vote.entry) or vote.slot <= disk.truncated_upto
                 case Refuse(_, _, promised):
-                    held = disk.promised >= promised
+                    durable = disk.promised >= promised
                 case Fetched(_, votes, _):
-                    held = all(_known(disk, vote) for vote in votes)
+                    durable = all(_is_on_disk(disk, vote) for vote in votes)
                 case Watermark(ballot, _):
-                    held = disk.promised >= ballot
+                    durable = disk.promised >= ballot
                 case _:
-                    held = True
-            if not held:
+                    durable = True
+            if not durable:
                 raise self.fail(f"acceptor {node.number} claims what is not on its disk: {send.message}")
 
     def proposer_sends(self, node: "Node", sends: Sequence[Send]) -> None:
@@ -70,7 +69,7 @@ class Durable(Checker):
                 )
 
 
-def _known(disk: Disk, vote: Vote) -> bool:
+def _is_on_disk(disk: Disk, vote: Vote) -> bool:
     """Return whether a vote is on the disk, or was replaced or deleted as chosen by the same transaction."""
-    mine = disk.votes.get(vote.slot)
-    return vote.slot <= disk.truncated_upto or (mine is not None and (mine == vote or mine.ballot > vote.ballot))
+    stored = disk.votes.get(vote.slot)
+    return vote.slot <= disk.truncated_upto or (stored is not None and (stored == vote or stored.ballot > vote.ballot))

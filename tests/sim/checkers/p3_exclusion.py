@@ -11,17 +11,17 @@ from .base import Checker
 if TYPE_CHECKING:
     from ..client import SimClient
     from ..history import Op
-    from ..ledger import ClaimStory
+    from ..ledger import ClaimHistory
 
 
 class Exclusion(Checker):
-    """While a program may consider a lease held, its grant exists in the log, and no other for that name does."""
+    """As long as a client may consider a lease held, it must be the only live grant of that name in the log."""
 
     promise = "P3"
-    wide = False
+    full_model = False
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
-        """By its own clock, the previous holder must have stopped before anybody else is granted the name."""
+        """The previous holder's local deadline must have passed before the name is granted again."""
         ledger = self.world.ledger
         for event in outcome.events:
             if event.kind != "granted":
@@ -32,55 +32,55 @@ class Exclusion(Checker):
                 raise self.fail(f"{name!r} is granted to tokens {sorted(live)} at once")
             for client in self.world.clients:
                 for record in client.protocol.leases.values():
-                    if not _is_of(record, ledger.grants[event.token]) and "/".join(record.path) == name:
-                        self._must_not_believe(client, record, event.token)
+                    if not _is_same_grant(record, ledger.grants[event.token]) and "/".join(record.path) == name:
+                        self._check_not_held(client, record, event.token)
 
-    def _must_not_believe(self, client: "SimClient", record: LeaseRecord, token: int) -> None:
-        excused = self._excused(client, record, self.world.ledger.grants.get(record.token))
-        if not client.believes(record) or (excused and not self.world.replacement.waits_for_former_leases):
+    def _check_not_held(self, client: "SimClient", record: LeaseRecord, token: int) -> None:
+        exempt = self._is_exempt(client, record, self.world.ledger.grants.get(record.token))
+        if not client.considers_held(record) or (exempt and not self.world.replacement.waits_for_former_leases):
             return
-        left_ms = client.protocol.safe_until_ms(record) - client.clock.exactly_ms(self.world.now_us)
+        left_ms = client.protocol.safe_until_ms(record) - client.clock.exact_ms(self.world.now_us)
         raise self.fail(
             f"{'/'.join(record.path)!r} is granted as token {token} while client {client.number} "
             f"still holds token {record.token} for {left_ms:.3f} ms"
         )
 
-    def _excused(self, client: "SimClient", record: LeaseRecord, story: "ClaimStory | None") -> bool:
+    def _is_exempt(self, client: "SimClient", record: LeaseRecord, grant: "ClaimHistory | None") -> bool:
         """Return whether a client may still consider an ended lease held."""
-        if story is not None and story.ending == "expired" and self.world.clocks_slewed:
+        if grant is not None and grant.ending == "expired" and self.world.clocks_slewed:
             self.world.mark("a lease believed in too long by a slewed clock")
             return True
         # another client with the token has released it
-        released = story is not None and story.ending == "released" and story.token in self.released_by_others
-        return released or self.world.replacement.excuses(client, record)
+        released = grant is not None and grant.ending == "released" and grant.token in self.released_by_others
+        return released or self.world.replacement.is_exempt(client, record)
 
     @property
     def released_by_others(self) -> dict[int, None]:
-        """The tokens released by a program that did not hold them."""
+        """The tokens released by an application that did not hold them."""
         return self.world.released_by_others
 
     def client_turn(self, client: "SimClient") -> None:
         """After each turn of a client's engine, all its held leases must exist."""
         for record in client.protocol.leases.values():
-            self._must_live(client, record)
+            self._check_grant_exists(client, record)
 
-    def ended(self, op: "Op") -> None:
-        """A lease returned to a program exists or has already ended."""
+    def call_ended(self, op: "Op") -> None:
+        """A lease returned to an application must exist, unless the client knows that it has ended."""
         if op.kind == "acquire" and isinstance(op.result, LeaseRecord):
             client = next(client for client in self.world.clients if client.number == op.client)
-            self._must_live(client, op.result)
+            self._check_grant_exists(client, op.result)
 
-    def _must_live(self, client: "SimClient", record: LeaseRecord) -> None:
-        story = self.world.ledger.grants.get(record.token)
-        if story is not None and not _is_of(record, story):
-            story = None  # it was granted by another cluster
-        if story is not None and story.ended_us is None:
+    def _check_grant_exists(self, client: "SimClient", record: LeaseRecord) -> None:
+        grant = self.world.ledger.grants.get(record.token)
+        if grant is not None and not _is_same_grant(record, grant):
+            grant = None  # it was granted by another cluster
+        if grant is not None and grant.ended_us is None:
             return
-        if client.believes(record) and not self._excused(client, record, story):
-            ended = "was never granted" if story is None else f"has ended ({story.ending})"
+        if client.considers_held(record) and not self._is_exempt(client, record, grant):
+            ended = "was never granted" if grant is None else f"has ended ({grant.ending})"
             raise self.fail(f"client {client.number} holds token {record.token}, which {ended}")
 
 
-def _is_of(record: LeaseRecord, story: "ClaimStory") -> bool:
+def _is_same_grant(record: LeaseRecord, grant: "ClaimHistory") -> bool:
     """Return whether a lease is this grant; the token alone does not identify it after a cluster was replaced."""
-    return (record.token, record.holder) == (story.token, story.holder)
+    return (record.token, record.holder) == (grant.token, grant.holder)

@@ -16,20 +16,19 @@ if TYPE_CHECKING:
     from ..node import Node
     from ..world import World
 
-WHOLE_MS = 1
-"""Between two moments, a clock in whole milliseconds may show up to one more than has passed, so a lease may end
-early by less than one. (Clients subtract it from their deadlines.)"""
+ROUNDING_MS = 1
+"""A clock with millisecond resolution can overstate an interval by up to 1 ms, so a lease may end that much early.
+Clients subtract this from their deadlines."""
 
 DRIFT = limits.CLOCK_RATE_DRIFT_PPM / 1_000_000
 
 
-class AtLeast(Checker):
+class MinimumDuration(Checker):
     """The lease clock never advances more than true time between two slots, and no grant expires early."""
 
     promise = "P4"
 
     def __init__(self, world: "World") -> None:
-        """Start with the clock at zero."""
         super().__init__(world)
         self.ahead_ms = 0.0  # the least that the lease clock was ahead of true time after any slot
         self.safe_until_us: dict[int, int] = {}  # by token, in true time
@@ -51,28 +50,28 @@ class AtLeast(Checker):
             stamped_us = world.referee.stamped_us.get((slot, entry.term))
             if stamped_us is not None:
                 ahead_ms = state.clock_ms - stamped_us / MS * (1 + DRIFT)
-                if ahead_ms > self.ahead_ms + WHOLE_MS:
+                if ahead_ms > self.ahead_ms + ROUNDING_MS:
                     raise self.fail(
                         f"the lease clock ran {ahead_ms - self.ahead_ms:.3f} ms more than true time by slot {slot}"
                     )
                 self.ahead_ms = min(self.ahead_ms, ahead_ms)
         for event in outcome.events:
             until_us = self.safe_until_us.get(event.token, 0)
-            if event.kind == "expired" and event.token and world.now_us <= until_us - WHOLE_MS * MS:
+            if event.kind == "expired" and event.token and world.now_us <= until_us - ROUNDING_MS * MS:
                 early_ms = (until_us - world.now_us) / MS
                 raise self.fail(f"token {event.token} expired {early_ms:.3f} ms before its time")
 
-    def ended(self, op: "Op") -> None:
-        """A successful call tells the earliest permitted expiry."""
+    def call_ended(self, op: "Op") -> None:
+        """Record the earliest expiry that a successful call permits."""
         if (op.kind == "acquire" and op.verdict is Verdict.DONE and op.ttl_ms) or (
             op.kind == "renew" and isinstance(op.result, Renewed)
         ):
-            self._until(op.token, op.start_us, op.ttl_ms)
+            self._record_deadline(op.token, op.start_us, op.ttl_ms)
 
-    def _until(self, token: int, start_us: int, ttl_ms: int) -> None:
+    def _record_deadline(self, token: int, start_us: int, ttl_ms: int) -> None:
         until_us = start_us + int(ttl_ms * MS / (1 + DRIFT))
         self.safe_until_us[token] = max(self.safe_until_us.get(token, 0), until_us)
-        story = self.world.ledger.grants.get(token)
-        ended_us = None if story is None or story.ending != "expired" else story.ended_us
-        if ended_us is not None and ended_us <= until_us - WHOLE_MS * MS:
+        grant = self.world.ledger.grants.get(token)
+        ended_us = None if grant is None or grant.ending != "expired" else grant.ended_us
+        if ended_us is not None and ended_us <= until_us - ROUNDING_MS * MS:
             raise self.fail(f"token {token} had expired {(until_us - ended_us) / MS:.3f} ms before its time")

@@ -12,26 +12,24 @@ if TYPE_CHECKING:
     from ..world import World
 
 
-class TokensGrow(Checker):
-    """Checks tokens over the whole life of a world, in the log and as programs receive them."""
+class MonotonicTokens(Checker):
+    """Checks tokens both in the log and as clients receive them."""
 
     promise = "P5"
 
     def __init__(self, world: "World") -> None:
-        """Start below every token."""
         super().__init__(world)
         self.last = 0
-        self.told: dict[int, str] = {}
+        self.holders: dict[int, str] = {}
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
-        """Check every grant."""
         for event in outcome.events:
             if event.kind == "granted":
                 if event.token <= self.last:
                     raise self.fail(f"token {event.token} is granted after token {self.last}")
                 self.last = event.token
 
-    def ended(self, op: "Op") -> None:
-        """No two programs get the same token."""
-        if op.kind == "acquire" and op.token and self.told.setdefault(op.token, op.holder) != op.holder:
-            raise self.fail(f"token {op.token} was given to {self.told[op.token]} and to {op.holder}")
+    def call_ended(self, op: "Op") -> None:
+        """No two holders may receive the same token."""
+        if op.kind == "acquire" and op.token and self.holders.setdefault(op.token, op.holder) != op.holder:
+            raise self.fail(f"token {op.token} was given to {self.holders[op.token]} and to {op.holder}")

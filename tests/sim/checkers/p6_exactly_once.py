@@ -1,4 +1,4 @@
-"""P6: a retried command takes effect once and gets the same answer; a command affects only the grant that it names."""
+"""P6: a retried command takes effect once and gets the same response; a command affects only the grant it names."""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
@@ -18,30 +18,28 @@ if TYPE_CHECKING:
 
 
 class ExactlyOnce(Checker):
-    """Remembers the first answer to every request, and finds for every change the command that named it."""
+    """Records the first response to each request, and traces each change to the command that caused it."""
 
     promise = "P6"
 
     def __init__(self, world: "World") -> None:
-        """Start with nothing answered."""
         super().__init__(world)
-        self.first: dict[tuple[int, int], Result] = {}
-        self.answered: dict[tuple[int, int, int], None] = {}  # by node, its life, and the command's tag
+        self.first_results: dict[tuple[int, int], Result] = {}
+        self.answered: dict[tuple[int, int, int], None] = {}  # keyed by (node, boot, tag)
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
-        """Check the answers and effects of the commands in a slot."""
         commands = self.world.ledger.commands
         if not commands and not outcome.events:
             return
         claimed = 0
         for command, (_, result) in zip(commands, outcome.answers, strict=True):
-            claimed += self._answered(command, result)
-        known = {event.claim: None for event in outcome.events if event.kind in ("queued", "granted")}
-        stories = self.world.ledger.claims
-        begun = sum(stories[claim].claim > self._last_claim for claim in known)
-        self._last_claim = max([self._last_claim, *known])
-        if begun > claimed:
-            raise self.fail(f"slot {slot} began {begun} claims for {claimed} requests")
+            claimed += self._check_result(command, result)
+        claim_ids = {event.claim: None for event in outcome.events if event.kind in ("queued", "granted")}
+        claims = self.world.ledger.claims
+        started = sum(claims[claim].claim > self._last_claim for claim in claim_ids)
+        self._last_claim = max([self._last_claim, *claim_ids])
+        if started > claimed:
+            raise self.fail(f"slot {slot} began {started} claims for {claimed} requests")
         for event in outcome.events:
             if event.kind == "released" and not any(_releases(command, event) for command in commands):
                 raise self.fail(f"token {event.token} was released although no command named it")
@@ -53,28 +51,28 @@ class ExactlyOnce(Checker):
                 raise self.fail(f"token {event.token} was renewed although no command named it")
 
     def learner_sends(self, node: "Node", sends: Sequence[Send]) -> None:
-        """A gateway gets one answer to each command that it forwarded, and none to commands of others."""
+        """A gateway must get one response per command that it forwarded, and none for other gateways' commands."""
         for send in sends:
             if type(send.message) is not Applied:
                 continue
             if send.message.ballot.node != node.number:
                 raise self.fail(f"node {node.number} answers for the leader of {send.message.ballot}")
             for tag, _ in send.message.answers:
-                key = (node.number, node.life, tag)
+                key = (node.number, node.boot, tag)
                 if tag and key in self.answered:
                     raise self.fail(f"node {node.number} answers command {tag} twice")
                 self.answered[key] = None
 
     _last_claim = 0
 
-    def _answered(self, command: Command, result: Result) -> int:
-        """Compare with the first answer; return 1 if a claim may have started."""
+    def _check_result(self, command: Command, result: Result) -> int:
+        """Compare a result with the first one for this request. Return 1 if it may have created a claim."""
         if isinstance(command.operation, REPEATABLE) or isinstance(result, Failed):
             return 0
         key = (command.session, command.number)
-        first = self.first.get(key)
+        first = self.first_results.get(key)
         if first is None:
-            self.first[key] = result
+            self.first_results[key] = result
             return int(isinstance(command.operation, Claim) and isinstance(result, ClaimStatus))
         self.world.mark("a retry that found its answer")
         if first != result:

@@ -12,20 +12,18 @@ if TYPE_CHECKING:
     from ..world import World
 
 
-class Fair(Checker):
+class Fairness(Checker):
     """Keeps its own queue for every name."""
 
     promise = "P7"
-    wide = False
+    full_model = False
 
     def __init__(self, world: "World") -> None:
-        """Start with empty queues."""
         super().__init__(world)
         self.queues: dict[str, list[int]] = {}
         self.granted: dict[int, None] = {}
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
-        """Follow the events of a slot."""
         touched: dict[str, None] = {}
         for event in outcome.events:
             if not event.claim:

@@ -8,13 +8,12 @@ if TYPE_CHECKING:
     from ..client import SimClient
 
 
-class LossTold(Checker):
+class LossReported(Checker):
     """After each turn of a client's engine, no held lease is past its deadline, and the engine wakes for the next."""
 
     promise = "P8"
 
     def client_turn(self, client: "SimClient") -> None:
-        """Check all held leases of a client."""
         protocol = client.protocol
         if not protocol.leases:
             return
@@ -22,7 +21,7 @@ class LossTold(Checker):
         for record in protocol.leases.values():
             until_ms = protocol.safe_until_ms(record)
             if protocol.closed and record.detached:
-                continue  # with the token, another client has the lease; this client reports nothing any more
+                continue  # the lease now belongs to whoever has the token
             if wake_at_ms is None or wake_at_ms > max(until_ms, now_ms):
                 raise self.fail(
                     f"client {client.number} sleeps until {wake_at_ms} ms, past {until_ms} ms, when token "

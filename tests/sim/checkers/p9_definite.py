@@ -14,26 +14,25 @@ if TYPE_CHECKING:
     from ..world import World
 
 
-class Definite(Checker):
+class DefiniteOutcomes(Checker):
     """Traces every grant to its call by the holder name, which is unique to the call."""
 
     promise = "P9"
 
     def __init__(self, world: "World") -> None:
-        """Start with nothing denied."""
         super().__init__(world)
         self.denied: dict[str, Op] = {}
         self.refused: dict[int, Op] = {}  # releases that definitely failed, by token
 
-    def ended(self, op: "Op") -> None:
+    def call_ended(self, op: "Op") -> None:
         """Compare the result of a call with the log."""
         ledger = self.world.ledger
         if op.verdict is Verdict.NOT_DONE and op.kind == "acquire":
             self.world.mark("a definite no")
             self.denied[op.holder] = op
-            for story in ledger.by_holder.get(op.holder, ()):
-                if story.token and story.ended_us is None:
-                    raise self.fail(f"{op} was told that it is definitely not held, but holds token {story.token}")
+            for claim in ledger.by_holder.get(op.holder, ()):
+                if claim.token and claim.ended_us is None:
+                    raise self.fail(f"{op} was told that it is definitely not held, but holds token {claim.token}")
         elif op.verdict is Verdict.NOT_DONE and op.kind == "release" and not isinstance(op.result, NotHeld):
             self.world.mark("a release that certainly did not happen")
             self.refused[op.token] = op
@@ -50,17 +49,17 @@ class Definite(Checker):
             if event.kind == "granted" and event.holder in self.denied:
                 raise self.fail(f"token {event.token} is granted to {self.denied[event.holder]}")
             if event.kind == "released" and event.token in self.refused and not self.world.options.wide:
-                # in a wide world, others may have ended it: in a transaction, or with the session that took it over
-                self._must_have_asked_again(event.token)
+                # in a full-model world, a transaction or a session takeover may also have ended it
+                self._check_released_otherwise(event.token)
 
-    def _must_have_asked_again(self, token: int) -> None:
-        """The release may come from another call, or from the client itself, after a loss or at a close."""
+    def _check_released_otherwise(self, token: int) -> None:
+        """Check that the release came from another call, or from the client itself after a loss or on close."""
         refused = self.refused[token]
         for op in self.world.history.ops:
-            again = op is not refused and op.kind == "release" and op.token == token
+            retried = op is not refused and op.kind == "release" and op.token == token
             late = op.start_us >= refused.start_us or op.verdict is Verdict.UNKNOWN  # it may still take effect
             closed = op.kind == "close" and op.client == refused.client and late
             lost = op.kind == "acquire" and op.token == token and op.lost_us
-            if again or closed or lost:
+            if retried or closed or lost:
                 return
         raise self.fail(f"token {token} is released although {refused} was told that it definitely would not be")

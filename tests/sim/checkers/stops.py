@@ -1,4 +1,4 @@
-"""No node stops by itself while its disk is healthy: its assertions hold on any network and with any clients."""
+"""A node with a healthy disk never crashes: its assertions hold under any network and client behaviour."""
 
 from lessor.core.effects import Role
 
@@ -6,12 +6,11 @@ from ..node import Node
 from .base import Checker
 
 
-class Stops(Checker):
-    """In addition to P1 to P11: a failed assertion of the product is a bug, even if the node stops safely."""
+class NoInternalErrors(Checker):
+    """Treats any exception in a core as a bug, even if the node stops safely."""
 
     promise = "stops"
 
     def role_failed(self, node: Node, role: Role, error: Exception) -> None:
-        """Fail with the error."""
-        what = f"the {role.name.lower()} of node {node.number} raised {type(error).__name__}: {error}"
-        raise self.fail(what) from error
+        detail = f"the {role.name.lower()} of node {node.number} raised {type(error).__name__}: {error}"
+        raise self.fail(detail) from error

@@ -9,20 +9,19 @@ from lessor.core.wire.entries import Entry
 
 from ..ledger import ENDINGS
 from .base import Checker
-from .wide_view import View, look, observes
+from .wide_view import View, is_observer, slot_views
 
 if TYPE_CHECKING:
     from ..world import World
 
 
-class WideBounded(Checker):
+class FullModelBounds(Checker):
     """Counts all records and walks through every queue."""
 
     promise = "P10"
-    wide = True
+    full_model = True
 
     def __init__(self, world: "World") -> None:
-        """Start with nothing."""
         super().__init__(world)
         self.alive: dict[int, None] = {}
         self.semaphores: dict[tuple[str, tuple[str, ...]], None] = {}
@@ -30,7 +29,7 @@ class WideBounded(Checker):
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         """Compare the existing records with the events so far."""
-        _, view = look(self.world)
+        _, view = slot_views(self.world)
         for event in outcome.events:
             match event.kind:
                 case "queued" | "granted":
@@ -43,75 +42,83 @@ class WideBounded(Checker):
                     self.namespaces[event.namespace] = None
                 case "namespace_dropped":
                     self.namespaces.pop(event.namespace, None)  # one that was never created can be dropped, too
-                    self.semaphores = {place: None for place in self.semaphores if place[0] != event.namespace}
+                    self.semaphores = {key: None for key in self.semaphores if key[0] != event.namespace}
                 case kind if kind in ENDINGS:
                     self.alive.pop(event.claim, None)
                 case _:
                     pass
-        self._same("claims", [one.claim for one in view.claims.values() if not observes(one)], self.alive)
-        self._same("semaphores", view.limits, self.semaphores)
-        self._same("namespaces", view.configs, self.namespaces)
-        self._look_at_lapses(view)
-        self._look_at_queues(view)
-        self._look_at_indexes(view)
+        self._check_equal(
+            "claims", [record.claim for record in view.claims.values() if not is_observer(record)], self.alive
+        )
+        self._check_equal("semaphores", view.limits, self.semaphores)
+        self._check_equal("namespaces", view.configs, self.namespaces)
+        self._check_tombstones(view)
+        self._check_queues(view)
+        self._check_indexes(view)
 
-    def _same(self, what: str, found: Any, wanted: Any) -> None:
-        if sorted(found) != sorted(wanted):
-            raise self.fail(f"{what}: found {sorted(found)}, expected {sorted(wanted)}")
+    def _check_equal(self, label: str, actual: Any, expected: Any) -> None:
+        if sorted(actual) != sorted(expected):
+            raise self.fail(f"{label}: found {sorted(actual)}, expected {sorted(expected)}")
 
-    def _look_at_lapses(self, view: View) -> None:
-        opened = [lapsed for lapsed in view.lapses if not lapsed.closed_until_ms]
-        if len(opened) > limits.LAPSED_MAX:
-            raise self.fail(f"{len(opened)} ended leases are stored, more than {limits.LAPSED_MAX}")
-        for lapsed in view.lapses:
-            late = not lapsed.closed_until_ms and lapsed.ended_at_ms + limits.LAPSED_KEPT_MS < view.clock_ms
-            if late and self.world.ledger.commands:  # the last batch has deleted old ones
-                raise self.fail(f"{lapsed} is stored too long, at {view.clock_ms} ms")
-            if lapsed.closed_until_ms and lapsed.closed_until_ms <= view.clock_ms:
-                raise self.fail(f"{lapsed} keeps its names closed, at {view.clock_ms} ms")
+    def _check_tombstones(self, view: View) -> None:
+        reopened = [tombstone for tombstone in view.tombstones if not tombstone.closed_until_ms]
+        if len(reopened) > limits.LAPSED_MAX:
+            raise self.fail(f"{len(reopened)} ended leases are stored, more than {limits.LAPSED_MAX}")
+        for tombstone in view.tombstones:
+            overdue = not tombstone.closed_until_ms and tombstone.ended_at_ms + limits.LAPSED_KEPT_MS < view.clock_ms
+            if overdue and self.world.ledger.commands:  # the last batch has deleted old ones
+                raise self.fail(f"{tombstone} is stored too long, at {view.clock_ms} ms")
+            if tombstone.closed_until_ms and tombstone.closed_until_ms <= view.clock_ms:
+                raise self.fail(f"{tombstone} keeps its names closed, at {view.clock_ms} ms")
 
-    def _look_at_queues(self, view: View) -> None:
+    def _check_queues(self, view: View) -> None:
         """Every claim must be in all of its queues and in no other, and the counts at each path must be correct."""
-        wanted: list[tuple[str, str, tuple[str, ...], int]] = []
+        expected: list[tuple[str, str, tuple[str, ...], int]] = []
         for claim in view.claims.values():
-            kind = "observers" if observes(claim) else "held" if claim.token else "waiting"
-            wanted += [(claim.namespace, kind, resource.path, claim.claim) for resource in claim.resources]
-        for lapsed in view.lapses:
-            if lapsed.closed_until_ms:
-                wanted += [(lapsed.namespace, "held", resource.path, lapsed.claim) for resource in lapsed.resources]
+            kind = "observers" if is_observer(claim) else "held" if claim.token else "waiting"
+            expected += [(claim.namespace, kind, resource.path, claim.claim) for resource in claim.resources]
+        for tombstone in view.tombstones:
+            if tombstone.closed_until_ms:
+                expected += [
+                    (tombstone.namespace, "held", resource.path, tombstone.claim) for resource in tombstone.resources
+                ]
         queues = self.world.referee.state.claims.queues
-        found = [
+        actual = [
             (namespace, kind, path, claim)
             for namespace, queue in queues.items()
-            for path, node in _nodes(queue._root, ())
+            for path, node in _walk(queue._root, ())
             for kind in ("held", "waiting", "observers")
             for claim in getattr(node, kind)
         ]
-        self._same("places in queues", found, wanted)
+        self._check_equal("places in queues", actual, expected)
         for namespace, queue in queues.items():
             if queue.empty():
                 raise self.fail(f"namespace {namespace!r} has empty queues")
-            for path, node in _nodes(queue._root, ()):
-                below = [other for where, other in _nodes(node, ()) if where]
+            for path, node in _walk(queue._root, ()):
+                below = [other for subpath, other in _walk(node, ()) if subpath]
                 if path and not (node.held or node.waiting or node.observers or node.children):
                     raise self.fail(f"there is an empty queue for {path}")
                 if node.below_held != sum(len(other.held) for other in below):
                     raise self.fail(f"{node.below_held} claims are counted as held below {path}")
 
-    def _look_at_indexes(self, view: View) -> None:
+    def _check_indexes(self, view: View) -> None:
         state = self.world.referee.state
         claims = state.claims
-        self._same("tokens", claims.by_token, [one.token for one in view.claims.values() if one.token])
-        self._same("tokens of claims", claims._tokens, [one.claim for one in view.held])
+        self._check_equal("tokens", claims.by_token, [record.token for record in view.claims.values() if record.token])
+        self._check_equal("tokens of claims", claims._tokens, [record.claim for record in view.held])
         chains = [number for chain in claims.chains.values() for number in chain]
-        self._same("claims of chains", chains, [one.claim for one in view.claims.values() if one.chain and one.session])
+        self._check_equal(
+            "claims of chains",
+            chains,
+            [record.claim for record in view.claims.values() if record.chain and record.session],
+        )
         for session in state.sessions_open.every():
             number = session.record.session
-            own = [one.claim for one in view.claims.values() if one.session == number]
-            self._same(f"claims of session {number}", session.claims, own)
+            own = [record.claim for record in view.claims.values() if record.session == number]
+            self._check_equal(f"claims of session {number}", session.claims, own)
 
 
-def _nodes(node: Any, path: tuple[str, ...]) -> "Iterator[tuple[tuple[str, ...], Any]]":
+def _walk(node: Any, path: tuple[str, ...]) -> "Iterator[tuple[tuple[str, ...], Any]]":
     yield path, node
     for segment, child in node.children.items():
-        yield from _nodes(child, (*path, segment))
+        yield from _walk(child, (*path, segment))

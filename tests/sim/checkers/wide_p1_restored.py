@@ -12,33 +12,32 @@ from lessor.core.wire.results import ClaimPage, Result
 
 from ...support.lease_histories import wrongly_missed
 from ...support.other_python import another_python
-from .base import Checker, exactly
+from .base import Checker, fingerprint
 
 if TYPE_CHECKING:
     from ..world import World
 
-EVERY = 6
+RESTORE_EVERY_SLOTS = 6
 
 
 def _unordered(result: Result) -> object:
-    """Return a result without the order in which claims below a path are described, which is undefined."""
+    """Normalize a result: the order of claims below a path is undefined."""
     if isinstance(result, ClaimPage):
-        return sorted(result.claims, key=lambda one: one.claim), result.waiting, result.revision, result.about
+        return sorted(result.claims, key=lambda claim: claim.claim), result.waiting, result.revision, result.about
     return result
 
 
-def _flows(state: LeaseState) -> object:
-    return {flow: list(claims) for flow, claims in state.claims.chains.items()}
+def _claims_by_task(state: LeaseState) -> object:
+    return {task: list(claims) for task, claims in state.claims.chains.items()}
 
 
-class WideRestored(Checker):
+class RestoreEquivalence(Checker):
     """Keeps a twin of the state that is restored from a snapshot every few slots."""
 
     promise = "P1"
-    wide = True
+    full_model = True
 
     def __init__(self, world: "World") -> None:
-        """Start with the empty state."""
         super().__init__(world)
         self.twin = LeaseState()
 
@@ -51,27 +50,33 @@ class WideRestored(Checker):
         state = self.world.referee.state
         try:
             with another_python() if state.header.version >= versions.CODES else nullcontext():
-                other = self.twin.apply(slot, entry)
+                twin_outcome = self.twin.apply(slot, entry)
         except Exception as error:
             raise self.fail(f"slot {slot}: after a restart it could not be applied: {error!r}") from error
-        if other.events != outcome.events:
+        if twin_outcome.events != outcome.events:
             raise self.fail(
-                f"slot {slot}: after a restart there would be the events {other.events}, not {outcome.events}"
+                f"slot {slot}: after a restart there would be the events {twin_outcome.events}, not {outcome.events}"
             )
-        if other.notices != outcome.notices:
-            raise self.fail(f"slot {slot}: after a restart {other.notices} would be pushed, not {outcome.notices}")
-        if wrongly_missed(state, outcome) or wrongly_missed(self.twin, other):
+        if twin_outcome.notices != outcome.notices:
+            raise self.fail(
+                f"slot {slot}: after a restart {twin_outcome.notices} would be pushed, not {outcome.notices}"
+            )
+        if wrongly_missed(state, outcome) or wrongly_missed(self.twin, twin_outcome):
             raise self.fail(f"slot {slot}: events that a node keeps are reported as missed")
-        for command, mine, its in zip(self.world.ledger.commands, outcome.answers, other.answers, strict=True):
+        for command, expected, actual in zip(
+            self.world.ledger.commands, outcome.answers, twin_outcome.answers, strict=True
+        ):
             # each node has its own memory of events
-            if _unordered(mine[1]) != _unordered(its[1]) and not isinstance(command.operation, ReadEvents):
-                raise self.fail(f"slot {slot}: after a restart {command} would be answered {its[1]}, not {mine[1]}")
-        if slot % EVERY == 0:
-            if exactly(self.twin) != exactly(state):
+            if _unordered(expected[1]) != _unordered(actual[1]) and not isinstance(command.operation, ReadEvents):
+                raise self.fail(
+                    f"slot {slot}: after a restart {command} would be answered {actual[1]}, not {expected[1]}"
+                )
+        if slot % RESTORE_EVERY_SLOTS == 0:
+            if fingerprint(self.twin) != fingerprint(state):
                 raise self.fail(f"after slot {slot} the restored state differs")
             try:
                 self.twin = LeaseState.restore(state.snapshot())
             except Malformed as error:
                 raise self.fail(f"after slot {slot} the state cannot be restored: {error}") from error
-            if _flows(self.twin) != _flows(state):  # a search with a limit would find something else
+            if _claims_by_task(self.twin) != _claims_by_task(state):  # the order affects the bounded deadlock search
                 raise self.fail(f"after slot {slot} the claims of a flow are restored in another order")

@@ -6,23 +6,23 @@ from lessor.core.wire.entries import Entry
 from lessor.core.wire.results import ClaimPhase
 
 from .base import Checker
-from .wide_view import look
+from .wide_view import slot_views
 
 
-class WideEnded(Checker):
+class EndedSessions(Checker):
     """Checks each lease that ended because an operator ended its session."""
 
     promise = "P3"
-    wide = True
+    full_model = True
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
-        """Check that the lease counts as broken and its holder is told; `WideClosed` checks the delay."""
+        """Check that the lease is broken and its holder notified. `LockDelay` checks the delay."""
         commands = self.world.ledger.commands
         ended = [one.operation.session for one in commands if isinstance(one.operation, EndSession)]
         if len(commands) != 1 or not ended:
             return  # with other commands in the slot, it may have ended for another reason
-        before, _ = look(self.world)
-        told = [one.status.token for one in outcome.notices if one.status.phase == ClaimPhase.GONE]
+        before, _ = slot_views(self.world)
+        notified = [one.status.token for one in outcome.notices if one.status.phase == ClaimPhase.GONE]
         for event in outcome.events:
             if (
                 event.session != ended[0]
@@ -31,5 +31,5 @@ class WideEnded(Checker):
             ):
                 continue
             self.world.mark("a lease whose session an operator has ended")
-            if event.kind != "broken" or event.token not in told:
+            if event.kind != "broken" or event.token not in notified:
                 raise self.fail(f"slot {slot}: an operator ended the session of token {event.token}: {event.kind}")

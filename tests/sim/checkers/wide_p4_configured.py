@@ -1,4 +1,4 @@
-"""P4 for namespace settings: the ttl of claims, the longest hold, and the grace of sessions."""
+"""P4 for namespace settings: claim TTLs, the maximum hold time, and the session grace period."""
 
 from typing import TYPE_CHECKING
 
@@ -8,7 +8,7 @@ from lessor.core.wire.entries import Entry, Lead
 from lessor.core.wire.results import ClaimStatus
 
 from .base import Checker
-from .wide_view import Once, View, look
+from .wide_view import Deduplicator, View, slot_views
 
 if TYPE_CHECKING:
     from ..world import World
@@ -16,29 +16,28 @@ if TYPE_CHECKING:
 CHANGES = (CreateNamespace, AlterNamespace, DropNamespace)
 
 
-class WideConfigured(Checker):
+class NamespaceSettings(Checker):
     """Compares each claim and each session with its request and with the settings of its namespace."""
 
     promise = "P4"
-    wide = True
+    full_model = True
 
     def __init__(self, world: "World") -> None:
-        """Start with nothing requested."""
         super().__init__(world)
-        self.once = Once()
+        self.deduplicator = Deduplicator()
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         """Check new claims, held ones, and the sessions after a change of leader."""
-        before, after = look(self.world)
-        carried_out = [
+        before, after = slot_views(self.world)
+        executed = [
             (command.operation, result)
-            for command, result in self.once.carried_out(self.world.ledger.commands, outcome)
+            for command, result in self.deduplicator.executed(self.world.ledger.commands, outcome)
         ]
-        changed = {asked.name for asked, _ in carried_out if isinstance(asked, CHANGES)}
-        for asked, result in carried_out:
+        changed = {request.name for request, _ in executed if isinstance(request, CHANGES)}
+        for request, result in executed:
             # a namespace may be dropped and created again in one slot, with a claim in between
-            if isinstance(asked, Claim) and isinstance(result, ClaimStatus) and asked.namespace not in changed:
-                self._look_at_claim(asked, result.claim, after)
+            if isinstance(request, Claim) and isinstance(result, ClaimStatus) and request.namespace not in changed:
+                self._check_claim(request, result.claim, after)
         for claim in after.claims.values():
             if claim.token and claim.max_hold_ms:
                 until_ms = claim.since_ms + claim.max_hold_ms
@@ -60,18 +59,20 @@ class WideConfigured(Checker):
                 if grace_ms:
                     self.world.mark("a session with grace")
 
-    def _look_at_claim(self, asked: Claim, number: int, after: View) -> None:
+    def _check_claim(self, request: Claim, number: int, after: View) -> None:
         claim = after.claims.get(number)
-        config = after.configs.get(asked.namespace)
+        config = after.configs.get(request.namespace)
         if claim is not None:
-            wanted = asked.ttl_ms or (config.default_ttl_ms if config is not None else 0)
-            if claim.ttl_ms != wanted:
-                raise self.fail(f"claim {number} has a ttl of {claim.ttl_ms} ms, not of {wanted} ms")
-            if not asked.ttl_ms and wanted:
+            expected_ms = request.ttl_ms or (config.default_ttl_ms if config is not None else 0)
+            if claim.ttl_ms != expected_ms:
+                raise self.fail(f"claim {number} has a ttl of {claim.ttl_ms} ms, not of {expected_ms} ms")
+            if not request.ttl_ms and expected_ms:
                 self.world.mark("a ttl that the namespace gave")
-        if config is not None and config.ttl_max_ms and asked.ttl_ms > config.ttl_max_ms:
-            raise self.fail(f"claim {number} asked for {asked.ttl_ms} ms, and {config.ttl_max_ms} ms are allowed")
-        closed = [one.namespace for one in after.lapses if one.closed_until_ms]  # counted until their names open
-        there = [*(one.namespace for one in after.claims.values()), *closed].count(asked.namespace)
-        if claim is not None and config is not None and 0 < config.claims_max < there:
-            raise self.fail(f"there are {there} claims in {asked.namespace!r}, and {config.claims_max} are allowed")
+        if config is not None and config.ttl_max_ms and request.ttl_ms > config.ttl_max_ms:
+            raise self.fail(f"claim {number} asked for {request.ttl_ms} ms, and {config.ttl_max_ms} ms are allowed")
+        closed = [
+            record.namespace for record in after.tombstones if record.closed_until_ms
+        ]  # counted until their names open
+        count = [*(record.namespace for record in after.claims.values()), *closed].count(request.namespace)
+        if claim is not None and config is not None and 0 < config.claims_max < count:
+            raise self.fail(f"there are {count} claims in {request.namespace!r}, and {config.claims_max} are allowed")

@@ -8,7 +8,7 @@ from lessor.core.wire.entries import Entry
 from lessor.core.wire.results import Done, Result, Transacted
 
 from .base import Checker
-from .wide_view import Once, Place, View, look
+from .wide_view import Deduplicator, PathKey, View, slot_views
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -17,28 +17,27 @@ if TYPE_CHECKING:
     from ..world import World
 
 
-class WidePinned(Checker):
-    """Keeps its own list of pins from the requests and answers."""
+class PinnedLeases(Checker):
+    """Derives the expected pins from the requests and responses."""
 
     promise = "P4"
-    wide = True
+    full_model = True
 
     def __init__(self, world: "World") -> None:
-        """Start with nothing pinned."""
         super().__init__(world)
-        self.once = Once()
-        self.pins: dict[Place, dict[str, None]] = {}
+        self.deduplicator = Deduplicator()
+        self.pins: dict[PathKey, dict[str, None]] = {}
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         """Follow the pins, and check every ended and every overdue lease."""
-        before, after = look(self.world)
-        for command, result in self.once.carried_out(self.world.ledger.commands, outcome):
-            for operation, done in _parts(command, result):
-                self._follow(operation, done)
-        pins = {place: tuple(entities) for place, entities in self.pins.items() if entities}
+        before, after = slot_views(self.world)
+        for command, result in self.deduplicator.executed(self.world.ledger.commands, outcome):
+            for operation, step_result in _steps_with_results(command, result):
+                self._track(operation, step_result)
+        pins = {key: tuple(entities) for key, entities in self.pins.items() if entities}
         if pins != after.pins:
             raise self.fail(f"after slot {slot} the pins are {after.pins}, expected {pins}")
-        self._look_at_ends(outcome, before)
+        self._check_expiries(outcome, before)
         for claim in after.claims.values():
             if claim.token and 0 < claim.ends_at_ms <= after.clock_ms:
                 self.world.mark("a pinned lease that outlived its time")
@@ -48,35 +47,35 @@ class WidePinned(Checker):
                 if not any((claim.namespace, resource.path) in after.pins for resource in claim.resources):
                     raise self.fail(f"claim {claim.claim} is overdue since {claim.ends_at_ms} ms without a pin")
 
-    def _look_at_ends(self, outcome: Outcome, before: View) -> None:
-        """Follow the events in order: a lease that is pinned at that moment does not expire."""
-        pins = {place: dict.fromkeys(entities) for place, entities in before.pins.items()}
+    def _check_expiries(self, outcome: Outcome, before: View) -> None:
+        """Replay the events in order: a lease must not expire while it is pinned."""
+        pins = {key: dict.fromkeys(entities) for key, entities in before.pins.items()}
         for event in outcome.events:
-            place, claim = (event.namespace, event.path), before.claims.get(event.claim)
+            key, claim = (event.namespace, event.path), before.claims.get(event.claim)
             if event.kind == "pinned":
-                pins.setdefault(place, {})[event.holder] = None
+                pins.setdefault(key, {})[event.holder] = None
             elif event.kind == "unpinned":
-                pins.get(place, {}).pop(event.holder, None)
+                pins.get(key, {}).pop(event.holder, None)
             elif event.kind == "namespace_dropped":
-                pins = {each: entities for each, entities in pins.items() if each[0] != event.namespace}
+                pins = {pinned: entities for pinned, entities in pins.items() if pinned[0] != event.namespace}
             elif event.kind == "expired" and claim is not None and claim.token:
                 for resource in claim.resources:
                     if pins.get((claim.namespace, resource.path)):
                         raise self.fail(f"claim {claim.claim} expired although {resource.path} is pinned")
 
-    def _follow(self, operation: object, done: Result) -> None:
+    def _track(self, operation: object, step_result: Result) -> None:
         match operation:
-            case Pin(namespace, path, entity) if isinstance(done, Done):
+            case Pin(namespace, path, entity) if isinstance(step_result, Done):
                 self.pins.setdefault((namespace, path), {}).setdefault(entity)
-            case Unpin(namespace, path, entity) if isinstance(done, Done):
+            case Unpin(namespace, path, entity) if isinstance(step_result, Done):
                 self.pins.get((namespace, path), {}).pop(entity, None)
-            case DropNamespace(name) if isinstance(done, Done):
-                self.pins = {place: entities for place, entities in self.pins.items() if place[0] != name}
+            case DropNamespace(name) if isinstance(step_result, Done):
+                self.pins = {key: entities for key, entities in self.pins.items() if key[0] != name}
             case _:
                 pass
 
 
-def _parts(command: Command, result: Result) -> "Iterator[tuple[Any, Any]]":
+def _steps_with_results(command: Command, result: Result) -> "Iterator[tuple[Any, Any]]":
     if isinstance(command.operation, Transact) and isinstance(result, Transacted):
         yield from zip(command.operation.steps, result.results, strict=True)
     else:

@@ -7,7 +7,7 @@ from lessor.core.wire.entries import Entry
 from lessor.core.wire.resources import Mode
 
 from .base import Checker
-from .wide_view import Place, View, look
+from .wide_view import PathKey, View, slot_views
 
 if TYPE_CHECKING:
     from lessor.core.wire.events import Event
@@ -17,59 +17,58 @@ if TYPE_CHECKING:
 ENDS = ("released", "expired", "broken")
 
 
-class WideRegisters(Checker):
+class FencedRegisters(Checker):
     """Follows the events in order: grants, writes and ends."""
 
     promise = "P5"
-    wide = True
+    full_model = True
 
     def __init__(self, world: "World") -> None:
-        """Start with nothing written."""
         super().__init__(world)
         self.held: dict[int, None] = {}
-        self.versions: dict[Place, tuple[int, int]] = {}  # with the token of the write
-        self.highest: dict[Place, int] = {}  # highest version ever of a register at this path
+        self.versions: dict[PathKey, tuple[int, int]] = {}  # with the token of the write
+        self.highest: dict[PathKey, int] = {}  # highest version ever of a register at this path
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         """Follow the events of a slot and compare them with the registers."""
-        before, after = look(self.world)
-        written: dict[Place, int] = {}  # by which token
+        before, after = slot_views(self.world)
+        written: dict[PathKey, int] = {}  # by which token
         for event in outcome.events:
-            place = (event.namespace, event.path)
+            location = (event.namespace, event.path)
             if event.kind == "granted":
                 self.held[event.token] = None
             elif event.kind in ENDS and event.token:
                 self.held.pop(event.token, None)
             elif event.kind in ("written", "erased"):
-                self._must_cover(event, before, after)
-                self.versions.pop(place, None)
-                written.pop(place, None)
+                self._check_covered(event, before, after)
+                self.versions.pop(location, None)
+                written.pop(location, None)
                 if event.kind == "written":
-                    written[place] = event.token
+                    written[location] = event.token
             elif event.kind == "namespace_dropped":
-                self.versions = {key: found for key, found in self.versions.items() if key[0] != event.namespace}
+                self.versions = {key: actual for key, actual in self.versions.items() if key[0] != event.namespace}
                 written = {key: token for key, token in written.items() if key[0] != event.namespace}
-        found = {place: (record.version, record.token) for place, record in after.registers.items()}
-        for place, token in written.items():
-            self.versions[place] = (self._new_version(place, found), token)
-        if found != self.versions:
-            raise self.fail(f"after slot {slot} the registers are {found}, expected {self.versions}")
+        actual = {location: (record.version, record.token) for location, record in after.registers.items()}
+        for location, token in written.items():
+            self.versions[location] = (self._new_version(location, actual), token)
+        if actual != self.versions:
+            raise self.fail(f"after slot {slot} the registers are {actual}, expected {self.versions}")
 
-    def _new_version(self, place: Place, found: dict[Place, tuple[int, int]]) -> int:
+    def _new_version(self, location: PathKey, actual: dict[PathKey, tuple[int, int]]) -> int:
         """Return the written version, which must be larger than all before it, even those of erased registers."""
-        version, _ = found.get(place, (0, 0))
-        highest = self.highest.get(place, 0)
+        version, _ = actual.get(location, (0, 0))
+        highest = self.highest.get(location, 0)
         if version <= highest:
-            raise self.fail(f"a register of {place} is written as version {version} after version {highest}")
-        self.highest[place] = version
+            raise self.fail(f"a register of {location} is written as version {version} after version {highest}")
+        self.highest[location] = version
         return version
 
-    def _must_cover(self, event: "Event", before: View, after: View) -> None:
+    def _check_covered(self, event: "Event", before: View, after: View) -> None:
         if event.token not in self.held:
             raise self.fail(
                 f"the register of {event.path} is {event.kind} under token {event.token}, which is not held"
             )
-        wants = [
+        resources = [
             (claim.namespace, resource)
             for view in (before, after)
             for claim in view.claims.values()
@@ -80,8 +79,8 @@ class WideRegisters(Checker):
             namespace == event.namespace
             and resource.mode == Mode.WRITE
             and event.path[: len(resource.path)] == resource.path
-            for namespace, resource in wants
+            for namespace, resource in resources
         )
-        if wants and not covered:
-            raise self.fail(f"token {event.token} for {wants} does not cover the register of {event.path}")
+        if resources and not covered:
+            raise self.fail(f"token {event.token} for {resources} does not cover the register of {event.path}")
         self.world.mark("a register written")

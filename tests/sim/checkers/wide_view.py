@@ -1,4 +1,4 @@
-"""The lease state as seen in its records, and the rules of the lease model in their simplest form."""
+"""Copies of the lease state's records, and a naive reference implementation of the lease model's rules."""
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, fields
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T", ClaimRecord, LapsedRecord, RegisterRecord)
 
-Place = tuple[str, tuple[str, ...]]
+PathKey = tuple[str, tuple[str, ...]]
 """Namespace and path."""
 
 
@@ -32,9 +32,9 @@ def _copy(record: T) -> T:
 
 @dataclass(slots=True)
 class Held:
-    """Something taken: by a grant, by a closed name, or by a client that considers it held."""
+    """Resources occupied by a grant, a lock delay, or a client that still considers a lease held."""
 
-    who: str
+    description: str
     namespace: str
     resources: tuple[Resource, ...]
     token: int
@@ -48,14 +48,14 @@ class View:
 
     clock_ms: int = 0
     claims: dict[int, ClaimRecord] = field(default_factory=dict)
-    lapses: list[LapsedRecord] = field(default_factory=list)
-    limits: dict[Place, int] = field(default_factory=dict)
-    pins: dict[Place, tuple[str, ...]] = field(default_factory=dict)
-    registers: dict[Place, RegisterRecord] = field(default_factory=dict)
+    tombstones: list[LapsedRecord] = field(default_factory=list)
+    limits: dict[PathKey, int] = field(default_factory=dict)
+    pins: dict[PathKey, tuple[str, ...]] = field(default_factory=dict)
+    registers: dict[PathKey, RegisterRecord] = field(default_factory=dict)
     configs: dict[str, Any] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, state: LeaseState) -> "View":
+    def capture(cls, state: LeaseState) -> "View":
         """Copy the records of a state."""
         tables = state.tables
         semaphores: list[SemaphoreRecord] = tables["semaphores"].records()
@@ -72,7 +72,7 @@ class View:
 
     @property
     def held(self) -> list[Held]:
-        """Everything that is taken."""
+        """All grants, and all names that are closed by a lock delay."""
         grants = [
             Held(f"claim {claim.claim} of {claim.holder}", claim.namespace, claim.resources, claim.token, claim.claim)
             for claim in self.claims.values()
@@ -80,53 +80,53 @@ class View:
         ]
         closed = [
             Held(
-                f"a closed name (claim {lapsed.claim})",
-                lapsed.namespace,
-                lapsed.resources,
-                lapsed.token,
-                lapsed.claim,
+                f"a closed name (claim {tombstone.claim})",
+                tombstone.namespace,
+                tombstone.resources,
+                tombstone.token,
+                tombstone.claim,
                 closed=True,
             )
-            for lapsed in self.lapses
-            if lapsed.closed_until_ms
+            for tombstone in self.tombstones
+            if tombstone.closed_until_ms
         ]
         return grants + closed
 
     @property
     def waiting(self) -> list[ClaimRecord]:
         """Claims waiting in a queue, in order of arrival."""
-        return [claim for claim in self.claims.values() if not claim.token and not observes(claim)]
+        return [claim for claim in self.claims.values() if not claim.token and not is_observer(claim)]
 
     @property
     def observers(self) -> list[ClaimRecord]:
         """Claims that only wait for others to end."""
-        return [claim for claim in self.claims.values() if observes(claim)]
+        return [claim for claim in self.claims.values() if is_observer(claim)]
 
 
-def observes(claim: ClaimRecord) -> bool:
+def is_observer(claim: ClaimRecord) -> bool:
     """Return whether a claim only observes."""
     return claim.resources[0].mode == Mode.OBSERVE
 
 
-def overlap(one: tuple[str, ...], other: tuple[str, ...]) -> bool:
+def paths_overlap(first: tuple[str, ...], second: tuple[str, ...]) -> bool:
     """Return whether one path equals the other or is a prefix of it."""
-    shorter = min(len(one), len(other))
-    return one[:shorter] == other[:shorter]
+    shorter = min(len(first), len(second))
+    return first[:shorter] == second[:shorter]
 
 
-def exclude(one: Resource, other: Resource) -> bool:
+def are_exclusive(first: Resource, second: Resource) -> bool:
     """Return whether the two cannot be held together, however many units there are."""
-    if not overlap(one.path, other.path):
+    if not paths_overlap(first.path, second.path):
         return False
-    if one.path == other.path:
-        return Mode.WRITE in (one.mode, other.mode)
-    return not (one.mode == other.mode == Mode.READ)
+    if first.path == second.path:
+        return Mode.WRITE in (first.mode, second.mode)
+    return not (first.mode == second.mode == Mode.READ)
 
 
-def overlapping(one: Any, other: Any) -> bool:
+def claims_overlap(first: Any, second: Any) -> bool:
     """Return whether two claims have overlapping resources."""
-    return one.namespace == other.namespace and any(
-        overlap(mine.path, its.path) for mine in one.resources for its in other.resources
+    return first.namespace == second.namespace and any(
+        paths_overlap(ours.path, theirs.path) for ours in first.resources for theirs in second.resources
     )
 
 
@@ -134,98 +134,100 @@ def units_taken(held: Iterable[Any], namespace: str, path: tuple[str, ...]) -> i
     """Return the number of taken units of a path; each reader takes one."""
     return sum(
         resource.units
-        for one in held
-        if one.namespace == namespace
-        for resource in one.resources
+        for holder in held
+        if holder.namespace == namespace
+        for resource in holder.resources
         if resource.path == path and resource.mode != Mode.WRITE
     )
 
 
-def limit_of(view: View, held: Iterable[Any], namespace: str, path: tuple[str, ...]) -> int | None:
+def unit_limit(view: View, held: Iterable[Any], namespace: str, path: tuple[str, ...]) -> int | None:
     """Return the number of units: from a created semaphore, or from the claims that hold some."""
     created = view.limits.get((namespace, path))
     if created is not None:
         return created
-    said = [
+    declared = [
         resource.limit
-        for one in held
-        if one.namespace == namespace
-        for resource in one.resources
+        for holder in held
+        if holder.namespace == namespace
+        for resource in holder.resources
         if resource.path == path and resource.limit
     ]
-    return min(said, default=None)
+    return min(declared, default=None)
 
 
-def conflict(view: View, held: list[Held]) -> str:
-    """Return two holders that conflict, or "" if there are none."""
-    for place, one in enumerate(held):
-        for other in held[place + 1 :]:
-            if one.namespace == other.namespace and any(
-                exclude(mine, its) for mine in one.resources for its in other.resources
+def find_conflict(view: View, held: list[Held]) -> str:
+    """Describe a conflict among the holders, or return "" if there is none."""
+    for index, holder in enumerate(held):
+        for other in held[index + 1 :]:
+            if holder.namespace == other.namespace and any(
+                are_exclusive(ours, theirs) for ours in holder.resources for theirs in other.resources
             ):
-                return f"{one.who} and {other.who} both hold what they cannot share"
-    for one in held:
-        for resource in one.resources:
-            limit = limit_of(view, held, one.namespace, resource.path)
-            taken = units_taken(held, one.namespace, resource.path)
+                return f"{holder.description} and {other.description} both hold what they cannot share"
+    for holder in held:
+        for resource in holder.resources:
+            limit = unit_limit(view, held, holder.namespace, resource.path)
+            taken = units_taken(held, holder.namespace, resource.path)
             if limit is not None and taken > limit:
                 return f"{taken} units of {'/'.join(resource.path)!r} are held, but there are only {limit}"
     return ""
 
 
-def blockers(view: View, claim: ClaimRecord) -> list[Held]:
+def find_blockers(view: View, claim: ClaimRecord) -> list[Held]:
     """Return what prevents a claim from being granted: conflicting holders and earlier waiters."""
     held = view.held
-    found: list[Held] = []
+    blockers: list[Held] = []
     for other in held:
         if other.namespace != claim.namespace:
             continue
-        if observes(claim):
-            if overlapping(claim, other) and other.token <= claim.watermark:
-                found.append(other)
-        elif any(exclude(mine, its) or _unfit(view, held, other, mine, its) for mine, its in _pairs(claim, other)):
-            found.append(other)
-    if not observes(claim):
-        found += [
-            Held(f"claim {one.claim}", one.namespace, one.resources, 0, one.claim)
-            for one in view.waiting
-            if one.claim < claim.claim and overlapping(one, claim)
+        if is_observer(claim):
+            if claims_overlap(claim, other) and other.token <= claim.watermark:
+                blockers.append(other)
+        elif any(
+            are_exclusive(ours, theirs) or _lacks_units(view, held, other, ours, theirs)
+            for ours, theirs in _pairs(claim, other)
+        ):
+            blockers.append(other)
+    if not is_observer(claim):
+        blockers += [
+            Held(f"claim {waiter.claim}", waiter.namespace, waiter.resources, 0, waiter.claim)
+            for waiter in view.waiting
+            if waiter.claim < claim.claim and claims_overlap(waiter, claim)
         ]
-    return found
+    return blockers
 
 
-def _pairs(one: Any, other: Any) -> Iterator[tuple[Resource, Resource]]:
-    return ((mine, its) for mine in one.resources for its in other.resources)
+def _pairs(first: Any, second: Any) -> Iterator[tuple[Resource, Resource]]:
+    return ((ours, theirs) for ours in first.resources for theirs in second.resources)
 
 
-def _unfit(view: View, held: list[Held], other: Held, mine: Resource, its: Resource) -> bool:
+def _lacks_units(view: View, held: list[Held], other: Held, ours: Resource, theirs: Resource) -> bool:
     """Return whether too few units of a path are left."""
-    if mine.path != its.path:
+    if ours.path != theirs.path:
         return False
-    limit = view.limits.get((other.namespace, mine.path)) or mine.limit
-    limit = limit or limit_of(view, held, other.namespace, mine.path) or 0
-    return bool(limit) and units_taken(held, other.namespace, mine.path) + mine.units > limit
+    limit = view.limits.get((other.namespace, ours.path)) or ours.limit
+    limit = limit or unit_limit(view, held, other.namespace, ours.path) or 0
+    return bool(limit) and units_taken(held, other.namespace, ours.path) + ours.units > limit
 
 
-def look(world: "World") -> tuple[View, View]:
+def slot_views(world: "World") -> tuple[View, View]:
     """Return the records before and after the last applied slot; must be called after each slot."""
     upto = world.referee.state.applied_upto
-    if world.board.seen is None or world.board.seen[0] != upto:
-        before = world.board.seen[2] if world.board.seen is not None else View()
-        world.board.seen = (upto, before, View.of(world.referee.state))
-    _, before, after = world.board.seen
+    if world.shared.cached_views is None or world.shared.cached_views[0] != upto:
+        before = world.shared.cached_views[2] if world.shared.cached_views is not None else View()
+        world.shared.cached_views = (upto, before, View.capture(world.referee.state))
+    _, before, after = world.shared.cached_views
     return before, after
 
 
-class Once:
-    """Separates the executed commands of each slot from those that only got their stored answer again."""
+class Deduplicator:
+    """Distinguishes executed commands from retries that only received a cached response."""
 
     def __init__(self) -> None:
-        """Start with none answered."""
         self._seen: dict[tuple[int, int], None] = {}
 
-    def carried_out(self, commands: list[Command], outcome: Outcome) -> Iterator[tuple[Command, Result]]:
-        """Yield each command that took effect in this slot, with its answer, in order."""
+    def executed(self, commands: list[Command], outcome: Outcome) -> Iterator[tuple[Command, Result]]:
+        """Yield each command that took effect in this slot with its result, in order."""
         for command, (_, result) in zip(commands, outcome.answers, strict=True):
             if isinstance(result, Failed):
                 continue

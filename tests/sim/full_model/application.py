@@ -1,4 +1,4 @@
-"""The program of a client in a wide world: every operation of the lease model, on a few names."""
+"""The workload of a full-model world: every operation of the lease model, on a few names."""
 
 from dataclasses import dataclass, field
 from functools import partial
@@ -47,103 +47,105 @@ from lessor.core.wire.validation import touched_by
 from ..application import Application
 from ..clock import MS
 from ..history import Op, Verdict
-from .board import ACTIONS, NAMESPACES, PATHS, SEMAPHORES, Board, Ticket
-from .ending import end_a_session
-from .flows import Flow, begin_flow
-from .intruder import come_too_late, intrude
+from .board import ACTIONS, NAMESPACES, PATHS, SEMAPHORES, SharedState, Ticket
+from .ending import maybe_end_session
+from .flows import Task, start_task
+from .intruder import draw_stale_attach, intrude
 
 if TYPE_CHECKING:
     from ..client import SimClient
 
 PENDING_MAX = 4
-SOME = b"0123456789abcdef"
-NEVER = 10**9
+WRONG_KEY = b"0123456789abcdef"
+UNKNOWN_TOKEN = 10**9
 """A token that is never granted."""
 
 
 @dataclass(slots=True)
 class _Grant:
-    """What this program knows about one of its leases."""
+    """What the application knows about one of its leases."""
 
     op: Op
     claim: Claim
     record: LeaseRecord
-    chain: Flow | None = field(default=None)
+    chain: Task | None = field(default=None)
 
 
-class WideApplication(Application):
-    """The program of one client in a wide world."""
+class FullModelApplication(Application):
+    """The application running in one client process of a full-model world."""
 
     def __init__(self, client: "SimClient") -> None:
-        """Plan the first action, with the habits that the whole world shares."""
-        self.mine = 0  # the session that this program has written to its file
+        self.saved_session = 0  # the session in this application's session file
         self.attached: dict[int, int] = {}  # how often it attached each session
-        self._forget_all()
+        self._reset()
         super().__init__(client)
 
     @property
-    def board(self) -> Board:
-        """What the programs know about each other."""
-        board: Board = self.world.board
-        return board
+    def shared(self) -> SharedState:
+        shared: SharedState = self.world.shared
+        return shared
 
-    def _forget_all(self) -> None:
+    def _reset(self) -> None:
         self.grants: dict[int, _Grant] = {}
         self.observing: dict[int, tuple[Op, Acquire]] = {}
         self.adopted: dict[int, None] = {}
         self.versions: dict[tuple[str, tuple[str, ...]], int] = {}
 
-    def start_again(self) -> None:
-        """Start as a new process that finds the old one's session in a file and often continues it."""
+    def restart(self) -> None:
+        """Restart as a new process, which often resumes the session that its predecessor saved."""
         self.acquiring, self.open_calls, self.holding = {}, {}, {}
-        self._forget_all()
+        self._reset()
         self.attached = {}
         self.closed = False
-        if self.mine in self.board.files and not self.quiet and self.world.random() < self.board.habits.reattach:
-            self._take_over(self.mine, "a re-attach after a crash")
-        self._think()
+        if (
+            self.saved_session in self.shared.session_files
+            and not self.draining
+            and self.world.random() < self.shared.workload.reattach
+        ):
+            self._take_over(self.saved_session, "a re-attach after a crash")
+        self._schedule_action()
 
-    def _think(self) -> None:
-        """Act twice as often as in a narrow world, since there is more to do."""
+    def _schedule_action(self) -> None:
+        """Act twice as often as in a basic world, since there are more kinds of action."""
         world = self.world
         after_us = int(world.options.think_ms * MS * (0.05 + 0.9 * world.random()))
-        world.at(world.now_us + after_us, self._act, self.client.life)
+        world.call_at(world.now_us + after_us, self._act, self.client.generation)
 
     # --- actions -----------------------------------------------------------------------------------------------------
 
-    def _act(self, life: int) -> None:
+    def _act(self, generation: int) -> None:
         client, world = self.client, self.world
-        if not client.alive or life != client.life or self.quiet or self.closed:
+        if not client.alive or generation != client.generation or self.draining or self.closed:
             return
         if world.now_us < client.paused_until_us:
-            world.at(client.paused_until_us + 1, self._act, life)
+            world.call_at(client.paused_until_us + 1, self._act, generation)
             return
         client.protocol.now_ms = client.now_ms
-        self._write_file()
-        board = self.board
-        action = world.rng.choice(board.habits.actions)
+        self._save_session()
+        shared = self.shared
+        action = world.rng.choice(shared.workload.actions)
         assert action in ACTIONS
         getattr(self, f"_do_{action}")()
-        if life != client.life:
+        if generation != client.generation:
             return  # it is another process by now
         client.wake()
         if not self.closed:
-            self._think()
+            self._schedule_action()
 
-    def _write_file(self) -> None:
+    def _save_session(self) -> None:
         session = self.client.protocol.session
         if session is not None:
-            self.mine = session.number
-            self.attached[self.mine] = session.ticket.attach
-            self.board.files[self.mine] = session.ticket
+            self.saved_session = session.number
+            self.attached[self.saved_session] = session.ticket.attach
+            self.shared.session_files[self.saved_session] = session.ticket
 
-    def _ask(self, kind: str, operation: Any, then: Any = None, *, token: int = 0, ttl_ms: int = 0) -> None:
+    def _request(self, kind: str, operation: Any, on_success: Any = None, *, token: int = 0, ttl_ms: int = 0) -> None:
         op = self._begin(kind, "", token=token, ttl_ms=ttl_ms)
 
         def done(outcome: Any) -> None:
             self._end(op, outcome)
-            if then is not None and not isinstance(outcome, BaseException):
-                then(outcome)
+            if on_success is not None and not isinstance(outcome, BaseException):
+                on_success(outcome)
 
         self.client.protocol.dispatch(operation, on_done=done, deadline_ms=self._deadline())
 
@@ -153,49 +155,49 @@ class WideApplication(Application):
             # it must not continue: a new process starts without its session
             self.closed = True
             self.world.mark("a stolen session told")
-            self.world.at(self.world.now_us + 1 * MS, self._give_way, self.client.life)
+            self.world.call_at(self.world.now_us + 1 * MS, self._restart_without_session, self.client.generation)
 
-    def _give_way(self, life: int) -> None:
-        if self.client.alive and self.client.life == life:
+    def _restart_without_session(self, generation: int) -> None:
+        if self.client.alive and self.client.generation == generation:
             self.client.die()
-            self.mine = 0
-            self.client.start_again()
+            self.saved_session = 0
+            self.client.restart()
 
-    def _some(self) -> tuple[str, tuple[str, ...]]:
+    def _pick_path(self) -> tuple[str, tuple[str, ...]]:
         rng = self.world.rng
         return rng.choice(NAMESPACES), rng.choice(PATHS)
 
-    def _token(self) -> Ticket | None:
-        """Return a recent or old lease of any program."""
-        tickets = self.board.tickets
+    def _pick_ticket(self) -> Ticket | None:
+        """Return a recent or old lease of any application."""
+        tickets = self.shared.tickets
         return self.world.rng.choice(tickets[-6:]) if tickets else None
 
     # --- claims ------------------------------------------------------------------------------------------------------
 
-    def _resources(self) -> tuple[Resource, ...]:
+    def _draw_resources(self) -> tuple[Resource, ...]:
         rng = self.world.rng
-        found: dict[tuple[str, ...], Resource] = {}
+        resources: dict[tuple[str, ...], Resource] = {}
         for _ in range(rng.choice((1, 1, 1, 2, 3))):
-            if rng.random() < self.board.habits.counts:
+            if rng.random() < self.shared.workload.counts:
                 path = rng.choice(SEMAPHORES)
                 limit = 3 if path == ("e",) else 0
-                found[path] = Resource(path, Mode.COUNT, rng.randint(1, 3), limit)
+                resources[path] = Resource(path, Mode.COUNT, rng.randint(1, 3), limit)
             else:
                 path = rng.choice(PATHS)
-                found[path] = Resource(path, Mode.READ if rng.random() < self.board.habits.reads else Mode.WRITE)
-        return tuple(found.values())
+                resources[path] = Resource(path, Mode.READ if rng.random() < self.shared.workload.reads else Mode.WRITE)
+        return tuple(resources.values())
 
     def _do_acquire(self) -> None:
         if len(self.acquiring) < PENDING_MAX:
-            self._take(self._resources(), self.world.rng.choice(NAMESPACES))
+            self._start_acquire(self._draw_resources(), self.world.rng.choice(NAMESPACES))
 
     def _do_chain(self) -> None:
         """Acquire one name, and then another while holding the first."""
         if len(self.acquiring) < PENDING_MAX:
             path = self.world.rng.choice((("x",), ("y",), ("x", "1")))
-            self._take((Resource(path),), NAMESPACES[0], begin_flow(self))
+            self._start_acquire((Resource(path),), NAMESPACES[0], start_task(self))
 
-    def _take(self, resources: tuple[Resource, ...], namespace: str, chain: Flow | None = None) -> None:
+    def _start_acquire(self, resources: tuple[Resource, ...], namespace: str, chain: Task | None = None) -> None:
         client, world = self.client, self.world
         options, rng, now = world.options, world.rng, client.now_ms
         wait_ms = 0 if chain is None and rng.random() < options.try_share else rng.choice(options.waits_ms)
@@ -205,7 +207,7 @@ class WideApplication(Application):
         op.holder = f"c{client.number}#{op.number}"
         world.history.acquires[op.holder] = op
         if chain is not None:
-            self.board.flows[op.holder] = chain.serial
+            self.shared.tasks[op.holder] = chain.serial
         claim = Claim(
             namespace,
             resources,
@@ -220,58 +222,58 @@ class WideApplication(Application):
         deadline = None if wait_ms < 0 else now + (wait_ms or options.request_timeout_ms)
         acquire = client.protocol.acquire(
             claim,
-            on_done=lambda outcome: self._got(op, claim, chain, outcome),
+            on_done=lambda outcome: self._on_claim_result(op, claim, chain, outcome),
             deadline_ms=deadline,
             terms=Terms(auto_renew=chain is not None or rng.random() < options.renew_share),
         )
         if op.verdict is Verdict.PENDING:
             self.acquiring[op.number] = (op, acquire)
 
-    def _got(self, op: Op, claim: Claim, chain: Flow | None, outcome: Any) -> None:
+    def _on_claim_result(self, op: Op, claim: Claim, chain: Task | None, outcome: Any) -> None:
         self.acquiring.pop(op.number, None)
         world = self.world
         if isinstance(outcome, DeadlockDetected):
             world.mark("a deadlock found")
-        if chain is not None and chain.first and not isinstance(outcome, LeaseRecord):
-            self._plan_release(0, chain.first)  # the first lease is useless without the rest
+        if chain is not None and chain.first_token and not isinstance(outcome, LeaseRecord):
+            self._schedule_release(0, chain.first_token)  # the first lease is useless without the rest
         if not isinstance(outcome, LeaseRecord):
             self._end(op, outcome, Verdict.NOT_DONE if isinstance(outcome, Denied | DeadlockDetected) else None)
             return
         op.token = outcome.token
         self._end(op, outcome, Verdict.DONE)
-        outcome.on_change = self._changed
+        outcome.on_change = self._on_lease_changed
         self.holding[outcome.token] = (op, outcome)
         self.grants[outcome.token] = _Grant(op, claim, outcome, chain)
-        self.board.tickets.append(Ticket(claim.namespace, claim.resources, outcome.token, outcome.claim, op.holder))
+        self.shared.tickets.append(Ticket(claim.namespace, claim.resources, outcome.token, outcome.claim, op.holder))
         hold_us = int(world.options.hold_ms * MS * 2 * world.random())
-        if self.quiet or self.closed:
-            self._plan_release(0, outcome.token)
+        if self.draining or self.closed:
+            self._schedule_release(0, outcome.token)
         elif chain is None:
-            self._plan_release(hold_us, outcome.token)
-        elif not chain.first:
-            chain.first = outcome.token
+            self._schedule_release(hold_us, outcome.token)
+        elif not chain.first_token:
+            chain.first_token = outcome.token
             path = world.rng.choice((("x", "2"), ("y",), ("y", "1"), ("x",)))
             mode = world.rng.choice((Mode.WRITE, Mode.WRITE, Mode.READ))
-            life = self.client.life
-            world.at(world.now_us + hold_us // 4, self._go_on, (Resource(path, mode),), chain, life)
+            generation = self.client.generation
+            world.call_at(world.now_us + hold_us // 4, self._continue_chain, (Resource(path, mode),), chain, generation)
         else:
-            self._plan_release(hold_us, outcome.token)
-            self._plan_release(hold_us, chain.first)
+            self._schedule_release(hold_us, outcome.token)
+            self._schedule_release(hold_us, chain.first_token)
 
-    def _go_on(self, resources: tuple[Resource, ...], chain: Flow, life: int) -> None:
+    def _continue_chain(self, resources: tuple[Resource, ...], chain: Task, generation: int) -> None:
         client = self.client
-        if not client.alive or life != client.life or self.closed:
+        if not client.alive or generation != client.generation or self.closed:
             return
-        if self.quiet or chain.first not in self.holding or self.world.now_us < client.paused_until_us:
-            self._plan_release(0, chain.first)
+        if self.draining or chain.first_token not in self.holding or self.world.now_us < client.paused_until_us:
+            self._schedule_release(0, chain.first_token)
             return
         client.protocol.now_ms = client.now_ms
-        self._take(resources, NAMESPACES[0], chain)
+        self._start_acquire(resources, NAMESPACES[0], chain)
         client.wake()
 
-    def _changed(self, record: LeaseRecord) -> None:
+    def _on_lease_changed(self, record: LeaseRecord) -> None:
         self.grants.pop(record.token, None)
-        super()._changed(record)
+        super()._on_lease_changed(record)
 
     def _do_cancel(self) -> None:
         if self.acquiring:
@@ -292,25 +294,27 @@ class WideApplication(Application):
         """Reduce a claim: fewer units, or reading instead of writing; or replace its data."""
         rng = self.world.rng
         claims = [(grant.record.claim, grant.claim.resources) for grant in self.grants.values()]
-        claims += [(one.claim, one.operation.resources) for _, one in self.acquiring.values() if one.claim]
+        claims += [
+            (acquire.claim, acquire.operation.resources) for _, acquire in self.acquiring.values() if acquire.claim
+        ]
         if claims:
             claim, resources = rng.choice(claims)
             data = rng.random() < 0.3
             counts = any(resource.mode == Mode.COUNT for resource in resources)
             if counts and rng.random() < 0.7:
-                self._ask("amend", Amend(claim, count=rng.randint(1, 3)))
+                self._request("amend", Amend(claim, count=rng.randint(1, 3)))
             else:
-                self._ask("amend", Amend(claim, to_read=True, new_data=data, data=b"d" * data))
+                self._request("amend", Amend(claim, to_read=True, new_data=data, data=b"d" * data))
 
     def _do_observe(self) -> None:
         """Wait until a held name is free."""
-        namespace, path = self._some()
+        namespace, path = self._pick_path()
         wait_ms = self.world.rng.choice((0, 400, 2000, FOREVER))
         holder = f"o{self.client.number}"
         claim = Claim(namespace, (Resource(path, Mode.OBSERVE),), holder, b"", 0, wait_ms, detached=False)
         op = self._begin("observe", "")
 
-        def seen(outcome: Any) -> None:
+        def on_done(outcome: Any) -> None:
             waited = self.observing.pop(op.number, None) is not None
             if waited and isinstance(outcome, ClaimStatus):
                 self.world.mark("an observer that saw the end")
@@ -319,11 +323,11 @@ class WideApplication(Application):
         deadline = (
             None if wait_ms == FOREVER else self.client.now_ms + (wait_ms or self.world.options.request_timeout_ms)
         )
-        acquire = self.client.protocol.acquire(claim, on_done=seen, deadline_ms=deadline)
+        acquire = self.client.protocol.acquire(claim, on_done=on_done, deadline_ms=deadline)
         if op.verdict is Verdict.PENDING:
             self.observing[op.number] = (op, acquire)
 
-    def _look_away(self) -> None:
+    def _abandon_observers(self) -> None:
         for op, acquire in list(self.observing.values()):
             op.abandoned = True
             self.client.protocol.abandon(acquire)
@@ -331,18 +335,18 @@ class WideApplication(Application):
                 self._end(op, None, Verdict.UNKNOWN)
         self.observing = {}
 
-    # --- leases of other programs ------------------------------------------------------------------------------------
+    # --- leases of other applications --------------------------------------------------------------------------------
 
     def _do_ticket(self) -> None:
-        ticket = self._token()
+        ticket = self._pick_ticket()
         if ticket is not None:
             self.world.mark("an old token used")
             if self.world.random() < 0.5:
-                self._ask("renew", Renew(ticket.token, 0), token=ticket.token)
+                self._request("renew", Renew(ticket.token, 0), token=ticket.token)
             else:
-                self._give_back(ticket.token)
+                self._release_token(ticket.token)
 
-    def _give_back(self, token: int) -> None:
+    def _release_token(self, token: int) -> None:
         if token not in self.holding:
             self.world.released_by_others[token] = None
         op = self._begin("release", "", token=token)
@@ -351,63 +355,65 @@ class WideApplication(Application):
         )
 
     def _do_break(self) -> None:
-        ticket = self._token()
-        if ticket is not None and not end_a_session(self):
+        ticket = self._pick_ticket()
+        if ticket is not None and not maybe_end_session(self):
             self.world.released_by_others[ticket.token] = None
-            self._ask("break", Break(ticket.token, "it was in the way"), token=ticket.token)
+            self._request("break", Break(ticket.token, "it was in the way"), token=ticket.token)
 
     def _do_adopt(self) -> None:
-        """Take over another program's lease, usually a pinned one, which may be overdue."""
-        pinned = {(namespace, path): None for namespace, path, _ in self.board.pinned}
-        kept = [
+        """Take over another application's lease, usually a pinned one, which may be overdue."""
+        pinned = {(namespace, path): None for namespace, path, _ in self.shared.pinned}
+        candidates = [
             ticket
-            for ticket in self.board.tickets[-20:]
+            for ticket in self.shared.tickets[-20:]
             if any((ticket.namespace, resource.path) in pinned for resource in ticket.resources)
         ]
-        ticket = self.world.rng.choice(kept) if kept and self.world.random() < 0.7 else self._token()
+        ticket = self.world.rng.choice(candidates) if candidates and self.world.random() < 0.7 else self._pick_ticket()
         if ticket is None:
             return
-        self.board.adopted[ticket.token] = None
+        self.shared.adopted[ticket.token] = None
 
         def done(outcome: Any) -> None:
             if isinstance(outcome, ClaimStatus):
                 self.adopted[ticket.token] = None
-                after_us = 0 if self.quiet else int(self.world.options.hold_ms * MS * 2 * self.world.random())
-                self.world.at(self.world.now_us + after_us, self._give_up, ticket.token, self.client.life)
+                after_us = 0 if self.draining else int(self.world.options.hold_ms * MS * 2 * self.world.random())
+                self.world.call_at(
+                    self.world.now_us + after_us, self._release_adopted, ticket.token, self.client.generation
+                )
 
-        self._ask("adopt", Adopt(ticket.token), done, token=ticket.token)
+        self._request("adopt", Adopt(ticket.token), done, token=ticket.token)
 
-    def _give_up(self, token: int, life: int) -> None:
+    def _release_adopted(self, token: int, generation: int) -> None:
         client = self.client
-        if client.alive and life == client.life and not self.closed and self.adopted.pop(token, 0) is None:
+        if client.alive and generation == client.generation and not self.closed and self.adopted.pop(token, 0) is None:
             client.protocol.now_ms = client.now_ms
-            self._give_back(token)
+            self._release_token(token)
             client.wake()
 
     # --- sessions ----------------------------------------------------------------------------------------------------
 
     def _do_steal(self) -> None:
         """Act as a new process that has found the session of another one, which may still be running."""
-        files = [session for session in self.board.files if session != self.mine]
+        files = [session for session in self.shared.session_files if session != self.saved_session]
         if files:
             session = self.world.rng.choice(files[-4:])
             self.client.die()
-            self.mine = 0
-            self.client.start_again()
+            self.saved_session = 0
+            self.client.restart()
             self.client.protocol.now_ms = self.client.now_ms
             self._take_over(session, "a session stolen")
             self.client.wake()
 
     def _do_wrong_key(self) -> None:
-        if self.board.files:
-            ticket = self.world.rng.choice(list(self.board.files.values())[-4:])
+        if self.shared.session_files:
+            ticket = self.world.rng.choice(list(self.shared.session_files.values())[-4:])
             timeout_ms = self.world.options.session_timeout_ms
-            self._ask("attach", AttachSession(ticket.session, SOME, ticket.attach + 1, timeout_ms, "a thief"))
+            self._request("attach", AttachSession(ticket.session, WRONG_KEY, ticket.attach + 1, timeout_ms, "a thief"))
             intrude(self.client, ticket.session)
 
     def _take_over(self, session: int, mark: str) -> None:
         protocol = self.client.protocol
-        protocol._session._ticket = before = self.board.files[session]
+        protocol._session._ticket = before = self.shared.session_files[session]
         op = self._begin("attach", "")
 
         def done(outcome: Any) -> None:
@@ -419,58 +425,58 @@ class WideApplication(Application):
             if isinstance(outcome, BaseException):
                 protocol._session._ticket = None  # it belongs to another client by now, or has ended: open a new one
                 return
-            self._write_file()
-            if self.mine == session:
-                self.board.robbed[session] = before
+            self._save_session()
+            if self.saved_session == session:
+                self.shared.superseded[session] = before
                 self.world.mark(mark)
-                late = come_too_late(self.world, before)
+                late = draw_stale_attach(self.world, before)
                 if late is not None:
-                    self._ask("attach", late)
+                    self._request("attach", late)
             for lease in outcome:
                 self._inherit(lease)
 
         protocol.recover(on_done=done, deadline_ms=self._deadline())
 
     def _inherit(self, lease: LeaseRecord) -> None:
-        """Hold what the previous process has left in the session."""
+        """Take ownership of a lease that the previous process left in the session."""
         self.world.mark("a lease inherited with its session")
         op = Op(-1, self.client.number, "inherit", "", self.world.now_us, token=lease.token, verdict=Verdict.DONE)
-        lease.on_change = self._changed
+        lease.on_change = self._on_lease_changed
         self.holding[lease.token] = (op, lease)
-        after_us = 0 if self.quiet or self.closed else int(self.world.options.hold_ms * MS * self.world.random())
-        self._plan_release(after_us, lease.token)
+        after_us = 0 if self.draining or self.closed else int(self.world.options.hold_ms * MS * self.world.random())
+        self._schedule_release(after_us, lease.token)
 
     # --- pins, registers, semaphores, namespaces ---------------------------------------------------------------------
 
     def _do_pin(self) -> None:
         """Pin something held, or remove a pin, usually an existing one."""
-        rng, pinned, ticket = self.world.rng, self.board.pinned, self._token()
+        rng, pinned, ticket = self.world.rng, self.shared.pinned, self._pick_ticket()
         if pinned and rng.random() < 0.5:
-            self._ask("pin", Unpin(*pinned.pop(rng.randrange(len(pinned)))))
+            self._request("pin", Unpin(*pinned.pop(rng.randrange(len(pinned)))))
             return
-        namespace, path = self._some()
+        namespace, path = self._pick_path()
         if ticket is not None and rng.random() < 0.7:
             namespace, path = ticket.namespace, rng.choice(ticket.resources).path
-        place = (namespace, path, rng.choice("pq"))
-        pinned.append(place)
-        self._ask("pin", Pin(*place))
+        pin = (namespace, path, rng.choice("pq"))
+        pinned.append(pin)
+        self._request("pin", Pin(*pin))
 
     def _do_register(self) -> None:
-        namespace, path, token, version = self._register()
+        namespace, path, token, version = self._draw_register_write()
         if self.world.random() < 0.15:
-            self._ask("register", EraseRegister(namespace, path, token, version), token=token)
+            self._request("register", EraseRegister(namespace, path, token, version), token=token)
         else:
             data = b"%d" % self.world.rng.randrange(100)
             put = PutRegister(namespace, path, token, version, data)
-            learn = partial(self.versions.__setitem__, (namespace, path))
-            self._ask("register", put, lambda told: learn(getattr(told, "version", 0)), token=token)
+            remember = partial(self.versions.__setitem__, (namespace, path))
+            self._request("register", put, lambda result: remember(getattr(result, "version", 0)), token=token)
 
-    def _register(self) -> tuple[str, tuple[str, ...], int, int]:
+    def _draw_register_write(self) -> tuple[str, tuple[str, ...], int, int]:
         """Return namespace, path, token and version for a write that is usually allowed."""
         rng = self.world.rng
-        namespace, path = self._some()
-        ticket = self._token()
-        token = ticket.token if ticket is not None else NEVER
+        namespace, path = self._pick_path()
+        ticket = self._pick_ticket()
+        token = ticket.token if ticket is not None else UNKNOWN_TOKEN
         if self.grants and rng.random() < 0.8:
             grant = rng.choice(list(self.grants.values()))
             namespace, token = grant.claim.namespace, grant.record.token
@@ -482,8 +488,8 @@ class WideApplication(Application):
         rng = self.world.rng
         checks: list[Any] = []
         for _ in range(rng.randint(0, 2)):
-            namespace, path, token, version = self._register()
-            ticket = self._token()
+            namespace, path, token, version = self._draw_register_write()
+            ticket = self._pick_ticket()
             checks.append(
                 rng.choice(
                     (
@@ -496,7 +502,7 @@ class WideApplication(Application):
             )
         steps: dict[Any, Any] = {}
         for _ in range(rng.randint(1, 3)):
-            namespace, path, token, version = self._register()
+            namespace, path, token, version = self._draw_register_write()
             step: Any = rng.choice(
                 (
                     PutRegister(namespace, path, token, version, b"t"),
@@ -526,9 +532,13 @@ class WideApplication(Application):
     def _do_semaphore(self) -> None:
         rng = self.world.rng
         namespace, path = rng.choice(NAMESPACES), rng.choice((*SEMAPHORES, ("s",), ("x",)))
-        taken = [one.namespace for one in self.board.tickets[-6:] if any(each.path == ("s",) for each in one.resources)]
+        taken = [
+            ticket.namespace
+            for ticket in self.shared.tickets[-6:]
+            if any(resource.path == ("s",) for resource in ticket.resources)
+        ]
         if taken and rng.random() < 0.3:
-            self._ask("semaphore", DeleteSemaphore(taken[-1], ("s",), force=True))
+            self._request("semaphore", DeleteSemaphore(taken[-1], ("s",), force=True))
             return
         operations = (
             CreateSemaphore(namespace, path, rng.randint(1, 3), b""),
@@ -536,7 +546,7 @@ class WideApplication(Application):
             UpdateSemaphore(namespace, path, b"%d" % rng.randrange(9)),
             DeleteSemaphore(namespace, path, force=rng.random() < 0.7),
         )
-        self._ask("semaphore", rng.choice(operations))
+        self._request("semaphore", rng.choice(operations))
 
     def _do_namespace(self) -> None:
         rng = self.world.rng
@@ -555,14 +565,14 @@ class WideApplication(Application):
             AlterNamespace(name, config),
             DropNamespace(name, force=rng.random() < 0.6),
         )
-        self._ask("namespace", rng.choice(operations))
+        self._request("namespace", rng.choice(operations))
 
-    def _do_look(self) -> None:
+    def _do_query(self) -> None:
         rng = self.world.rng
-        namespace, path = self._some()
-        ticket = self._token()
-        token = ticket.token if ticket is not None else NEVER
-        looks = (
+        namespace, path = self._pick_path()
+        ticket = self._pick_ticket()
+        token = ticket.token if ticket is not None else UNKNOWN_TOKEN
+        queries = (
             Describe(namespace, path),
             ListClaims(rng.choice(("", namespace)), 0, rng.choice((1, 100))),
             Validate(token),
@@ -571,7 +581,7 @@ class WideApplication(Application):
             ListRecords(rng.choice(LISTED), rng.choice(("", namespace)), 0, rng.choice((1, 50))),
             ReadEvents(namespace, path, rng.random() < 0.5, 0, 20),
         )
-        self._ask("look", rng.choice(looks))
+        self._request("look", rng.choice(queries))
 
     def _do_close(self) -> None:
         self.close()
@@ -579,10 +589,9 @@ class WideApplication(Application):
     # --- the end -----------------------------------------------------------------------------------------------------
 
     def wind_down(self) -> None:
-        """Start nothing new and release everything: the world heals."""
         super().wind_down()
         if not self.closed:
             self.client.protocol.now_ms = self.client.now_ms
-            self._look_away()
+            self._abandon_observers()
             for token in list(self.adopted):
-                self._give_up(token, self.client.life)
+                self._release_adopted(token, self.client.generation)

@@ -1,4 +1,4 @@
-"""What the programs of a wide world share beside the service: habits, tokens, and the files of their sessions."""
+"""State that full-model applications share out of band: the workload, tokens, and session files."""
 
 import random
 from dataclasses import dataclass, field
@@ -20,7 +20,7 @@ PATHS: Final[tuple[tuple[str, ...], ...]] = (
     ("s",),
 )
 SEMAPHORES: Final[tuple[tuple[str, ...], ...]] = (("s",), ("e",))
-"""One that must be created, and one that exists only with its claims."""
+"""An explicitly created semaphore and an ephemeral one."""
 
 WEIGHTS: Final[dict[str, tuple[int, ...]]] = {
     "acquire": (8, 16),
@@ -39,15 +39,15 @@ WEIGHTS: Final[dict[str, tuple[int, ...]]] = {
     "transact": (0, 1, 4),
     "semaphore": (1, 3),
     "namespace": (0, 0, 1, 3),
-    "look": (1, 3),
+    "query": (1, 3),
     "close": (0, 0, 0, 1),
 }
 ACTIONS: Final = tuple(WEIGHTS)
 
 
 @dataclass(frozen=True)
-class Habits:
-    """The habits of the programs in a world: a few actions often, many never."""
+class Workload:
+    """The mix of actions in a world: a few are frequent, and many never happen."""
 
     actions: tuple[str, ...]
     counts: float  # the share of resources that are units of a semaphore
@@ -55,8 +55,7 @@ class Habits:
     reattach: float  # the share of processes that continue the previous one's session
 
     @classmethod
-    def draw(cls, rng: random.Random) -> "Habits":
-        """Draw the habits of a world."""
+    def draw(cls, rng: random.Random) -> "Workload":
         weights = {name: rng.choice(choices) for name, choices in WEIGHTS.items()}
         actions = tuple([name for name, weight in weights.items() for _ in range(weight)])
         return cls(actions, rng.choice((0, 0.2, 0.6)), rng.choice((0, 0.4, 0.7)), rng.choice((0, 0.7, 1)))
@@ -64,7 +63,7 @@ class Habits:
 
 @dataclass(frozen=True, slots=True)
 class Ticket:
-    """A lease as any program may name it."""
+    """A reference to a lease that any application may use."""
 
     namespace: str
     resources: tuple[Resource, ...]
@@ -74,20 +73,20 @@ class Ticket:
 
 
 @dataclass(slots=True)
-class Board:
-    """Knowledge shared by all programs of the world."""
+class SharedState:
+    """State shared by all applications in a world."""
 
-    habits: Habits
+    workload: Workload
     tickets: list[Ticket] = field(default_factory=list)
-    files: dict[int, SessionTicket] = field(default_factory=dict)
-    """What each process writes down about its session for its successor."""
-    robbed: dict[int, SessionTicket] = field(default_factory=dict)
-    """What the previous owners of a session had written down before it was taken over."""
+    session_files: dict[int, SessionTicket] = field(default_factory=dict)
+    """The session tickets that processes save for their successors."""
+    superseded: dict[int, SessionTicket] = field(default_factory=dict)
+    """The ticket of each session's previous owner, from before the takeover."""
     adopted: dict[int, None] = field(default_factory=dict)
     """Tokens of leases that were or may have been taken over; their previous holders may not know it."""
     pinned: list[tuple[str, tuple[str, ...], str]] = field(default_factory=list)
-    flows: dict[str, int] = field(default_factory=dict)
-    """The flow of control of each claim, by holder."""
-    flows_begun: int = 0
-    seen: Any = None
-    """What the checkers know about the records; see checkers/wide_view.py."""
+    tasks: dict[str, int] = field(default_factory=dict)
+    """The serial number of each claim's task, by holder."""
+    tasks_started: int = 0
+    cached_views: Any = None
+    """The cache of `slot_views`."""

@@ -1,4 +1,4 @@
-"""An operator who ends a session that another program may still use."""
+"""Simulates an operator ending a session that may still be in use."""
 
 from typing import TYPE_CHECKING
 
@@ -6,18 +6,18 @@ from lessor.core.wire import versions
 from lessor.core.wire.commands import EndSession
 
 if TYPE_CHECKING:
-    from .application import WideApplication
+    from .application import FullModelApplication
 
 
-def end_a_session(program: "WideApplication") -> bool:
-    """End the session of another program with some probability; return whether this happened.
+def maybe_end_session(program: "FullModelApplication") -> bool:
+    """Randomly end another application's session, and return whether that happened.
 
-    In the first version of the state this skips the lock delay, so exclusion would not hold.
+    Never happens in state version 1, where ending a session skips the lock delay and so violates exclusion.
     """
     world = program.world
-    sessions = [session for session in program.board.files if session != program.mine]
+    sessions = [session for session in program.shared.session_files if session != program.saved_session]
     if world.referee.state.header.version < versions.ENDED_SESSION_BREAKS or not sessions or world.random() < 0.7:
         return False
     world.mark("a session ended by an operator")
-    program._ask("end_session", EndSession(world.rng.choice(sessions[-4:])))
+    program._request("end_session", EndSession(world.rng.choice(sessions[-4:])))
     return True

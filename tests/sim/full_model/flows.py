@@ -1,31 +1,28 @@
-"""Flows of control of simulated programs: each acquires one thing after another under a number of its own.
+"""Simulated tasks, each of which acquires several leases in turn under its own task ID.
 
-`client/shared/task_ids.py` produces such numbers. Python's own thread and task ids are reused as soon as a thread or
-task has ended, even while what it has acquired is still held.
+`client/shared/task_ids.py` generates these IDs in production. Python's own thread and task IDs will not do: they are
+reused as soon as a thread or task ends, even if its leases are still held.
 """
 
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from .application import WideApplication
+    from .application import FullModelApplication
 
 
 @dataclass(slots=True)
-class Flow:
-    """One flow of control."""
-
+class Task:
     number: int  # sent to the service
     serial: int  # unique in the world
-    first: int = 0  # the token of its first lease
+    first_token: int = 0  # the token of its first lease
 
 
-def begin_flow(program: "WideApplication") -> Flow:
-    """Return a new flow of a program."""
-    program.board.flows_begun += 1
-    return Flow(_number(program), program.board.flows_begun)
+def start_task(program: "FullModelApplication") -> Task:
+    program.shared.tasks_started += 1
+    return Task(_next_task_id(program), program.shared.tasks_started)
 
 
-def _number(program: "WideApplication") -> int:
-    """Return a number that no other program uses, since one may continue another's session."""
-    return program.board.flows_begun
+def _next_task_id(program: "FullModelApplication") -> int:
+    """Return an ID that is unique across applications, since one may resume another's session."""
+    return program.shared.tasks_started

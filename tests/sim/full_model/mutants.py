@@ -1,4 +1,4 @@
-"""Known bugs of the whole lease model, put in for a test; wide worlds must reveal each of them."""
+"""Mutants of the full lease model. Full-model worlds must expose each of them."""
 
 import dataclasses
 import heapq
@@ -36,79 +36,79 @@ from lessor.core.wire.results import (
 
 from ..checkers.base import Checker
 from ..checkers.p1_agreement import Agreement
-from ..checkers.p10_bounded import Bounded
-from ..checkers.wide_p1_restored import WideRestored
-from ..checkers.wide_p3_exclusion import WideClosed, WideExclusion
-from ..checkers.wide_p4_configured import WideConfigured
-from ..checkers.wide_p4_pinned import WidePinned
-from ..checkers.wide_p4_told import WideTold
-from ..checkers.wide_p5_registers import WideRegisters
-from ..checkers.wide_p6_named import WideNamed, WideStolen, WideTransactions
-from ..checkers.wide_p7_fair import WideDeadlocks, WideFair
-from ..checkers.wide_p10_bounded import WideBounded
+from ..checkers.p10_bounded import ResourceBounds
+from ..checkers.wide_p1_restored import RestoreEquivalence
+from ..checkers.wide_p3_exclusion import FullModelExclusion, LockDelay
+from ..checkers.wide_p4_configured import NamespaceSettings
+from ..checkers.wide_p4_pinned import PinnedLeases
+from ..checkers.wide_p4_told import HolderNotified
+from ..checkers.wide_p5_registers import FencedRegisters
+from ..checkers.wide_p6_named import AtomicTransactions, SessionTakeover, TargetedEffects
+from ..checkers.wide_p7_fair import DeadlockDetection, FullModelFairness
+from ..checkers.wide_p10_bounded import FullModelBounds
 from ..mutants.registry import MUTANTS, Mutant, _replacing
 from . import flows
-from .application import WideApplication
+from .application import FullModelApplication
 
-LIVELY: Final[dict[str, Any]] = {"duration_ms": 4000, "think_ms": 60, "clients": 4}
+BUSY_WORLD: Final[dict[str, Any]] = {"duration_ms": 4000, "think_ms": 60, "clients": 4}
 """Busy worlds: these bugs need several things at the same time."""
 
-WRITING: Final[dict[str, Any]] = (
-    LIVELY
+REGISTER_HEAVY: Final[dict[str, Any]] = (
+    BUSY_WORLD
     | {"wide": 429, "nodes": 1, "clients": 2, "duration_ms": 3000, "hold_ms": 800, "limits": ()}
     | {"fault_every_ms": 0, "loss": 0, "slow": 0, "one_faulty": 0, "older_copy": 0}
 )
-"""Calm worlds whose programs write and erase registers more often than any others."""
+"""Fault-free worlds with the workload that writes and erases registers most often."""
 
 
 def _mutant(
-    what: str, checker: type[Checker], worlds: int, *also: type[Checker], changes: dict[str, Any] = LIVELY
+    description: str, checker: type[Checker], worlds: int, *also: type[Checker], changes: dict[str, Any] = BUSY_WORLD
 ) -> Callable[[Callable[[], Iterator[None]]], Callable[[], Iterator[None]]]:
     def register(patch: Callable[[], Iterator[None]]) -> Callable[[], Iterator[None]]:
         name = patch.__name__.strip("_")
         patched = contextmanager(patch)
-        MUTANTS[name] = Mutant(name, what, checker, worlds, patched, wide=True, changes=changes, also=also)
+        MUTANTS[name] = Mutant(name, description, checker, worlds, patched, full_model=True, changes=changes, also=also)
         return patch
 
     return register
 
 
-def _nobody(_: Any) -> int:
-    """Return 0 waiters for every queue."""
+def _no_waiter(_: Any) -> int:
+    """Pretend that the queue has no waiters."""
     return ALL_UNITS
 
 
 # --- queues ----------------------------------------------------------------------------------------------------------
 
 
-@_mutant("the first waiter lets everybody pass", WideFair, 40)
+@_mutant("the first waiter lets everybody pass", FullModelFairness, 40)
 def _head_of_line_broken() -> Iterator[None]:
-    with mock.patch.object(queues_module, "_first", _nobody):
+    with mock.patch.object(queues_module, "_first", _no_waiter):
         yield
 
 
-@_mutant("a path is granted although something below it is held", WideExclusion, 60, WideClosed)
+@_mutant("a path is granted although something below it is held", FullModelExclusion, 60, LockDelay)
 def _prefix_below_missed() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def passes(self: Queues, claim: int, resource: Resource) -> bool:
             node: Any = self._find(resource.path)
             if node is None:
                 return bool(original(self, claim, resource))
-            counted = node.below_held, node.below_shared, node.below_waiting
+            counts = node.below_held, node.below_shared, node.below_waiting
             node.below_held, node.below_shared, node.below_waiting = 0, 0, OrderedDict()
             passed = bool(original(self, claim, resource))
-            node.below_held, node.below_shared, node.below_waiting = counted
+            node.below_held, node.below_shared, node.below_waiting = counts
             return passed
 
         return passes
 
-    with _replacing(Queues, "_ready_on", make):
+    with _replacing(Queues, "_ready_on", wrap):
         yield
 
 
-@_mutant("a holder of the root path, the whole namespace, is ignored", WideExclusion, 60, WideClosed)
+@_mutant("a holder of the root path, the whole namespace, is ignored", FullModelExclusion, 60, LockDelay)
 def _root_path_forgotten() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def passes(self: Queues, claim: int, resource: Resource) -> bool:
             root: Any = self._root
             if not resource.path:
@@ -120,25 +120,25 @@ def _root_path_forgotten() -> Iterator[None]:
 
         return passes
 
-    with _replacing(Queues, "_ready_on", make):
+    with _replacing(Queues, "_ready_on", wrap):
         yield
 
 
-@_mutant("readers overtake a waiting writer", WideFair, 60)
+@_mutant("readers overtake a waiting writer", FullModelFairness, 60)
 def _reader_overtakes_writer() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def passes(self: Queues, claim: int, resource: Resource) -> bool:
             reads = resource.mode == Mode.READ
-            with mock.patch.object(queues_module, "_first", _nobody) if reads else nullcontext():
+            with mock.patch.object(queues_module, "_first", _no_waiter) if reads else nullcontext():
                 return bool(original(self, claim, resource))
 
         return passes
 
-    with _replacing(Queues, "_ready_on", make):
+    with _replacing(Queues, "_ready_on", wrap):
         yield
 
 
-@_mutant("a set is granted as soon as the first of its resources is free", WideExclusion, 40, WideClosed)
+@_mutant("a set is granted as soon as the first of its resources is free", FullModelExclusion, 40, LockDelay)
 def _set_granted_in_part() -> Iterator[None]:
     def ready(self: Queues, claim: int, resources: tuple[Resource, ...]) -> bool:
         return self._ready_on(claim, resources[0])
@@ -147,34 +147,34 @@ def _set_granted_in_part() -> Iterator[None]:
         yield
 
 
-@_mutant("a semaphore gives one unit more than it has", WideExclusion, 100)
+@_mutant("a semaphore gives one unit more than it has", FullModelExclusion, 100)
 def _count_over_the_limit() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def units_for(self: Queues, node: Any, resource: Resource) -> int:
             return int(original(self, node, resource)) + 1
 
         return units_for
 
-    with _replacing(Queues, "_units_for", make):
+    with _replacing(Queues, "_units_for", wrap):
         yield
 
 
-@_mutant("shrinking a claim does not wake its waiters", WideFair, 100)
+@_mutant("shrinking a claim does not wake its waiters", FullModelFairness, 100)
 def _shrink_serves_nobody() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def amend(self: Claims, operation: Any, session: Any) -> Any:
             with mock.patch.object(Claims, "grant_ready", return_value=None):
                 return original(self, operation, session)
 
         return amend
 
-    with _replacing(Claims, "amend", make):
+    with _replacing(Claims, "amend", wrap):
         yield
 
 
-@_mutant("a dead waiter is left on all its paths except the first", WideBounded, 60, Bounded)
+@_mutant("a dead waiter is left on all its paths except the first", FullModelBounds, 60, ResourceBounds)
 def _ghost_on_the_other_path() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def leave(self: Queues, claim: int, resources: tuple[Resource, ...]) -> None:
             original(self, claim, resources[:1])
 
@@ -191,23 +191,23 @@ def _ghost_on_the_other_path() -> Iterator[None]:
             self._grant(claim, waited=True)
             self._context.notify(claim.session, self.status(claim))
 
-    with _replacing(Queues, "leave", make), mock.patch.object(Claims, "grant_ready", serve):
+    with _replacing(Queues, "leave", wrap), mock.patch.object(Claims, "grant_ready", serve):
         yield
 
 
-@_mutant("observers are not told when their name is free", WideFair, 150)
+@_mutant("observers are not told when their name is free", FullModelFairness, 150)
 def _observer_not_woken() -> Iterator[None]:
     with mock.patch.object(Claims, "_free_observers", return_value=None):
         yield
 
 
-@_mutant("a deadlock is not found", WideDeadlocks, 200)
+@_mutant("a deadlock is not found", DeadlockDetection, 200)
 def _deadlock_not_found() -> Iterator[None]:
     with mock.patch.object(Deadlocks, "find", return_value=None):
         yield
 
 
-@_mutant("holding one name while waiting for another is reported as a deadlock", WideDeadlocks, 60)
+@_mutant("holding one name while waiting for another is reported as a deadlock", DeadlockDetection, 60)
 def _deadlock_invented() -> Iterator[None]:
     def find(self: Deadlocks, claim: Any) -> DeadlockDetected | None:
         own = self._claims.chains.get((claim.session, claim.chain), {})
@@ -217,22 +217,22 @@ def _deadlock_invented() -> Iterator[None]:
         yield
 
 
-@_mutant("the number of a flow of control is reused as soon as it has no requests", WideDeadlocks, 60)
+@_mutant("the number of a flow of control is reused as soon as it has no requests", DeadlockDetection, 60)
 def _flow_number_reused() -> Iterator[None]:
-    def number(program: WideApplication) -> int:
-        asking = {acquire.operation.chain for _, acquire in program.acquiring.values()}
-        return next(number for number in itertools.count(1) if number not in asking)
+    def number(program: FullModelApplication) -> int:
+        pending = {acquire.operation.chain for _, acquire in program.acquiring.values()}
+        return next(number for number in itertools.count(1) if number not in pending)
 
-    with mock.patch.object(flows, "_number", number):
+    with mock.patch.object(flows, "_next_task_id", number):
         yield
 
 
 # --- sessions --------------------------------------------------------------------------------------------------------
 
 
-@_mutant("a session can be taken over with any key", WideStolen, 150)
+@_mutant("a session can be taken over with any key", SessionTakeover, 150)
 def _wrong_key_accepted() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def attach(self: Sessions, operation: AttachSession) -> Any:
             session = self.get(operation.session)
             key = operation.key if session is None else session.record.key
@@ -241,15 +241,15 @@ def _wrong_key_accepted() -> Iterator[None]:
 
         return attach
 
-    with _replacing(Sessions, "attach", make):
+    with _replacing(Sessions, "attach", wrap):
         yield
 
 
-@_mutant("a session's previous key still works", WideStolen, 150)
+@_mutant("a session's previous key still works", SessionTakeover, 150)
 def _old_key_works() -> Iterator[None]:
     old: dict[bytes, int] = {}
 
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def attach(self: Sessions, operation: AttachSession) -> Any:
             session = self.get(operation.session)
             if session is not None and old.get(operation.key) == operation.session:
@@ -262,24 +262,24 @@ def _old_key_works() -> Iterator[None]:
 
         return attach
 
-    with _replacing(Sessions, "attach", make):
+    with _replacing(Sessions, "attach", wrap):
         yield
 
 
-@_mutant("the former owner of a session is still served", WideStolen, 150)
+@_mutant("the former owner of a session is still served", SessionTakeover, 150)
 def _old_owner_served() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def refuses(self: Session, number: int, proof: int) -> str:
             code = original(self, number, proof)
             return "" if code == SESSION_STOLEN else str(code)
 
         return refuses
 
-    with _replacing(Session, "refuses", make):
+    with _replacing(Session, "refuses", wrap):
         yield
 
 
-@_mutant("a session's number is enough to be served in it", WideStolen, 150)
+@_mutant("a session's number is enough to be served in it", SessionTakeover, 150)
 def _stranger_served() -> Iterator[None]:
     def refuses(self: Session, number: int, proof: int) -> str:
         return SESSION_STOLEN if number < self.record.attach * ATTACH_STEP else ""
@@ -288,26 +288,26 @@ def _stranger_served() -> Iterator[None]:
         yield
 
 
-@_mutant("a folded ping keeps another client's session alive", WideStolen, 300)
+@_mutant("a folded ping keeps another client's session alive", SessionTakeover, 300)
 def _stranger_keeps_alive() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def keep_alive(self: Sessions, session: int, number: int, acked_below: int, proof: int) -> int:
-            found = self.get(session)
-            mine = proof if found is None else proof_of(found.record.key)
-            return int(original(self, session, number, acked_below, mine))
+            existing = self.get(session)
+            forged_proof = proof if existing is None else proof_of(existing.record.key)
+            return int(original(self, session, number, acked_below, forged_proof))
 
         return keep_alive
 
-    with _replacing(Sessions, "keep_alive", make):
+    with _replacing(Sessions, "keep_alive", wrap):
         yield
 
 
 # --- pins and closed names -------------------------------------------------------------------------------------------
 
 
-@_mutant("a pin is lost when the name changes hands", WidePinned, 150, WideTold)
+@_mutant("a pin is lost when the name changes hands", PinnedLeases, 150, HolderNotified)
 def _pin_lost() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def grant(self: Claims, claim: Any, *, waited: bool) -> None:
             original(self, claim, waited=waited)
             for resource in claim.resources:
@@ -316,19 +316,19 @@ def _pin_lost() -> Iterator[None]:
 
         return grant
 
-    with _replacing(Claims, "_grant", make):
+    with _replacing(Claims, "_grant", wrap):
         yield
 
 
-@_mutant("removing the last pin does not end the overdue lease", WidePinned, 150, WideTold)
+@_mutant("removing the last pin does not end the overdue lease", PinnedLeases, 150, HolderNotified)
 def _unpin_ends_nothing() -> Iterator[None]:
     with mock.patch.object(Claims, "unpinned", return_value=None):
         yield
 
 
-@_mutant("a closed name is open after a restart", WideRestored, 300, Agreement)
+@_mutant("a closed name is open after a restart", RestoreEquivalence, 300, Agreement)
 def _delay_lost_at_restart() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def restore(self: LeaseState, claims: Any, lapses: Any) -> None:
             for record in lapses:
                 record.closed_until_ms = 0
@@ -336,33 +336,33 @@ def _delay_lost_at_restart() -> Iterator[None]:
 
         return restore
 
-    with _replacing(LeaseState, "_restore_claims", make):
+    with _replacing(LeaseState, "_restore_claims", wrap):
         yield
 
 
-@_mutant("a namespace's lock delay is ignored", WideClosed, 300)
+@_mutant("a namespace's lock delay is ignored", LockDelay, 300)
 def _no_delay() -> Iterator[None]:
-    def make(original: Any) -> Any:
-        def add(self: EndedLeases, claim: Any, cause: str, why: str, delay_ms: int) -> int:
-            return int(original(self, claim, cause, why, min(delay_ms, 1)))
+    def wrap(original: Any) -> Any:
+        def add(self: EndedLeases, claim: Any, cause: str, reason: str, delay_ms: int) -> int:
+            return int(original(self, claim, cause, reason, min(delay_ms, 1)))
 
         return add
 
-    def end_grant(self: Claims, claim: Any, kind: str, cause: str, why: str) -> None:
+    def end_grant(self: Claims, claim: Any, kind: str, cause: str, reason: str) -> None:
         if kind in ("expired", "broken"):
-            self._ended_leases.add(claim, cause, why, 0)
+            self._ended_leases.add(claim, cause, reason, 0)
         self.open(claim.claim, claim.namespace, claim.resources)
 
-    with _replacing(EndedLeases, "add", make), mock.patch.object(Claims, "_end_grant", end_grant):
+    with _replacing(EndedLeases, "add", wrap), mock.patch.object(Claims, "_end_grant", end_grant):
         yield
 
 
 # --- registers and transactions --------------------------------------------------------------------------------------
 
 
-@_mutant("a register is written with a token that is no longer held", WideRegisters, 150)
+@_mutant("a register is written with a token that is no longer held", FencedRegisters, 150)
 def _written_under_an_old_token() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def refusal(self: Registers, operation: Any, added: int = 0) -> Any:
             refused = original(self, operation, added)
             old = operation.token <= self._context.header.last_token
@@ -370,26 +370,26 @@ def _written_under_an_old_token() -> Iterator[None]:
 
         return refusal
 
-    with _replacing(Registers, "refusal", make):
+    with _replacing(Registers, "refusal", wrap):
         yield
 
 
-@_mutant("a read lease is enough to write a register", WideRegisters, 150)
+@_mutant("a read lease is enough to write a register", FencedRegisters, 150)
 def _written_by_a_reader() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def refusal(self: Registers, operation: Any, added: int = 0) -> Any:
             refused = original(self, operation, added)
             return None if getattr(refused, "code", "") == NOT_COVERED else refused
 
         return refusal
 
-    with _replacing(Registers, "refusal", make):
+    with _replacing(Registers, "refusal", wrap):
         yield
 
 
-@_mutant("the versions of a register start again after it was erased", WideRegisters, 40, changes=WRITING)
+@_mutant("the versions of a register start again after it was erased", FencedRegisters, 40, changes=REGISTER_HEAVY)
 def _version_begins_anew() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def put(self: Registers, operation: Any) -> Any:
             before = self.version(operation.namespace, operation.path)
             result = original(self, operation)
@@ -402,11 +402,11 @@ def _version_begins_anew() -> Iterator[None]:
 
         return put
 
-    with _replacing(Registers, "put", make):
+    with _replacing(Registers, "put", wrap):
         yield
 
 
-@_mutant("a transaction is executed up to the first impossible step", WideTransactions, 100)
+@_mutant("a transaction is executed up to the first impossible step", AtomicTransactions, 100)
 def _transaction_in_part() -> Iterator[None]:
     def transact(self: LeaseState, operation: Transact, session: Any) -> Any:
         declined = self._transactions.first_refusal(Transact(operation.checks, ()))
@@ -424,11 +424,11 @@ def _transaction_in_part() -> Iterator[None]:
         yield
 
 
-@_mutant("break by name: the present holder loses its lease", WideNamed, 150)
+@_mutant("break by name: the present holder loses its lease", TargetedEffects, 150)
 def _break_by_name() -> Iterator[None]:
     names: dict[tuple[int, int], Any] = {}
 
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def do_break(self: LeaseState, operation: Any, session: Any) -> Any:
             for claim in self.claims.all.values():
                 if claim.token:
@@ -441,11 +441,11 @@ def _break_by_name() -> Iterator[None]:
 
         return do_break
 
-    with _replacing(LeaseState, "_break", make):
+    with _replacing(LeaseState, "_break", wrap):
         yield
 
 
-@_mutant("a transaction is executed although its checks fail", WideTransactions, 100)
+@_mutant("a transaction is executed although its checks fail", AtomicTransactions, 100)
 def _checks_not_looked_at() -> Iterator[None]:
     with mock.patch.object(Transactions, "_failed_check", return_value=None):
         yield
@@ -454,30 +454,35 @@ def _checks_not_looked_at() -> Iterator[None]:
 # --- claims and namespace settings -----------------------------------------------------------------------------------
 
 
-@_mutant("a claim can be increased as well as reduced", WideNamed, 150)
+@_mutant("a claim can be increased as well as reduced", TargetedEffects, 150)
 def _claim_that_grows() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def smaller(self: Claims, claim: Any, operation: Any) -> Any:
-            less = original(self, claim, operation)
-            if not isinstance(less, Failed):
-                return less
-            counted = [
-                Resource(each.path, each.mode, operation.count, max(each.limit, operation.count * bool(each.limit)))
-                if each.mode == Mode.COUNT
-                else each
-                for each in claim.resources
+            reduced = original(self, claim, operation)
+            if not isinstance(reduced, Failed):
+                return reduced
+            counts = [
+                Resource(
+                    resource.path,
+                    resource.mode,
+                    operation.count,
+                    max(resource.limit, operation.count * bool(resource.limit)),
+                )
+                if resource.mode == Mode.COUNT
+                else resource
+                for resource in claim.resources
             ]
-            return tuple(counted) if counted != list(claim.resources) else less
+            return tuple(counts) if counts != list(claim.resources) else reduced
 
         return smaller
 
-    with _replacing(Claims, "_smaller", make):
+    with _replacing(Claims, "_smaller", wrap):
         yield
 
 
-@_mutant("renewals extend a lease beyond the longest hold", WideConfigured, 150)
+@_mutant("renewals extend a lease beyond the longest hold", NamespaceSettings, 150)
 def _hold_without_end() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def renew(self: Claims, token: int, ttl_ms: int, session: int) -> Any:
             claim = self.granted(token)
             until_ms = claim.hold_until_ms if claim is not None else 0
@@ -490,13 +495,13 @@ def _hold_without_end() -> Iterator[None]:
 
         return renew
 
-    with _replacing(Claims, "renew", make):
+    with _replacing(Claims, "renew", wrap):
         yield
 
 
-@_mutant("a renewal makes a lease shorter", WideConfigured, 150, WidePinned)
+@_mutant("a renewal makes a lease shorter", NamespaceSettings, 150, PinnedLeases)
 def _renewal_that_shortens() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def renew(self: Claims, token: int, ttl_ms: int, session: int) -> Any:
             claim = self.granted(token)
             if claim is not None and claim.ends_at_ms > self._context.clock_ms + 2:
@@ -505,29 +510,29 @@ def _renewal_that_shortens() -> Iterator[None]:
 
         return renew
 
-    with _replacing(Claims, "renew", make):
+    with _replacing(Claims, "renew", wrap):
         yield
 
 
-@_mutant("the default ttl of a namespace is ignored", WideConfigured, 200)
+@_mutant("the default ttl of a namespace is ignored", NamespaceSettings, 200)
 def _no_default_ttl() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def config(self: Namespaces, name: str) -> Any:
             return dataclasses.replace(original(self, name), default_ttl_ms=0)
 
         return config
 
-    with _replacing(Namespaces, "config", make):
+    with _replacing(Namespaces, "config", wrap):
         yield
 
 
-@_mutant("sessions get no grace after a change of leader", WideConfigured, 200)
+@_mutant("sessions get no grace after a change of leader", NamespaceSettings, 200)
 def _no_grace() -> Iterator[None]:
     with mock.patch.object(LeaseState, "_add_grace", return_value=None):
         yield
 
 
-@_mutant("a client still counts a lease as held after ending it by token or by force", WideExclusion, 40)
+@_mutant("a client still counts a lease as held after ending it by token or by force", FullModelExclusion, 40)
 def _own_lease_forgotten() -> Iterator[None]:
     def dispatch(
         self: Protocol, operation: Operation, *, on_done: Callable[[Any], None], deadline_ms: int | None
@@ -541,11 +546,11 @@ def _own_lease_forgotten() -> Iterator[None]:
 # --- restarts --------------------------------------------------------------------------------------------------------
 
 
-@_mutant("blocking claims are reported in an order that a restored state does not have", WideRestored, 300)
+@_mutant("blocking claims are reported in an order that a restored state does not have", RestoreEquivalence, 300)
 def _order_of_a_tree() -> Iterator[None]:
     def first_blocker(self: Queues, claim: int, resources: tuple[Resource, ...]) -> int:
-        found = [other for resource in resources for other in self._conflicts(claim, resource)]
-        return found[0] if found else 0
+        conflicts = [other for resource in resources for other in self._conflicts(claim, resource)]
+        return conflicts[0] if conflicts else 0
 
     with mock.patch.object(Queues, "first_blocker", first_blocker):
         yield

@@ -1,4 +1,4 @@
-"""The operator of a wide world, who empties it when it heals: otherwise a pin, say, would block others forever."""
+"""Cleans up a full-model world after it heals. Otherwise leftovers such as pins would block waiters forever."""
 
 from typing import TYPE_CHECKING, Any
 
@@ -15,26 +15,28 @@ if TYPE_CHECKING:
 
 
 class Operator(Application):
-    """A program that drops every namespace and retries until it succeeds."""
+    """An application that drops every namespace, retrying until it succeeds."""
 
-    def _think(self) -> None:
-        """Do nothing by itself."""
+    def _schedule_action(self) -> None:
+        """Take no random actions."""
 
     def sweep(self) -> None:
         """Create each namespace if necessary and drop it with its contents."""
         for name in dict.fromkeys(NAMESPACES):
-            self._insist(self._begin("sweep", name), CreateNamespace(name, NamespaceConfig()))
+            self._call_until_done(self._begin("sweep", name), CreateNamespace(name, NamespaceConfig()))
 
-    def _insist(self, op: Op, operation: CreateNamespace | DropNamespace) -> None:
+    def _call_until_done(self, op: Op, operation: CreateNamespace | DropNamespace) -> None:
         client = self.client
         client.protocol.now_ms = client.now_ms
 
         def done(outcome: Any) -> None:
             if isinstance(operation, CreateNamespace):
-                self._insist(op, DropNamespace(operation.name, force=True))  # it may exist
+                self._call_until_done(op, DropNamespace(operation.name, force=True))  # it may exist
             elif isinstance(outcome, BaseException):
                 after_us = self.world.now_us + 20 * MS
-                self.world.at(after_us, self._insist, op, CreateNamespace(operation.name, NamespaceConfig()))
+                self.world.call_at(
+                    after_us, self._call_until_done, op, CreateNamespace(operation.name, NamespaceConfig())
+                )
             else:
                 self._end(op, outcome)
 
@@ -43,10 +45,9 @@ class Operator(Application):
 
 
 class Sweeper:
-    """Runs an operator when a wide world heals, until everything is empty."""
+    """Runs an `Operator` until the lease state is empty."""
 
     def __init__(self, world: "World", number: int) -> None:
-        """Start the operator."""
         self.world = world
         program, world.program = world.program, Operator
         self.client = SimClient(world, number)
@@ -55,20 +56,20 @@ class Sweeper:
         assert isinstance(self.app, Operator)
         self.app.sweep()
 
-    def finish(self, patience_ms: int) -> None:
-        """Empty everything once more after all other programs have ended."""
+    def finish(self, timeout_ms: int) -> None:
+        """Sweep again after all other applications have finished."""
         app, world = self.app, self.world
 
         def others_ended() -> bool:  # with them, late copies of their requests
             return world.referee.state.sessions_open._sessions.keys() <= {self.client.protocol._requests.session}
 
-        world.demand("every other session ends", others_ended, patience_ms)
-        world.demand("the operator is done", lambda: not app.open_calls, patience_ms)
+        world.wait_until("every other session ends", others_ended, timeout_ms)
+        world.wait_until("the operator is done", lambda: not app.open_calls, timeout_ms)
         assert isinstance(app, Operator)
         app.sweep()
-        world.demand("the operator is done again", lambda: not app.open_calls, patience_ms)
-        lapses = world.referee.state.ended_leases
-        opened = lambda: not any(record.closed_until_ms for record in lapses.records())  # noqa: E731
-        world.demand("no name is closed any more", opened, patience_ms)
+        world.wait_until("the operator is done again", lambda: not app.open_calls, timeout_ms)
+        tombstones = world.referee.state.ended_leases
+        all_open = lambda: not any(record.closed_until_ms for record in tombstones.records())  # noqa: E731
+        world.wait_until("no name is closed any more", all_open, timeout_ms)
         app.close()
-        world.demand("the operator has closed", lambda: not app.open_calls, patience_ms)
+        world.wait_until("the operator has closed", lambda: not app.open_calls, timeout_ms)

@@ -1,4 +1,4 @@
-"""Interesting states of wide worlds, whose programs use the whole lease model; a swarm must reach them all."""
+"""Coverage goals for full-model worlds. A large swarm must reach all of them."""
 
 from typing import TYPE_CHECKING, Any, Final
 
@@ -20,12 +20,12 @@ from lessor.core.wire.results import (
 )
 
 from ..checkers.base import Checker
-from ..checkers.wide_view import View, look
+from ..checkers.wide_view import View, slot_views
 
 if TYPE_CHECKING:
     from ..world import World
 
-WIDE_SOMETIMES: Final = (
+FULL_MODEL_SOMETIMES: Final = (
     "a set that waited on two paths",
     "a claim made smaller",
     "a grant after a shrink",
@@ -65,34 +65,32 @@ WIDE_SOMETIMES: Final = (
 )
 
 
-class WideObserver(Checker):
-    """Marks these states; never fails."""
+class FullModelCoverage(Checker):
+    """Records which of these states are reached. Never fails."""
 
-    wide = True
+    full_model = True
 
     def __init__(self, world: "World") -> None:
-        """Start without attached sessions."""
         super().__init__(world)
         self.old_keys: dict[bytes, None] = {}
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
-        """Check the effects of a slot."""
-        before, after = look(self.world)
-        for place, event in enumerate(outcome.events):
-            self._look_at(event, outcome.events[:place], before, after)
-        opened = any(lapsed.closed_until_ms for lapsed in before.lapses)
-        if opened and not any(lapsed.closed_until_ms for lapsed in after.lapses):
+        before, after = slot_views(self.world)
+        for index, event in enumerate(outcome.events):
+            self._mark_event(event, outcome.events[:index], before, after)
+        was_closed = any(tombstone.closed_until_ms for tombstone in before.tombstones)
+        if was_closed and not any(tombstone.closed_until_ms for tombstone in after.tombstones):
             granted = any(event.kind == "granted" and event.claim in before.claims for event in outcome.events)
             if granted and not any(event.kind in ("released", "cancelled", "timed_out") for event in outcome.events):
                 self.world.mark("a closed name that opened to one who waited")
         for command, (_, result) in zip(self.world.ledger.commands, outcome.answers, strict=True):
-            self._look_at_answer(command.operation, result, before)
+            self._mark_result(command.operation, result, before)
 
-    def _look_at(self, event: Event, earlier: list[Event], before: View, after: View) -> None:
+    def _mark_event(self, event: Event, earlier: list[Event], before: View, after: View) -> None:
         mark = self.world.mark
         match event.kind:
             case "granted":
-                self._look_at_grant(event, earlier, before, after)
+                self._mark_grant(event, earlier, before, after)
             case "broken":
                 mark("a lease broken")
             case "adopted":
@@ -103,19 +101,19 @@ class WideObserver(Checker):
                 mark("a lease held for as long as it may be")
             case "expired" if "its last pin is gone" in in_words(event):
                 mark("an overdue lease that ended with its pin")
-            case "semaphore_deleted" if any(one.kind == "broken" for one in earlier):
+            case "semaphore_deleted" if any(other.kind == "broken" for other in earlier):
                 mark("a semaphore deleted while it was held")
             case "session_expired":
-                for one in after.claims.values():
-                    old = before.claims.get(one.claim)
-                    if old is not None and old.session == event.session and not one.ttl_ms and one.token:
+                for other in after.claims.values():
+                    old = before.claims.get(other.claim)
+                    if old is not None and old.session == event.session and not other.ttl_ms and other.token:
                         mark("a pinned lease that outlived its session")
             case _:
                 pass
 
-    def _look_at_grant(self, event: Event, earlier: list[Event], before: View, after: View) -> None:
+    def _mark_grant(self, event: Event, earlier: list[Event], before: View, after: View) -> None:
         mark, waited, claim = self.world.mark, before.claims.get(event.claim), after.claims.get(event.claim)
-        if any(one.kind == "amended" and one.claim != event.claim for one in earlier):
+        if any(other.kind == "amended" and other.claim != event.claim for other in earlier):
             mark("a grant after a shrink")
         if waited is not None and len(waited.resources) > 1:
             mark("a set that waited on two paths")
@@ -123,25 +121,25 @@ class WideObserver(Checker):
             return
         if any(resource.path == () for resource in claim.resources):
             mark("a lease of a whole namespace")
-        others = [one for one in after.claims.values() if one.token and one.claim != claim.claim]
+        others = [other for other in after.claims.values() if other.token and other.claim != claim.claim]
         for resource in claim.resources:
-            its = [each for one in others if one.namespace == claim.namespace for each in one.resources]
-            if resource.mode == Mode.READ and any(each.path == resource.path for each in its):
+            others_hold = [held for other in others if other.namespace == claim.namespace for held in other.resources]
+            if resource.mode == Mode.READ and any(held.path == resource.path for held in others_hold):
                 mark("readers side by side")
             limit = after.limits.get((claim.namespace, resource.path), resource.limit)
-            taken = sum(each.units for each in its if each.path == resource.path) + resource.units
+            taken = sum(held.units for held in others_hold if held.path == resource.path) + resource.units
             if resource.mode == Mode.COUNT and taken == limit:
                 mark("a semaphore that was full")
         if waited is not None and any(
             len(path) > len(resource.path) and path[: len(resource.path)] == resource.path
-            for one in earlier
-            if one.kind in ("released", "expired", "broken")
-            for path in (one.path, *one.others)
+            for other in earlier
+            if other.kind in ("released", "expired", "broken")
+            for path in (other.path, *other.others)
             for resource in claim.resources
         ):
             mark("a grant that something below had kept waiting")
 
-    def _look_at_answer(self, operation: Any, result: Any, before: View) -> None:
+    def _mark_result(self, operation: Any, result: Any, before: View) -> None:
         mark = self.world.mark
         if isinstance(operation, AttachSession) and operation.new_key and isinstance(result, SessionOpened):
             self.old_keys[operation.key] = None
@@ -152,7 +150,7 @@ class WideObserver(Checker):
             elif result.code == OUT_OF_SEQUENCE:
                 mark("a re-attach out of sequence")
         elif isinstance(operation, DropNamespace) and isinstance(result, Done):
-            if self.world.faulty and any(one.namespace == operation.name for one in before.claims.values()):
+            if self.world.faults_enabled and any(other.namespace == operation.name for other in before.claims.values()):
                 mark("a namespace dropped with claims in it")
         elif isinstance(result, VersionDiffers):
             mark("a register with another version")

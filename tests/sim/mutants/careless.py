@@ -1,4 +1,4 @@
-"""Known bugs that only the mistakes of an operator reveal, put in for a test."""
+"""Mutants that only operator mistakes expose."""
 
 from collections.abc import Iterator
 from typing import Any, Final
@@ -10,41 +10,41 @@ from lessor.core.paxos.progress import VersionUpgrade
 from lessor.core.paxos.rollback import Peer, PeerJournals
 from lessor.core.wire.messages import VersionReport
 
-from ..checkers.operated import Operated
-from ..checkers.stops import Stops
-from .member import CHANGING, judging_by_number
+from ..checkers.operated import OperatorSafety
+from ..checkers.stops import NoInternalErrors
+from .member import CHANGING, judge_by_number
 from .registry import _mutant, _replacing
 
 CARELESS: Final = {"careless": 100, "hurried": 1, "nodes": 3, "clients": 1, "duration_ms": 2000, "fault_every_ms": 0}
 
 
-@_mutant("any node with the number of a member is taken for that member", Operated, 40, changes=CARELESS)
+@_mutant("any node with the number of a member is taken for that member", OperatorSafety, 40, changes=CARELESS)
 def _admitted_by_number() -> Iterator[None]:
-    with _replacing(Admission, "judge", judging_by_number):
+    with _replacing(Admission, "judge", judge_by_number):
         yield
 
 
-@_mutant("an address is stored without a probe", Operated, 100, changes=CARELESS)
+@_mutant("an address is stored without a probe", OperatorSafety, 100, changes=CARELESS)
 def _no_probes() -> Iterator[None]:
     with mock.patch.object(reconfiguration, "_unprobed", return_value=None):
         yield
 
 
-@_mutant("a cluster that was founded by accident does not give way", Operated, 100, changes=CARELESS)
+@_mutant("a cluster that was founded by accident does not give way", OperatorSafety, 100, changes=CARELESS)
 def _no_giving_way() -> Iterator[None]:
     with mock.patch.object(Admission, "gives_way", return_value=False):
         yield
 
 
-@_mutant("an established cluster gives way to a stranger", Operated, 100, changes=CARELESS)
+@_mutant("an established cluster gives way to a stranger", OperatorSafety, 100, changes=CARELESS)
 def _established_gives_way() -> Iterator[None]:
     with mock.patch.object(Admission, "gives_way", lambda self, age_ms: self.age_ms <= age_ms):
         yield
 
 
-@_mutant("the version is raised on what members said earlier", Operated, 100, changes=CARELESS | {"founding": 0})
+@_mutant("the version is raised on what members said earlier", OperatorSafety, 100, changes=CARELESS | {"founding": 0})
 def _version_on_stale_report() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def tick(self: VersionUpgrade, *arguments: Any) -> Any:
             for sent_ms, reports in self._queries.items():
                 for node, version in self._announced.items():
@@ -53,22 +53,22 @@ def _version_on_stale_report() -> Iterator[None]:
 
         return tick
 
-    with _replacing(VersionUpgrade, "tick", make):
+    with _replacing(VersionUpgrade, "tick", wrap):
         yield
 
 
 @_mutant(
     "what was heard of a replaced node's journal is held against its successor",
-    Stops,
+    NoInternalErrors,
     40,
     changes=CHANGING | {"fault_every_ms": 0, "clients": 1},
 )
 def _marks_by_node() -> Iterator[None]:
-    def make(original: Any) -> Any:
-        def by_node(self: PeerJournals, peer: Peer, *more: Any) -> Any:
-            return original(self, (peer[0], 0), *more)
+    def wrap(original: Any) -> Any:
+        def by_node(self: PeerJournals, peer: Peer, *args: Any) -> Any:
+            return original(self, (peer[0], 0), *args)
 
         return by_node
 
-    with _replacing(PeerJournals, "hear", make), _replacing(PeerJournals, "answer", make):
+    with _replacing(PeerJournals, "hear", wrap), _replacing(PeerJournals, "answer", wrap):
         yield

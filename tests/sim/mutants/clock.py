@@ -1,4 +1,4 @@
-"""Known bugs of clients that read the wrong clock or misjudge it, put in for a test."""
+"""Mutants in which clients read the wrong clock or misjudge its drift."""
 
 from collections.abc import Iterator
 from typing import Any, Final
@@ -8,7 +8,7 @@ from lessor.client import clock as client_clock
 from lessor.fencing import gate
 
 from ..checkers.p3_exclusion import Exclusion
-from ..checkers.p5_fenced import Fenced
+from ..checkers.p5_fenced import Fencing
 from ..world import World
 from .registry import _mutant
 
@@ -39,7 +39,7 @@ def _clock_that_is_slewed() -> Iterator[None]:
 
 @_mutant(
     "a guard accepts every token",
-    Fenced,
+    Fencing,
     100,
     changes={
         "slewed": 1,
@@ -60,7 +60,7 @@ def _old_token_taken() -> Iterator[None]:
         yield
 
 
-LEASES_RUN_OUT: Final[dict[str, Any]] = {
+EXPIRING_LEASES: Final[dict[str, Any]] = {
     "names": 1,
     "clients": 4,
     "duration_ms": 8000,
@@ -81,7 +81,7 @@ LEASES_RUN_OUT: Final[dict[str, Any]] = {
 """In these worlds the next claim is granted within a millisecond after a lease has run out."""
 
 
-@_mutant("the margin for clock drift is added instead of subtracted", Exclusion, 150, changes=LEASES_RUN_OUT)
+@_mutant("the margin for clock drift is added instead of subtracted", Exclusion, 150, changes=EXPIRING_LEASES)
 def _drift_margin_added() -> Iterator[None]:
     with mock.patch.object(client_clock, "MARGIN", -client_clock.MARGIN):
         yield

@@ -1,4 +1,4 @@
-"""Known bugs in keeping the latest events, put in for a test."""
+"""Mutants of event retention."""
 
 from collections.abc import Iterator, Sequence
 from typing import Any
@@ -16,7 +16,7 @@ from .registry import _mutant, _replacing
 def _events_doubled() -> Iterator[None]:
     """The events would be newer than the state if they were not saved in the same transactions."""
 
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def lease_state(self: Disk) -> Any:
             state = original(self)
             if state.history.after(0):
@@ -25,7 +25,7 @@ def _events_doubled() -> Iterator[None]:
 
         return lease_state
 
-    with _replacing(Disk, "lease_state", make):
+    with _replacing(Disk, "lease_state", wrap):
         yield
 
 

@@ -1,4 +1,4 @@
-"""Known bugs in reading packets, put in for a test; hostile worlds must reveal each of them."""
+"""Mutants of packet validation. Worlds with hostile packets must expose each of them."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -16,10 +16,10 @@ from .registry import _mutant, _replacing
 @_mutant("a packet of another version is accepted", HostileInput, 100)
 def _foreign_version_read() -> Iterator[None]:
     def parts(frame: bytes, count: int) -> list[Any]:
-        found = loads(frame)
-        if type(found) is not list or len(found) != count:
+        decoded = loads(frame)
+        if type(decoded) is not list or len(decoded) != count:
             raise Malformed("no packet")
-        return found
+        return decoded
 
     with mock.patch.object(packets, "_parts", parts):
         yield
@@ -27,7 +27,7 @@ def _foreign_version_read() -> Iterator[None]:
 
 @_mutant("invalid bytes end the role that reads them", HostileInput, 60)
 def _bad_bytes_end_the_node() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def read(data: bytes) -> Any:
             try:
                 return original(data)
@@ -36,7 +36,7 @@ def _bad_bytes_end_the_node() -> Iterator[None]:
 
         return read
 
-    with _replacing(packets, "loads", make):
+    with _replacing(packets, "loads", wrap):
         yield
 
 

@@ -1,4 +1,4 @@
-"""Known bugs around changes of members."""
+"""Mutants of membership changes."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -17,38 +17,38 @@ from ..checkers.p1_agreement import Agreement
 from .registry import _mutant, _replacing
 
 CHANGING: Final = {"members": 60, "hurried": 1, "nodes": 3, "duration_ms": 2000, "one_faulty": 0}
-MANY: Final = CHANGING | {"fault_every_ms": 200, "kill": 4, "rotate": 6, "depose": 4, "loss": 0.05}
+HIGH_CHURN: Final = CHANGING | {"fault_every_ms": 200, "kill": 4, "rotate": 6, "depose": 4, "loss": 0.05}
 """Worlds whose members and leaders change all the time."""
 
 
-@_mutant("after a change, the former majority is still enough", Agreement, 100, changes=MANY)
+@_mutant("after a change, the former majority is still enough", Agreement, 100, changes=HIGH_CHURN)
 def _former_majority() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def change(self: Learner) -> None:
             original(self)
             self.quorum = min(self.quorum, quorum(len(self._founders)))
 
         return change
 
-    with _replacing(Learner, "_change_members", make):
+    with _replacing(Learner, "_change_members", wrap):
         yield
 
 
-@_mutant("a new member takes part at once, in the name of the one that it replaced", Agreement, 300, changes=MANY)
+@_mutant("a new member takes part at once, in the name of the one that it replaced", Agreement, 300, changes=HIGH_CHURN)
 def _new_member_counts_early() -> Iterator[None]:
     def by_number(members: Members, founders: tuple[int, ...], node: int, _: int, *, joined: bool) -> Membership:
-        found = resolve_membership(members, founders, node, 0, joined=joined)
-        return replace(found, votes=node in found.nodes)
+        membership = resolve_membership(members, founders, node, 0, joined=joined)
+        return replace(membership, votes=node in membership.nodes)
 
     with (
         mock.patch("lessor.core.paxos.learner.resolve_membership", by_number),
-        _replacing(Admission, "judge", judging_by_number),
+        _replacing(Admission, "judge", judge_by_number),
     ):
         yield
 
 
-def judging_by_number(original: Any) -> Any:
-    """Return a `judge` that takes any node with the number of a member for that member."""
+def judge_by_number(original: Any) -> Any:
+    """Wrap the admission check to accept any node that has a member's ID."""
 
     def judge(self: Admission, origin: Origin) -> Verdict:
         verdict: Verdict = original(self, origin)
@@ -65,15 +65,15 @@ def judging_by_number(original: Any) -> Any:
     changes=CHANGING | {"held_up": 0.002, "fault_every_ms": 0},
 )
 def _slot_and_members_apart() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def report(self: Learner, changed: Membership | None, effects: Effects) -> None:
             original(self, changed, effects)
-            for place, send in enumerate(list(effects.sends)):
+            for index, send in enumerate(list(effects.sends)):
                 if isinstance(send.message, Progress) and send.message.membership is not None:
-                    effects.sends[place] = Send(send.to, replace(send.message, membership=None))
+                    effects.sends[index] = Send(send.to, replace(send.message, membership=None))
                     effects.send(send.to, send.message.membership)
 
         return report
 
-    with _replacing(Learner, "_report", make):
+    with _replacing(Learner, "_report", wrap):
         yield

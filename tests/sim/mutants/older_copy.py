@@ -1,4 +1,4 @@
-"""Known bugs of nodes with restored disks, put in for a test."""
+"""Mutants of disk rollback detection."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -9,11 +9,11 @@ from lessor.core.paxos import rollback
 from lessor.core.paxos.rollback import ComparingAcceptor
 from lessor.core.wire.messages import Membership
 
-from ..checkers.p1_older_copy import VotesRemembered
+from ..checkers.p1_older_copy import RollbackSafety
 from .registry import _mutant, _replacing
 
 
-@_mutant("a node votes although its peers remember more of its journal", VotesRemembered, 200)
+@_mutant("a node votes although its peers remember more of its journal", RollbackSafety, 200)
 def _nothing_compared() -> Iterator[None]:
     with mock.patch.object(rollback, "was_rolled_back", return_value=False):
         yield
@@ -21,7 +21,7 @@ def _nothing_compared() -> Iterator[None]:
 
 @_mutant(
     "a node that is admitted votes without asking the other members",
-    VotesRemembered,
+    RollbackSafety,
     100,
     changes={
         "members": 150,
@@ -34,7 +34,7 @@ def _nothing_compared() -> Iterator[None]:
     },
 )
 def _admitted_unasked() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def follow(self: ComparingAcceptor, changed: Membership, effects: Effects) -> None:
             original(self, changed, effects)
             if self.comparing:
@@ -43,5 +43,5 @@ def _admitted_unasked() -> Iterator[None]:
 
         return follow
 
-    with _replacing(ComparingAcceptor, "_change_members", make):
+    with _replacing(ComparingAcceptor, "_change_members", wrap):
         yield

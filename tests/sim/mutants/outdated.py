@@ -1,4 +1,4 @@
-"""Known bugs of nodes that continue with outdated information, put in for a test."""
+"""Mutants in which nodes act on stale information."""
 
 import dataclasses
 from collections.abc import Iterator
@@ -27,20 +27,20 @@ ANY_ORDER: Final = {"any_order": 1, "one_faulty": 0, "older_copy": 0}
     changes=ANY_ORDER | {"nodes": 5},
 )
 def _outrun_leader_leads_on() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def progress(self: Proposer, message: Progress, effects: Effects) -> None:
             self._observe_ballot(message.ballot)
             original(self, dataclasses.replace(message, ballot=NO_BALLOT), effects)
 
         return progress
 
-    with _replacing(Proposer, "_on_progress", make):
+    with _replacing(Proposer, "_on_progress", wrap):
         yield
 
 
 @_mutant("a node answers commands that it proposed before it was restarted", ExactlyOnce, 100)
 def _answered_for_an_earlier_life() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def apply(self: Learner, vote: Vote, effects: Effects) -> None:
             entry, leading = decode(vote.entry), self.leading
             if isinstance(entry, Batch) and entry.term.node == self.node:
@@ -50,5 +50,5 @@ def _answered_for_an_earlier_life() -> Iterator[None]:
 
         return apply
 
-    with _replacing(Learner, "_apply", make):
+    with _replacing(Learner, "_apply", wrap):
         yield

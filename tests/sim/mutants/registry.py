@@ -1,4 +1,7 @@
-"""Known bugs, each put into the product for one test: a checker that catches none of them proves nothing."""
+"""The mutant registry and the basic mutants.
+
+A mutant is a known bug that is patched in for one test, to prove that a checker can fail.
+"""
 
 import contextlib
 import itertools
@@ -31,78 +34,78 @@ from lessor.core.wire.results import NotHeld, Released
 
 from ..checkers.base import Checker
 from ..checkers.p1_agreement import Agreement
-from ..checkers.p2_durable import Durable
+from ..checkers.p2_durable import Durability
 from ..checkers.p3_exclusion import Exclusion
-from ..checkers.p4_at_least import AtLeast
-from ..checkers.p5_fenced import Fenced
-from ..checkers.p5_tokens_grow import TokensGrow
+from ..checkers.p4_at_least import MinimumDuration
+from ..checkers.p5_fenced import Fencing
+from ..checkers.p5_tokens_grow import MonotonicTokens
 from ..checkers.p6_exactly_once import ExactlyOnce
-from ..checkers.p7_fair import Fair
-from ..checkers.p8_loss_told import LossTold
-from ..checkers.p9_definite import Definite
-from ..checkers.p10_bounded import Bounded
+from ..checkers.p7_fair import Fairness
+from ..checkers.p8_loss_told import LossReported
+from ..checkers.p9_definite import DefiniteOutcomes
+from ..checkers.p10_bounded import ResourceBounds
 from ..disk import Disk
 from ..world import World
 
 Patch = Callable[[], "contextlib.AbstractContextManager[Any]"]
 
 
-def _nothing(_: World) -> None:
-    """Do not change the world."""
+def _no_setup(_: World) -> None:
+    """Leave the world unchanged."""
 
 
 @dataclass(frozen=True)
 class Mutant:
-    """A bug: what it is, which checker must catch it, and within how many worlds."""
+    """A known bug, the checker that must catch it, and the number of worlds that this may take."""
 
     name: str
     what: str
     checker: type[Checker]
     worlds: int
     patched: Patch
-    prepare: Callable[[World], None] = field(default=_nothing)
-    wide: bool = False  # visible only in wide worlds
+    prepare: Callable[[World], None] = field(default=_no_setup)
+    full_model: bool = False  # visible only in full-model worlds
     changes: dict[str, Any] = field(default_factory=dict)  # options that its worlds share
-    also: tuple[type[Checker], ...] = ()  # other checkers of the same promise that may see it, too
+    also: tuple[type[Checker], ...] = ()  # other checkers of the same guarantee that may see it, too
 
 
 MUTANTS: dict[str, Mutant] = {}
 
 
 def _mutant(
-    what: str,
+    description: str,
     checker: type[Checker],
     worlds: int,
-    prepare: Callable[[World], None] = _nothing,
+    prepare: Callable[[World], None] = _no_setup,
     changes: dict[str, Any] | None = None,
     also: tuple[type[Checker], ...] = (),
 ) -> Callable[[Callable[[], Iterator[None]]], Callable[[], Iterator[None]]]:
     def register(patch: Callable[[], Iterator[None]]) -> Callable[[], Iterator[None]]:
         name = patch.__name__.strip("_")
         patched = contextmanager(patch)
-        MUTANTS[name] = Mutant(name, what, checker, worlds, patched, prepare, changes=changes or {}, also=also)
+        MUTANTS[name] = Mutant(name, description, checker, worlds, patched, prepare, changes=changes or {}, also=also)
         return patch
 
     return register
 
 
-def _replacing(owner: Any, name: str, make: Callable[[Any], Any]) -> Any:
-    return mock.patch.object(owner, name, make(getattr(owner, name)))
+def _replacing(owner: Any, name: str, wrap: Callable[[Any], Any]) -> Any:
+    return mock.patch.object(owner, name, wrap(getattr(owner, name)))
 
 
 # --- disks -----------------------------------------------------------------------------------------------------------
 
 
-def _speak_early(world: World) -> None:
-    world.speaks_early = True
+def _send_early(world: World) -> None:
+    world.sends_early = True
 
 
-@_mutant("a reply before the commit", Durable, 20, _speak_early)
+@_mutant("a reply before the commit", Durability, 20, _send_early)
 def _reply_before_commit() -> Iterator[None]:
     yield
 
 
-@_mutant("a promise that is not persisted", Durable, 20)
+@_mutant("a promise that is not persisted", Durability, 20)
 def _promise_not_persisted() -> Iterator[None]:
     def promise(self: Acceptor, ballot: Ballot, effects: Effects) -> None:
         self.promised = max(self.promised, ballot)
@@ -113,7 +116,7 @@ def _promise_not_persisted() -> Iterator[None]:
 
 @_mutant("a journal row is lost at a restart", Agreement, 300)
 def _journal_row_lost() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def acceptor(self: Disk, *arguments: Any) -> Any:
             if self.votes:
                 del self.votes[max(self.votes)]
@@ -121,13 +124,13 @@ def _journal_row_lost() -> Iterator[None]:
 
         return acceptor
 
-    with _replacing(Disk, "acceptor", make):
+    with _replacing(Disk, "acceptor", wrap):
         yield
 
 
 @_mutant("a state snapshot without its applied slot: the next slot is never applied", Agreement, 100)
 def _snapshot_without_slot() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def save(self: Disk, state: LeaseState, *, replaced: bool) -> None:
             state.header.applied_upto += 1
             try:
@@ -137,7 +140,7 @@ def _snapshot_without_slot() -> Iterator[None]:
 
         return save
 
-    with _replacing(Disk, "save", make):
+    with _replacing(Disk, "save", wrap):
         yield
 
 
@@ -170,7 +173,7 @@ def _votes_below_a_snapshot() -> Iterator[None]:
 
 @_mutant("a new ballot without phase 1", Agreement, 100)
 def _no_phase_1() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def count(self: Proposer, candidacy: Candidacy, effects: Effects) -> None:
             original(self, candidacy, effects)
             if candidacy.phase_one is not None:
@@ -178,22 +181,22 @@ def _no_phase_1() -> Iterator[None]:
 
         return count
 
-    with _replacing(Proposer, "_count_pre_votes", make):
+    with _replacing(Proposer, "_count_pre_votes", wrap):
         yield
 
 
 @_mutant("phase 1 adopts the value of the lowest ballot", Agreement, 300)
 def _lowest_ballot_adopted() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def promise(self: Proposer, message: Promise, effects: Effects) -> None:
             # keep the first value found under a lower ballot
             best = self.candidacy.phase_one.votes if self.stage is Stage.CANDIDATE else {}
-            kept = {
+            lowest = {
                 vote.slot: best[vote.slot]
                 for vote in message.votes
                 if vote.slot in best and best[vote.slot].ballot < vote.ballot
             }
-            votes = tuple(kept.get(vote.slot, vote) for vote in message.votes)
+            votes = tuple(lowest.get(vote.slot, vote) for vote in message.votes)
             changed = Promise(
                 message.ballot, message.node, message.from_slot, votes, message.next_page, message.truncated_upto
             )
@@ -201,13 +204,13 @@ def _lowest_ballot_adopted() -> Iterator[None]:
 
         return promise
 
-    with _replacing(Proposer, "_on_promise", make):
+    with _replacing(Proposer, "_on_promise", wrap):
         yield
 
 
 @_mutant("phase 1 adopts only the votes of its own acceptor", Agreement, 200)
 def _only_own_votes_adopted() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def promise(self: Proposer, message: Promise, effects: Effects) -> None:
             if message.node != self.node:
                 message = Promise(
@@ -217,7 +220,7 @@ def _only_own_votes_adopted() -> Iterator[None]:
 
         return promise
 
-    with _replacing(Proposer, "_on_promise", make):
+    with _replacing(Proposer, "_on_promise", wrap):
         yield
 
 
@@ -235,7 +238,7 @@ def _quorum_off_by_one() -> Iterator[None]:
 
 @_mutant("an acceptor that accepts below its promise", Agreement, 300)
 def _accept_below_promise() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def accept(self: Acceptor, message: Accept, effects: Effects) -> None:
             promised = self.promised
             self.promised = min(promised, message.ballot)
@@ -244,46 +247,46 @@ def _accept_below_promise() -> Iterator[None]:
 
         return accept
 
-    with _replacing(Acceptor, "_on_accept", make):
+    with _replacing(Acceptor, "_on_accept", wrap):
         yield
 
 
 @_mutant("a follower applies everything it accepted below the watermark, under any ballot", Agreement, 300)
 def _watermark_without_ballot() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def known(self: Learner, slot: int) -> Any:
             vote = self._accepted.get(slot)
             return vote if vote is not None and slot <= self.watermark[1] else original(self, slot)
 
         return known
 
-    with _replacing(Learner, "_chosen_vote", make):
+    with _replacing(Learner, "_chosen_vote", wrap):
         yield
 
 
 @_mutant("iteration over a set: each node sees the claims of a session in a different order", Agreement, 60)
 def _order_of_a_set() -> Iterator[None]:
-    made = itertools.count()
+    counter = itertools.count()
 
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def records(self: Claims) -> list[ClaimRecord]:
-            found: list[ClaimRecord] = original(self)
+            result: list[ClaimRecord] = original(self)
             # stands in for the hash seed of a process: one state after the other
-            number = vars(self).setdefault("made", next(made))
-            return found[::-1] if number % 2 else found
+            number = vars(self).setdefault("made", next(counter))
+            return result[::-1] if number % 2 else result
 
         return records
 
-    with _replacing(Claims, "records", make):
+    with _replacing(Claims, "records", wrap):
         yield
 
 
 # --- time ------------------------------------------------------------------------------------------------------------
 
 
-@_mutant("stragglers are applied, with the highest stamp found as the new leader's base", AtLeast, 600)
+@_mutant("stragglers are applied, with the highest stamp found as the new leader's base", MinimumDuration, 600)
 def _stragglers_applied() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def apply(self: LeaseState, slot: int, entry: Any, *, answering: bool = True) -> Any:
             header = self.header
             if isinstance(entry, Batch) and entry.term != header.term != NO_BALLOT:
@@ -296,7 +299,7 @@ def _stragglers_applied() -> Iterator[None]:
 
         return apply
 
-    with _replacing(LeaseState, "apply", make):
+    with _replacing(LeaseState, "apply", wrap):
         yield
 
 
@@ -306,12 +309,12 @@ MANY_LEADERS = {"nodes": 5, "rotate": 8, "fault_every_ms": 100, "duration_ms": 4
 @_mutant(
     "`Lead` does not wait until all before it is chosen: two terms may count the same time "
     "(worlds of 5 nodes with many leaders)",
-    AtLeast,
+    MinimumDuration,
     600,
     changes=MANY_LEADERS,
 )
 def _lead_does_not_wait() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def propose(self: LeaderTerm, *arguments: Any) -> None:
             original(self, *arguments)
             if len(self.backlog) == 1 and self.in_flight:
@@ -321,13 +324,13 @@ def _lead_does_not_wait() -> Iterator[None]:
 
         return propose
 
-    with _replacing(LeaderTerm, "propose", make):
+    with _replacing(LeaderTerm, "propose", wrap):
         yield
 
 
-@_mutant("a leader's time counts from its phase 1, and its stalls count twice", AtLeast, 200)
+@_mutant("a leader's time counts from its phase 1, and its stalls count twice", MinimumDuration, 200)
 def _clock_runs_fast() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def tick(self: LeaderTerm, now_ms: int, gap_ms: int) -> None:
             if gap_ms > limits.LEADER_STALL_MS and self.clock_started:
                 self.elapsed_ms += 2 * gap_ms
@@ -335,47 +338,47 @@ def _clock_runs_fast() -> Iterator[None]:
 
         return tick
 
-    with _replacing(LeaderTerm, "advance_clock", make):
+    with _replacing(LeaderTerm, "advance_clock", wrap):
         yield
 
 
 @_mutant("a deadline is counted from the answer instead of the request", Exclusion, 400)
 def _deadline_from_receipt() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def learn(self: Any, sent_ms: int, received_ms: int, clock_ms: int) -> bool:
             return bool(original(self, received_ms, received_ms, clock_ms))
 
         return learn
 
-    with _replacing(client_clock.Anchor, "learn", make):
+    with _replacing(client_clock.Anchor, "learn", wrap):
         yield
 
 
-LATE_ANSWERS: Final[dict[str, Any]] = (
+LATE_RESPONSES: Final[dict[str, Any]] = (
     {"nodes": 1, "clients": 3, "names": 1, "duration_ms": 6000, "limits": ()}
     | {"slow": 0.6, "slow_ms": 1500, "loss": 0, "fault_every_ms": 0, "one_faulty": 0, "older_copy": 0}
     | {"ttls_ms": (1500,), "renew_share": 0, "hold_ms": 3000, "session_timeout_ms": 6000, "request_timeout_ms": 4000}
 )
-"""Worlds in which requests are repeated before their answers come, and leases are held until they expire."""
+"""Worlds in which requests are retried before their responses arrive, and leases are held until they expire."""
 
 
-@_mutant("a retry uses the time of its last sending as its anchor", Exclusion, 100, changes=LATE_ANSWERS)
+@_mutant("a retry uses the time of its last sending as its anchor", Exclusion, 100, changes=LATE_RESPONSES)
 def _anchor_at_the_retry() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def request(self: RequestTable, call: Any) -> Any:
             first, call.first_sent_ms = call.first_sent_ms, None
             clock_ms = call.clock_ms
-            asked = original(self, call)
+            result = original(self, call)
             call.clock_ms = call.clock_ms if first is None else clock_ms  # else the client ignores the answer
-            return asked
+            return result
 
         return request
 
-    with _replacing(RequestTable, "_request", make):
+    with _replacing(RequestTable, "_request", wrap):
         yield
 
 
-@_mutant("expiry ignores the grant's deadline: an old entry ends a renewed lease", AtLeast, 100)
+@_mutant("expiry ignores the grant's deadline: an old entry ends a renewed lease", MinimumDuration, 100)
 def _expiry_of_a_renewed_lease() -> Iterator[None]:
     def due(self: Claims, number: int, kind: int, deadline_ms: int) -> None:
         claim = self.all.get(number)
@@ -386,34 +389,34 @@ def _expiry_of_a_renewed_lease() -> Iterator[None]:
         yield
 
 
-@_mutant("expiry by name: the deadline of an earlier lease ends the present one", AtLeast, 100)
+@_mutant("expiry by name: the deadline of an earlier lease ends the present one", MinimumDuration, 100)
 def _expiry_by_name() -> Iterator[None]:
     names: dict[int, Any] = {}
 
-    def granting(original: Any) -> Any:
+    def wrap_grant(original: Any) -> Any:
         def grant(self: Claims, claim: ClaimRecord, *, waited: bool) -> None:
             names[claim.claim] = claim.resources
             original(self, claim, waited=waited)
 
         return grant
 
-    def ending(original: Any) -> Any:
+    def wrap_due(original: Any) -> Any:
         def due(self: Claims, number: int, kind: int, deadline_ms: int) -> None:
             if number in self.all or kind != LEASE_ENDS:
                 original(self, number, kind, deadline_ms)
                 return
-            for claim in [each for each in self.all.values() if each.token and each.resources == names.get(number)]:
+            for claim in [other for other in self.all.values() if other.token and other.resources == names.get(number)]:
                 self.end(claim, "expired", notify=True)
 
         return due
 
-    def keeping(original: Any) -> Any:
+    def wrap_outdated(original: Any) -> Any:
         return lambda self, number, kind: kind != LEASE_ENDS and original(self, number, kind)
 
     with (
-        _replacing(Claims, "_grant", granting),
-        _replacing(Claims, "due", ending),
-        _replacing(Claims, "outdated", keeping),
+        _replacing(Claims, "_grant", wrap_grant),
+        _replacing(Claims, "due", wrap_due),
+        _replacing(Claims, "outdated", wrap_outdated),
     ):
         yield
 
@@ -423,23 +426,23 @@ def _expiry_by_name() -> Iterator[None]:
 
 @_mutant("a retry is executed again", ExactlyOnce, 60)
 def _retry_applied_twice() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def kept(self: Sessions, session: Any, number: int) -> Any:
             session.replies.pop(number, None)
             return original(self, session, number)
 
         return kept
 
-    with _replacing(Sessions, "kept", make):
+    with _replacing(Sessions, "kept", wrap):
         yield
 
 
 @_mutant("release by name: the present holder loses its lease", ExactlyOnce, 100)
 def _release_by_name() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         names: dict[int, Any] = {}
 
-        def carry_out(self: LeaseState, operation: Any, session: Any) -> Any:
+        def execute(self: LeaseState, operation: Any, session: Any) -> Any:
             if not isinstance(operation, Release):
                 return original(self, operation, session)
             for claim in self.claims.all.values():
@@ -451,13 +454,13 @@ def _release_by_name() -> Iterator[None]:
                     return Released()
             return NotHeld()
 
-        return carry_out
+        return execute
 
-    with _replacing(LeaseState, "_run", make):
+    with _replacing(LeaseState, "_run", wrap):
         yield
 
 
-@_mutant("the last waiter is granted first", Fair, 60)
+@_mutant("the last waiter is granted first", Fairness, 60)
 def _granted_out_of_turn() -> Iterator[None]:
     def serve(self: Claims, namespace: str, resources: Any, **_: Any) -> None:
         queues = self.queues_of(namespace)
@@ -471,24 +474,24 @@ def _granted_out_of_turn() -> Iterator[None]:
         yield
 
 
-@_mutant("a dead waiter is left in the queue", Bounded, 100)
+@_mutant("a dead waiter is left in the queue", ResourceBounds, 100)
 def _dead_waiter() -> Iterator[None]:
-    def make(original: Any) -> Any:
-        def end(self: Claims, session: Any, kind: str, **how: bool) -> int:
+    def wrap(original: Any) -> Any:
+        def end(self: Claims, session: Any, kind: str, **kwargs: bool) -> int:
             for number in [number for number in session.claims if not self.all[number].token]:
                 del session.claims[number]
-            released: int = original(self, session, kind, **how)
+            released: int = original(self, session, kind, **kwargs)
             return released
 
         return end
 
-    with _replacing(Claims, "end_of_session", make):
+    with _replacing(Claims, "end_of_session", wrap):
         yield
 
 
-@_mutant("the claim's number is used as the token", TokensGrow, 60, also=(Fenced,))
+@_mutant("the claim's number is used as the token", MonotonicTokens, 60, also=(Fencing,))
 def _token_not_growing() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def grant(self: Claims, claim: Any, *, waited: bool) -> None:
             original(self, claim, waited=waited)
             if claim.claim % 5 == 0:
@@ -496,13 +499,13 @@ def _token_not_growing() -> Iterator[None]:
 
         return grant
 
-    with _replacing(Claims, "_grant", make):
+    with _replacing(Claims, "_grant", wrap):
         yield
 
 
 @_mutant("a claim is granted although the name is held", Exclusion, 60)
 def _two_holders() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def claim(self: Claims, operation: Any, session: Any, *, strict: bool) -> Any:
             result = original(self, operation, session, strict=strict)
             record = self.all.get(getattr(result, "claim", 0))
@@ -513,13 +516,13 @@ def _two_holders() -> Iterator[None]:
 
         return claim
 
-    with _replacing(Claims, "claim", make):
+    with _replacing(Claims, "claim", wrap):
         yield
 
 
-@_mutant("acknowledged answers are never deleted", Bounded, 100)
+@_mutant("acknowledged answers are never deleted", ResourceBounds, 100)
 def _answers_never_forgotten() -> Iterator[None]:
-    def make(original: Any) -> Any:
+    def wrap(original: Any) -> Any:
         def touch(self: Sessions, session: Any, acked_below: int) -> None:
             kept = dict(session.replies)
             original(self, session, acked_below)
@@ -530,14 +533,14 @@ def _answers_never_forgotten() -> Iterator[None]:
     def kept(self: Sessions, session: Any, number: int) -> Any:
         return session.replies.get(number)
 
-    with _replacing(Sessions, "touch", make), mock.patch.object(Sessions, "kept", kept):
+    with _replacing(Sessions, "touch", wrap), mock.patch.object(Sessions, "kept", kept):
         yield
 
 
 # --- the client ------------------------------------------------------------------------------------------------------
 
 
-@_mutant("a client does not report a lost lease", LossTold, 60)
+@_mutant("a client does not report a lost lease", LossReported, 60)
 def _loss_not_told() -> Iterator[None]:
     def lose(self: Leases, lease: Any) -> None:
         """Keep considering the lease held."""
@@ -546,7 +549,7 @@ def _loss_not_told() -> Iterator[None]:
         yield
 
 
-@_mutant("an acquire with an unknown outcome is reported as definite", Definite, 100)
+@_mutant("an acquire with an unknown outcome is reported as definite", DefiniteOutcomes, 100)
 def _doubt_forgotten() -> Iterator[None]:
     from lessor.client.sansio.requests import Call
 
@@ -571,7 +574,7 @@ REPEATING: Final[dict[str, Any]] = {
 """Worlds in which many requests are rejected and copies of requests arrive late."""
 
 
-@_mutant("a request rejected as often as it was sent is reported as definite", Definite, 100, changes=REPEATING)
+@_mutant("a request rejected as often as it was sent is reported as definite", DefiniteOutcomes, 100, changes=REPEATING)
 def _refusals_counted() -> Iterator[None]:
     from lessor.client.sansio.requests import Call
 
@@ -579,7 +582,7 @@ def _refusals_counted() -> Iterator[None]:
         yield
 
 
-@_mutant("a release that continues in the background is reported as definite", Definite, 300)
+@_mutant("a release that continues in the background is reported as definite", DefiniteOutcomes, 300)
 def _release_forgotten() -> Iterator[None]:
     def release(self: Leases, lease: Any, *, on_done: Any, deadline_ms: int | None) -> None:
         def done(result: Any) -> None:

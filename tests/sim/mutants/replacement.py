@@ -1,4 +1,4 @@
-"""Known bugs of clients whose cluster is replaced, and of restores from a backup, put in for a test."""
+"""Mutants of cluster replacement detection and of restoring from a backup."""
 
 from collections.abc import Iterator
 from typing import Any, Final
@@ -8,24 +8,26 @@ from lessor.client.sansio.cluster import Origin, Verdict
 from lessor.core.state import restore
 
 from ..checkers.p3_exclusion import Exclusion
-from ..checkers.p5_fenced import Fenced
-from ..checkers.p5_tokens_grow import TokensGrow
+from ..checkers.p5_fenced import Fencing
+from ..checkers.p5_tokens_grow import MonotonicTokens
 from ..replacement import ANOTHER, OLD_COPIES, RESTORED
 from .registry import _mutant, _replacing
 
-ALONE: Final[dict[str, Any]] = {"wide": 0, "one_faulty": 0, "older_copy": 0}
+NO_OTHER_PHASES: Final[dict[str, Any]] = {"wide": 0, "one_faulty": 0, "older_copy": 0}
 
 
-@_mutant("a client does not check which cluster answers", Exclusion, 60, changes=ALONE | {"replaced": ANOTHER})
+@_mutant(
+    "a client does not check which cluster answers", Exclusion, 60, changes=NO_OTHER_PHASES | {"replaced": ANOTHER}
+)
 def _identity_ignored() -> Iterator[None]:
-    def make(original: Any) -> Any:
-        def judge(self: Origin, cluster: int, clock_ms: int, **how: Any) -> Verdict:
+    def wrap(original: Any) -> Any:
+        def judge(self: Origin, cluster: int, clock_ms: int, **kwargs: Any) -> Verdict:
             self.cluster = cluster
-            return original(self, cluster, clock_ms, **how)  # type: ignore[no-any-return]
+            return original(self, cluster, clock_ms, **kwargs)  # type: ignore[no-any-return]
 
         return judge
 
-    with _replacing(Origin, "judge", make):
+    with _replacing(Origin, "judge", wrap):
         yield
 
 
@@ -33,25 +35,25 @@ def _identity_ignored() -> Iterator[None]:
     "a client does not notice that the lease clock went back",
     Exclusion,
     150,
-    changes=ALONE | {"replaced": OLD_COPIES},
+    changes=NO_OTHER_PHASES | {"replaced": OLD_COPIES},
 )
 def _earlier_state_not_noticed() -> Iterator[None]:
-    def make(original: Any) -> Any:
-        def judge(self: Origin, cluster: int, clock_ms: int, **how: Any) -> Verdict:
-            return original(self, cluster, clock_ms, **how | {"asked_at_ms": 0})  # type: ignore[no-any-return]
+    def wrap(original: Any) -> Any:
+        def judge(self: Origin, cluster: int, clock_ms: int, **kwargs: Any) -> Verdict:
+            return original(self, cluster, clock_ms, **kwargs | {"asked_at_ms": 0})  # type: ignore[no-any-return]
 
         return judge
 
-    with _replacing(Origin, "judge", make):
+    with _replacing(Origin, "judge", wrap):
         yield
 
 
 @_mutant(
     "tokens repeat after a restore from a backup",
-    TokensGrow,
+    MonotonicTokens,
     60,
-    changes=ALONE | {"replaced": RESTORED},
-    also=(Fenced,),
+    changes=NO_OTHER_PHASES | {"replaced": RESTORED},
+    also=(Fencing,),
 )
 def _tokens_repeated() -> Iterator[None]:
     with mock.patch.object(restore, "_above", lambda number, _: number):
@@ -62,7 +64,7 @@ def _tokens_repeated() -> Iterator[None]:
     "after a restore from a backup, names are granted at once",
     Exclusion,
     60,
-    changes=ALONE | {"replaced": RESTORED},
+    changes=NO_OTHER_PHASES | {"replaced": RESTORED},
 )
 def _open_after_a_restore() -> Iterator[None]:
     with (

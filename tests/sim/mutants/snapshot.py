@@ -1,4 +1,4 @@
-"""Known bugs of snapshots, put in for a test."""
+"""Mutants of snapshot creation and installation."""
 
 from collections.abc import Callable, Iterator
 from unittest import mock
@@ -15,11 +15,11 @@ from .registry import _mutant
 
 @_mutant("a snapshot mixes two slots: changes between its slices are not encoded again", Agreement, 200)
 def _slices_of_two_slots() -> Iterator[None]:
-    def noted(self: snapshots._Changes, number: int, _: None) -> None:
+    def record_change(self: snapshots._Changes, number: int, _: None) -> None:
         """Record it for the lease tables only."""
         dict.__setitem__(self, number, None)
 
-    with mock.patch.object(snapshots._Changes, "__setitem__", noted):
+    with mock.patch.object(snapshots._Changes, "__setitem__", record_change):
         yield
 
 
