@@ -99,9 +99,9 @@ class SimSocket:
         self.monitor = SimSocket(self.node, zmq.PAIR)
         return self.monitor
 
-    def learn(self, event: int, detail: int) -> str:
-        """Return the reason for a failed handshake. Simulated handshakes never fail."""
-        return ""
+    def learn(self, monitor: Any) -> list[tuple[int, str]]:
+        """Return the monitor's events. None has a refusal reason, since simulated handshakes never fail."""
+        return [(event, "") for event, _ in sockets_module.read_events(monitor)]
 
     def disable_monitor(self) -> None:
         self.monitor = None
