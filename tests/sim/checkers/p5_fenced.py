@@ -53,8 +53,8 @@ class Fencing(Checker):
             return  # it was granted by a replaced cluster
         newest = self.written.get(name, 0)
         try:
-            if gate.is_newer(name, record.token, self.tokens.get(name, 0)):
-                self.tokens[name] = record.token
+            gate.reject_if_stale(name, record.token, self.tokens.get(name, 0))
+            self.tokens[name] = record.token
         except StaleToken as stale:
             if position >= newest:
                 raise self.fail(f"client {client.number}, the newest holder of {name!r}, is refused: {stale}") from None

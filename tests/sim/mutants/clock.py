@@ -56,7 +56,7 @@ def _clock_that_is_slewed() -> Iterator[None]:
     },
 )
 def _old_token_taken() -> Iterator[None]:
-    with mock.patch.object(gate, "is_newer", return_value=True):
+    with mock.patch.object(gate, "reject_if_stale", return_value=None):
         yield
 
 
