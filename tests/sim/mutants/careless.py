@@ -26,7 +26,7 @@ def _admitted_by_number() -> Iterator[None]:
 
 @_mutant("an address is stored without a probe", OperatorSafety, 100, changes=CARELESS)
 def _no_probes() -> Iterator[None]:
-    with mock.patch.object(reconfiguration, "_unprobed", return_value=None):
+    with mock.patch.object(reconfiguration, "_find_unprobed_role", return_value=None):
         yield
 
 
