@@ -1,6 +1,4 @@
-"""What the keys of clients may do, as operators see and change it. There is no I/O here."""
-
-from collections.abc import Iterable
+"""Requests that read and change the access rules of client keys. This module does no I/O."""
 
 from ..core import limits
 from ..core.errors import BadRequest
@@ -14,9 +12,10 @@ from .resources import Name, path_of
 
 @frozen
 class KeyRight:
-    """A right: see, hold, manage or operate. Each includes those before it.
+    """A right granted to a key: see, hold, manage or operate. Each implies the ones before it.
 
-    `namespace` None: everywhere. It holds for `path` and everything below it, and () is the whole namespace.
+    The right applies to `path` and everything below it. An empty path stands for the whole namespace, and a `namespace`
+    of None for all namespaces.
     """
 
     right: str
@@ -26,10 +25,10 @@ class KeyRight:
 
 @frozen
 class KeyRule:
-    """The public keys that are valid under a name, and what they may do.
+    """The public keys registered under a name, with their rights and quotas.
 
-    `sessions`, `claims` and `requests` a second are their quota; 0: any number. So is `bytes`, of which they
-    have stored `bytes_used`.
+    `sessions`, `claims`, `requests` (per second) and `bytes` are quotas, where 0 means unlimited. `bytes_used` is the
+    amount currently stored.
     """
 
     name: str
@@ -50,56 +49,60 @@ def allow(
     under: Name | None,
     quota: tuple[int | None, int | None, int | None, int | None],
 ) -> PreparedRequest[bool]:
-    """Add a key and a right, and change the quota: sessions, claims, requests a second, and bytes. None: as before."""
+    """Add a key and a right, and set the quota.
+
+    `quota` is (sessions, claims, requests per second, bytes). None leaves a value unchanged.
+    """
     if not key and right is None and quota == (None, None, None, None):
-        raise BadRequest("give a key, a right or a quota")
+        raise BadRequest("specify a key, a right or a quota")
     *counts, bytes_max = [AS_BEFORE if number is None else number for number in quota]
     return PreparedRequest(
-        Allow(name, _key(key), _grants(right, namespace, under), Quota(*counts), bytes_max), parse=parse_changed
+        Allow(name, _parse_key(key), _make_grants(right, namespace, under), Quota(*counts), bytes_max),
+        parse=parse_changed,
     )
 
 
 def revoke(name: str, key: str, right: str | None, namespace: str | None, under: Name | None) -> PreparedRequest[bool]:
-    """Remove a key, a right, or everything."""
-    return PreparedRequest(Revoke(name, _key(key), _grants(right, namespace, under)), parse=parse_changed)
+    """Remove a key or a right, or the whole rule if neither is given."""
+    return PreparedRequest(Revoke(name, _parse_key(key), _make_grants(right, namespace, under)), parse=parse_changed)
 
 
 def rules() -> Steps[list[KeyRule]]:
-    """Return all rules."""
-    found: list[KeyRule] = []
+    """Fetch all rules, one page at a time."""
+    key_rules: list[KeyRule] = []
     after = 0
     while True:
         page = expect((yield ListKeys(after, limits.KEYS_PAGE_MAX)), KeyPage)
-        found += [key_rule(info) for info in page.keys]
+        key_rules += [key_rule(info) for info in page.keys]
         after = page.upto
         if not after:
-            return found
+            return key_rules
 
 
 def key_rule(info: KeyInfo) -> KeyRule:
-    """Return the public form of a stored rule."""
-    rights: Iterable[KeyRight] = (
+    """Convert a stored rule to its public form."""
+    rights = tuple(
         KeyRight(Right(grant.right).name.lower(), grant.namespace or None, grant.path) for grant in info.rule.grants
     )
     quota = info.rule.quota
     keys = tuple([key.hex() for key in info.rule.keys])
     return KeyRule(
-        info.name, keys, tuple(rights), quota.sessions, quota.claims, quota.requests, info.bytes_max, info.bytes_used
+        info.name, keys, rights, quota.sessions, quota.claims, quota.requests, info.bytes_max, info.bytes_used
     )
 
 
-def _grants(right: str | None, namespace: str | None, under: Name | None) -> tuple[Grant, ...]:
+def _make_grants(right: str | None, namespace: str | None, under: Name | None) -> tuple[Grant, ...]:
     if right is None:
         return ()
-    found = {each.name.lower(): each for each in Right}.get(plain(right))
-    if found is None:
+    parsed = {member.name.lower(): member for member in Right}.get(plain(right))
+    if parsed is None:
         raise BadRequest(f"a right must be see, hold, manage or operate, got {right!r:.80}")
-    everywhere = namespace is None or found == Right.OPERATE
-    return (Grant(found, EVERYWHERE if everywhere else str(plain(namespace)), () if under is None else path_of(under)),)
+    is_global = namespace is None or parsed == Right.OPERATE
+    return (Grant(parsed, EVERYWHERE if is_global else str(plain(namespace)), () if under is None else path_of(under)),)
 
 
-def _key(text: str) -> bytes:
+def _parse_key(text: str) -> bytes:
     try:
         return bytes.fromhex(text)
     except (TypeError, ValueError):
-        raise BadRequest("a public key must have 64 digits from 0 to f, as in its .pub file") from None
+        raise BadRequest("a public key must be 64 hexadecimal digits, as in its .pub file") from None

@@ -1,4 +1,4 @@
-"""Fetches the state of a running cluster for a backup: all of it at one slot, with everything confirmed before."""
+"""Fetches a backup from a running cluster: a snapshot at a single slot that includes every acknowledged request."""
 
 import time
 from collections.abc import Generator
@@ -15,66 +15,66 @@ from .shared.credentials import credentials_of
 from .status import ask_status
 from .sync.client import Client
 
-REPEAT_S: Final = 0.5
-"""How often a request is repeated: it may be lost, or the state is still being prepared."""
+RETRY_INTERVAL_S: Final = 0.5
+"""Interval between retries. A request may get lost, or the snapshot may not be ready yet."""
 
-LEADERS_MAX: Final = 10
-"""How often a leader is looked for that still leads after it has confirmed a request."""
+LEADER_ATTEMPTS_MAX: Final = 10
+"""Number of attempts to find a leader that is still in office after it has committed a request."""
 
 
 SOURCES_MAX: Final = 5
-"""How many nodes are tried, one after another, if each stops answering before it has sent everything."""
+"""Number of nodes to try in turn if each stops responding in the middle of the transfer."""
 
 
 def fetch_state(client: Client, endpoints: list[str], timeout: float) -> Generator[BackupChunk, None, None]:
-    """Yield the pieces of the state of a leader, in order.
+    """Yield the chunks of the leader's snapshot in order.
 
-    A piece with offset 0 may come again, with another slot. Then everything before it must be dropped.
+    The transfer may restart at offset 0 with a different slot. The caller must then discard all earlier chunks.
 
     Raises:
-        Unavailable: no leader answers for `timeout` seconds, or it cannot make backups.
-        NotAllowed: the key of this client may not operate the cluster.
+        Unavailable: no leader responded within `timeout` seconds, or the leader does not support backups.
+        NotAllowed: the client's key lacks the operate right.
     """
-    for left in reversed(range(SOURCES_MAX)):
+    for retries_left in reversed(range(SOURCES_MAX)):
         endpoint, _ = find_source(client, endpoints, timeout)
         try:
             yield from _fetch_from(endpoint, timeout)
         except Unavailable:
-            if not left:
+            if not retries_left:
                 raise
         else:
             return
 
 
 def find_source(client: Client, endpoints: list[str], timeout: float) -> tuple[str, StatusAnswer]:
-    """Return the endpoint of a leader that has applied everything confirmed before this call, and a status.
+    """Find a leader that has applied every request acknowledged so far. Return its endpoint and a status response.
 
     Raises:
-        Unavailable: no leader confirms this in time.
+        Unavailable: no such leader was found in time.
     """
-    for _ in range(LEADERS_MAX):
+    for _ in range(LEADER_ATTEMPTS_MAX):
         before = ask_status(endpoints, timeout)
-        client.validate(1)  # through the log, as every question
+        client.validate(1)  # a barrier: like every read, it goes through the log
         after = ask_status(endpoints, timeout)
         if not before.leader or (before.leader, before.ballot) != (after.leader, after.ballot):
             continue
         for node in after.nodes:
             if node.answer is not None and node.answer.node == after.leader:
                 return node.endpoint, node.answer
-        known = next(answer for answer in after.answers if answer.leader == after.leader)
-        return known.leader_endpoint, known
+        status = next(response for response in after.answers if response.leader == after.leader)
+        return status.leader_endpoint, status
     raise Unavailable("the leader keeps changing", indefinite=False)
 
 
 def _fetch_from(endpoint: str, timeout: float) -> Generator[BackupChunk, None, None]:
-    """Yield the pieces of the state of the node at `endpoint`."""
+    """Yield the chunks of the snapshot of the node at `endpoint`."""
     context = sockets.make_context(credentials=credentials_of())
     dealer, monitor = sockets.watched_dealer(context, endpoint)
     try:
         slot = offset = total = number = 0
         while not slot or offset < total:
             number += 1
-            chunk = _ask(dealer, monitor, FetchBackup(number, slot, offset), endpoint, timeout)
+            chunk = _fetch_chunk(dealer, monitor, FetchBackup(number, slot, offset), endpoint, timeout)
             if chunk.offset != (offset if chunk.slot == slot else 0):
                 continue
             yield chunk
@@ -85,31 +85,31 @@ def _fetch_from(endpoint: str, timeout: float) -> Generator[BackupChunk, None, N
         sockets.end_context(context)
 
 
-def _ask(
-    dealer: sockets.Dealer, monitor: sockets.Socket, question: FetchBackup, endpoint: str, timeout: float
+def _fetch_chunk(
+    dealer: sockets.Dealer, monitor: sockets.Socket, request: FetchBackup, endpoint: str, timeout: float
 ) -> BackupChunk:
-    """Repeat a request until its answer comes, as long as the node shows that it is alive."""
-    packet = encode_packet([Announce(versions.LATEST), question, StatusRequest(question.number)])
-    heard, sent = time.monotonic(), 0.0
-    while (now := time.monotonic()) - heard < timeout:
+    """Resend a request until its response arrives, or until the node has been silent for `timeout` seconds."""
+    packet = encode_packet([Announce(versions.LATEST), request, StatusRequest(request.number)])
+    received_at, sent_at = time.monotonic(), 0.0
+    while (now := time.monotonic()) - received_at < timeout:
         dealer.learn(monitor)
-        if now - sent >= REPEAT_S and sockets.send(dealer, [packet]):
-            sent = now
-        dealer.poll(10 if not sent else 100)
+        if now - sent_at >= RETRY_INTERVAL_S and sockets.send(dealer, [packet]):
+            sent_at = now
+        dealer.poll(10 if not sent_at else 100)
         for frames in sockets.receive(dealer):
             try:
                 messages = decode_packet(frames[-1])
             except Malformed:
                 continue
-            heard = time.monotonic()
+            received_at = time.monotonic()
             for message in messages:
-                if isinstance(message, BackupChunk) and message.number == question.number:
+                if isinstance(message, BackupChunk) and message.number == request.number:
                     return message
                 if isinstance(message, Rejected) and message.reason == UNKNOWN_KIND:
                     raise Unavailable(
                         f"the node at {endpoint} runs an older release, which cannot make backups; upgrade it",
                         indefinite=False,
                     )
-                if isinstance(message, Rejected) and message.number == question.number:
+                if isinstance(message, Rejected) and message.number == request.number:
                     raise NotAllowed(message.reason)
-    raise Unavailable(f"the node at {endpoint} has not answered for {timeout:g} s", indefinite=False)
+    raise Unavailable(f"the node at {endpoint} has not responded for {timeout:g} s", indefinite=False)

@@ -1,4 +1,4 @@
-"""The client's own clock, and the anchor that ties the lease clock of the service to it."""
+"""The client's local clock, and the anchor that maps the service's lease clock onto it."""
 
 import datetime as dt
 import math
@@ -9,23 +9,24 @@ from ..core import limits
 from ..transport.clock import awake_ns, passed_ns
 
 MARGIN: Final = 2 * limits.CLOCK_RATE_DRIFT_PPM / 1_000_000
-"""Two clocks, each wrong by the stated bound and in opposite directions, part by this share of the time that passes."""
+"""The maximum relative drift between two clocks that each err by the assumed bound, in opposite directions."""
 
 LEAP_MS: Final = 100
-"""A lease clock that is ahead by this, and a quarter of the time that has passed, is another one: NTP slews by a tenth
-at most, on both sides."""
+"""A lease clock that is ahead by this much plus a quarter of the elapsed time must be a different clock: NTP slews each
+side by at most a tenth.
+"""
 
 
 def now_ms() -> int:
-    """Return milliseconds on a clock that no one sets or slews, and that goes on while the machine sleeps.
+    """Return milliseconds on a clock that is never set or slewed, and that keeps running during suspend.
 
-    One that stood still then would let a holder wake up believing that it still holds.
+    With a clock that stopped during suspend, a holder could wake up believing that it still holds an expired lease.
     """
     return _read_ns() // 1_000_000
 
 
 def asleep_ms() -> int:
-    """Return for how many milliseconds in all the machine has been asleep; 0 where no clock tells."""
+    """Return the total milliseconds that the machine has spent suspended, or 0 if the platform cannot measure that."""
     return (_read_ns() - _read_awake_ns()) // 1_000_000
 
 
@@ -33,68 +34,72 @@ _read_ns, _read_awake_ns = passed_ns, awake_ns
 
 
 def wall_ms(local_ms: int) -> int:
-    """Return a moment of the client's own clock on its wall clock, in milliseconds since the epoch."""
+    """Convert a time on the local clock to wall-clock milliseconds since the epoch."""
     return time.time_ns() // 1_000_000 + local_ms - now_ms()
 
 
 def as_datetime(epoch_ms: float) -> dt.datetime:
-    """Return milliseconds since the epoch as an aware datetime in UTC."""
+    """Convert milliseconds since the epoch to an aware datetime in UTC."""
     return dt.datetime.fromtimestamp(epoch_ms / 1000, dt.UTC)
 
 
 class Anchor:
-    """Knows, of every moment on the lease clock, a moment on the client's clock that certainly comes no later.
+    """Maps each time on the lease clock to a local time that is guaranteed to come no later.
 
-    An answer stamped `clock` to a request sent at `sent` shows that at `sent` the lease clock was not beyond `clock`.
-    It never runs faster than real time, so it reaches `expires_at` no earlier than `sent + (expires_at - clock)`, less
-    the drift margin. Each answer may bring a better anchor; none makes it worse, unless it shows that a clock is wrong.
+    If a request sent at `sent` gets a response stamped `clock`, then the lease clock had not passed `clock` at `sent`.
+    The lease clock never runs faster than real time, so it cannot reach `expires_at` before `sent + (expires_at -
+    clock)`, less the drift margin. Any response may tighten this bound. A response loosens it only if it proves that
+    one of the clocks is wrong.
     """
 
     def __init__(self) -> None:
         self._offset_ms: float | None = None
-        self._since_ms = 0  # when the request was sent that it is from
+        self._since_ms = 0  # send time of the request that the offset came from
         self._latest: tuple[int, int] = (0, 0)
 
     def learn(self, sent_ms: int, received_ms: int, clock_ms: int) -> bool:
-        """Take an answer in: when its request was first sent, when it came, and the lease clock in it.
+        """Update the anchor from a response. Return True if this moved all deadlines earlier.
 
-        Return whether every deadline comes sooner now.
+        Args:
+            sent_ms: the local time at which the request was first sent.
+            received_ms: the local time at which the response arrived.
+            clock_ms: the lease clock in the response.
         """
-        # a lease clock that shows whole milliseconds may have almost one more
+        # the lease clock is truncated to milliseconds, so it may be almost 1 ms further along
         offset = sent_ms - 1 - clock_ms * (1 - MARGIN)
-        sooner = False
+        moved_earlier = False
         if self._offset_ms is None or offset > self._offset_ms or self._ahead_ms(received_ms, clock_ms) > 0:
-            sooner = self._offset_ms is not None and offset < self._offset_ms
+            moved_earlier = self._offset_ms is not None and offset < self._offset_ms
             self._offset_ms, self._since_ms = offset, sent_ms
         if clock_ms >= self._latest[1]:
             self._latest = (received_ms, clock_ms)
-        return sooner
+        return moved_earlier
 
     def leapt(self, received_ms: int, clock_ms: int) -> bool:
-        """Return whether the lease clock is so far ahead that no clock which is merely wrong has taken it there."""
+        """Return whether the lease clock is further ahead than drift can explain."""
         return self._ahead_ms(received_ms, clock_ms) > (received_ms - self._since_ms) // 4 + LEAP_MS
 
     def _ahead_ms(self, received_ms: int, clock_ms: int) -> int:
-        """Return by how much the lease clock is further than it can be, if the clocks are as right as is assumed."""
+        """Return how far the lease clock is ahead of the latest value that the drift bound allows."""
         return self.safe_until_ms(clock_ms) - received_ms if self._offset_ms is not None else 0
 
     @property
     def known(self) -> bool:
-        """Whether any answer has come."""
+        """Whether a response has been received yet."""
         return self._offset_ms is not None
 
     def safe_until_ms(self, expires_at_ms: int) -> int:
-        """Return until when, on the client's clock, something that expires at `expires_at_ms` is safe to rely on."""
+        """Return the local time until which a lease that expires at `expires_at_ms` can be relied on."""
         if self._offset_ms is None:
             return 0
         return math.floor(self._offset_ms + expires_at_ms * (1 - MARGIN))
 
     def over_after_ms(self, expires_at_ms: int) -> int:
-        """Return when it should be over, as seen by others: an estimate, since the lease clock may stand still."""
+        """Estimate the local time at which a lease expires. It may be later, because the lease clock can pause."""
         received_ms, clock_ms = self._latest
         return received_ms + int((expires_at_ms - clock_ms) * (1 + MARGIN)) + 1
 
     @property
     def clock_ms(self) -> int:
-        """The lease clock in the newest answer."""
+        """The lease clock in the most recent response."""
         return self._latest[1]

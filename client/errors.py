@@ -1,4 +1,7 @@
-"""Client errors. Each reports whether the request may have taken effect; a refusal is always definite (P9)."""
+"""Client exceptions.
+
+The `indefinite` attribute of each says whether the request may have taken effect. A refusal is always definite (P9).
+"""
 
 from dataclasses import replace
 from typing import Final, TypeVar
@@ -29,9 +32,9 @@ T = TypeVar("T")
 class AcquireTimeout(LessorError, TimeoutError):
     """The lease was not granted in time.
 
-    Definite (`indefinite` False): the claim was withdrawn, and the lease is certainly not held. Indefinite: the service
-    could not be reached to withdraw the claim. The client keeps trying in the background, and the claim ends by itself
-    when its timeout and then its ttl have passed.
+    If `indefinite` is False, the claim was withdrawn and the lease is definitely not held. If it is True, the service
+    could not be reached to withdraw the claim. The client then keeps retrying in the background, and the claim expires
+    on its own once its timeout and then its ttl have elapsed.
     """
 
     def __init__(self, text: str, *, indefinite: bool = False) -> None:
@@ -40,7 +43,7 @@ class AcquireTimeout(LessorError, TimeoutError):
 
 
 class AcquireCancelled(LessorError):
-    """The wait was ended by the lock's `cancel`. `indefinite` is as in AcquireTimeout."""
+    """The wait was interrupted by `Lock.cancel`. `indefinite` has the same meaning as in AcquireTimeout."""
 
     def __init__(self, text: str, *, indefinite: bool = False) -> None:
         super().__init__(text)
@@ -48,14 +51,17 @@ class AcquireCancelled(LessorError):
 
 
 class LockMisused(BadRequest, RuntimeError):
-    """A lock is released that is not acquired, or acquired again by whoever holds it and would wait forever.
+    """A lock was released without being acquired, or its holder tried to acquire it again and would deadlock.
 
-    It is a RuntimeError, as `threading` raises.
+    This is also a RuntimeError, for compatibility with `threading`.
     """
 
 
 class Unavailable(LessorError, ConnectionError):
-    """No answer came in time. Indefinite: the request was sent, so it may have taken effect, or may still do so."""
+    """The service did not respond in time.
+
+    If `indefinite` is True, the request was sent, so it may have taken effect or may still do so.
+    """
 
     def __init__(self, text: str, *, indefinite: bool) -> None:
         super().__init__(text)
@@ -63,15 +69,15 @@ class Unavailable(LessorError, ConnectionError):
 
 
 class KeyRefused(Unavailable):
-    """No node accepts this client because of its key, or because it has none. The message says why."""
+    """Every node rejected the client because its key is missing or not accepted. The message gives the reason."""
 
 
 class ServiceBusy(LessorError):
-    """A limit of the service's state is reached; nothing was changed."""
+    """The service has reached one of its capacity limits. Nothing was changed."""
 
 
 class LeaseLost(LessorError):
-    """The lease is not held any more. The message gives the reason, and `loss` its kind (None: it was released)."""
+    """The lease is no longer held. `loss` is the kind of loss, or None if the lease was released."""
 
     def __init__(self, text: str, loss: Loss | None = None) -> None:
         super().__init__(text)
@@ -87,51 +93,51 @@ class ClientClosed(LessorError):
 
 
 class Refused(LessorError):
-    """The service refused the request and changed nothing. Repeating it helps only after something else has changed."""
+    """The service refused the request and changed nothing. Retrying will not help until the state changes."""
 
 
 class NotHeldError(Refused):
-    """The lease is not held: it was released, has ended, or never existed (Juju's ErrNotHeld)."""
+    """The lease was released, has ended, or never existed (Juju's ErrNotHeld)."""
 
 
 class NoSuchNamespace(Refused):
-    """The namespace was not created."""
+    """The namespace has not been created."""
 
 
 class NamespaceExists(Refused):
-    """The namespace exists already."""
+    """The namespace already exists."""
 
 
 class NamespaceInUse(Refused):
-    """The namespace is not empty; force would empty it."""
+    """The namespace is not empty. Pass `force=True` to drop it along with its contents."""
 
 
 class NoSuchSemaphore(Refused):
-    """The semaphore was not created (YDB's NOT_FOUND)."""
+    """The semaphore has not been created (YDB's NOT_FOUND)."""
 
 
 class SemaphoreExists(Refused):
-    """The semaphore exists already (YDB's ALREADY_EXISTS)."""
+    """The semaphore already exists (YDB's ALREADY_EXISTS)."""
 
 
 class SemaphoreInUse(Refused):
-    """The semaphore is held or waited for, or its name is used without a semaphore (YDB's PRECONDITION_FAILED)."""
+    """The semaphore has holders or waiters, or its name is in use as a plain lock (YDB's PRECONDITION_FAILED)."""
 
 
 class LimitDiffers(Refused):
-    """The semaphore has another limit than the claim gives, or was created with a limit of its own."""
+    """The claim's limit does not match the semaphore's, or the semaphore was created with its own limit."""
 
 
 class CannotGrow(Refused):
-    """A claim can be made smaller, never larger."""
+    """The request would enlarge a claim. Claims can only shrink."""
 
 
 class NotCovered(Refused):
-    """The lease does not cover this path with a claim to write."""
+    """The lease does not hold this path in write mode."""
 
 
 class NotAllowed(Refused):
-    """The key of this client does not have the right for this."""
+    """The client's key lacks the right that this request requires."""
 
 
 class SessionStolen(Refused):
@@ -139,19 +145,22 @@ class SessionStolen(Refused):
 
 
 class SessionExpired(Refused):
-    """The session of the ticket has ended: connect without it. What it held was released, or ends with its ttl."""
+    """The session in the ticket has ended. Connect without the ticket to start a new one.
+
+    The session's leases have been released, or will expire with their ttl.
+    """
 
 
 class WrongKey(Refused):
-    """The session was opened with another key (YDB's protection key)."""
+    """The session was opened with a different key (YDB's protection key)."""
 
 
 class OutOfSequence(Refused):
-    """Another client has attached the session after this one."""
+    """Another client has attached to the session since this one did."""
 
 
 class VersionConflict(Refused):
-    """The register has another version than expected: `version`, 0 for none."""
+    """The register is not at the expected version. `version` is the actual one, or 0 if the register does not exist."""
 
     def __init__(self, version: int) -> None:
         super().__init__(f"the register has version {version}" if version else "there is no such register")
@@ -159,9 +168,9 @@ class VersionConflict(Refused):
 
 
 class TransactionDeclined(Refused):
-    """A check did not hold, or a step was impossible: nothing was carried out.
+    """A check failed or a step could not be applied, so the transaction had no effect.
 
-    `part` is "check" or "step", and `index` says which one, from 0.
+    `part` is "check" or "step", and `index` is its zero-based position.
     """
 
     def __init__(self, part: str, index: int, reason: str) -> None:
@@ -172,21 +181,23 @@ class TransactionDeclined(Refused):
 
 
 class DeadlockDetected(Refused):
-    """The claim was not queued: with it, everybody in `circle` would wait for each other.
+    """The claim was not queued, because it would complete a cycle of clients waiting for each other.
 
-    Each link says who holds which path under which token (0: it waits itself). The last link is this client's. If the
-    circle is too long, `left_out` says how many links before the first are missing.
+    `circle` is that cycle. Each link has a holder, a path and a token, which is 0 if the link is itself a waiter. The
+    last link belongs to this client. A long cycle is truncated at the front, and `left_out` is the number of links
+    omitted.
     """
 
     def __init__(self, circle: tuple[ChainLink, ...], left_out: int = 0) -> None:
         links = [f"{'/'.join(link.path)!r} of {link.holder}" for link in circle]
-        links[:0] = [f"{left_out} more"] if left_out else []
-        super().__init__(f"this would wait for ever: {' <- '.join(links)}")
+        if left_out:
+            links.insert(0, f"{left_out} more")
+        super().__init__(f"waiting would deadlock: {' <- '.join(links)}")
         self.circle = circle
         self.left_out = left_out
 
 
-_ERRORS: Final[dict[str, type[LessorError]]] = {
+_ERRORS_BY_CODE: Final[dict[str, type[LessorError]]] = {
     results.SESSION_STOLEN: SessionStolen,
     results.SESSION_EXPIRED: SessionExpired,
     results.WRONG_KEY: WrongKey,
@@ -209,18 +220,18 @@ _ERRORS: Final[dict[str, type[LessorError]]] = {
 
 
 def refusal(failed: Failed, *, doubtful: bool = False) -> LessorError:
-    """Return the error for a failure; `doubtful`: an earlier sending of the request may have had its effect."""
+    """Return the exception for a failed request. `doubtful` means that an earlier attempt may have taken effect."""
     text = in_words(failed)
-    return Unavailable(text, indefinite=True) if doubtful else _ERRORS.get(failed.code, ServiceBusy)(text)
+    return Unavailable(text, indefinite=True) if doubtful else _ERRORS_BY_CODE.get(failed.code, ServiceBusy)(text)
 
 
-_WITHOUT_TEXTS: Final = (results.ClaimStatus, results.Released, results.Renewed)
-"""The most frequent results, which need not go through the cases below."""
+_RESULTS_WITHOUT_REASON: Final = (results.ClaimStatus, results.Released, results.Renewed)
+"""The most common results. They carry no reason to format, so they take a fast path."""
 
 
 def readable(result: Result) -> Result:
-    """Return a result with the English texts that people read in it, also if the service told only codes."""
-    if type(result) in _WITHOUT_TEXTS:
+    """Return the result with its reason codes expanded to human-readable messages."""
+    if type(result) in _RESULTS_WITHOUT_REASON:
         return result
     match result:
         case results.Denied() | results.Declined() | results.ClaimPage():
@@ -235,13 +246,13 @@ def check_result(result: object) -> None:
     """Raise the matching error if the result is a refusal."""
     match result:
         case results.NotHeld():
-            raise NotHeldError("the grant is not held: it was released, has ended, or never was")
+            raise NotHeldError("the lease is not held: it was released, has ended, or never existed")
         case results.VersionDiffers(version):
             raise VersionConflict(version)
         case results.Declined(part, index, reason):
             raise TransactionDeclined(part, index, reason)
-        case results.DeadlockDetected(circle, left_out):
-            raise DeadlockDetected(circle, left_out)
+        case results.DeadlockDetected(cycle, omitted):
+            raise DeadlockDetected(cycle, omitted)
         case Failed():
             raise refusal(result)
         case _:

@@ -1,8 +1,8 @@
-"""Leases that are addressed by the name of their holder, as in Juju.
+"""Juju-style leases, which are addressed by holder name instead of by token.
 
-There is no I/O here. Each function is a generator: it yields operations, receives their results, and returns the
-outcome. The service knows a grant only by its token, so the token of a holder is looked up first. The next operation
-uses that token, and so it can never touch the lease of another holder.
+This module does no I/O. Each call is a generator that yields operations, is sent their results, and returns the
+outcome. The service identifies a lease only by its token, so each call first looks up the holder's token. Because the
+operation that follows uses that token, it can never affect another holder's lease.
 """
 
 from typing import Final
@@ -15,125 +15,131 @@ from ..core.wire.validation import check_holder
 from .errors import NotHeldError, Refused, ServiceBusy, expect
 from .operations import Steps
 
-TRIES: Final = 5
-"""How often to try again when the lease changed between the lookup and the operation."""
+ATTEMPTS_MAX: Final = 5
+"""Number of attempts if the lease keeps changing between the lookup and the operation."""
 
 
 class ClaimDenied(Refused):
-    """Another holder, `holder`, has the lease; this claim certainly holds nothing (Juju's ErrClaimDenied)."""
+    """The claim was definitely not granted (Juju's ErrClaimDenied).
+
+    `holder` is the current holder. It is empty if the lease is unavailable for another reason, which the message gives.
+    """
 
     def __init__(self, holder: str, why: str = "") -> None:
-        """Name the holder, or give the reason why the lease is not free although it has none."""
         super().__init__(f"{holder!r} holds it" if holder else f"it is not free{why and f': {why}'}")
         self.holder = holder
 
 
 @frozen
 class Held:
-    """A lease that its holder has. It lasts at least until `expires_at_ms` on the lease clock."""
+    """A granted lease, valid at least until `expires_at_ms` on the lease clock."""
 
     token: int
     expires_at_ms: int
 
 
-def lease_of(page: ClaimPage, path: tuple[str, ...], holder: str = "") -> ClaimInfo | None:
-    """Return the lease on exactly this path, from a description of the path. If `holder` is given, only its lease."""
+def _find_lease(page: ClaimPage, path: tuple[str, ...], holder: str = "") -> ClaimInfo | None:
+    """Find the exclusive lease on exactly this path. If `holder` is given, ignore the leases of other holders."""
     for info in page.claims:
-        alone = any(resource.path == path and resource.mode == Mode.WRITE for resource in info.resources)
-        if info.token and alone and holder in ("", info.holder):
+        exclusive = any(resource.path == path and resource.mode == Mode.WRITE for resource in info.resources)
+        if info.token and exclusive and holder in ("", info.holder):
             return info
     return None
 
 
+def _contention_error(path: tuple[str, ...]) -> ServiceBusy:
+    return ServiceBusy(f"the lease on {'/'.join(path)!r} is changing too quickly; try again shortly")
+
+
 def claim(namespace: str, path: tuple[str, ...], holder: str, ttl_ms: int, data: bytes = b"") -> Steps[Held]:
-    """Take the lease if it is free. If the holder has it already, extend it to `ttl_ms` from now; never shorten it.
+    """Acquire the lease if it is free. If the holder already has it, extend it to at least `ttl_ms` from now.
 
     Raises:
-        ClaimDenied: another holder has it.
-        ServiceBusy: its holder changed at each attempt; try again.
+        ClaimDenied: the lease belongs to another holder.
+        ServiceBusy: the lease changed hands during every attempt; retry later.
     """
     check_holder(holder)
     denied: Denied | None = None
-    for _ in range(TRIES):
+    for _ in range(ATTEMPTS_MAX):
         page = expect((yield Describe(namespace, path)), ClaimPage)
-        mine = lease_of(page, path, holder)
-        if mine is not None:
-            renewed = yield Renew(mine.token, ttl_ms)
+        lease = _find_lease(page, path, holder)
+        if lease is not None:
+            renewed = yield Renew(lease.token, ttl_ms)
             if not isinstance(renewed, NotHeld):
-                return Held(mine.token, expect(renewed, Renewed).expires_at_ms)
+                return Held(lease.token, expect(renewed, Renewed).expires_at_ms)
             denied = None
-            continue  # it ended meanwhile
+            continue  # the lease ended after the lookup
         resources = (Resource(path, Mode.WRITE),)
         result = yield Claim(namespace, resources, holder, data, ttl_ms, wait_ms=0, detached=True)
         if isinstance(result, ClaimStatus):
             return Held(result.token, result.expires_at_ms)
         denied = expect(result, Denied)
         if denied.holder != holder or not denied.token:
-            break  # otherwise the same holder took it meanwhile
+            break  # otherwise the same holder acquired it after the lookup, so retry
     if denied is None:
-        raise ServiceBusy(f"the lease on {'/'.join(path)!r} changes too quickly; try again soon")
+        raise _contention_error(path)
     raise ClaimDenied(denied.holder, denied.why)
 
 
 def extend(namespace: str, path: tuple[str, ...], holder: str, ttl_ms: int) -> Steps[Held]:
-    """Extend the holder's lease to at least `ttl_ms` from now, not by `ttl_ms`.
+    """Extend the holder's lease so that it lasts at least `ttl_ms` from now.
 
     Raises:
-        NotHeldError: the holder does not have it.
-        ServiceBusy: it changed at each attempt; try again.
+        NotHeldError: the holder does not have the lease.
+        ServiceBusy: the lease changed during every attempt; retry later.
     """
     check_holder(holder)
-    for _ in range(TRIES):
-        mine = yield from check(namespace, path, holder)
-        renewed = yield Renew(mine.token, ttl_ms)
+    for _ in range(ATTEMPTS_MAX):
+        lease = yield from check(namespace, path, holder)
+        renewed = yield Renew(lease.token, ttl_ms)
         if not isinstance(renewed, NotHeld):
-            return Held(mine.token, expect(renewed, Renewed).expires_at_ms)
-    raise ServiceBusy(f"the lease on {'/'.join(path)!r} changes too quickly; try again soon")
+            return Held(lease.token, expect(renewed, Renewed).expires_at_ms)
+    raise _contention_error(path)
 
 
 def revoke(namespace: str, path: tuple[str, ...], holder: str) -> Steps[bool]:
-    """End the holder's lease. Return False if the path has no lease.
+    """Release the holder's lease. Return False if there is no lease on the path.
 
     Raises:
-        NotHeldError: another holder has it.
-        ServiceBusy: it changed at each attempt; try again.
+        NotHeldError: the lease belongs to another holder.
+        ServiceBusy: the lease changed during every attempt; retry later.
     """
     check_holder(holder)
-    for _ in range(TRIES):
+    for _ in range(ATTEMPTS_MAX):
         page = expect((yield Describe(namespace, path)), ClaimPage)
-        mine = lease_of(page, path, holder)
-        if mine is None:
-            other = lease_of(page, path)
+        lease = _find_lease(page, path, holder)
+        if lease is None:
+            other = _find_lease(page, path)
             if other is None:
                 return False
             raise NotHeldError(f"{other.holder!r} holds {'/'.join(path)!r}, not {holder!r}")
-        if not isinstance((yield Release(mine.token)), NotHeld):
+        if not isinstance((yield Release(lease.token)), NotHeld):
             return True
-    raise ServiceBusy(f"the lease on {'/'.join(path)!r} changes too quickly; try again soon")
+    raise _contention_error(path)
 
 
 def check(namespace: str, path: tuple[str, ...], holder: str) -> Steps[ClaimInfo]:
     """Return the holder's lease (Juju's Token.Check).
 
     Raises:
-        NotHeldError: the holder does not have it.
+        NotHeldError: the holder does not have the lease.
     """
     check_holder(holder)
     page = expect((yield Describe(namespace, path)), ClaimPage)
-    mine = lease_of(page, path, holder)
-    if mine is None:
+    lease = _find_lease(page, path, holder)
+    if lease is None:
         raise NotHeldError(f"{holder!r} does not hold {'/'.join(path)!r}")
-    return mine
+    return lease
 
 
 @frozen
 class Token:
-    """States that a holder has a lease. `check` asks the service whether that is true (Juju)."""
+    """An assertion that a holder has a lease, which can be verified later (Juju's Token)."""
 
     namespace: str
     path: tuple[str, ...]
     holder: str
 
     def check(self) -> Steps[ClaimInfo]:
-        """Return the lease, as `check` does."""
+        """Return the lease, or raise NotHeldError if the holder does not have it."""
         return check(self.namespace, self.path, self.holder)

@@ -1,4 +1,4 @@
-"""Starts modules of this package in other processes, wherever this one has found the interpreter and the package."""
+"""Builds the command and environment for running one of this package's modules in a subprocess."""
 
 import os
 import sys
@@ -8,41 +8,41 @@ from ..core.errors import LessorError
 
 
 class NoInterpreter(LessorError):
-    """It is not known where an interpreter is that another process could run."""
+    """No Python interpreter could be found to run a subprocess."""
 
 
 def python(module: str, *arguments: str) -> list[str]:
-    """Return the command that runs a module, by its full name, in a new interpreter; it needs `environment()`.
+    """Return the command that runs `module` in a new interpreter. Run it with `build_environment()`.
 
     Raises:
-        NoInterpreter: Python is a part of this program, which cannot run a module.
+        NoInterpreter: Python is embedded or frozen in this program, and no standalone interpreter was found.
     """
-    # -P: the current directory may hold files that are called like modules
-    return [_interpreter(), "-P", "-m", module, *arguments]
+    # -P: files in the current directory must not shadow modules
+    return [_find_interpreter(), "-P", "-m", module, *arguments]
 
 
 def environment() -> dict[str, str]:
-    """Return this process's environment, with a PYTHONPATH by which a new interpreter finds what this one finds.
+    """Return this process's environment, with a PYTHONPATH that lets a subprocess import the same modules.
 
-    A program may have set `sys.path` itself, as those do that bring their packages along.
+    The inherited PYTHONPATH is not enough, because programs that bundle their dependencies modify `sys.path`.
     """
     (package,) = sys.modules[__name__.partition(".")[0]].__path__
-    found = [str(Path(entry).absolute()) for entry in sys.path if entry and os.pathsep not in entry]
-    return os.environ | {"PYTHONPATH": os.pathsep.join([*found, str(Path(package).parent)])}
+    entries = [str(Path(entry).absolute()) for entry in sys.path if entry and os.pathsep not in entry]
+    return os.environ | {"PYTHONPATH": os.pathsep.join([*entries, str(Path(package).parent)])}
 
 
-def _interpreter() -> str:
-    """Return the interpreter: a server such as uWSGI that runs Python inside itself has its own name in its place."""
+def _find_interpreter() -> str:
+    """Locate the interpreter. In a host that embeds Python, such as uWSGI, `sys.executable` is the host itself."""
     version = f"python{sys.version_info.major}.{sys.version_info.minor}"
-    beside = Path(sys.exec_prefix, "bin", version)
-    found = sys.executable or ""
-    if ("py" not in Path(found).name or getattr(sys, "frozen", False)) and beside.exists():
-        found = str(beside)
+    fallback = Path(sys.exec_prefix, "bin", version)
+    executable = sys.executable or ""
+    if ("py" not in Path(executable).name or getattr(sys, "frozen", False)) and fallback.exists():
+        executable = str(fallback)
     elif getattr(sys, "frozen", False):
-        found = ""  # to start this program again would run all of it
-    if not found:
+        executable = ""  # running a frozen executable would start the whole program again
+    if not executable:
         raise NoInterpreter(
-            f"a process of its own is needed, and there is no Python interpreter for it: neither sys.executable "
-            f"({sys.executable!r}) nor {beside}"
+            f"cannot start a subprocess: found no Python interpreter at sys.executable ({sys.executable!r}) "
+            f"or at {fallback}"
         )
-    return found
+    return executable

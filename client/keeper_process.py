@@ -1,4 +1,7 @@
-"""The helper process that `shared/keeper.py` starts: it renews a lease while the parent lives, and signals its loss."""
+"""The keeper subprocess: renews a lease while its parent is alive, and signals the parent if the lease is lost.
+
+See `shared/keeper.py` for the parent's side.
+"""
 
 import json
 import mmap
@@ -10,42 +13,51 @@ import sys
 from .clock import now_ms
 from .errors import LeaseLost, LessorError
 from .sansio.records import Terms
-from .shared.keeper import HOLD_UNTIL, KEPT, LOOK_MS_MAX, LOOKS_IN_TTL, OVER, OWN, RENEW_WHILE, SLOTS
+from .shared.keeper import (
+    ENDED,
+    HOLD_UNTIL,
+    KEEPER_DEADLINE,
+    PARENT_DEADLINE,
+    POLL_INTERVAL_MS_MAX,
+    POLLS_PER_TTL,
+    RENEW_UNTIL,
+    SLOT_COUNT,
+)
 from .sync.client import connect
 from .ticket import read
 
 
 def main() -> int:
-    """Keep the lease that stdin tells of, until it is over or the parent is gone."""
-    facts = json.loads(sys.stdin.buffer.readline())
-    shared = memoryview(mmap.mmap(int(sys.argv[1]), 8 * SLOTS)).cast("q")
-    parent = _Parent(facts["parent"])
-    description = f"keeper of process {facts['parent']}"
-    with connect(facts["endpoints"], description=description, key=facts["key"]) as client:
+    """Renew the lease described on stdin until it ends or the parent exits."""
+    config = json.loads(sys.stdin.buffer.readline())
+    shared = memoryview(mmap.mmap(int(sys.argv[1]), 8 * SLOT_COUNT)).cast("q")
+    parent = _Parent(config["parent"])
+    description = f"keeper of process {config['parent']}"
+    with connect(config["endpoints"], description=description, key=config["key"]) as client:
         try:
-            lease = client._resume(read(facts["ticket"]), Terms(), on_lost=None, adopt=False)  # noqa: SLF001
+            lease = client._resume(read(config["ticket"]), Terms(), on_lost=None, adopt=False)  # noqa: SLF001
         except LeaseLost:
             lease = None
         except LessorError:
-            return 1  # the parent goes on by itself
+            return 1  # the parent keeps renewing on its own
         if lease is not None:
-            record = lease._record  # noqa: SLF001 - one of our own
-            record.detached = True  # so that the end of this process does not release it
-            wait_ms = 0  # the parent waits for the first deadline
-            while not shared[OVER] and not parent.gone(wait_ms):
-                wait_ms = min(LOOK_MS_MAX, record.ttl_ms // LOOKS_IN_TTL)
-                record.auto_renew = not shared[RENEW_WHILE] or now_ms() < shared[RENEW_WHILE]
+            record = lease._record  # noqa: SLF001 - internal to the client
+            record.detached = True  # exiting must not release the lease
+            wait_ms = 0  # the parent is waiting for the first deadline, so publish it at once
+            while not shared[ENDED] and not parent.wait_for_exit(wait_ms):
+                wait_ms = min(POLL_INTERVAL_MS_MAX, record.ttl_ms // POLLS_PER_TTL)
+                record.auto_renew = not shared[RENEW_UNTIL] or now_ms() < shared[RENEW_UNTIL]
                 until_ms = 0 if record.over else client._connection.protocol.safe_until_ms(record)  # noqa: SLF001
-                shared[KEPT] = until_ms
-                if now_ms() >= _deadline(until_ms, shared):
+                shared[KEEPER_DEADLINE] = until_ms
+                if now_ms() >= _effective_deadline(until_ms, shared):
                     break
-        if facts["signal"] and not shared[OVER] and now_ms() >= _deadline(shared[KEPT], shared):
-            parent.send(facts["signal"])
+        if config["signal"] and not shared[ENDED] and now_ms() >= _effective_deadline(shared[KEEPER_DEADLINE], shared):
+            parent.send_signal(config["signal"])
     return 0
 
 
-def _deadline(until_ms: int, shared: memoryview) -> int:
-    until_ms = max(until_ms, shared[OWN])
+def _effective_deadline(until_ms: int, shared: memoryview) -> int:
+    until_ms = max(until_ms, shared[PARENT_DEADLINE])
     return min(until_ms, shared[HOLD_UNTIL]) if shared[HOLD_UNTIL] else until_ms
 
 
@@ -54,27 +66,27 @@ class _Parent:
 
     def __init__(self, pid: int) -> None:
         self._pid = pid
-        self._watched = [sys.stdin.buffer.fileno()]
-        # a pipe may have been inherited by others, and then does not end with the parent
-        self._pidfd = _pidfd_of(pid)
+        self._descriptors = [sys.stdin.buffer.fileno()]
+        # the pipe alone is not enough: it stays open if another process has inherited the write end
+        self._pidfd = _open_pidfd(pid)
         if self._pidfd >= 0:
-            self._watched.append(self._pidfd)
+            self._descriptors.append(self._pidfd)
 
-    def gone(self, wait_ms: int) -> bool:
-        """Wait a while; return whether the parent has ended, or has closed the pipe."""
-        readable, _, _ = select.select(self._watched, [], [], max(1, wait_ms) / 1000)  # macOS may lack `poll`
+    def wait_for_exit(self, wait_ms: int) -> bool:
+        """Wait up to `wait_ms`, and return whether the parent has exited or closed the pipe."""
+        readable, _, _ = select.select(self._descriptors, [], [], max(1, wait_ms) / 1000)  # macOS may lack `poll`
         return bool(readable) or os.getppid() != self._pid
 
-    def send(self, number: int) -> None:
-        """Send a signal, to the parent and to nobody else who may have its number by now."""
+    def send_signal(self, signum: int) -> None:
+        """Signal the parent, but never an unrelated process that has reused its PID."""
         if self._pidfd >= 0:
-            signal.pidfd_send_signal(self._pidfd, number)
+            signal.pidfd_send_signal(self._pidfd, signum)
         elif os.getppid() == self._pid:
-            os.kill(self._pid, number)
+            os.kill(self._pid, signum)
 
 
-def _pidfd_of(pid: int) -> int:
-    """Return a descriptor of a process; -1 where there are none, as in an old kernel or under a filter of calls."""
+def _open_pidfd(pid: int) -> int:
+    """Open a pidfd. Return -1 if that is unsupported, as on an old kernel or under a seccomp filter."""
     try:
         return os.pidfd_open(pid) if hasattr(os, "pidfd_open") else -1
     except OSError:

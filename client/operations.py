@@ -1,9 +1,9 @@
 """Requests for semaphores, pins, namespaces and registers, each paired with a parser for its result.
 
-There is no I/O here, so the blocking and the asyncio client share this module.
+This module does no I/O, so the blocking and asyncio clients share it.
 """
 
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator
 from typing import Final, Generic, TypeAlias, TypeVar, cast
 
 from ..core import limits
@@ -67,10 +67,10 @@ T = TypeVar("T")
 InfoT = TypeVar("InfoT")
 
 Steps: TypeAlias = Generator[Operation, Result, T]
-"""A call that takes several requests: it yields each operation, is sent its result, and returns the outcome."""
+"""A call made of several requests: it yields each operation, is sent the result, and returns the outcome."""
 
-LAST: Final = KEEP - 1
-"""A revision that is never reached: the answer holds no events, and says which revision is the latest."""
+_UNREACHABLE_REVISION: Final = KEEP - 1
+"""A revision that is never reached. Reading from it returns the latest revision and no events."""
 
 
 @frozen
@@ -86,7 +86,7 @@ class PreparedRequest(Generic[T]):
 
 @frozen
 class Semaphore:
-    """A semaphore that was created, with the number of its units and of those that are held."""
+    """An explicitly created semaphore. `limit` is its total number of units, of which `units` are held."""
 
     name: str
     path: tuple[str, ...]
@@ -99,9 +99,9 @@ class Semaphore:
 
 @frozen
 class Namespace:
-    """A namespace: its settings (durations in seconds, 0 for no such rule), and how much is in it.
+    """The settings and usage of a namespace. Durations are in seconds, and 0 disables a setting.
 
-    `created` False: it is used but was never created, and has default settings.
+    `created` is False for a namespace that is in use but was never explicitly created, and so has default settings.
     """
 
     name: str
@@ -117,7 +117,7 @@ class Namespace:
 
 @frozen
 class Session:
-    """A client's session, as operators see it; times in seconds."""
+    """A client session. `timeout` is in seconds."""
 
     number: int
     namespace: str
@@ -130,20 +130,23 @@ class Session:
 
 @frozen
 class Register:
-    """What a fenced register holds; `token` is that of the lease under which it was written. `version` 0: nothing."""
+    """The contents of a fenced register.
+
+    `token` is the fencing token of the lease that wrote it. `version` is 0 if the register does not exist.
+    """
 
     version: int
     token: int
     data: bytes
 
     def __bool__(self) -> bool:
-        """Return whether anything was ever written, and not erased since."""
+        """Return whether the register exists."""
         return self.version > 0
 
 
 @frozen
 class Pinned:
-    """A name that is pinned, and by whom."""
+    """A pinned name, and the entities that pin it."""
 
     name: str
     path: tuple[str, ...]
@@ -153,7 +156,7 @@ class Pinned:
 
 @frozen
 class RegisterView:
-    """A register without its data, as it is listed; `token` is that of the lease under which it was written."""
+    """A register in a listing, without its data. `token` is the fencing token of the lease that wrote it."""
 
     name: str
     path: tuple[str, ...]
@@ -164,7 +167,7 @@ class RegisterView:
 
 @frozen
 class Events:
-    """Events in order. They are complete up to `revision`, except that events up to `missed` may be missing."""
+    """An ordered list of events, complete up to `revision`, except that events up to `missed` may have been dropped."""
 
     events: tuple[Event, ...]
     revision: int
@@ -192,19 +195,18 @@ def delete_semaphore(namespace: str, name: Name, *, force: bool) -> PreparedRequ
 
 
 def semaphore(info: SemaphoreInfo) -> Semaphore:
-    """Return a semaphore as users see it."""
     return Semaphore("/".join(info.path), info.path, info.namespace, info.limit, info.units, info.waiting, info.data)
 
 
 def shrink(claim: int, count: int) -> PreparedRequest[ClaimStatus]:
-    """Hold fewer units."""
+    """Reduce the number of units that a claim holds."""
     operation = Amend(claim, plain(count), to_read=False, wait_ms=KEEP, new_data=False, data=b"")
-    check(operation)  # before the lease counts less as held
+    check(operation)  # fail before the lease lowers its local count
     return PreparedRequest(operation, parse=_parse_claim_status)
 
 
 def share(claim: int) -> PreparedRequest[ClaimStatus]:
-    """Hold only to read what is held to write."""
+    """Downgrade a claim from write mode to read mode."""
     return PreparedRequest(
         Amend(claim, KEEP, to_read=True, wait_ms=KEEP, new_data=False, data=b""), parse=_parse_claim_status
     )
@@ -229,7 +231,6 @@ def unpin(namespace: str, name: Name, entity: str) -> PreparedRequest[bool]:
 
 
 def pinned(info: PinInfo) -> Pinned:
-    """Return a name that is pinned as users see it."""
     return Pinned("/".join(info.path), info.path, info.namespace, info.entities)
 
 
@@ -254,7 +255,6 @@ def describe_namespace(name: str) -> PreparedRequest[Namespace]:
 
 
 def namespace(info: NamespaceInfo) -> Namespace:
-    """Return a namespace as users see it."""
     config = info.config
     return Namespace(
         name=info.name,
@@ -293,7 +293,6 @@ def namespace_config(
 
 
 def session(info: SessionInfo) -> Session:
-    """Return a session as users see it."""
     return Session(
         info.number, info.namespace, info.description, info.timeout_ms / 1000, info.attach, info.held, info.waiting
     )
@@ -309,7 +308,7 @@ def read_register(namespace: str, name: Name) -> PreparedRequest[Register]:
 def write_register(
     namespace: str, name: Name, token: int, data: bytes, version: int | None
 ) -> PreparedRequest[Register]:
-    """Write a register under a token."""
+    """Write a register under a fencing token."""
     expected = ANY_VERSION if version is None else version
     operation = PutRegister(namespace, path_of(name), token, expected, data)
     return PreparedRequest(
@@ -318,13 +317,13 @@ def write_register(
 
 
 def erase_register(namespace: str, name: Name, token: int, version: int | None) -> PreparedRequest[bool]:
-    """Remove a register under a token."""
+    """Erase a register under a fencing token."""
     expected = ANY_VERSION if version is None else version
     return PreparedRequest(EraseRegister(namespace, path_of(name), token, expected), parse=parse_changed)
 
 
 def purge_registers(namespace: str, path: tuple[str, ...], *, below: bool, version: int | None) -> Steps[int]:
-    """Erase a register without a lease, and with `below` all under it; return how many were erased."""
+    """Erase a register without holding a lease, recursively if `below` is set. Return the number erased."""
     expected = ANY_VERSION if version is None else version
     count = after = 0
     while True:
@@ -335,12 +334,11 @@ def purge_registers(namespace: str, path: tuple[str, ...], *, below: bool, versi
 
 
 def register(info: RegisterInfo) -> RegisterView:
-    """Return a register that was listed as users see it."""
     return RegisterView("/".join(info.path), info.path, info.namespace, info.version, info.token)
 
 
 def everywhere(namespace: str, *, all_namespaces: bool) -> str:
-    """Return where a listing looks: the one namespace, or "" for all of them."""
+    """Return the namespace filter for a listing, where "" matches all namespaces."""
     check_flag("all_namespaces", all_namespaces)
     return "" if all_namespaces else namespace
 
@@ -352,12 +350,12 @@ def transact(transaction: object) -> PreparedRequest[None]:
         BadRequest: the argument is not a transaction.
     """
     if not isinstance(transaction, Transaction):
-        raise BadRequest(f"a transaction is made by client.transaction(), not {transaction!r:.80}")
+        raise BadRequest(f"expected a transaction from client.transaction(), got {transaction!r:.80}")
     return transaction.ask()
 
 
 class Transaction:
-    """Checks and steps that are carried out all together or not at all; see `Client.transaction`."""
+    """A set of checks and steps that are applied atomically. See `Client.transaction`."""
 
     def __init__(self, namespace: str) -> None:
         self._namespace = namespace
@@ -365,71 +363,71 @@ class Transaction:
         self._steps: list[Step] = []
 
     def if_held(self, token: int) -> "Transaction":
-        """Check that the lease of this token is held."""
-        return self._check(TokenHeld(token))
+        """Require that the lease with this token is held."""
+        return self._add_check(TokenHeld(token))
 
     def if_holder(self, name: Name, holder: str) -> "Transaction":
-        """Check that this holder holds the name (Juju's trapdoor)."""
-        return self._check(HeldBy(self._namespace, path_of(name), holder))
+        """Require that `holder` holds the name (Juju's trapdoor)."""
+        return self._add_check(HeldBy(self._namespace, path_of(name), holder))
 
     def if_free(self, name: Name) -> "Transaction":
-        """Check that nobody holds the name, a part of it, or what it is a part of."""
-        return self._check(Unheld(self._namespace, path_of(name)))
+        """Require that nobody holds the name, or any path above or below it."""
+        return self._add_check(Unheld(self._namespace, path_of(name)))
 
     def if_version(self, name: Name, version: int) -> "Transaction":
-        """Check that the register has this version (0: that there is none)."""
-        return self._check(RegisterIs(self._namespace, path_of(name), version))
+        """Require that the register is at this version. Pass 0 to require that it does not exist."""
+        return self._add_check(RegisterIs(self._namespace, path_of(name), version))
 
     def write(self, name: Name, data: bytes, token: int, version: int | None = None) -> "Transaction":
         """Write a register under the token of a lease that covers it."""
-        return self._step(write_register(self._namespace, name, token, data, version).operation)
+        return self._add_step(write_register(self._namespace, name, token, data, version).operation)
 
     def erase(self, name: Name, token: int, version: int | None = None) -> "Transaction":
-        """Remove a register under the token of a lease that covers it."""
-        return self._step(erase_register(self._namespace, name, token, version).operation)
+        """Erase a register under the token of a lease that covers it."""
+        return self._add_step(erase_register(self._namespace, name, token, version).operation)
 
     def release(self, token: int) -> "Transaction":
-        """Release the lease of this token, after everything else."""
-        return self._step(Release(token))
+        """Release the lease with this token, after all other steps."""
+        return self._add_step(Release(token))
 
     def renew(self, token: int, ttl: Duration | None = None) -> "Transaction":
-        """Renew the lease of this token."""
-        return self._step(Renew(token, 0 if ttl is None else ttl_milliseconds(ttl)))
+        """Renew the lease with this token."""
+        return self._add_step(Renew(token, 0 if ttl is None else ttl_milliseconds(ttl)))
 
     def pin(self, name: Name, entity: str) -> "Transaction":
-        """Pin a name for an entity."""
-        return self._step(pin(self._namespace, name, entity).operation)
+        """Pin a name on behalf of an entity."""
+        return self._add_step(pin(self._namespace, name, entity).operation)
 
     def unpin(self, name: Name, entity: str) -> "Transaction":
-        """Take an entity's pin away."""
-        return self._step(unpin(self._namespace, name, entity).operation)
+        """Remove an entity's pin."""
+        return self._add_step(unpin(self._namespace, name, entity).operation)
 
     def update_semaphore(self, name: Name, data: bytes) -> "Transaction":
         """Replace a semaphore's data."""
-        return self._step(update_semaphore(self._namespace, name, data).operation)
+        return self._add_step(update_semaphore(self._namespace, name, data).operation)
 
     def ask(self) -> PreparedRequest[None]:
-        """Return it as what can be asked."""
+        """Build the request for this transaction."""
         return PreparedRequest(Transact(tuple(self._checks), tuple(self._steps)), parse=check_result)
 
-    def _check(self, check: Check) -> "Transaction":
+    def _add_check(self, check: Check) -> "Transaction":
         check = plain(check)
         check_part(check, Check)
         self._checks.append(check)
         return self
 
-    def _step(self, step: Operation) -> "Transaction":
+    def _add_step(self, step: Operation) -> "Transaction":
         step = plain(step)
         check_part(step, Step)
         self._steps.append(cast(Step, step))
         return self
 
 
-# --- the operator ----------------------------------------------------------------------------------------------------
+# --- administration --------------------------------------------------------------------------------------------------
 
 
 def break_lease(token: int, reason: str) -> PreparedRequest[None]:
-    """End a lease, and tell its holder why."""
+    """Forcibly end a lease. `reason` is passed on to its holder."""
     return PreparedRequest(Break(token, reason), parse=check_result)
 
 
@@ -449,10 +447,10 @@ def list_records(kind: str, namespace: str, info_type: type[InfoT], *, view: Cal
 
 
 def events_since(namespace: str, name: Name | None, revision: int, *, below: bool) -> PreparedRequest[Events]:
-    """Return what happened to a name after a revision."""
+    """Read the events on a name after `revision`."""
     check_flag("below", below)
-    path: Sequence[str] = () if name is None else path_of(name)
-    operation = ReadEvents(namespace, tuple(path), below or name is None, revision, limits.EVENT_PAGE_MAX)
+    path = () if name is None else path_of(name)
+    operation = ReadEvents(namespace, path, below or name is None, revision, limits.EVENT_PAGE_MAX)
 
     def parse(result: Result) -> Events:
         page = expect(result, EventPage)
@@ -462,8 +460,8 @@ def events_since(namespace: str, name: Name | None, revision: int, *, below: boo
 
 
 def latest_revision() -> PreparedRequest[Events]:
-    """Return no event, and the revision of the last thing that has happened anywhere."""
-    return events_since("", None, LAST, below=True)
+    """Read the cluster's latest revision, without any events."""
+    return events_since("", None, _UNREACHABLE_REVISION, below=True)
 
 
 # --- result parsers --------------------------------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""The most important of what is held and waited for: numbers, the oldest holders and the longest queues."""
+"""Summarizes the leases in a cluster: totals, the oldest holders and the longest queues."""
 
 from collections.abc import Iterable
 from typing import Final
@@ -8,12 +8,12 @@ from ..core.wire.resources import Mode
 from .views import LeaseView
 
 SHOWN: Final = 20
-"""Entries of each list: as many as a person reads."""
+"""The length of each list in an overview, short enough to read at a glance."""
 
 
 @frozen
 class Queue:
-    """How many wait for a path, and for how many seconds the first of them does."""
+    """The number of waiters for a path, and the longest wait among them in seconds."""
 
     namespace: str
     path: tuple[str, ...]
@@ -23,7 +23,7 @@ class Queue:
 
 @frozen
 class Overview:
-    """What is held and waited for in all namespaces."""
+    """A summary of the holders and waiters in all namespaces."""
 
     held: int
     waiting: int
@@ -32,7 +32,7 @@ class Overview:
 
 
 def overview_of(leases: Iterable[LeaseView]) -> Overview:
-    """Return the numbers, and the first entries of each list. Clients that only observe a name are not counted."""
+    """Summarize leases and waiting claims. Claims that only observe a name are not counted."""
     held: list[LeaseView] = []
     queues: dict[tuple[str, tuple[str, ...]], list[LeaseView]] = {}
     waiting = 0
@@ -41,7 +41,7 @@ def overview_of(leases: Iterable[LeaseView]) -> Overview:
             held.append(lease)
         elif lease.resources[0].mode != Mode.OBSERVE:
             waiting += 1
-            for path in {resource.path: None for resource in lease.resources}:
+            for path in dict.fromkeys(resource.path for resource in lease.resources):
                 queues.setdefault((lease.namespace, path), []).append(lease)
     oldest = sorted(held, key=lambda lease: -lease.held_for)[:SHOWN]
     longest = sorted(queues.items(), key=lambda queue: -len(queue[1]))[:SHOWN]

@@ -1,7 +1,7 @@
-"""Turns arguments of subclasses of `str`, `int` and `bytes`, such as enums, into their plain values.
+"""Normalizes instances of `str`, `int` and `bytes` subclasses, such as enums, to the built-in type.
 
-A subclass may format, compare and hash in its own way: `f"{Job.REPORT}"` is "Job.REPORT", although its value is
-"report". Two programs would then take different locks for one name.
+A subclass can override formatting, comparison and hashing: `f"{Job.REPORT}"` is "Job.REPORT" even though the value is
+"report". Without normalization, two programs could take different locks for the same name.
 """
 
 from dataclasses import fields, is_dataclass, replace
@@ -12,17 +12,17 @@ from ..core.wire.resources import Mode
 
 T = TypeVar("T")
 
-_UNCHANGED: Final = frozenset({str, int, bytes, bool, type(None), Mode, Right})
-_WIRE: Final = Mode.__module__.rpartition(".")[0]
+_PLAIN_TYPES: Final = frozenset({str, int, bytes, bool, type(None), Mode, Right})
+_WIRE_PACKAGE: Final = Mode.__module__.rpartition(".")[0]
 
 
 def plain(value: T) -> T:
-    """Return a value, a tuple or a wire message without such subclasses. Anything else is left for validation."""
-    kind = type(value)
+    """Normalize a value, recursing into tuples and wire messages. Other types are left for validation to reject."""
+    cls = type(value)
     converted: Any = value
-    if kind in _UNCHANGED:
+    if cls in _PLAIN_TYPES:
         return value
-    # the methods of the base class, which return the stored value whatever the subclass overrides
+    # call the base class directly, to get the stored value regardless of any overrides
     if isinstance(value, str):
         converted = str.__str__(value)
     elif isinstance(value, int):
@@ -31,7 +31,7 @@ def plain(value: T) -> T:
         converted = bytes.__bytes__(value)
     elif isinstance(value, tuple):
         converted = tuple([plain(item) for item in value])
-    elif is_dataclass(kind) and kind.__module__.startswith(_WIRE):
-        converted = replace(converted, **{field.name: plain(getattr(value, field.name)) for field in fields(kind)})
+    elif is_dataclass(cls) and cls.__module__.startswith(_WIRE_PACKAGE):
+        converted = replace(converted, **{field.name: plain(getattr(value, field.name)) for field in fields(cls)})
     result: T = converted
     return result

@@ -1,4 +1,4 @@
-"""How a caller says what is wanted: a name, a path, and for reading, writing or so many units of a semaphore."""
+"""Describes what to acquire: a name or path, for reading, for writing, or as units of a semaphore."""
 
 from collections.abc import Iterable, Sequence
 from typing import Any, TypeGuard, TypeVar
@@ -14,11 +14,11 @@ Name = str | Sequence[str]
 """A plain name, or a path of segments."""
 
 Want = Name | Resource | Iterable[Resource]
-"""A name or path to have alone, or what `read`, `write` and `units` return, or several of those at once."""
+"""A name or path to lock exclusively, or one or more resources from `read`, `write` and `units`."""
 
 
 def write(*path: str) -> Resource:
-    """Want a path, and all under it, alone.
+    """Request exclusive access to a path and everything below it.
 
     >>> write("users", "42").path
     ('users', '42')
@@ -27,7 +27,7 @@ def write(*path: str) -> Resource:
 
 
 def read(*path: str) -> Resource:
-    """Want a path, and all under it, together with others who read.
+    """Request shared access to a path and everything below it.
 
     >>> read("users").mode.name
     'READ'
@@ -36,80 +36,81 @@ def read(*path: str) -> Resource:
 
 
 def units(name: Name, count: int = 1, limit: int | None = None) -> Resource:
-    """Want so many units of a semaphore.
+    """Request `count` units of a semaphore.
 
-    With a `limit` it appears with its first claim and vanishes with its last one; else it must have been created.
+    With a `limit`, the semaphore is ephemeral: its first claim creates it and it disappears with its last. Without one,
+    it must already exist.
 
     Raises:
-        BadRequest: nobody can be granted that: no units, more than the limit, or a limit of none.
+        BadRequest: the request could never be granted, because `count` or `limit` is 0 or `count` exceeds `limit`.
 
     >>> units("workers", 2, limit=4).count
     2
     """
     count, limit = plain((count, limit))
-    if limit is not None and limit == 0:  # on the wire, 0 stands for none, so that the semaphore would have to exist
-        raise BadRequest("limit must be at least 1, got 0; use None for a semaphore that was created")
-    wanted = Resource(path_of(name), Mode.COUNT, count, 0 if limit is None else limit)
-    check_resource(wanted)
-    return wanted
+    if limit is not None and limit == 0:  # on the wire, 0 means that the semaphore must already exist
+        raise BadRequest("limit must be at least 1, got 0; use None for an existing semaphore")
+    resource = Resource(path_of(name), Mode.COUNT, count, 0 if limit is None else limit)
+    check_resource(resource)
+    return resource
 
 
 def path_of(name: object) -> tuple[str, ...]:
-    """Return the path that a name stands for.
+    """Convert a name to a path.
 
     Raises:
-        BadRequest: it is neither text nor several texts.
+        BadRequest: the name is neither a string nor a sequence of strings.
     """
     if isinstance(name, str):
         return (plain(name),)
     if not isinstance(name, Sequence) or isinstance(name, bytes):
-        raise BadRequest(f"a name must be text, got {type(name).__name__}; a path is a tuple of texts")
+        raise BadRequest(f"a name must be a string, got {type(name).__name__}; a path is a tuple of strings")
     for part in name:
         if not isinstance(part, str):
-            raise BadRequest(f"a name must be text, got {type(part).__name__}, also within a path")
+            raise BadRequest(f"each segment of a name must be a string, got {type(part).__name__}")
     return plain(tuple(name))
 
 
 def resources_of(want: object) -> tuple[Resource, ...]:
-    """Return the resources that one argument asks for: a name, a path, or the result of `read`, `write` or `units`.
+    """Convert a name, a path, or the results of `read`, `write` and `units` to a tuple of resources.
 
     Raises:
-        BadRequest: it is none of these.
+        BadRequest: the argument is none of these.
     """
     if type(want) is str:
         return (Resource((want,), WRITE),)
     if isinstance(want, Resource):
         return (plain(want),)
     if _is_collection(want):
-        wants = list(want)
-        if not wants:
-            # a computed list may be empty by mistake, so it never stands for the whole namespace
-            raise BadRequest("got no name; use `write()` or `read()` for the whole namespace")
-        if all(isinstance(each, Resource) for each in wants):
-            return plain(tuple(wants))
-        if any(isinstance(each, Resource) for each in wants):
-            raise BadRequest("use read(), write() or units() for each name, or for none")
-        path = path_of(wants)
-        if not isinstance(want, tuple):  # it could be a path or several names
-            raise BadRequest("a path must be a tuple of texts; use `lock_all` for several names")
+        items = list(want)
+        if not items:
+            # a computed list may be empty by mistake, so never treat it as the whole namespace
+            raise BadRequest("no name given; use `write()` or `read()` for the whole namespace")
+        if all(isinstance(item, Resource) for item in items):
+            return plain(tuple(items))
+        if any(isinstance(item, Resource) for item in items):
+            raise BadRequest("use read(), write() or units() for every name or for none of them")
+        path = path_of(items)
+        if not isinstance(want, tuple):  # ambiguous: either a path or several names
+            raise BadRequest("a path must be a tuple of strings; use `lock_all` for several names")
         return (Resource(path, Mode.WRITE),)
     return (Resource(path_of(want), Mode.WRITE),)
 
 
 def all_resources(wants: Iterable[Want]) -> list[Resource]:
-    """Return the resources that several arguments ask for.
+    """Convert several arguments to a flat list of resources.
 
     Raises:
-        BadRequest: one of them is invalid, or `wants` is a single name.
+        BadRequest: an argument is invalid, or `wants` is a single name.
     """
     return [resource for want in several(wants) for resource in resources_of(want)]
 
 
 def several(names: Iterable[T]) -> list[T]:
-    """Return several names or resources as a list.
+    """Convert an iterable of names or resources to a list.
 
     Raises:
-        BadRequest: `names` is a single text, or not iterable.
+        BadRequest: `names` is a single string, or is not iterable.
     """
     if not _is_collection(names):
         raise BadRequest(f"names must be a list, got {names!r:.80}")

@@ -1,20 +1,20 @@
-"""The states of a lease, and the reasons for its loss."""
+"""Lease states, and the ways in which a lease can be lost."""
 
 import enum
 
 
 class LeaseState(enum.Enum):
-    """The state of a lease, for its holder."""
+    """The state of a lease, as seen by its holder."""
 
     HELD = "held"
     JEOPARDY = "jeopardy"
-    """Still held, but the renewal is late: a third of the ttl or less is left."""
+    """Still held, but renewal is overdue: at most a third of the ttl remains."""
     LOST = "lost"
     RELEASED = "released"
 
 
 class Loss(enum.Enum):
-    """Why a lease was lost."""
+    """The reason that a lease was lost."""
 
     EXPIRED = "expired"
     UNREACHABLE = "unreachable"
@@ -24,7 +24,7 @@ class Loss(enum.Enum):
     SESSION_ENDED = "session ended"
     STOLEN = "session stolen"
     REPLACED = "cluster replaced"
-    """Another cluster answers now, or the same one with an earlier state."""
+    """A different cluster is now responding, or the same cluster was restored to an earlier state."""
     SUSPENDED = "clock suspended"
     FORK = "fork"
     MAX_HOLD = "max hold"

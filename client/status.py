@@ -1,4 +1,4 @@
-"""Asks every node how it is, all at once, each for itself: what a node says here is its own view and no consensus."""
+"""Queries nodes directly and in parallel. Each response is that node's own view and does not go through consensus."""
 
 import time
 from collections.abc import Sequence
@@ -27,21 +27,21 @@ from ..transport.packets import decode_packet, encode_packet
 from .sansio.cluster import UNKNOWN_KIND
 from .shared.credentials import KeyFile, credentials_of
 
-Question = StatusRequest | TransferLeadership | ChangeMember | InitCluster
-"""What a node answers with its status."""
+_Request = StatusRequest | TransferLeadership | ChangeMember | InitCluster
+"""The requests to which a node responds with its status."""
 
 POLL_MS = 10
-"""How often it is tried whether a connection stands."""
+"""Interval between attempts to send while a connection is being established."""
 
 UNREACHED = "cannot be reached"
-"""The error of an endpoint that refuses connections, or whose host refuses or does not exist."""
+"""The error reported if the connection is refused, or the host is unreachable or does not exist."""
 
 
 @frozen
 class NodeStatus:
-    """What one endpoint answered, or why there is no answer.
+    """The response from one endpoint, or the reason that there is none.
 
-    `asked_ns` and `answered_ns` are on this machine's `transport.clock.awake_ns`, 0 without an answer.
+    `sent_ns` and `received_ns` are local `transport.clock.awake_ns` timestamps, or 0 if there is no response.
     """
 
     endpoint: str
@@ -50,153 +50,151 @@ class NodeStatus:
     asked_ns: int = 0
     answered_ns: int = 0
     refused: bool = False
-    """Whether it refuses the key that it was asked with, or asks for one."""
+    """Whether the node refused the client's key, or requires one and got none."""
     rejected: str = ""
-    """Why it does not do what it was asked for."""
+    """The node's reason for rejecting the request, if it did."""
 
 
 @frozen
 class ClusterStatus:
-    """What the nodes say, in the order in which they were asked."""
+    """The status of each node, in the order of the endpoints."""
 
     nodes: tuple[NodeStatus, ...]
 
     @property
     def answers(self) -> list[StatusAnswer]:
-        """The answers that came."""
+        """The responses of the nodes that responded."""
         return [node.answer for node in self.nodes if node.answer is not None]
 
     @property
     def leader(self) -> int:
-        """The leader that is known under the highest ballot, 0 if no node knows any."""
-        known = [answer for answer in self.answers if answer.leader]
-        return max(known, key=_ballot).leader if known else 0
+        """The leader reported with the highest ballot, or 0 if no node knows of a leader."""
+        with_leader = [response for response in self.answers if response.leader]
+        return max(with_leader, key=lambda response: response.ballot).leader if with_leader else 0
 
     @property
     def ballot(self) -> Ballot:
-        """The ballot under which the leader leads."""
-        return max((answer.ballot for answer in self.answers if answer.leader), default=NO_BALLOT)
+        """The leader's ballot."""
+        return max((response.ballot for response in self.answers if response.leader), default=NO_BALLOT)
 
     @property
     def majority(self) -> bool:
-        """Whether a majority of those that were asked has answered."""
+        """Whether a majority of the queried nodes responded."""
         return len(self.answers) >= quorum(len(self.nodes))
 
     @property
     def healthy(self) -> bool:
-        """Whether the service works, as far as can be seen from here: a majority answers, and a leader is known."""
+        """Whether the cluster appears to be available: a majority responded and a leader is known."""
         return self.majority and self.leader != 0
 
     @property
     def conditions(self) -> tuple[Condition, ...]:
-        """What is wrong with the cluster and its nodes, the gravest first."""
+        """The problems of the cluster and its nodes, most severe first."""
         return diagnose_cluster({node.endpoint: node.answer for node in self.nodes})
 
 
 def ask_status(endpoints: Sequence[str], timeout: float = 2.0, key: KeyFile = None) -> ClusterStatus:
-    """Ask every endpoint, in parallel, and return what came within `timeout` seconds. `key` is that of `connect`."""
-    return _ask(list(endpoints), StatusRequest(1), timeout, key)
+    """Query all endpoints in parallel, waiting up to `timeout` seconds. `key` is the same as for `connect`."""
+    return _query(list(endpoints), StatusRequest(1), timeout, key)
 
 
 def change_member(leader: str, change: ChangeMember, timeout: float = 2.0) -> NodeStatus:
-    """Ask the leader at this endpoint to change the members. `answer.refusal` says why it does not."""
-    (node,) = _ask([leader], change, timeout).nodes
+    """Ask the leader at this endpoint to change the membership. If it declines, `response.refusal` says why."""
+    (node,) = _query([leader], change, timeout).nodes
     return node
 
 
 def init_cluster(founder: str, tokens_above: int, timeout: float = 2.0) -> NodeStatus:
-    """Ask the node at this endpoint to found its cluster. `answer.refusal` says why it does not."""
-    (node,) = _ask([founder], InitCluster(1, tokens_above), timeout).nodes
+    """Ask the node at this endpoint to bootstrap its cluster. If it declines, `response.refusal` says why."""
+    (node,) = _query([founder], InitCluster(1, tokens_above), timeout).nodes
     return node
 
 
 def transfer_leadership(leader: str, successor: int, timeout: float = 2.0) -> NodeStatus:
-    """Ask the leader at this endpoint to let another node lead; 0: any. Return how it was before."""
-    (node,) = _ask([leader], TransferLeadership(1, successor), timeout).nodes
+    """Ask the leader at this endpoint to hand over to `successor` (0 for any node). Return its prior status."""
+    (node,) = _query([leader], TransferLeadership(1, successor), timeout).nodes
     return node
 
 
-class _Asked:
-    """One endpoint, while its answer is waited for."""
+class _Query:
+    """A request to one endpoint that is awaiting its response."""
 
-    def __init__(self, context: sockets.Context, endpoint: str, question: Question) -> None:
+    def __init__(self, context: sockets.Context, endpoint: str, request: _Request) -> None:
         self.endpoint = endpoint
-        self.packet = encode_packet([Announce(versions.LATEST), question])
-        self.found: NodeStatus | None = None
+        self.packet = encode_packet([Announce(versions.LATEST), request])
+        self.status: NodeStatus | None = None
         self.dealer, self.monitor = sockets.watched_dealer(context, endpoint)
-        self._asked_ns = 0
+        self._sent_ns = 0
         self._closed = False
-        self._broken = False
+        self._disconnected = False
 
-    def look(self) -> None:
-        """Ask if there is a connection by now, and take in what has come."""
-        # nothing is queued for a connection that does not stand yet, so the question is tried until it goes out
-        if not self._asked_ns:
+    def poll(self) -> None:
+        """Send the request if it has not gone out yet, then process responses and connection events."""
+        # the socket queues nothing until it is connected, so keep trying until the request goes out
+        if not self._sent_ns:
             now = awake_ns()
             if sockets.send(self.dealer, [self.packet]):
-                self._asked_ns = now
+                self._sent_ns = now
         for frames in sockets.receive(self.dealer):
-            found = _read(self.endpoint, frames[-1])
-            if found is not None and found.answer is not None:
-                found = replace(found, asked_ns=self._asked_ns, answered_ns=awake_ns())
-            self.found = found or self.found
+            status = _parse_response(self.endpoint, frames[-1])
+            if status is not None and status.answer is not None:
+                status = replace(status, asked_ns=self._sent_ns, answered_ns=awake_ns())
+            self.status = status or self.status
         for event, _ in self.dealer.learn(self.monitor):
-            if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:  # at another address, or with another service key
-                self._closed = self._broken = False
+            if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:  # a retry worked, at another address or with another service key
+                self._closed = self._disconnected = False
             self._closed |= event == zmq.EVENT_CLOSED
-            self._broken |= event == zmq.EVENT_DISCONNECTED
+            self._disconnected |= event == zmq.EVENT_DISCONNECTED
         handshakes = self.dealer.handshakes
         assert handshakes is not None
-        if self.found is None and handshakes.refusal:
-            self.found = NodeStatus(self.endpoint, None, handshakes.refusal, refused=True)
-        if self.found is None and self._closed and self.dealer.all_tried:
-            self.found = NodeStatus(self.endpoint, None, UNREACHED)
-        elif self.found is None and self._broken and not handshakes.unsure:
-            self.found = NodeStatus(self.endpoint, None, "it broke the connection off")
+        if self.status is None and handshakes.refusal:
+            self.status = NodeStatus(self.endpoint, None, handshakes.refusal, refused=True)
+        if self.status is None and self._closed and self.dealer.all_tried:
+            self.status = NodeStatus(self.endpoint, None, UNREACHED)
+        elif self.status is None and self._disconnected and not handshakes.unsure:
+            self.status = NodeStatus(self.endpoint, None, "connection closed by peer")
 
 
-def _ask(endpoints: list[str], question: Question, timeout: float, key: KeyFile = None) -> ClusterStatus:
+def _query(endpoints: list[str], request: _Request, timeout: float, key: KeyFile = None) -> ClusterStatus:
     context = sockets.make_context(credentials_of(key))
     try:
-        return _ask_all(context, endpoints, question, timeout)
+        return _query_all(context, endpoints, request, timeout)
     finally:
         sockets.end_context(context)
 
 
-def _ask_all(context: sockets.Context, endpoints: list[str], question: Question, timeout: float) -> ClusterStatus:
-    asked = {endpoint: _Asked(context, endpoint, question) for endpoint in dict.fromkeys(endpoints)}
+def _query_all(context: sockets.Context, endpoints: list[str], request: _Request, timeout: float) -> ClusterStatus:
+    queries = {endpoint: _Query(context, endpoint, request) for endpoint in dict.fromkeys(endpoints)}
     poller = zmq.Poller()
-    for each in asked.values():
-        poller.register(each.dealer, zmq.POLLIN)
-        poller.register(each.monitor, zmq.POLLIN)
+    for query in queries.values():
+        poller.register(query.dealer, zmq.POLLIN)
+        poller.register(query.monitor, zmq.POLLIN)
     deadline = time.monotonic() + timeout
-    while time.monotonic() < deadline and any(each.found is None for each in asked.values()):
+    while time.monotonic() < deadline and any(query.status is None for query in queries.values()):
         poller.poll(POLL_MS)
-        for each in asked.values():
-            each.look()
-    for each in asked.values():
-        sockets.end_monitor(each.dealer, each.monitor)
-        each.dealer.close()
-    silent = f"no answer in {timeout:g} s"
-    return ClusterStatus(tuple(asked[endpoint].found or NodeStatus(endpoint, None, silent) for endpoint in endpoints))
+        for query in queries.values():
+            query.poll()
+    for query in queries.values():
+        sockets.end_monitor(query.dealer, query.monitor)
+        query.dealer.close()
+    timed_out = f"no response in {timeout:g} s"
+    return ClusterStatus(
+        tuple(queries[endpoint].status or NodeStatus(endpoint, None, timed_out) for endpoint in endpoints)
+    )
 
 
-def _read(endpoint: str, frame: bytes) -> NodeStatus | None:
-    """Return what a packet says of a node, None if the answer is still to come."""
+def _parse_response(endpoint: str, frame: bytes) -> NodeStatus | None:
+    """Parse a packet from a node. Return None if the response is still to come."""
     try:
         messages = decode_packet(frame)
     except Malformed as error:
-        return NodeStatus(endpoint, None, f"it answers in another language: {error}")
+        return NodeStatus(endpoint, None, f"malformed response: {error}")
     for message in messages:
         if isinstance(message, StatusAnswer):
             return NodeStatus(endpoint, message)
         if isinstance(message, Rejected) and message.reason != UNKNOWN_KIND:
-            problem = f"it does not understand the question: {message.reason}"
+            problem = f"request rejected: {message.reason}"
             return NodeStatus(endpoint, None, problem, rejected=message.reason)
     if any(isinstance(message, Rejected) for message in messages):
-        return None  # from a node of the first release, which does not know the announcement
-    return NodeStatus(endpoint, None, "it answers something else")
-
-
-def _ballot(answer: StatusAnswer) -> Ballot:
-    return answer.ballot
+        return None  # a node of the first release rejects the announcement, but still responds to the request
+    return NodeStatus(endpoint, None, "unexpected response")

@@ -1,4 +1,4 @@
-"""What others see of a name: who holds it, who waits, and why else it may not be free."""
+"""Read-only views of a name: its holders, its waiters, and anything else that keeps it from being granted."""
 
 import datetime as dt
 from dataclasses import replace
@@ -12,9 +12,10 @@ from .durations import checked_gap
 
 @frozen
 class LeaseView:
-    """Somebody's lease or waiting claim, as the service described it; its holder uses `Lease` instead.
+    """A snapshot of any client's lease or waiting claim. The holder itself uses `Lease`.
 
-    `expires_in`: seconds from when the answer came, by the clock of the service (0.0 for a waiting claim).
+    `expires_in` is in seconds on the service's clock, counted from when the response arrived. It is 0.0 for a waiting
+    claim.
     """
 
     name: str
@@ -35,21 +36,24 @@ class LeaseView:
 
     @property
     def renewed_ago(self) -> float | None:
-        """How many seconds ago it was granted or last renewed by its own ttl; None for one without, or that waits."""
+        """Seconds since the lease was granted or last renewed for its ttl. None if it is waiting or has no ttl."""
         return max(0.0, self.ttl - self.expires_in) if self.ttl and not self.waiting else None
 
     def expire_time_unsafe(self) -> int:
-        """Return when it should end, in milliseconds since the epoch on this machine's wall clock; see `Lease`."""
+        """Return the expected expiry in milliseconds since the epoch, on the local wall clock. See `Lease`."""
         return clock.wall_ms(self.deadline_local_ms)
 
     def expire_time_with_safety_gap(self, gap: dt.timedelta) -> dt.datetime:
-        """Return the deadline *plus* `gap`: after that time the lease has ended, unless it was renewed meanwhile."""
+        """Return the deadline *plus* `gap`. By then the lease has ended, unless it has since been renewed."""
         return clock.as_datetime(self.expire_time_unsafe()) + checked_gap(gap)
 
 
 @frozen
 class Lapse:
-    """A lease that ended recently without a release by its holder, and for how many seconds its name stays closed."""
+    """A lease that recently ended without being released by its holder.
+
+    Times are in seconds. `closed_for` is the remaining lock delay, during which the name cannot be granted.
+    """
 
     holder: str
     token: int
@@ -63,8 +67,11 @@ class Lapse:
 class Description:
     """Everything that the service knows about a name.
 
-    `leases`: the holders, then the waiting claims in order, then leases that overlap it. `limit` 0: it is no semaphore.
-    `created`: the semaphore stays until it is deleted, with its `data`. `version` 0: it has no register.
+    Attributes:
+        leases: the holders, then the waiting claims in queue order, then the leases that overlap the name.
+        limit: the semaphore's limit, or 0 if the name is not a semaphore.
+        created: whether the semaphore was explicitly created, so that it and its `data` persist until deleted.
+        version: the register's version, or 0 if the name has no register.
     """
 
     leases: tuple[LeaseView, ...]
@@ -78,7 +85,7 @@ class Description:
 
     @property
     def closed_for(self) -> float:
-        """For how many seconds the name stays closed because its last lease lapsed."""
+        """The remaining lock delay in seconds, if the last lease on the name ended without being released."""
         return self.lapse.closed_for if self.lapse is not None else 0.0
 
 
@@ -87,8 +94,8 @@ def claim_view(info: ClaimInfo, anchor: clock.Anchor) -> LeaseView:
     return lease_view(info, anchor.clock_ms, anchor.over_after_ms(info.expires_at_ms))
 
 
-def lease_view(info: ClaimInfo, clock_ms: int, over_after_ms: int) -> LeaseView:
-    """Return a claim as users see it, with times on this client's clock."""
+def lease_view(info: ClaimInfo, clock_ms: int, deadline_ms: int) -> LeaseView:
+    """Return the public view of a claim. `deadline_ms` is its estimated expiry on the local clock."""
     held = info.phase == ClaimPhase.HELD
     return LeaseView(
         name="/".join(info.path),
@@ -103,32 +110,34 @@ def lease_view(info: ClaimInfo, clock_ms: int, over_after_ms: int) -> LeaseView:
         data=info.data,
         held_for=max(0, clock_ms - info.since_ms) / 1000,
         expires_in=max(0, info.expires_at_ms - clock_ms) / 1000 if held else 0.0,
-        deadline_local_ms=over_after_ms if held else clock.now_ms(),
+        deadline_local_ms=deadline_ms if held else clock.now_ms(),
         path=info.path,
-        resources=tuple([replace(each, mode=Mode(each.mode)) for each in info.resources]),  # it is sent as a number
+        resources=tuple(
+            [replace(resource, mode=Mode(resource.mode)) for resource in info.resources]
+        ),  # the mode arrives as an int
     )
 
 
-def description(leases: list[LeaseView], about: About, clock_ms: int) -> Description:
-    """Return what the service knows of a name, when its lease clock was at `clock_ms`."""
+def description(leases: list[LeaseView], info: About, clock_ms: int) -> Description:
+    """Build the description of a name as of `clock_ms` on the lease clock."""
     return Description(
         leases=tuple(leases),
-        limit=about.limit,
-        created=about.limit > 0 and not about.ephemeral,
-        units=about.units,
-        data=about.data,
-        pins=about.pins,
-        version=about.version,
-        lapse=_lapse(about.lapsed[0], clock_ms) if about.lapsed else None,
+        limit=info.limit,
+        created=info.limit > 0 and not info.ephemeral,
+        units=info.units,
+        data=info.data,
+        pins=info.pins,
+        version=info.version,
+        lapse=_make_lapse(info.lapsed[0], clock_ms) if info.lapsed else None,
     )
 
 
-def _lapse(lapsed: Lapsed, clock_ms: int) -> Lapse:
+def _make_lapse(tombstone: Lapsed, clock_ms: int) -> Lapse:
     return Lapse(
-        holder=lapsed.holder,
-        token=lapsed.token,
-        ended_ago=max(0, clock_ms - lapsed.ended_at_ms) / 1000,
-        held_for=max(0, lapsed.ended_at_ms - lapsed.since_ms) / 1000,
-        closed_for=max(0, lapsed.closed_until_ms - clock_ms) / 1000,
-        why=lapsed.why,
+        holder=tombstone.holder,
+        token=tombstone.token,
+        ended_ago=max(0, clock_ms - tombstone.ended_at_ms) / 1000,
+        held_for=max(0, tombstone.ended_at_ms - tombstone.since_ms) / 1000,
+        closed_for=max(0, tombstone.closed_until_ms - clock_ms) / 1000,
+        why=tombstone.why,
     )

@@ -1,1 +1,1 @@
-"""What the blocking and the asyncio client share."""
+"""Code shared by the blocking and asyncio clients."""

@@ -1,4 +1,4 @@
-"""The arguments of an acquire, validated and converted to wire units."""
+"""The arguments of `acquire`, validated and converted to wire units."""
 
 import sys
 from dataclasses import replace
@@ -24,10 +24,10 @@ class AcquireOptions(Generic[L]):
     """What to acquire, and how to hold it. `L` is the class of the lease that `on_lost` receives."""
 
     resources: tuple[Resource, ...]
-    ttl_ms: int  # 0: as long as the session
+    ttl_ms: int  # 0 ties the lease to the session
     wait_ms: int
     data: bytes
-    holder: str | None  # None: the client's own, which depends on the process that sends the claim
+    holder: str | None  # None selects the default, which depends on the process that sends the claim
     detached: bool
     terms: Terms
     on_lost: LossAction[L] | None
@@ -43,7 +43,7 @@ class AcquireOptions(Generic[L]):
         if blocking:
             return self if timeout == -1 else replace(self, wait_ms=_wait_ms(timeout))
         if timeout not in (-1, 0):
-            raise BadRequest("a timeout needs blocking=True")
+            raise BadRequest("a timeout requires blocking=True")
         return replace(self, wait_ms=0)
 
 
@@ -62,10 +62,10 @@ def acquire_options(
     on_lost: LossAction[L] | None = None,
     keeper: str | None = None,
 ) -> AcquireOptions[L]:
-    """Convert the arguments of `Client.acquire`. `awaited` is whether the client can run coroutine callbacks.
+    """Convert the arguments of `Client.acquire`. `awaited` is True if the client can run coroutine callbacks.
 
     Raises:
-        BadRequest: an argument is invalid. The limits of the wire format are checked later, on the claim.
+        BadRequest: an argument is invalid. Wire format limits are checked later, when the claim is built.
     """
     ttl_ms = 0 if ttl is None else ttl_milliseconds(ttl)
     wait_ms = _wait_ms(timeout)
@@ -96,7 +96,7 @@ def lease_terms(
     if progress_timeout is not None:
         progress_ms = milliseconds(progress_timeout, "progress_timeout", 1)
     if progress_ms and not (auto_renew and ttl_ms):
-        raise BadRequest("progress_timeout needs a ttl and auto_renew: it stops the renewal in the background")
+        raise BadRequest("progress_timeout requires a ttl and auto_renew, because it works by stopping renewal")
     return Terms(auto_renew, max_hold_ms, progress_ms)
 
 
@@ -106,8 +106,8 @@ def _wait_ms(timeout: Duration | None) -> int:
 
 def _check_keeper(keeper: str, *, renews: bool) -> None:
     if keeper != "process":
-        raise BadRequest(f"a keeper is 'process' or None, not {keeper!r}")
+        raise BadRequest(f"keeper must be 'process' or None, got {keeper!r}")
     if sys.platform == "win32":
-        raise BadRequest('keeper="process" needs a POSIX system; on Windows, choose a longer ttl instead')
+        raise BadRequest('keeper="process" requires a POSIX system; on Windows, choose a longer ttl instead')
     if not renews:
-        raise BadRequest("a keeper needs a ttl and auto_renew: it renews the lease")
+        raise BadRequest("keeper requires a ttl and auto_renew, because its job is to renew the lease")

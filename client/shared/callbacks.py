@@ -1,4 +1,4 @@
-"""Runs the callbacks of users, one after another. An error in one is logged, and harms nothing."""
+"""Runs user callbacks sequentially. Exceptions are logged and do not propagate."""
 
 import inspect
 import logging
@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 log = logging.getLogger("lessor.client.shared.notify")
 
 Callbacks = Iterable[Callable[[], object]]
-"""Callbacks with their arguments. The next one is taken only when the last one has finished."""
+"""Callbacks with their arguments bound. The iterator is advanced only after the previous callback has finished."""
 
 
 def call(callback: Callable[[], object]) -> object:
@@ -20,10 +20,10 @@ def call(callback: Callable[[], object]) -> object:
 
 
 def run_callbacks(callbacks: Callbacks) -> None:
-    """Run callbacks where there is no event loop."""
+    """Run callbacks without an event loop."""
     for callback in callbacks:
         result = call(callback)
-        if inspect.iscoroutine(result):  # a lambda or a wrapper has hidden it from `check_callback`
+        if inspect.iscoroutine(result):  # a lambda or wrapper hid it from `check_callback`
             result.close()
             log.error(
                 "a callback returned the coroutine %s, which the blocking client cannot run; use lessor.aio",

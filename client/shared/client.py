@@ -1,4 +1,4 @@
-"""The settings of a client, validated when it is created. The blocking and the asyncio client share them."""
+"""Client configuration, shared by the blocking and asyncio clients and validated on construction."""
 
 import os
 import socket
@@ -23,11 +23,11 @@ from .credentials import KeyFile, credentials_of
 L = TypeVar("L")
 
 ENDPOINTS: Final = "LESSOR_ENDPOINTS"
-"""The environment variable that says where the nodes are."""
+"""The environment variable that lists the nodes' endpoints."""
 
 
 class Options(TypedDict, total=False):
-    """What `connect` takes besides the endpoints and the namespace: the arguments of `Client` with these names."""
+    """The keyword arguments that `connect` forwards to `Client`."""
 
     holder: str | None
     session_timeout: Duration
@@ -40,7 +40,7 @@ class Options(TypedDict, total=False):
 
 
 def check_option_names(names: Iterable[str]) -> None:
-    """Raise a TypeError for an unknown option of `connect`; Python's own would name the constructor instead."""
+    """Raise TypeError for an unknown option of `connect`. Python's own error would blame the constructor instead."""
     for name in names:
         if name not in Options.__annotations__:
             raise TypeError(f"connect() got an unexpected keyword argument {name!r}")
@@ -80,7 +80,7 @@ class ClientConfig:
         self._ticket = ticket = None if session is None else read_session(session)
         if ticket is not None:
             if ticket.namespace != self.namespace:
-                raise BadRequest(f"the session is of the namespace {ticket.namespace!r}, not {self.namespace!r}")
+                raise BadRequest(f"the session belongs to namespace {ticket.namespace!r}, not {self.namespace!r}")
             self._session_timeout_ms = ticket.timeout_ms
 
     @property
@@ -126,7 +126,7 @@ class ClientConfig:
         return claim
 
 
-@lru_cache(1)  # `gethostname` releases the GIL, which is slow with many threads
+@lru_cache(1)  # `gethostname` releases the GIL, and reacquiring it is slow with many threads
 def _default_holder(pid: int) -> str:
     return f"{socket.gethostname()}:{pid}"
 
@@ -140,12 +140,12 @@ def _join_endpoints(endpoints: object) -> str:
         endpoints = os.environ.get(ENDPOINTS, "")
         if not endpoints.strip():
             raise BadRequest(
-                f"no endpoints: give connect() those of the nodes, or set {ENDPOINTS}, as to tcp://127.0.0.1:7411"
+                f"no endpoints: pass them to connect() or set {ENDPOINTS}, for example to tcp://127.0.0.1:7411"
             )
     if isinstance(endpoints, str):
         return plain(endpoints)
-    if not isinstance(endpoints, Sequence) or not all(isinstance(each, str) for each in endpoints):
+    if not isinstance(endpoints, Sequence) or not all(isinstance(endpoint, str) for endpoint in endpoints):
         raise BadRequest(
-            f"endpoints are text, or a list of texts such as 'tcp://127.0.0.1:7411', not {endpoints!r:.80}"
+            f"endpoints must be a string or a list of strings such as 'tcp://127.0.0.1:7411', got {endpoints!r:.80}"
         )
     return ",".join(plain(tuple(endpoints)))

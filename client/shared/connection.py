@@ -1,7 +1,7 @@
-"""The base of both connections, which pass requests from user code to the protocol and wait for the results.
+"""Base class of the blocking and asyncio connections, which pass requests to the protocol and wait for the results.
 
-A client that is garbage collected, with all its leases, releases what it holds. So does each client that is still open
-when the interpreter ends (see `process_exit`). Both take a bounded time. For forks see `process`.
+A client releases its leases when it is garbage collected along with them, or when it is still open at interpreter exit
+(see `process_exit`). Both take bounded time. See `process` for fork handling.
 """
 
 import typing
@@ -20,8 +20,7 @@ from .process_exit import end_with_process
 from .waiting import Wait
 
 CLOSE_TIMEOUT_MS = 2_000
-"""How long closing waits until the service has released what was held. After that, the end of the session releases
-it."""
+"""How long `close` waits for the service to release the leases. Any that remain are released when the session ends."""
 
 R_co = TypeVar("R_co", covariant=True)
 H_co = TypeVar("H_co", covariant=True)
@@ -51,27 +50,23 @@ class BaseConnection:
         self._make_protocol = make_protocol
         self._closed = False
         end_with_process(self)
-        # from the start: a fork may come while another thread makes the engine
+        # register now: a fork can happen while another thread is creating the engine
         register_fork_reset(self, reset=lambda connection: connection.reset_after_fork())
 
     @property
     def protocol(self) -> Protocol:
-        """The protocol of this process."""
+        """The protocol instance for the current process."""
         check_fork()
         return self._protocol
 
     def check_open(self) -> None:
-        """Return if the client may still be used.
-
-        Raises:
-            ClientClosed: it was closed.
-        """
+        """Raise ClientClosed if the client has been closed."""
         check_fork()
         if self._closed:
             raise ClientClosed("the client is closed")
 
     def can_wait(self) -> bool:
-        """Return whether an answer may be waited for here."""
+        """Return whether the caller is in a context where it can wait for a response."""
         return True
 
     def request_deadline_ms(self) -> int:
@@ -81,7 +76,7 @@ class BaseConnection:
     def _start_acquire(
         self, claim: Claim, terms: Terms, wait: Wait, *, on_done: AcquireCallback, deadline_ms: int
     ) -> Wait:
-        """Start an acquire. The request's own deadline applies only to a claim that does not wait."""
+        """Start an acquire. `deadline_ms` applies only to a claim that does not wait."""
         if claim.wait_ms:
             deadline_ms = self._protocol.now_ms + claim.wait_ms
         wait.begin(
@@ -95,25 +90,25 @@ class BaseConnection:
         step()
 
     def post(self, callbacks: Callbacks) -> bool:
-        """Run user code where it cannot delay the client; False if that is impossible."""
+        """Schedule user callbacks where they cannot block the client. Return False if that is not possible now."""
         run_callbacks(callbacks)
         return True
 
     def make_event(self) -> SettableEvent:
-        """Return an event for threads or for tasks."""
+        """Create a threading or asyncio event, whichever suits this client."""
         raise NotImplementedError
 
     def begin_end(self) -> None:
-        """Begin to end, as the interpreter does."""
+        """Start shutting down at interpreter exit, without waiting."""
 
     def wait_end(self, timeout_ms: int) -> None:
-        """Wait for the end to be over, but no longer than this."""
+        """Wait up to `timeout_ms` for the shutdown to finish."""
 
     def reset_after_fork(self) -> None:
-        """Start again in the child of a fork; leases that were held belong to the parent."""
+        """Start afresh in a forked child. Existing leases stay with the parent."""
         self._abandon_engine()
         lose_leases(self.protocol)
         self._protocol = self._make_protocol()
 
     def _abandon_engine(self) -> None:
-        """Forget the engine of the parent without touching its sockets."""
+        """Drop the parent's engine without touching its sockets."""

@@ -1,4 +1,4 @@
-"""Finds the key of a client: the one that it was given, or that of the environment."""
+"""Loads a client's key from an explicit path or from the environment."""
 
 import os
 from pathlib import Path
@@ -9,22 +9,22 @@ from ..errors import BadRequest
 from ..plain import plain
 
 KEY: Final = "LESSOR_KEY"
-"""The environment variable that names the file with the client's private key."""
+"""The environment variable that holds the path of the client's private key file."""
 
 KeyFile: TypeAlias = str | os.PathLike[str] | None
 
 
 def credentials_of(key: KeyFile = None) -> Credentials | None:
-    """Return what a client proves itself with, None if it has no key.
+    """Load the client's credentials. Return None if it has no key.
 
     Args:
-        key: the file with its private key; None: the one that LESSOR_KEY names; an empty text: none.
+        key: the path of the private key file. None falls back to LESSOR_KEY, and an empty string means no key.
 
     Raises:
-        BadRequest: the file cannot be used; the message says why.
+        BadRequest: the file is unusable. The message gives the reason.
     """
-    given: object = os.environ.get(KEY, "") if key is None else key
-    path = os.fspath(given) if isinstance(given, os.PathLike) else plain(given)
-    if not isinstance(path, str) or "\0" in path:  # without its text, which may be the key itself
-        raise BadRequest("a key is the path of its private file, as `lessor keys new` writes it")
+    source: object = os.environ.get(KEY, "") if key is None else key
+    path = os.fspath(source) if isinstance(source, os.PathLike) else plain(source)
+    if not isinstance(path, str) or "\0" in path:  # do not echo the value: it may be the secret key itself
+        raise BadRequest("key must be the path of a private key file, as created by `lessor keys new`")
     return read_client(Path(path).absolute()) if path else None

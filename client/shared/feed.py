@@ -1,4 +1,4 @@
-"""The event feeds of all nodes, for a watch: they only tell that something has happened."""
+"""Subscribes a watch to the event feeds of all nodes. Feed events are only hints that something has changed."""
 
 import weakref
 
@@ -13,20 +13,20 @@ from .connection import BaseConnection
 from .process import replace_after_fork
 
 
-class _Shared:
-    """The ZeroMQ context that all watches of one client share, and the number of these watches."""
+class _SharedContext:
+    """A reference-counted ZeroMQ context, shared by all watches of one client."""
 
     def __init__(self, credentials: Credentials | None) -> None:
         self.context = sockets.make_context(credentials)
-        self.users = 0
+        self.references = 0
 
 
-_shared: "weakref.WeakKeyDictionary[Protocol, _Shared]" = weakref.WeakKeyDictionary()
-_lock = native.allocate_rlock()  # also the garbage collector may close a watch
+_contexts: "weakref.WeakKeyDictionary[Protocol, _SharedContext]" = weakref.WeakKeyDictionary()
+_lock = native.allocate_rlock()  # reentrant, because the garbage collector can close a watch at any point
 
 
 def _replace_lock() -> None:
-    global _lock  # noqa: PLW0603 - a thread of the parent may have held it
+    global _lock  # noqa: PLW0603 - a thread in the parent may have held it
     _lock = native.allocate_rlock()
 
 
@@ -34,46 +34,45 @@ replace_after_fork(_replace_lock)
 
 
 class Feed:
-    """A subscription at every node, to be read by one thread."""
+    """A subscription to the watched namespace and path on every node. Only one thread may read it."""
 
     def __init__(self, connection: BaseConnection, state: WatchState) -> None:
-        """Subscribe to the watched namespace and path."""
-        self._protocol = connection.protocol  # which a fork replaces: the child shares nothing with its parent
+        self._protocol = connection.protocol  # replaced on fork, so a child never shares a context with its parent
         endpoints = self._protocol.endpoints
         feeds = [of_role(endpoint, Role.FEED) for endpoint in endpoints]
         with _lock:
-            shared = _shared.get(self._protocol)
+            shared = _contexts.get(self._protocol)
             if shared is None:
-                shared = _shared[self._protocol] = _Shared(self._protocol.credentials)
-            shared.users += 1
-        self._from: _Shared | None = shared
+                shared = _contexts[self._protocol] = _SharedContext(self._protocol.credentials)
+            shared.references += 1
+        self._shared: _SharedContext | None = shared
         self._subscriber = FeedSubscriber(shared.context, *feeds, namespace=state.namespace, path=state.path)
 
     def fileno(self) -> int:
-        """Return the descriptor that tells of changes."""
+        """Return the file descriptor to poll for events."""
         return self._subscriber.fileno()
 
     @property
     def readable(self) -> bool:
-        """Whether something has arrived; the descriptor need not tell of it again."""
+        """Whether events are pending. The descriptor is edge-triggered, so it may not report them again."""
         return self._subscriber.readable
 
     def read(self, state: WatchState) -> None:
-        """Pass the events that have arrived to the watch."""
+        """Pass pending events to the watch."""
         events, garbled = self._subscriber.arrived()
         state.hint(events)
-        if garbled:  # a node of another version sent it; it may have been an event for this watch
+        if garbled:  # sent by a node of another version, and possibly relevant to this watch
             state.look()
 
     def close(self) -> sockets.Context | None:
-        """Leave the feeds; return the context if nobody uses it any more: to end it takes a moment."""
-        if self._from is None:
+        """Unsubscribe. If this was the context's last user, return it for the caller to terminate, which can block."""
+        if self._shared is None:
             return None
         self._subscriber.close()
         with _lock:
-            shared, self._from = self._from, None
-            shared.users -= 1
-            if shared.users:
+            shared, self._shared = self._shared, None
+            shared.references -= 1
+            if shared.references:
                 return None
-            _shared.pop(self._protocol, None)
+            _contexts.pop(self._protocol, None)
         return shared.context

@@ -1,7 +1,7 @@
-"""Waits that block only the calling greenlet under gevent or eventlet, and the calling thread otherwise.
+"""Waiting primitives that block only the calling greenlet under gevent or eventlet, and the calling thread otherwise.
 
-The client always runs on a real thread (see `transport/native.py`), so these primitives connect that thread with
-waiters of either kind. The kind is decided at each wait: gunicorn patches after it has loaded the application.
+The client always runs on a native thread (see `transport/native.py`), and these primitives let that thread wake either
+kind of waiter. The kind is detected on every wait, because gunicorn monkey-patches after loading the application.
 """
 
 import _thread
@@ -24,37 +24,37 @@ from .process import check_fork
 
 POLL_S_MIN: Final = 0.0005
 POLL_S_MAX: Final = 0.02
-"""The first and the longest interval of a greenlet that polls, because nothing can wake it."""
+"""The initial and maximum polling interval for a greenlet that cannot be woken directly."""
 
 WAIT_SLICE_S: Final = 60.0
-"""A wait without a timeout is a series of these: gevent ends a loop in which no timer or socket is pending."""
+"""Unbounded waits are split into slices of this length, because gevent exits a loop with no pending timer or socket."""
 
 
 def check_threads() -> None:
-    """Return if real threads can be started.
+    """Check that native threads can be started.
 
     Raises:
-        LessorError: a library other than gevent has replaced them. Its locks, such as those of `logging`, would
-            deadlock between a real thread and its greenlets.
+        LessorError: a library other than gevent has monkey-patched threading. Patched locks, such as those in
+            `logging`, would deadlock between a native thread and greenlets.
     """
     if isinstance(native.original("_thread", "start_new_thread"), types.BuiltinFunctionType):
         return
-    by, remedy = "a library", "threads as they are"
+    culprit, remedy = "a library", "unpatched threads"
     if "eventlet" in sys.modules:
-        by, remedy = "eventlet", "eventlet.monkey_patch(thread=False)"
+        culprit, remedy = "eventlet", "eventlet.monkey_patch(thread=False)"
     raise LessorError(
-        f"{by} has replaced the threads of this process, and lessor needs real ones: its leases would not be renewed. "
-        f"Use {remedy}, or gevent, or workers that are threads or processes (gunicorn -k gthread, celery -P threads), "
+        f"{culprit} has replaced the threads of this process, but lessor needs native threads to renew leases. "
+        f"Use {remedy}, gevent, or thread or process workers (gunicorn -k gthread, celery -P threads), "
         "or run the work under `lessor lock NAME -- COMMAND`"
     )
 
 
-def _scheduler() -> Any:
-    """Return the module `gevent` or `eventlet` if the caller can yield to its other greenlets, else None."""
+def _get_scheduler() -> Any:
+    """Return the `gevent` or `eventlet` module if the caller can yield to other greenlets, or else None."""
     if "greenlet" not in sys.modules:
         return None
     current = sys.modules["greenlet"].getcurrent()
-    # the hub itself runs signal handlers and callbacks, and has nothing to yield to
+    # signal handlers and callbacks run in the hub itself, which cannot yield
     if (hub := native.gevent_hub()) is not None:
         return None if current is hub else sys.modules["gevent"]
     hubs = sys.modules.get("eventlet.hubs")
@@ -64,15 +64,15 @@ def _scheduler() -> Any:
 
 
 def spawned_greenlet() -> Any:
-    """Return the running greenlet of gevent or eventlet; None for the main one of a thread, or without them."""
-    if _scheduler() is None:
+    """Return the current gevent or eventlet greenlet, or None if there is none or it is a thread's main greenlet."""
+    if _get_scheduler() is None:
         return None
     current = sys.modules["greenlet"].getcurrent()
     return None if current.parent is None else current
 
 
 def main_hub() -> Any:
-    """Return the hub of the main thread if this is that thread and gevent has patched threads, else None."""
+    """Return gevent's main hub if this is the main thread and gevent has patched threading, or else None."""
     if not native.gevent_patched_threads():
         return None
     hub = sys.modules["gevent"].get_hub()
@@ -80,32 +80,32 @@ def main_hub() -> Any:
 
 
 def spawn(hub: Any, function: Callable[[], object]) -> bool:
-    """Run a function in a new greenlet of a gevent hub, from any thread; False if the hub was destroyed."""
+    """Run a function in a new greenlet on a gevent hub, from any thread. Return False if the hub has been destroyed."""
     try:
         hub.loop.run_callback_threadsafe(sys.modules["gevent"].spawn, function)
-    except (AttributeError, ValueError):  # it has no loop any more, or a destroyed one
+    except (AttributeError, ValueError):  # its loop is gone or destroyed
         return False
     return True
 
 
 def sleep(seconds: float) -> None:
-    """Sleep."""
-    (_scheduler() or native).sleep(seconds)
+    """Sleep, yielding to other greenlets if there are any."""
+    (_get_scheduler() or native).sleep(seconds)
 
 
 def yield_while(blocked: Callable[[], bool], timeout: float = math.inf) -> None:
-    """Let other greenlets run until a blocking call would return at once. Without greenlets, return at once."""
-    if (scheduler := _scheduler()) is None:
+    """Yield to other greenlets while `blocked()` is true. Without greenlets, return immediately."""
+    if (scheduler := _get_scheduler()) is None:
         return
     deadline, interval = time.monotonic() + timeout, POLL_S_MIN
-    while blocked() and (left := deadline - time.monotonic()) > 0:
-        scheduler.sleep(min(interval, left))
+    while blocked() and (remaining := deadline - time.monotonic()) > 0:
+        scheduler.sleep(min(interval, remaining))
         interval = min(2 * interval, POLL_S_MAX)
 
 
 def wait_readable(descriptors: Sequence[int], timeout: float) -> None:
     """Wait until one of the descriptors is readable."""
-    if (scheduler := _scheduler()) is not None:
+    if (scheduler := _get_scheduler()) is not None:
         module = "gevent.select" if scheduler.__name__ == "gevent" else "eventlet.green.select"
         import_module(module).select(descriptors, [], [], timeout)
         return
@@ -116,9 +116,10 @@ def wait_readable(descriptors: Sequence[int], timeout: float) -> None:
 
 
 class Latch:
-    """Opened by any thread, for one waiter.
+    """A one-shot signal that any thread can open, for a single waiter.
 
-    A bare lock, where an Event makes two and a list of waiters: with many threads that is a fifth of the client's time.
+    It is a bare lock, whereas an Event needs two locks and a waiter list. With many threads, that overhead is a fifth
+    of the client's time.
     """
 
     __slots__ = ("_closed", "_wake")
@@ -139,8 +140,8 @@ class Latch:
                 wake()
 
     def wait_open(self, timeout: float) -> bool:
-        """Wait until it is opened; False if that did not happen in time."""
-        scheduler = _scheduler()
+        """Wait until the latch is opened. Return False on timeout."""
+        scheduler = _get_scheduler()
         if scheduler is None:
             return self._closed.acquire(True, timeout)
         if scheduler.__name__ == "gevent":
@@ -149,7 +150,7 @@ class Latch:
             self._wake = partial(scheduler.get_hub().loop.run_callback_threadsafe, woken.set)
             if self._closed.locked():
                 woken.wait(timeout)
-        else:  # eventlet has no call that wakes its loop from another thread
+        else:  # eventlet's loop cannot be woken from another thread
             yield_while(self._closed.locked, timeout)
         return self._closed.acquire(blocking=False)
 
@@ -161,36 +162,33 @@ else:
 
 
 class Event(_ThreadingEvent):
-    """A `threading.Event` that threads and greenlets can wait for. It has no lock that a fork could leave held."""
+    """A `threading.Event` for both threads and greenlets. It has no lock that a fork could leave held."""
 
     def __init__(self) -> None:
         self._flag = False
         self._waiters: list[Latch] = []
 
     def is_set(self) -> bool:
-        """Return whether it is set."""
-        check_fork()  # a child that polls an inherited `lease.lost` may call nothing else of the client
+        check_fork()  # a forked child that polls an inherited `lease.lost` may never make another client call
         return self._flag
 
     def set(self) -> None:
-        """Set it, and wake all waiters."""
         self._flag = True
         for waiter in list(self._waiters):
             waiter.open()
 
     def clear(self) -> None:
-        """Unset it."""
         self._flag = False
 
     def wait(self, timeout: float | None = None) -> bool:
-        """Wait until it is set; False if that did not happen in time."""
+        """Wait until the event is set. Return False on timeout."""
         check_fork()
         deadline = math.inf if timeout is None else time.monotonic() + timeout
         waiter = Latch()
         self._waiters.append(waiter)
         try:
-            while not self._flag and (left := deadline - time.monotonic()) > 0:
-                if waiter.wait_open(min(left, WAIT_SLICE_S)):
+            while not self._flag and (remaining := deadline - time.monotonic()) > 0:
+                if waiter.wait_open(min(remaining, WAIT_SLICE_S)):
                     return True
             return self._flag
         finally:

@@ -1,12 +1,12 @@
-"""Starts a helper process that renews a lease for a program that may hold the GIL for a long time.
+"""Starts a keeper: a subprocess that renews a lease for a program that may hold the GIL for long periods.
 
-The parent and its keeper share some numbers in memory. All times are milliseconds on the clock of this machine, which
-is the same in every process. The keeper looks at them several times in each third of the ttl:
+The parent and the keeper communicate through a few integers in shared memory. All times are milliseconds on the
+machine's clock, which is the same in every process. The keeper polls them several times per renewal interval, and:
 
-- it renews while the parent lives, and while the parent's work makes progress if that was asked for;
-- it shows until when it has renewed, so that the parent, when it can run again, knows at once that it still holds;
-- if asked, it sends a signal to the parent once the lease is over for both;
-- it ends with the parent, or when the lease is over. It releases nothing: a lease whose holder has died runs out.
+- renews the lease while the parent is alive and, if `progress_timeout` is set, reports progress;
+- publishes its deadline, so that the parent knows that it still holds the lease as soon as it runs again;
+- optionally signals the parent once both of their deadlines have passed;
+- exits when the parent does or the lease ends. It never releases the lease: if the holder dies, the lease expires.
 """
 
 import json
@@ -27,134 +27,135 @@ from ..sansio.records import LeaseRecord
 
 log = logging.getLogger(__name__)
 
-KEPT, OWN, RENEW_WHILE, HOLD_UNTIL, OVER, SLOTS = range(6)
-"""Until when the keeper, and the parent itself, has renewed; how long it may be renewed and held (0: for ever); whether
-it is over."""
+KEEPER_DEADLINE, PARENT_DEADLINE, RENEW_UNTIL, HOLD_UNTIL, ENDED, SLOT_COUNT = range(6)
+"""Indexes into shared memory: the deadlines that the keeper and the parent have renewed the lease to, the times at
+which to stop renewing and holding it (0 for never), and a flag that is set when it has ended.
+"""
 
-PROCESS: Final = "lessor.client.keeper_process"
-"""The module that the process runs. It needs a client, and so this file does not import it."""
+KEEPER_MODULE: Final = "lessor.client.keeper_process"
+"""The module that the keeper runs. It imports the client, so importing it here would create a cycle."""
 
-LOOK_MS_MAX: Final = 100
-LOOKS_IN_TTL: Final = 30
+POLL_INTERVAL_MS_MAX: Final = 100
+POLLS_PER_TTL: Final = 30
 
 START_TIMEOUT_MS: Final = 60_000
-"""How long the process may take to start and renew. Without cached bytecode, on a busy machine, it takes seconds."""
+"""Time allowed for the keeper to start and renew once. On a busy machine without cached bytecode, this takes seconds.
+"""
 
 
 class Keeper:
-    """The parent's side: starts the process, and shares what it must know."""
+    """The parent's handle on a keeper process."""
 
-    def __init__(self, protocol: Protocol, ticket: str, record: LeaseRecord, number: int) -> None:
-        """Start the process.
+    def __init__(self, protocol: Protocol, ticket: str, record: LeaseRecord, signum: int) -> None:
+        """Start the keeper.
 
         Args:
-            protocol: of the client: it knows the endpoints of the nodes, and the client's key.
-            ticket: of the lease.
-            record: of the lease, in the parent.
-            number: of the signal sent to this process when the lease is lost; 0 for none.
+            protocol: the client's protocol, which provides the endpoints and the key.
+            ticket: the lease's ticket.
+            record: the parent's record of the lease.
+            signum: the signal to send to this process if the lease is lost, or 0 for none.
         """
         self._record = record
         with _shared_file() as file:
-            file.truncate(8 * SLOTS)
-            self._memory = mmap.mmap(file.fileno(), 8 * SLOTS)
+            file.truncate(8 * SLOT_COUNT)
+            self._memory = mmap.mmap(file.fileno(), 8 * SLOT_COUNT)
             self._shared = memoryview(self._memory).cast("q")
             self._shared[HOLD_UNTIL] = record.hold_until_ms
-            self.share_progress()
+            self.report_progress()
             key = str(protocol.credentials.path) if protocol.credentials else ""
-            facts = {"endpoints": protocol.endpoints, "ticket": ticket, "parent": os.getpid(), "signal": number}
+            config = {"endpoints": protocol.endpoints, "ticket": ticket, "parent": os.getpid(), "signal": signum}
             # not `subprocess.PIPE`: under gevent, only the thread that has opened such a pipe can close it
             read_end, write_end = os.pipe()
             self._stdin = os.fdopen(write_end, "wb", buffering=0)
             try:
-                # a session of its own: Ctrl-C in a terminal is for the parent alone
-                self._process = subprocess.Popen(  # noqa: S603 - it is this program
-                    python(PROCESS, str(file.fileno())),
+                # a new session keeps Ctrl-C in a terminal from reaching the keeper
+                self._process = subprocess.Popen(  # noqa: S603 - runs our own module
+                    python(KEEPER_MODULE, str(file.fileno())),
                     env=environment(),
                     stdin=read_end,
                     pass_fds=(file.fileno(),),
                     start_new_session=True,
                 )
-                self._stdin.write(json.dumps(facts | {"key": key}).encode() + b"\n")
+                self._stdin.write(json.dumps(config | {"key": key}).encode() + b"\n")
             except BaseException:
                 self._stdin.close()
                 raise
             finally:
                 os.close(read_end)
-        self._looked_ms = self._started_ms = now_ms()
-        self._noticed = False
+        self._polled_ms = self._started_ms = now_ms()
+        self._exit_reported = False
 
     @property
     def ready(self) -> bool:
-        """Whether the process has taken over the renewal."""
-        return self._shared[KEPT] > 0
+        """Whether the keeper has taken over renewal."""
+        return self._shared[KEEPER_DEADLINE] > 0
 
     def check_starting(self) -> None:
-        """Return if the process may still become ready.
+        """Check that the keeper can still become ready.
 
         Raises:
-            Unavailable: it has ended, or takes too long.
+            Unavailable: the keeper has exited, or did not start in time.
         """
         if (status := self._process.poll()) is not None:
-            problem = f"ended with status {status}"
+            problem = f"exited with status {status}"
         elif now_ms() - self._started_ms >= START_TIMEOUT_MS:
             self._process.kill()
-            problem = f"was stopped after {START_TIMEOUT_MS // 1000} s"
+            problem = f"was killed after {START_TIMEOUT_MS // 1000} s"
         else:
             return
-        self._noticed = True
+        self._exit_reported = True
         raise Unavailable(
-            f"the keeper of {'/'.join(self._record.path)!r} {problem} before it had renewed the lease, which is being "
-            "released; check that it can reach the service, and its output on stderr",
+            f"the keeper of {'/'.join(self._record.path)!r} {problem} before renewing the lease, which is being "
+            "released; check its output on stderr, and that it can reach the service",
             indefinite=True,
         )
 
     @property
     def pid(self) -> int:
-        """The process's number."""
         return self._process.pid
 
-    def until(self, own_ms: int) -> int:
-        """Return until when the parent (`own_ms`) or the keeper has renewed the lease; share the parent's time."""
-        self._shared[OWN] = max(self._shared[OWN], own_ms)
-        if now_ms() - self._looked_ms >= LOOK_MS_MAX:
-            self._look()
-        return max(own_ms, self._shared[KEPT])
+    def merge_deadline(self, parent_deadline_ms: int) -> int:
+        """Publish the parent's deadline, and return the later of it and the keeper's."""
+        self._shared[PARENT_DEADLINE] = max(self._shared[PARENT_DEADLINE], parent_deadline_ms)
+        if now_ms() - self._polled_ms >= POLL_INTERVAL_MS_MAX:
+            self._poll_process()
+        return max(parent_deadline_ms, self._shared[KEEPER_DEADLINE])
 
-    def _look(self) -> None:
-        """Log once if the helper process has ended too early; from then on only this process renews."""
-        self._looked_ms = now_ms()
-        if self._noticed or self._record.over or not self._process.poll():
-            return  # without an error it ends only because the lease is over
-        self._noticed = True
+    def _poll_process(self) -> None:
+        """Warn once if the keeper has exited prematurely, leaving the parent to renew on its own."""
+        self._polled_ms = now_ms()
+        if self._exit_reported or self._record.over or not self._process.poll():
+            return  # the keeper exits with status 0 only when the lease has ended
+        self._exit_reported = True
         log.warning(
-            "the keeper of %r has ended (status %d): only this process renews it now, and only while it runs Python",
+            "the keeper of %r has exited (status %d); the lease is now renewed only while this process can get the GIL",
             "/".join(self._record.path),
             self._process.returncode,
         )
 
-    def share_progress(self) -> None:
-        """Let the keeper know that the work goes on."""
+    def report_progress(self) -> None:
+        """Tell the keeper that the work is making progress."""
         if self._record.progress_ms:
-            self._shared[RENEW_WHILE] = self._record.progress_at_ms + self._record.progress_ms
+            self._shared[RENEW_UNTIL] = self._record.progress_at_ms + self._record.progress_ms
 
-    def changed(self, record: LeaseRecord) -> None:
-        """Learn of a change of the lease: once it is over, the process is told to end."""
-        if record.over and not self._shared[OVER]:
-            self._shared[OVER] = 1
+    def handle_change(self, record: LeaseRecord) -> None:
+        """Tell the keeper to exit once the lease has ended."""
+        if record.over and not self._shared[ENDED]:
+            self._shared[ENDED] = 1
             self._stdin.close()
-            with suppress(RuntimeError):  # the interpreter ends, and the process soon after
+            with suppress(RuntimeError):  # the interpreter is shutting down, and the keeper will follow
                 native.start_thread(self._reap, "lessor-keeper-end")
 
     def _reap(self) -> None:
         while self._process.poll() is None:  # under gevent, `wait` works only in the thread that started the process
-            native.sleep(LOOK_MS_MAX / 1000)
+            native.sleep(POLL_INTERVAL_MS_MAX / 1000)
 
 
 def _shared_file() -> IO[bytes]:
-    """Return a file in memory, or a temporary file if there is none; the file system may be read-only."""
+    """Create an in-memory file, because the file system may be read-only. Fall back to a temporary file."""
     if hasattr(os, "memfd_create"):
         try:
             return os.fdopen(os.memfd_create("lessor-keeper"), "r+b")
         except OSError:
-            pass  # the kernel has none, or forbids it
+            pass  # unsupported or forbidden by the kernel
     return tempfile.TemporaryFile()

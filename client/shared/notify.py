@@ -1,4 +1,4 @@
-"""Reports changes of a lease: it sets events, runs callbacks, or sends a signal to this process."""
+"""Reports lease state changes by setting events, running callbacks, or signaling this process."""
 
 import logging
 import os
@@ -22,7 +22,7 @@ from .functions import check_callback
 log = logging.getLogger(__name__)
 
 SIGNALS: Final = {"terminate": signal.SIGTERM, "kill": getattr(signal, "SIGKILL", signal.SIGTERM)}
-"""What `on_lost` may name. Windows has no SIGKILL: see `_signal_this_process`."""
+"""The signal for each string value of `on_lost`. Windows has no SIGKILL; see `_signal_this_process`."""
 
 L = TypeVar("L")
 
@@ -33,127 +33,128 @@ MakeLease: TypeAlias = Callable[[BaseConnection, LeaseRecord], L]
 
 
 class LeaseNotifier(Generic[L]):
-    """Reports the changes of one lease. The protocol calls it with each change. It keeps no client alive.
+    """Dispatches the state changes of one lease. The protocol calls it on every change.
 
-    Signals and events come first, where the change was noticed. Callbacks run where they cannot delay the client, for
-    each lease one after the other in the order of its changes.
+    Events and hooks fire inline, as soon as the change is detected. Callbacks run where they cannot block the client,
+    one at a time per lease and in the order of the changes. The notifier does not keep the client alive.
     """
 
     def __init__(self, connection: BaseConnection, record: LeaseRecord, *, make_lease: MakeLease[L]) -> None:
         self._connection = weakref.ref(connection)
         self._make_lease = make_lease
         self._callbacks: list[Callable[[L, LeaseState], object]] = []
-        self._first: list[Callable[[LeaseRecord], None]] = []
-        self._events: list[SettableEvent] = []
-        self._ends: list[SettableEvent] = []
-        self._untold: deque[LeaseState] = deque()
-        self._telling = False
+        self._hooks: list[Callable[[LeaseRecord], None]] = []
+        self._loss_events: list[SettableEvent] = []
+        self._end_events: list[SettableEvent] = []
+        self._pending_states: deque[LeaseState] = deque()
+        self._dispatching = False
         self._lock = native.allocate_lock()
         record.on_change = self
 
     @classmethod
-    def of(cls, connection: BaseConnection, record: LeaseRecord, *, make_lease: MakeLease[L]) -> "LeaseNotifier[L]":
-        """Return what tells of this record."""
+    def for_record(
+        cls, connection: BaseConnection, record: LeaseRecord, *, make_lease: MakeLease[L]
+    ) -> "LeaseNotifier[L]":
+        """Return the record's notifier, creating one if necessary."""
         return record.on_change if isinstance(record.on_change, cls) else cls(connection, record, make_lease=make_lease)
 
-    def tell_first(self, step: Callable[[LeaseRecord], None]) -> None:
-        """Have a step done at once with each change; it must neither wait nor fail."""
-        self._first.append(step)
+    def add_hook(self, hook: Callable[[LeaseRecord], None]) -> None:
+        """Call `hook` inline on every change. It must not block or raise."""
+        self._hooks.append(hook)
 
     def set_on_loss(self, event: SettableEvent) -> None:
-        """Have an event set when the lease is lost."""
-        self._events.append(event)
+        """Set `event` when the lease is lost."""
+        self._loss_events.append(event)
 
     def set_on_end(self, event: SettableEvent) -> None:
-        """Have an event set when the lease is lost or released."""
-        self._ends.append(event)
+        """Set `event` when the lease is lost or released."""
+        self._end_events.append(event)
 
-    def tell(self, callback: Callable[[L, LeaseState], object]) -> None:
-        """Have a callback called with the lease and its new state."""
+    def add_callback(self, callback: Callable[[L, LeaseState], object]) -> None:
+        """Call `callback` with the lease and its new state on every change."""
         self._callbacks.append(callback)
 
     def __call__(self, record: LeaseRecord) -> None:
-        """Take in a change."""
         if record.loss is Loss.FORK:
-            self._forked()
+            self._handle_fork()
             return
         if record.state is LeaseState.LOST:
-            for event in self._events:
-                _at_once(event.set)
+            for event in self._loss_events:
+                _run_inline(event.set)
         if record.over:
-            for event in self._ends:
-                _at_once(event.set)
-        for step in self._first:
-            _at_once(partial(step, record))
+            for event in self._end_events:
+                _run_inline(event.set)
+        for hook in self._hooks:
+            _run_inline(partial(hook, record))
         connection = self._connection()
         if not self._callbacks or connection is None:
             return
         with self._lock:
-            self._untold.append(record.state)
-            begin, self._telling = not self._telling, True
-        if begin:
+            self._pending_states.append(record.state)
+            was_idle, self._dispatching = not self._dispatching, True
+        if was_idle:
             lease = self._make_lease(connection, record)
             post(connection, self._pending_callbacks(lease))
 
-    def _forked(self) -> None:
-        """Set the events in the child of a fork; callbacks and signals are for the parent alone."""
-        for event in (*self._events, *self._ends):
-            _at_once(event.set)
+    def _handle_fork(self) -> None:
+        """Set the events in a forked child. Callbacks and signals fire only in the parent."""
+        for event in (*self._loss_events, *self._end_events):
+            _run_inline(event.set)
 
     def _pending_callbacks(self, lease: L) -> Iterator[Callable[[], object]]:
         while True:
             with self._lock:
-                if not self._untold:
-                    self._telling = False
+                if not self._pending_states:
+                    self._dispatching = False
                     return
-                state = self._untold.popleft()
+                state = self._pending_states.popleft()
             for callback in list(self._callbacks):
                 yield partial(callback, lease, state)
 
 
-def _at_once(step: Callable[[], object]) -> None:
+def _run_inline(action: Callable[[], object]) -> None:
     try:
-        step()
-    except RuntimeError:  # it would have woken a task of a closed loop; the others must still be told
-        log.debug("a change of a lease could not be told", exc_info=True)
+        action()
+    except RuntimeError:  # it tried to wake a task on a closed loop; the other listeners must still run
+        log.debug("failed to report a lease state change", exc_info=True)
 
 
 def post(connection: BaseConnection, callbacks: Callbacks) -> None:
-    """Have user code called where it cannot delay the client; if that is impossible now, the client tries again."""
+    """Schedule user callbacks where they cannot block the client. If that fails, the engine retries later."""
     if not connection.post(callbacks):
         connection.protocol.deferred_callbacks.append(lambda: post(connection, callbacks))
 
 
-def on_loss(
+def make_loss_hook(
     connection: BaseConnection, *, on_lost: LossAction[L], make_lease: MakeLease[L]
 ) -> Callable[[LeaseRecord], None]:
-    """Return the step that does what `on_lost` says once a lease is lost."""
-    reference = weakref.ref(connection)
+    """Return a hook that carries out `on_lost` when the lease is lost."""
+    connection_ref = weakref.ref(connection)
 
-    def step(record: LeaseRecord) -> None:
+    def hook(record: LeaseRecord) -> None:
         if record.state is not LeaseState.LOST:
             return
         if isinstance(on_lost, str):
-            log.critical("%r was lost (%s): this process is told to end", "/".join(record.path), record.reason)
+            log.critical("%r was lost (%s): terminating this process", "/".join(record.path), record.reason)
             _signal_this_process(plain(on_lost))
             return
-        found = reference()
-        if found is not None:
-            lease = make_lease(found, record)
-            post(found, [partial(on_lost, lease)])
+        live_connection = connection_ref()
+        if live_connection is not None:
+            lease = make_lease(live_connection, record)
+            post(live_connection, [partial(on_lost, lease)])
 
-    return step
+    return hook
 
 
 def _signal_this_process(action: str) -> None:
     if sys.platform == "win32" and action == "terminate":
-        signal.raise_signal(signal.SIGTERM)  # there `os.kill` ends a process without running its handler
+        signal.raise_signal(signal.SIGTERM)  # on Windows, `os.kill` would bypass the signal handler
     else:
         os.kill(os.getpid(), SIGNALS[action])
 
 
 def teller(connection: BaseConnection, callback: Callable[[str], object]) -> Callable[[str], None]:
-    """Return the step that has a callback called with a text. It does not keep the caller alive.
+    """Wrap a callback so that calling it with a message schedules it. The wrapper does not keep the client alive.
 
     Raises:
         BadRequest: the callback is not callable, or this client cannot run it.
@@ -161,23 +162,23 @@ def teller(connection: BaseConnection, callback: Callable[[str], object]) -> Cal
     if not callable(callback):
         raise BadRequest(f"a callback must be callable, got {callback!r:.80}")
     check_callback(callback, awaited=connection.awaits_callbacks)
-    reference = weakref.ref(connection)
+    connection_ref = weakref.ref(connection)
 
-    def tell(text: str) -> None:
-        found = reference()
-        if found is not None:
-            post(found, [partial(callback, text)])
+    def schedule(message: str) -> None:
+        live_connection = connection_ref()
+        if live_connection is not None:
+            post(live_connection, [partial(callback, message)])
 
-    return tell
+    return schedule
 
 
 def check_on_lost(on_lost: object, *, awaited: bool) -> None:
-    """Refuse an invalid `on_lost`; `awaited`: the client runs coroutines.
+    """Validate `on_lost`. `awaited` is True if the client can run coroutines.
 
     Raises:
-        BadRequest: it is neither a callable that this client can run nor the name of a signal.
+        BadRequest: the value is not None, "terminate", "kill", or a callable that this client can run.
     """
     if callable(on_lost):
         check_callback(on_lost, awaited=awaited)
     elif on_lost is not None and plain(on_lost) not in list(SIGNALS):  # the value may not be hashable
-        raise BadRequest(f"on_lost is a callable, 'terminate' or 'kill', not {on_lost!r:.80}")
+        raise BadRequest(f"on_lost must be a callable, 'terminate' or 'kill', got {on_lost!r:.80}")

@@ -1,11 +1,11 @@
-"""What happens to a client and its leases after a fork: the parent keeps them, and the child starts afresh.
+"""Fork handling: the parent keeps its clients and leases, and the child starts afresh.
 
-In the child every lease of the client is lost, with `Loss.FORK`; no callback or signal that the parent asked for tells
-of it there. The child can use the client: it starts again with a session and sockets of its own. A watch continues from
-where the parent's was. Nothing of the parent's engine is used or closed in the child.
+In the child, every inherited lease is lost with `Loss.FORK`, without triggering the callbacks or signals that the
+parent registered. The client remains usable and opens its own session and sockets. Watches resume from the parent's
+position. The child never uses or closes any part of the parent's engine.
 
-A server that forks in C, such as uWSGI, may not run the hooks of `os.register_at_fork`. So everything that uses a
-client, lease or watch calls `check_fork` first.
+Servers that fork from C, such as uWSGI, may skip the `os.register_at_fork` hooks. Every use of a client, lease or watch
+therefore calls `check_fork` first.
 """
 
 import os
@@ -19,36 +19,36 @@ from ..states import Loss
 
 W = TypeVar("W")
 
-_replacing: list[Callable[[], None]] = [resolver.reset_after_fork]
-"""Steps that replace locks, since a thread of the parent may have held them."""
+_fork_hooks: list[Callable[[], None]] = [resolver.reset_after_fork]
+"""Hooks that run first in the child, mainly to replace locks that a thread in the parent may have held."""
 
 _fork_resets: "weakref.WeakKeyDictionary[Any, Callable[[Any], None]]" = weakref.WeakKeyDictionary()
 
-_of_parent: list[object] = []
-"""What belongs to the parent process. If the child freed it, that would close what the parent still uses."""
+_parent_objects: list[object] = []
+"""Objects owned by the parent. Freeing them in the child would close resources that the parent still uses."""
 
 _pid = os.getpid()
 """The process that the clients belong to."""
 
 _reset_locks: dict[int, Any] = {}
-"""A lock for each process, since a thread of the parent may have held the parent's."""
+"""One lock per PID, because the parent's lock may have been held at the time of the fork."""
 
 _resetting_pid = 0
 
 
 def check_fork() -> None:
     """Reset all clients and watches if this process is a fork of the one that last used them."""
-    global _pid, _resetting_pid  # noqa: PLW0603 - the state is the process's own
+    global _pid, _resetting_pid  # noqa: PLW0603 - per-process state
     pid = os.getpid()
     if pid == _pid:
         return
     with _reset_locks.setdefault(pid, native.allocate_rlock()):
-        if pid in (_pid, _resetting_pid):  # another thread was first, or the reset itself has called this
+        if pid in (_pid, _resetting_pid):  # another thread got here first, or this is a reentrant call
             return
         _resetting_pid = pid
         try:
-            for replace in _replacing:
-                replace()
+            for hook in _fork_hooks:
+                hook()
             for owner, reset in list(_fork_resets.items()):
                 reset(owner)
             _pid = pid
@@ -57,7 +57,7 @@ def check_fork() -> None:
 
 
 def finalize(owner: object, cleanup: Callable[[], object]) -> "weakref.finalize[..., Any]":
-    """Call `cleanup` when the owner is collected in this process; not in a forked child, and not at exit."""
+    """Call `cleanup` when `owner` is garbage collected in this process, but not in a forked child or at exit."""
     finalizer = weakref.finalize(owner, _clean_up_in, os.getpid(), cleanup)
     finalizer.atexit = False
     return finalizer
@@ -71,28 +71,28 @@ def _clean_up_in(pid: int, cleanup: Callable[[], object]) -> None:
 
 
 def lose_leases(protocol: Protocol) -> None:
-    """Mark each lease of the parent as lost in the child."""
+    """Mark all inherited leases as lost in the child."""
     protocol.lose_all("this process was forked from the one that holds it", Loss.FORK)
 
 
 def register_fork_reset(owner: W, *, reset: Callable[[W], None]) -> None:
-    """Call `reset(owner)` in the child of each fork, as long as the owner lives."""
-    check_fork()  # or an owner made in the child would be taken for the parent's
+    """Call `reset(owner)` in the child after every fork, for as long as `owner` is alive."""
+    check_fork()  # otherwise an owner created in the child would be mistaken for the parent's
     _fork_resets[owner] = reset
 
 
-def replace_after_fork(replace: Callable[[], None]) -> None:
-    """Call `replace` in the child of each fork, before anything there is reset."""
-    _replacing.append(replace)
+def replace_after_fork(hook: Callable[[], None]) -> None:
+    """Call `hook` in the child after every fork, before any client is reset."""
+    _fork_hooks.append(hook)
 
 
-def leave_to_parent(thing: object) -> None:
-    """Keep the child from freeing something that belongs to its parent."""
-    _of_parent.append(thing)
+def leave_to_parent(obj: object) -> None:
+    """Keep an object owned by the parent alive, so that the child never frees it."""
+    _parent_objects.append(obj)
 
 
 def _after_fork() -> None:
-    global _pid  # noqa: PLW0603 - in a new PID namespace, the child may have its parent's number
+    global _pid  # noqa: PLW0603 - in a new PID namespace, the child can have the same PID as its parent
     _pid = 0
     check_fork()
 

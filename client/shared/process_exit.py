@@ -1,4 +1,4 @@
-"""What happens to clients when the interpreter ends: each gives back what it holds, within a bounded time."""
+"""Shuts down open clients at interpreter exit, so that they release their leases within a bounded time."""
 
 import logging
 import os
@@ -13,106 +13,109 @@ from ..clock import now_ms
 from .process import check_fork, leave_to_parent, replace_after_fork
 
 END_TIMEOUT_MS = 1_000
-"""How long the end of the interpreter, or of a client that was collected, waits for the service to answer."""
+"""How long to wait for the service at interpreter exit, or after a client has been garbage collected."""
 
-END_PRIORITY = -1_000
-"""Last of all: what the program itself has registered may still need its leases."""
+FINALIZER_PRIORITY = -1_000
+"""Run last, because the program's own finalizers may still need its leases."""
 
 log = logging.getLogger(__name__)
 
 
 class Client(Protocol):
-    """What a client must be able to do."""
+    """The part of a connection that is needed to shut it down."""
 
     def begin_end(self) -> None:
-        """Start to end, without waiting."""
+        """Start shutting down, without waiting."""
 
     def wait_end(self, timeout_ms: int) -> None:
-        """Wait for the end, but no longer than this."""
+        """Wait up to `timeout_ms` for the shutdown to finish."""
 
 
 class Engine(Protocol):
-    """An engine that ends by itself."""
+    """An engine that is shutting down in the background."""
 
     def join(self, timeout: float) -> None:
-        """Wait for its end."""
+        """Wait up to `timeout` seconds for the engine to stop."""
 
 
 _clients: "weakref.WeakSet[Client]" = weakref.WeakSet()
 _ending: set[Engine] = set()
-"""Engines of clients that were collected, while they end."""
+"""The engines of garbage-collected clients that are still shutting down."""
 
-_told_to_end: set[int] = set()
-"""This process, once `multiprocessing` will tell it of its end; its parents, too."""
+_registered_pids: set[int] = set()
+"""The PIDs, of this process or its ancestors, that have registered a `multiprocessing` finalizer."""
 
 
 def end_with_process(client: Client) -> None:
-    """End a client that is still there when the interpreter ends."""
+    """Shut down the client at interpreter exit if it is still alive."""
     _clients.add(client)
 
 
 def wait_at_exit(engine: Engine) -> None:
-    """Have the end of the interpreter wait for that of an engine."""
+    """Make interpreter exit wait for the engine to stop."""
     _ending.add(engine)
 
 
 def has_ended(engine: Engine) -> None:
-    """Stop waiting for an engine."""
+    """Undo `wait_at_exit` for an engine that has stopped."""
     _ending.discard(engine)
 
 
 def end_at_exit() -> None:
-    """Have the clients that are open when this process ends give back what they hold.
+    """Make sure that open clients are also shut down when a `multiprocessing` worker exits.
 
-    The package has registered `end_all` with `atexit`. A process that `multiprocessing` has started runs no such
-    handlers, up to Python 3.14, but has others of its own; so has one of Celery's `billiard`, which is made after it.
+    The package registers `shutdown_all` with `atexit`, but up to Python 3.14 `multiprocessing` workers skip those
+    handlers and run their own finalizers instead. So do the workers of `billiard`, Celery's fork of it.
     """
-    if os.getpid() in _told_to_end:
+    if os.getpid() in _registered_pids:
         return
     for library in ("multiprocessing", "billiard"):
         process = sys.modules.get(f"{library}.process")
-        if process is not None and process.current_process()._parent_pid is not None:  # noqa: SLF001 - both have it
-            _told_to_end.add(os.getpid())
-            import_module(f"{library}.util").Finalize(None, _end_after_threads, exitpriority=END_PRIORITY)
+        if process is not None and process.current_process()._parent_pid is not None:  # noqa: SLF001 - both libraries have it
+            _registered_pids.add(os.getpid())
+            import_module(f"{library}.util").Finalize(None, _shutdown_after_threads, exitpriority=FINALIZER_PRIORITY)
 
 
-def _end_after_threads() -> None:
-    """End all clients once no other thread goes on that this process waits for: it does so only after this."""
-    others = [each for each in threading.enumerate() if each is not threading.current_thread() and not each.daemon]
+def _shutdown_after_threads() -> None:
+    """Shut down all clients once the non-daemon threads finish. A worker joins them only after its finalizers."""
+    others = [
+        thread for thread in threading.enumerate() if thread is not threading.current_thread() and not thread.daemon
+    ]
     if not others:
         end_all()
         return
 
     def wait() -> None:
-        for other in others:
-            other.join()
+        for thread in others:
+            thread.join()
         end_all()
 
     threading.Thread(target=wait, name="lessor-end").start()
 
 
 def end_all() -> None:
-    """End every client, as at the end of the process."""
+    """Shut down all clients, waiting at most SHUTDOWN_TIMEOUT_MS in total."""
     check_fork()
     clients = list(_clients)
-    until_ms = now_ms() + END_TIMEOUT_MS
+    deadline_ms = now_ms() + END_TIMEOUT_MS
     for client in clients:
         try:
             client.begin_end()
-        except Exception:  # the others are to end all the same
-            log.exception("the end of a client failed")
+        except Exception:  # still shut down the others
+            log.exception("failed to shut down a client")
     for client in clients:
-        client.wait_end(max(0, until_ms - now_ms()))
+        client.wait_end(max(0, deadline_ms - now_ms()))
     for engine in list(_ending):
-        engine.join(max(0, until_ms - now_ms()) / 1000)
-    _keep_exit_status()
+        engine.join(max(0, deadline_ms - now_ms()) / 1000)
+    _restore_exit_status()
 
 
-def _keep_exit_status() -> None:
-    """Let a program that Ctrl-C has ended die of SIGINT, as shells expect.
+def _restore_exit_status() -> None:
+    """Make sure that a program interrupted by Ctrl-C still dies of SIGINT, as shells expect.
 
-    CPython records that in a flag, which every `exec` of a text resets. Ending a client may have run one, since
-    dataclasses and codecs are generated on first use. An `exec` that is interrupted sets the flag again.
+    CPython records an unhandled KeyboardInterrupt in a flag that every `exec` of a string resets. Shutting down a
+    client can run such an `exec`, because dataclasses and codecs are generated on first use. Raising KeyboardInterrupt
+    inside another `exec` sets the flag again.
     """
     interactive = hasattr(sys, "ps1")
     if type(getattr(sys, "last_value", None)) is KeyboardInterrupt and not interactive:
@@ -120,10 +123,10 @@ def _keep_exit_status() -> None:
             exec("raise KeyboardInterrupt")  # noqa: S102 - a constant
 
 
-def _leave_engines() -> None:
+def _leave_engines_to_parent() -> None:
     for engine in _ending:
         leave_to_parent(engine)
     _ending.clear()
 
 
-replace_after_fork(_leave_engines)
+replace_after_fork(_leave_engines_to_parent)

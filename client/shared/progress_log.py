@@ -1,4 +1,4 @@
-"""Writes to the log what a client waits for while the service does not answer."""
+"""Logs what a client is waiting for while the service is not responding."""
 
 import logging
 from typing import Final
@@ -7,41 +7,41 @@ from ...core.wire.commands import Ping, Renew
 from ..sansio.protocol import Protocol
 from ..sansio.requests import Call
 
-FIRST_MS: Final = 1_000
-"""How long a client waits before the first message. A change of leader takes less time."""
+FIRST_WARNING_MS: Final = 1_000
+"""The wait before the first warning. This is longer than a leader change takes."""
 
-TELL_AGAIN: Final = 5
-"""The factor between one message and the next: after 1, 5, 25, 125 seconds …"""
+BACKOFF_FACTOR: Final = 5
+"""Warnings are logged after 1, 5, 25 and 125 seconds, and so on."""
 
-TELL_AGAIN_MS_MAX: Final = 300_000
-"""… and then every so many."""
+INTERVAL_MS_MAX: Final = 300_000
+"""The maximum interval between two warnings."""
 
 log = logging.getLogger(__name__)
 
 
 class Patience:
-    """Looks at open requests of users. Nobody waits for the client's own requests, such as renewals."""
+    """Warns about slow user requests. Background requests such as renewals are ignored, since no caller awaits them."""
 
     def __init__(self) -> None:
         self._since_ms: int | None = None
-        self._tell_after_ms = FIRST_MS
-        self._look_at_ms = 0
+        self._warn_after_ms = FIRST_WARNING_MS
+        self._next_poll_ms = 0
 
     def look(self, protocol: Protocol, now_ms: int) -> None:
-        """Tell what is waited for, if it is time to."""
-        if now_ms < self._look_at_ms:
+        """Log a warning if one is due."""
+        if now_ms < self._next_poll_ms:
             return
-        self._look_at_ms = now_ms + FIRST_MS // 4
-        oldest = None if protocol.closed else _oldest(protocol)
+        self._next_poll_ms = now_ms + FIRST_WARNING_MS // 4
+        oldest = None if protocol.closed else _find_oldest_call(protocol)
         since_ms = oldest.first_sent_ms if oldest is not None else None
         if since_ms != self._since_ms:
-            self._since_ms, self._tell_after_ms = since_ms, FIRST_MS
+            self._since_ms, self._warn_after_ms = since_ms, FIRST_WARNING_MS
         if oldest is None or since_ms is None:
             return
         waited_ms = now_ms - since_ms
-        if waited_ms >= self._tell_after_ms:
-            while waited_ms >= self._tell_after_ms:
-                self._tell_after_ms = min(self._tell_after_ms * TELL_AGAIN, self._tell_after_ms + TELL_AGAIN_MS_MAX)
+        if waited_ms >= self._warn_after_ms:
+            while waited_ms >= self._warn_after_ms:
+                self._warn_after_ms = min(self._warn_after_ms * BACKOFF_FACTOR, self._warn_after_ms + INTERVAL_MS_MAX)
             log.warning(
                 "waiting for the lock service at %s for %d s: %s; still trying",
                 ", ".join(protocol.endpoints),
@@ -50,11 +50,11 @@ class Patience:
             )
 
 
-def _oldest(protocol: Protocol) -> Call | None:
-    """Return the request of a caller that has waited longest, None if no caller waits."""
-    asked = [
+def _find_oldest_call(protocol: Protocol) -> Call | None:
+    """Return the user request that has been pending longest, or None if there is none."""
+    pending = [
         call
-        for call in protocol._requests.under_way()  # noqa: SLF001 - a part of the client
+        for call in protocol._requests.under_way()  # noqa: SLF001 - internal to the client
         if call.first_sent_ms is not None and not isinstance(call.operation, Ping | Renew)
     ]
-    return min(asked, key=lambda call: call.first_sent_ms or 0, default=None)
+    return min(pending, key=lambda call: call.first_sent_ms or 0, default=None)

@@ -1,4 +1,4 @@
-"""What the recipes of both clients share, without any I/O: the names that they use, and what answers mean."""
+"""The I/O-free parts of the recipes, shared by both clients: naming, validation and bookkeeping."""
 
 import enum
 import random
@@ -24,26 +24,27 @@ from .notify import check_on_lost
 L = TypeVar("L", bound=BaseLease)
 
 LOOK_S: Final = 1.0
-"""How often a party that waits for an event checks that its own lease is still held."""
+"""How often a party that is waiting for an event checks that it still holds its own lease."""
 
 LEAVE_S: Final = 1.0
-"""How long a party that gives up at a barrier waits for the gate, to leave in order. Others hold the gate for moments
-only, unless one of them has died or holds the barrier's name."""
+"""How long a party that gives up on a barrier waits for the gate in order to leave cleanly. The gate is held only
+briefly, unless its holder has died or someone holds the barrier's name.
+"""
 
 TRY_AGAIN_S: Final = 10.0
-"""How often tasks are tried without an event: a name may become free without one, for instance after a lock delay."""
+"""How often workers retry tasks unprompted. A name can become free without an event, as when a lock delay ends."""
 
 GROUP_SIZE_MAX: Final = limits.SEMAPHORE_LIMIT_MAX
-"""A group is a semaphore of which each member holds a unit, so that it can exist without members. It never runs out."""
+"""A group is a semaphore, so that it can exist while empty. Each member holds one unit, and the limit is never hit."""
 
 ENDPOINTS: Final = ("LESSOR_ENDPOINTS", "tcp://127.0.0.1:7411")
-"""Where a job without a client finds the service: an environment variable, and the endpoint if it is not set."""
+"""The environment variable that a job without a client reads its endpoints from, and the default if it is not set."""
 
 
 class Skipped(enum.Enum):
-    """What a singleton returns if it was skipped, because it ran elsewhere or had just run. It is false.
+    """The falsy value that a singleton job returns when it is skipped, because it is running elsewhere or just ran.
 
-    As an enum, it keeps its identity through pickling, and type checkers understand `result is SKIPPED`.
+    It is an enum so that its identity survives pickling, and so that type checkers understand `result is SKIPPED`.
     """
 
     SKIPPED = "SKIPPED"
@@ -61,24 +62,24 @@ SKIPPED: Final = Skipped.SKIPPED
 
 
 class LeadershipChanged(LessorError):
-    """Another candidate leads now, or nobody. Work that relied on the former leader must stop."""
+    """The leader has changed or is gone. Work that relied on the previous leader must stop."""
 
 
 class NoSuchGroup(LessorError):
-    """The group was not created, or was deleted."""
+    """The group was never created, or has been deleted."""
 
 
 class GroupNotEmpty(LessorError):
-    """A group that has members cannot be deleted."""
+    """The group cannot be deleted because it still has members."""
 
 
 class MemberExists(LessorError):
-    """The group has a member of this name."""
+    """The group already has a member with this name."""
 
 
 @frozen
 class Leader:
-    """The leader: its name, its value, and the fencing token of its leadership (0: this candidate waits to lead)."""
+    """A leader or candidate: its name, its value, and its fencing token, which is 0 while it is waiting to lead."""
 
     holder: str
     value: bytes
@@ -95,21 +96,13 @@ class Member:
 
 
 def checked(name: Name, ttl: Duration | None) -> None:
-    """Refuse an invalid recipe on the line that makes it.
-
-    Raises:
-        BadRequest: the name or the ttl is invalid.
-    """
+    """Validate a recipe's name and ttl on construction, raising BadRequest if either is invalid."""
     check_path(path_of(name))
     check_ttl(ttl)
 
 
 def check_ttl(ttl: Duration | None) -> None:
-    """Refuse an invalid ttl.
-
-    Raises:
-        BadRequest: it is out of bounds.
-    """
+    """Raise BadRequest if the ttl is invalid."""
     if ttl is not None:
         ttl_milliseconds(ttl)
 
@@ -117,122 +110,121 @@ def check_ttl(ttl: Duration | None) -> None:
 def check_job(
     name: Name, ttl: Duration | None, timeout: Duration | None, min_hold: Duration, on_lost: object, *, awaited: bool
 ) -> None:
-    """Refuse an invalid job on the line that defines it, instead of when it runs first.
-
-    Raises:
-        BadRequest: an argument is out of bounds.
-    """
+    """Validate a job when it is defined rather than when it first runs, raising BadRequest for an invalid argument."""
     checked(name, ttl)
     check_path(started(name))
     check_on_lost(on_lost, awaited=awaited)
     if timeout is not None:
         milliseconds(timeout, "timeout", 0, limits.WAIT_MS_MAX)
     if milliseconds(min_hold, "min_hold"):
-        milliseconds(min_hold, "min_hold other than 0", limits.TTL_MS_MIN)
+        milliseconds(min_hold, "a nonzero min_hold", limits.TTL_MS_MIN)
 
 
 def under(name: Name, *parts: str) -> tuple[str, ...]:
-    """Return a path under a name."""
+    """Return the path of `name` with `parts` appended."""
     return (*path_of(name), *parts)
 
 
 def started(name: Name) -> tuple[str, ...]:
-    """Return what is held while a job must not start again; it does not overlap the job's name or names below it.
+    """Return the path that is held to keep a job from restarting too soon.
+
+    It is a sibling of the job's path, so it overlaps neither that path nor anything below it.
 
     Raises:
-        BadRequest: it is no name.
+        BadRequest: the name is invalid or empty.
     """
     path = path_of(name)
     if not path:
-        raise BadRequest("a job has a name")
+        raise BadRequest("the name of a job must not be empty")
     return (*path[:-1], f"{path[-1]}.started")
 
 
 def leader_of(views: Iterable[LeaseView], name: Name) -> Leader | None:
-    """Return who leads, from the description of a name."""
-    for view in _held(views, path_of(name)):
+    """Return the current leader, given the claims on an election."""
+    for view in _filter_holders(views, path_of(name)):
         return Leader(view.holder, view.data, view.token)
     return None
 
 
 def candidates_of(views: Iterable[LeaseView], name: Name) -> list[Leader]:
-    """Return who leads and then who waits, in order, from the description of a name."""
+    """Return the leader followed by the waiting candidates in order, given the claims on an election."""
     path = path_of(name)
     return [Leader(view.holder, view.data, view.token) for view in views if view.path == path]
 
 
-def same_leader(one: Leader | None, other: Leader | None) -> bool:
-    """Return whether the same one leads, whatever value it has proclaimed; nobody is the same as nobody."""
-    return (one.token if one else 0) == (other.token if other else 0)
+def same_leader(first: Leader | None, second: Leader | None) -> bool:
+    """Return whether both are the same leadership or both are None, ignoring the proclaimed value."""
+    return (first.token if first else 0) == (second.token if second else 0)
 
 
-def changed(before: Leader | None) -> LeadershipChanged:
-    """Return the error that says that the leader has changed."""
-    return LeadershipChanged(f"{before.holder!r} does not lead any more" if before else "there is a leader now")
+def changed(previous: Leader | None) -> LeadershipChanged:
+    """Build the error for a change of leader."""
+    return LeadershipChanged(
+        f"{previous.holder!r} is no longer the leader" if previous else "a leader has been elected"
+    )
 
 
 def untold(error: Exception) -> LeadershipChanged:
-    """Return the error that says that the scope can no longer notice a change."""
-    why = LeadershipChanged(f"who leads cannot be told any more: {error!r}")
-    why.__cause__ = error
-    return why
+    """Build the error for a scope that can no longer detect a change of leader."""
+    wrapped = LeadershipChanged(f"the leader can no longer be observed: {error!r}")
+    wrapped.__cause__ = error
+    return wrapped
 
 
 def members_of(views: Iterable[LeaseView], name: Name) -> list[Member]:
-    """Return the members, in the order in which they joined, from the description of a name."""
-    return [Member(view.holder, view.data, view.token) for view in _held(views, path_of(name))]
+    """Return the members in the order in which they joined, given the claims on a name."""
+    return [Member(view.holder, view.data, view.token) for view in _filter_holders(views, path_of(name))]
 
 
-def _held(views: Iterable[LeaseView], path: tuple[str, ...]) -> list[LeaseView]:
+def _filter_holders(views: Iterable[LeaseView], path: tuple[str, ...]) -> list[LeaseView]:
     return [view for view in views if not view.waiting and view.path == path]
 
 
-def owners_may_differ(told: WatchEvent) -> bool:
-    """Return whether the holders may have changed, so that they must be read again."""
-    return not isinstance(told, Event) or told.kind in OWNERS_CHANGED
+def owners_may_differ(event: WatchEvent) -> bool:
+    """Return whether the holders may have changed and must be read again."""
+    return not isinstance(event, Event) or event.kind in OWNERS_CHANGED
 
 
-def may_open(told: WatchEvent | None) -> bool:
-    """Return whether the gate of a barrier may have opened, so that it must be read again."""
-    return told is not None and (not isinstance(told, Event) or told.kind in DELETED)
+def may_open(event: WatchEvent | None) -> bool:
+    """Return whether a barrier's gate may have opened and must be read again."""
+    return event is not None and (not isinstance(event, Event) or event.kind in DELETED)
 
 
 def arrived(views: Iterable[LeaseView], name: Name, round_: bytes) -> int:
-    """Return how many have come in this round of a barrier."""
+    """Count the parties that have arrived in this round of a barrier."""
     return sum(member.data == round_ for member in members_of(views, name))
 
 
-def check_count(what: str, number: object) -> int:
+def check_count(name: str, number: object) -> int:
     if not isinstance(number, int) or isinstance(number, bool) or number < 1:
-        raise BadRequest(f"{what} a whole number from 1 on, not {number!r}")
+        raise BadRequest(f"{name} must be a positive integer, got {number!r}")
     return plain(number)
 
 
 class Deadline:
-    """A deadline for several waits in a row."""
+    """A deadline shared by several consecutive waits. With a timeout of None, it never expires."""
 
     def __init__(self, now: Callable[[], float], timeout: Duration | None) -> None:
-        """Begin now; None: without end."""
         self._now = now
-        self._at = None if timeout is None else now() + milliseconds(timeout) / 1000
+        self._expires_at = None if timeout is None else now() + milliseconds(timeout) / 1000
 
     def left(self) -> float | None:
-        """Return the seconds that are left, None: without end."""
-        return None if self._at is None else max(0.0, self._at - self._now())
+        """Return the remaining seconds, or None if there is no timeout."""
+        return None if self._expires_at is None else max(0.0, self._expires_at - self._now())
 
     @property
     def over(self) -> bool:
-        """Whether nothing is left."""
+        """Whether the deadline has passed."""
         return self.left() == 0.0
 
     def left_at_most(self, seconds: float) -> float:
-        """Return for how long to wait now."""
-        left = self.left()
-        return seconds if left is None else min(seconds, left)
+        """Return the remaining seconds, capped at `seconds`."""
+        remaining = self.left()
+        return seconds if remaining is None else min(seconds, remaining)
 
 
 class Entry(Generic[L]):
-    """A lease that a thread or task has taken; `scoped`: until the end of a `with`."""
+    """A lease acquired by a thread or task. `scoped` is True if a `with` block acquired it."""
 
     __slots__ = ("__weakref__", "lease", "left", "releasers", "scoped", "task_id")
 
@@ -244,16 +236,16 @@ class Entry(Generic[L]):
         self.releasers: list[object] = []
 
     def take_release(self, releaser: object) -> bool:
-        """Return whether the caller is to release it; True for one only, though several threads may ask at a time."""
+        """Claim the right to release the lease. Exactly one caller gets True, even if several threads race."""
         self.releasers.append(releaser)
         return self.releasers[0] is releaser
 
 
 class LeaseStack(Generic[L]):
-    """The leases that threads or tasks have taken through one object, each task its own.
+    """Tracks the leases acquired through one object, per thread or task.
 
-    Those of a `with` are kept until its end. Others no longer count once they were released in another way, such as by
-    the lease's own `with` or `release`.
+    A scoped entry stays until its `with` block exits. Any other entry is dropped once its lease has been released by
+    other means, such as the lease's own `release` or `with`.
     """
 
     def __init__(self, *, is_released: Callable[[L], bool]) -> None:
@@ -261,112 +253,116 @@ class LeaseStack(Generic[L]):
         self._entries: list[Entry[L]] = []
 
     def push(self, task_id: int, lease: L, *, scoped: bool = False) -> None:
-        """Keep a lease; `scoped`: until the end of a `with`."""
+        """Add a lease. `scoped` is True if a `with` block acquired it."""
         self.add(Entry(task_id, lease, scoped=scoped))
 
     def add(self, entry: Entry[L]) -> None:
-        """Keep a lease until the entry is marked as left, or taken from here."""
-        self._forget()
+        """Add an entry, and prune the stale ones."""
+        self._prune()
         self._entries.append(entry)
 
     def top(self, task_id: int) -> L | None:
-        """Return the last lease of a task that it has not released."""
+        """Return the task's most recent unreleased lease, if any."""
         entries = [entry for entry in self._entries if entry.task_id == task_id and not entry.left]
         leases = [entry.lease for entry in entries if not self._is_released(entry.lease)]
         return leases[-1] if leases else None
 
     def acquired(self, task_id: int) -> Entry[L]:
-        """Return what a task has acquired last, other than by a `with`, which releases its own.
+        """Return the task's most recent unscoped entry. Scoped entries are released by their `with` block.
 
         Raises:
-            BadRequest: it has acquired nothing here.
+            LockMisused: the task has no such entry.
         """
-        self._forget()
-        return _last([entry for entry in self._entries if entry.task_id == task_id and not entry.scoped])
+        self._prune()
+        return _last_entry([entry for entry in self._entries if entry.task_id == task_id and not entry.scoped])
 
     def releasable(self) -> list[Entry[L]]:
-        """Return what any task has acquired, other than by a `with`, and nobody has begun to release."""
-        self._forget()
+        """Return the unscoped entries of all tasks, except those that are already being released."""
+        self._prune()
         return [entry for entry in list(self._entries) if not entry.scoped and not entry.releasers]
 
     def leave(self, entry: Entry[L]) -> bool:
-        """Mark an entry as left. Return whether to release its lease, because its task has no other entry for it."""
+        """Mark an entry as exited. Return whether to release its lease, because its task has no other entry for it."""
         entry.left = True
         return self.top(entry.task_id) is not entry.lease
 
     def entered(self, task_id: int) -> Entry[L]:
-        """Return the entry of the `with` that this task leaves now; if it has none, one of another task."""
+        """Return the task's innermost scoped entry, or another task's if it has none."""
         scoped = [entry for entry in list(self._entries) if entry.scoped and not entry.left]
-        return _last([entry for entry in scoped if entry.task_id == task_id] or scoped)
+        return _last_entry([entry for entry in scoped if entry.task_id == task_id] or scoped)
 
-    def _forget(self) -> None:
-        gone = [entry for entry in self._entries if entry.left or (self._is_released(entry.lease) and not entry.scoped)]
-        for entry in gone:
-            with suppress(ValueError):  # in place, since other threads change the list at the same time
+    def _prune(self) -> None:
+        stale = [
+            entry for entry in self._entries if entry.left or (self._is_released(entry.lease) and not entry.scoped)
+        ]
+        for entry in stale:
+            with suppress(ValueError):  # remove in place, because other threads modify the list concurrently
                 self._entries.remove(entry)
 
 
-def _last(entries: list[Entry[L]]) -> Entry[L]:
+def _last_entry(entries: list[Entry[L]]) -> Entry[L]:
     if not entries:
-        raise LockMisused("nothing was acquired here that could be released")
+        raise LockMisused("nothing was acquired through this object, so there is nothing to release")
     return entries[-1]
 
 
 class Share(Generic[L]):
-    """Decides which tasks to try for, to hold up to `capacity` of them, and which grants are too many."""
+    """Decides which tasks a worker tries to acquire, and which grants exceed its `capacity`.
+
+    Tasks are tried in random order, so that different workers tend to get different ones.
+    """
 
     def __init__(self, names: Iterable[Name], capacity: int, rng: random.Random | None = None) -> None:
-        """Start with nothing. The tasks are tried in random order, so that workers get different ones."""
-        self.capacity = check_count("the capacity of a worker is", capacity)
+        self.capacity = check_count("capacity", capacity)
         self._names = {path_of(name): name for name in several(names)}
         if not self._names:
-            raise BadRequest("name at least one task")
+            raise BadRequest("at least one task is required")
         for path in self._names:
             check_path(path)
         order = list(self._names)
         (rng or random.SystemRandom()).shuffle(order)
-        self._open = deque(order)  # as far as is known, nobody holds them
+        self._candidates = deque(order)  # tasks that are not known to be held
         self.held: list[L] = []
         self.won: deque[L] = deque()
 
     def prune(self) -> None:
-        """Forget what is not held any more."""
+        """Drop the leases that are no longer held, and make their tasks candidates again."""
         for lease in [lease for lease in self.held if not lease.held]:
             self.held.remove(lease)
             if lease in self.won:
                 self.won.remove(lease)
-            self._reopen(lease.path)
+            self._add_candidate(lease.path)
 
     def to_try(self) -> list[Name]:
-        """Return the tasks to try for now, all at the same time; none while the capacity is used up."""
+        """Remove and return the tasks to try now, all concurrently. Return no tasks while at capacity."""
         if len(self.held) >= self.capacity:
             return []
-        mine = {lease.path for lease in self.held}
-        paths = [path for path in self._open if path not in mine]
-        self._open.clear()
+        held_paths = {lease.path for lease in self.held}
+        paths = [path for path in self._candidates if path not in held_paths]
+        self._candidates.clear()
         return [self._names[path] for path in paths]
 
     def take(self, leases: Sequence[L]) -> list[L]:
-        """Keep grants up to the capacity, and return the others."""
-        extra = []
+        """Keep as many leases as the capacity allows, and return the surplus."""
+        surplus = []
         for lease in leases:
             if len(self.held) < self.capacity:
                 self.held.append(lease)
                 self.won.append(lease)
             else:
-                extra.append(lease)
-                self._reopen(lease.path)
-        return extra
+                surplus.append(lease)
+                self._add_candidate(lease.path)
+        return surplus
 
-    def told(self, told: WatchEvent | None) -> None:
-        """Take what the watch has told, and note which tasks may be free now; None: any of them may be."""
-        if not isinstance(told, Event):
+    def told(self, event: WatchEvent | None) -> None:
+        """Note which tasks may be free after a watch event. None means that any of them may be."""
+        if not isinstance(event, Event):
             for path in self._names:
-                self._reopen(path)
-        elif told.kind in OWNERS_CHANGED and told.kind != "granted":
-            for path in (told.path, *told.others):
-                self._reopen(path)
+                self._add_candidate(path)
+        elif event.kind in OWNERS_CHANGED and event.kind != "granted":
+            for path in (event.path, *event.others):
+                self._add_candidate(path)
 
-    def _reopen(self, path: tuple[str, ...]) -> None:
-        if path in self._names and path not in self._open:
-            self._open.append(path)
+    def _add_candidate(self, path: tuple[str, ...]) -> None:
+        if path in self._names and path not in self._candidates:
+            self._candidates.append(path)

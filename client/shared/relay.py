@@ -1,7 +1,7 @@
-"""Wakes the threads that one packet has responses for, one after another.
+"""Wakes the threads whose responses arrived in the same packet one at a time, to avoid a thundering herd.
 
-Woken together, they would all compete for the GIL: each goes back to sleep, and wakes every few milliseconds to ask for
-it again. With many threads that costs more than their requests. So each thread wakes the next one.
+If they were woken together, they would all contend for the GIL, each waking every few milliseconds to request it again.
+With many threads that costs more than the requests themselves, so each thread wakes the next instead.
 """
 
 from collections import deque
@@ -11,11 +11,12 @@ from typing import Final
 from .green import Latch
 
 WAKE_TIMEOUT_MS: Final = 25
-"""After this long, plus a millisecond for each thread, the client's thread wakes them all: one may have been
-interrupted, or may not get to run."""
+"""After this long, plus a millisecond per thread, the client's thread wakes the rest itself. A thread in the chain may
+have been interrupted or starved.
+"""
 
 CHECK_MS: Final = 10
-"""How long the requests of threads that are awake may wait for those of the others, to share a packet."""
+"""How long new requests from woken threads are held back, so that they can share a packet with those of the rest."""
 
 
 class Waiter(Latch):
@@ -30,17 +31,17 @@ class Waiter(Latch):
 
 
 class Relay:
-    """Belongs to the client's thread. Other threads change nothing here, so an interrupt cannot damage it."""
+    """Owned by the client's thread. Other threads never modify it, so interrupting them cannot corrupt it."""
 
     def __init__(self, *, on_finish: Callable[[], None]) -> None:
-        """The last of several threads calls `on_finish`."""
+        """`on_finish` is called by the last thread in each chain of two or more."""
         self.ready: list[Waiter] = []
-        """Whom the next `start` wakes."""
+        """The waiters that the next call to `start` will wake."""
         self._on_finish = on_finish
         self._running: deque[tuple[int, list[Waiter]]] = deque()
 
     def start(self, now_ms: int) -> bool:
-        """Wake the first of those that are ready. Return whether some are still to wake up."""
+        """Wake the first ready waiter. Return whether any waiters have yet to wake up."""
         if ready := self.ready:
             self.ready = []
             if len(ready) > 1:
@@ -51,18 +52,18 @@ class Relay:
             ready[0].open()
         running = self._running
         while running and (running[0][1][-1].awake or now_ms >= running[0][0]):
-            _open(running.popleft()[1])
+            _wake_sleepers(running.popleft()[1])
         return bool(running)
 
     def wake_all(self) -> None:
-        """Wake everybody now."""
+        """Wake all waiters immediately."""
         while self._running:
-            _open(self._running.popleft()[1])
-        _open(self.ready)
+            _wake_sleepers(self._running.popleft()[1])
+        _wake_sleepers(self.ready)
         self.ready = []
 
 
-def _open(waiters: list[Waiter]) -> None:
+def _wake_sleepers(waiters: list[Waiter]) -> None:
     for waiter in waiters:
         if not waiter.awake:
             waiter.open()

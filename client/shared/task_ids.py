@@ -1,8 +1,9 @@
-"""Numbers that tell threads and tasks apart. Python uses its own numbers again as soon as their owner has ended."""
+"""Unique IDs for threads and tasks. Python's own IDs are unsuitable, because they are reused once their owner exits."""
 
 import itertools
 import os
 
 numbers = itertools.count(1 + int.from_bytes(os.urandom(6), "big"))
-"""Draws the next number. Each process begins elsewhere: it may go on with the session of another one, whose tasks the
-service knows by their numbers as long as their leases are held."""
+"""Each process starts at a random offset, because it may take over another process's session, whose task IDs stay in
+use for as long as their leases are held.
+"""

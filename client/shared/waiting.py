@@ -1,4 +1,4 @@
-"""An acquire that waits, and that other threads or tasks may cancel; both clients use it."""
+"""A pending acquire that other threads or tasks can cancel."""
 
 from ...core.wire.commands import Claim
 from ..clock import now_ms
@@ -11,7 +11,7 @@ from ..sansio.requests import ignore_result
 
 
 class Wait:
-    """One acquire. Its methods are for whoever runs the protocol: the client's thread, or the event loop."""
+    """A single acquire. Call its methods only where the protocol runs: on the client's thread or in the event loop."""
 
     __slots__ = ("_acquire", "_on_done", "_protocol", "cancelled", "over")
 
@@ -26,18 +26,18 @@ class Wait:
         self, protocol: Protocol, claim: Claim, terms: Terms, *, on_done: AcquireCallback, deadline_ms: int | None
     ) -> None:
         self._protocol, self._on_done = protocol, on_done
-        self._acquire = protocol.acquire(claim, terms, on_done=self._done, deadline_ms=deadline_ms)
+        self._acquire = protocol.acquire(claim, terms, on_done=self._complete, deadline_ms=deadline_ms)
         if self.cancelled:
             self._withdraw()
 
     def cancel(self) -> None:
-        """End the wait with AcquireCancelled, as soon as it is certain that nothing will be granted."""
+        """Fail the wait with AcquireCancelled as soon as it is certain that nothing will be granted."""
         if not self.cancelled:
             self.cancelled = True
             self._withdraw()
 
     def abandon(self) -> None:
-        """Nobody waits any more: withdraw the claim, and release what was granted meanwhile."""
+        """Withdraw the claim because the caller has stopped waiting, and release anything granted in the meantime."""
         self.over = True
         if self._protocol is not None and self._acquire is not None:
             self._protocol.abandon(self._acquire)
@@ -48,16 +48,16 @@ class Wait:
             return
         now = protocol.now_ms = now_ms()
         protocol.abandon(acquire)
-        if self._is_finished():  # its request had not even left
-            self._done(AcquireTimeout("", indefinite=False))
+        if self._is_finished():  # the request was never sent
+            self._complete(AcquireTimeout("", indefinite=False))
         else:
-            acquire.on_done, acquire.deadline_ms = self._done, now + WITHDRAW_GRACE_MS
-            protocol.tick(now)  # this computes the next wake-up again
+            acquire.on_done, acquire.deadline_ms = self._complete, now + WITHDRAW_GRACE_MS
+            protocol.tick(now)  # recomputes the next wake-up time
 
     def _is_finished(self) -> bool:
         return self._acquire is not None and self._acquire.finished
 
-    def _done(self, result: AcquireResult | LessorError) -> None:
+    def _complete(self, result: AcquireResult | LessorError) -> None:
         self.over = True
         if self.cancelled and isinstance(result, AcquireTimeout | Unavailable) and self._acquire is not None:
             name = format_resources(self._acquire.operation.resources)

@@ -1,8 +1,8 @@
-"""Tells apart the `with` statements that use one object, so that each one ends what it has begun.
+"""Pairs each `__exit__` call with its `__enter__` when several `with` statements use the same object.
 
-The end of a `with` may run in another thread or task than its beginning, as in a dependency of FastAPI that yields.
-Python loads `__exit__` anew for each `with`, always before it calls `__enter__`. So does `contextlib.ExitStack`.
-Therefore what was loaded belongs to this `with` alone.
+The thread or task cannot serve as the key, because a block may exit in a different one than it entered, as in a FastAPI
+dependency that yields. However, Python looks up `__exit__` afresh for every `with` statement, always before it calls
+`__enter__`, and so does `contextlib.ExitStack`. The object returned by that lookup therefore identifies the statement.
 """
 
 import sys
@@ -15,74 +15,80 @@ from typing import Any, TypeAlias, TypeVar, cast
 
 S = TypeVar("S")
 R = TypeVar("R")
-Kind: TypeAlias = type[BaseException] | None
-Error: TypeAlias = BaseException | None
-Trace: TypeAlias = TracebackType | None
+ExcType: TypeAlias = type[BaseException] | None
+ExcValue: TypeAlias = BaseException | None
+ExcTraceback: TypeAlias = TracebackType | None
 
 
 class With:
-    """One `with`. `by_hand`: somebody has called `__enter__` alone, so that nothing tells which `__exit__` ends it."""
+    """One execution of a `with` statement.
+
+    Attributes:
+        code: the code object that looked up `__exit__`.
+        manual: True if `__enter__` was called directly, so that the matching `__exit__` is unknown.
+        entry: whatever `__enter__` stored for `__exit__` to clean up.
+    """
 
     __slots__ = ("__weakref__", "begun", "by_hand", "code")
 
     def __init__(self, code: CodeType | None = None) -> None:
-        """Begin nothing yet; `code` is what has loaded `__exit__`."""
         self.code = code
         self.by_hand = True
         self.begun: Any = None
 
 
 class Place:
-    """Where a function has called `__enter__`. It does not keep the function's variables alive."""
+    """The point at which a function called `__enter__`. It does not keep the function's locals alive."""
 
-    __slots__ = ("_at", "_code", "_frame")
+    __slots__ = ("_code", "_frame_id", "_instruction")
 
     def __init__(self, frame: FrameType | None) -> None:
-        """Remember the place that a function has reached now."""
-        self._frame = id(frame)
+        self._frame_id = id(frame)
         self._code = frame and frame.f_code
-        self._at = frame and frame.f_lasti
+        self._instruction = frame and frame.f_lasti
 
     def is_around(self) -> bool:
-        """Return whether the function has gone on from there, and now waits for the caller."""
-        frame: FrameType | None = sys._getframe(1)  # noqa: SLF001 - documented, in spite of its name
+        """Return whether that function has moved past this point and is on the current call stack."""
+        frame: FrameType | None = sys._getframe(1)  # noqa: SLF001 - documented despite the underscore
         while frame is not None:
-            if id(frame) == self._frame and frame.f_code is self._code and frame.f_lasti != self._at:
+            if id(frame) == self._frame_id and frame.f_code is self._code and frame.f_lasti != self._instruction:
                 return True
             frame = frame.f_back
         return False
 
 
-class _Loaded(threading.local):
+class _ExitLookups(threading.local):
     last: "weakref.ref[With] | None" = None
 
 
-_loaded = _Loaded()
+_exit_lookups = _ExitLookups()
 
 
 def entering() -> tuple[With, Place]:
-    """Return the `with` that runs the calling `__enter__`, and where it is."""
+    """Return the `with` statement that invoked the calling `__enter__`, and its call site."""
     frame = sys._getframe(1).f_back  # noqa: SLF001
-    found = None if _loaded.last is None else _loaded.last()
-    _loaded.last = None
-    if found is None or frame is None or found.code is not frame.f_code:
+    statement = None if _exit_lookups.last is None else _exit_lookups.last()
+    _exit_lookups.last = None
+    if statement is None or frame is None or statement.code is not frame.f_code:
         return With(), Place(frame)
-    found.by_hand = False
-    return found, Place(frame)
+    statement.by_hand = False
+    return statement, Place(frame)
 
 
-def for_each_with(method: Callable[[S, Kind, Error, Trace, With], R]) -> Callable[[S, Kind, Error, Trace], R]:
-    """Let an `__exit__` know the `with` that it ends, as its last argument `this`."""
-    return cast(Callable[[S, Kind, Error, Trace], R], _Exit(method))
+def for_each_with(
+    method: Callable[[S, ExcType, ExcValue, ExcTraceback, With], R],
+) -> Callable[[S, ExcType, ExcValue, ExcTraceback], R]:
+    """Wrap an `__exit__` method so that it receives the statement being exited as the extra argument `this`."""
+    return cast(Callable[[S, ExcType, ExcValue, ExcTraceback], R], _ExitDescriptor(method))
 
 
-class _Exit:
+class _ExitDescriptor:
     def __init__(self, method: Callable[..., object]) -> None:
         self.__doc__ = method.__doc__
         self._method = method
 
-    def __get__(self, found: object, kind: type | None = None) -> Callable[..., object]:
-        this = With(sys._getframe(1).f_code)  # noqa: SLF001
-        _loaded.last = weakref.ref(this)
-        leave = partial(self._method, this=this)
-        return leave if found is None else MethodType(leave, found)
+    def __get__(self, instance: object, owner: type | None = None) -> Callable[..., object]:
+        statement = With(sys._getframe(1).f_code)  # noqa: SLF001
+        _exit_lookups.last = weakref.ref(statement)
+        bound_exit = partial(self._method, this=statement)
+        return bound_exit if instance is None else MethodType(bound_exit, instance)
