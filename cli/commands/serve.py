@@ -15,10 +15,11 @@ from ...core.endpoints import parse_cluster
 from ...core.errors import BadRequest, Corrupt, ForeignDatabase, LessorError
 from ...transport.fd_limits import raise_limit
 from ...transport.ports import AddressInUse, listen
+from ...transport.prctl import exit_with_parent
 from ...transport.resolver import why_unresolved
 from .. import exit_codes
+from ..allocator import use_single_arena
 from ..errors import ServerMissing, needs_server
-from ..linux import end_with_parent, share_one_arena
 from ..log import Log, add_log_format
 from ..options import Choice, host, port, positive
 from ..parser import Commands, Parser
@@ -175,7 +176,7 @@ def parse_store_url(text: str) -> Any:
 
 
 def run(options: argparse.Namespace) -> int:
-    share_one_arena()
+    use_single_arena()
     command_log = Log("serve", options.log_format, options.node_id)
     with outlets(command_log.dropped_line):
         return _run_node(options, command_log)
@@ -183,7 +184,7 @@ def run(options: argparse.Namespace) -> int:
 
 def _run_node(options: argparse.Namespace, command_log: Log) -> int:
     if options.parent:
-        end_with_parent(options.parent)
+        exit_with_parent(options.parent)
     if not __debug__:
         command_log.say("a node requires assertions to be enabled; run Python without -O and PYTHONOPTIMIZE")
         return exit_codes.USAGE

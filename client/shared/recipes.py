@@ -226,7 +226,7 @@ class Deadline:
 class Entry(Generic[L]):
     """A lease acquired by a thread or task. `scoped` is True if a `with` block acquired it."""
 
-    __slots__ = ("__weakref__", "lease", "left", "releasers", "scoped", "task_id")
+    __slots__ = ("__weakref__", "exited", "lease", "releasers", "scoped", "task_id")
 
     def __init__(self, task_id: int, lease: L, *, scoped: bool) -> None:
         self.task_id = task_id

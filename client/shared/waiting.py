@@ -13,7 +13,7 @@ from ..sansio.requests import ignore_result
 class Wait:
     """A single acquire. Call its methods only where the protocol runs: on the client's thread or in the event loop."""
 
-    __slots__ = ("_acquire", "_on_done", "_protocol", "cancelled", "over")
+    __slots__ = ("_acquire", "_on_done", "_protocol", "cancelled", "done")
 
     def __init__(self) -> None:
         self._protocol: Protocol | None = None

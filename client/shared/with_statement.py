@@ -29,7 +29,7 @@ class With:
         entry: whatever `__enter__` stored for `__exit__` to clean up.
     """
 
-    __slots__ = ("__weakref__", "begun", "by_hand", "code")
+    __slots__ = ("__weakref__", "code", "entry", "manual")
 
     def __init__(self, code: CodeType | None = None) -> None:
         self.code = code

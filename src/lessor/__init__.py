@@ -191,7 +191,7 @@ def _end_clients() -> None:
     """Release the leases of all clients that are still open at interpreter exit."""
     process_exit = sys.modules.get("lessor.client.shared.process_exit")
     if process_exit is not None:
-        process_exit.end_all()
+        process_exit.shutdown_all()
 
 
 # Exit handlers run in reverse order. Register early, because the application's own handlers may still need its leases.

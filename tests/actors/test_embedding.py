@@ -109,7 +109,7 @@ def test_node_fails_if_other_code_stops_a_role() -> None:
     node = lessor.embedded()
     node._node._refs[Role.GATEWAY].stop()
     until(lambda: node.failure, "the node to fail")
-    assert "was stopped by something else than its node" in str(node.failure)
+    assert "was stopped by something other than its node" in str(node.failure)
     assert node._node.wait(60) == node.failure
     node.stop()
 

@@ -166,7 +166,7 @@ def test_keys_are_added_and_removed_while_the_node_runs(single: Keyed, caplog: p
 
         with caplog.at_level(logging.WARNING):
             until(is_refused, "the removed key to be refused")
-        assert "keys_removed: a key was removed that is in use" in caplog.text
+        assert "keys_removed: a key in use was removed" in caplog.text
         make_key(single.keys, "carol", replace=True)  # a new key with the same name does not revive the old one
         with pytest.raises(lessor.KeyRefused):
             client.leases()
@@ -295,5 +295,5 @@ def test_only_a_new_node_needs_the_key_of_every_member_to_start(tmp_path: Path) 
         assert ask_status([cluster.endpoints[1]], 60, cluster.key("alice")).answers
         cluster.stop()
         shutil.rmtree(tmp_path / "data1")
-        with pytest.raises(lessor.BadRequest, match="no public key of node 2"):
+        with pytest.raises(lessor.BadRequest, match="no public key for node 2"):
             cluster.start(1)

@@ -46,7 +46,7 @@ def test_large_change_is_saved_in_slices_and_survives_a_restart(
         save_some(self, state, count)
 
     monkeypatch.setattr(LeaseTables, "save", spy_save)
-    monkeypatch.setattr(LeaseTables, "save_some", spy_save_some)
+    monkeypatch.setattr(LeaseTables, "save_partial", spy_save_some)
     with lessor.embedded(tmp_path / "data") as node, lessor.connect(node.endpoints) as client:
         token = client.acquire("kept", ttl=600, detached=True).token
         with lessor.connect(node.endpoints) as other:

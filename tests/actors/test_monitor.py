@@ -86,7 +86,7 @@ def test_a_hanging_role_is_reported_by_name(ready_node: tuple[Node, Monitor], mo
     monkeypatch.setattr(ExpiryTimerShell, "report_to", lambda self, reader: None)
     for _ in range(DEAD_AFTER + 1):
         monitor.look()
-    assert "the expiry timer of node 1 has not answered for " in get_page(monitor, "live")[1]
+    assert "the expiry timer of node 1 has not responded for " in get_page(monitor, "live")[1]
     assert get_page(monitor, "live")[0] == get_page(monitor, "ready")[0] == 503
     assert BUSY_AFTER < DEAD_AFTER
 

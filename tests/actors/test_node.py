@@ -228,7 +228,7 @@ def test_node_refuses_to_run_with_assertions_disabled(tmp_path: Path) -> None:
         [sys.executable, "-O", "-c", program, str(tmp_path / "data")], capture_output=True, text=True, check=False
     )
     assert result.returncode == 1
-    assert "a node does not run under `python -O`" in result.stderr
+    assert "a node cannot run under `python -O`" in result.stderr
     assert not (tmp_path / "data").exists()
 
 
@@ -370,10 +370,10 @@ def test_a_node_that_lost_its_journal_cannot_vote_and_stops_with_the_reason(
     caplog.clear()
 
     reason = cluster.startup_error(lost)
-    assert f"knows node {lost} with another journal than the new one in {cluster.data(lost)}" in reason
+    assert f"knows node {lost} by a different journal than the new one in {cluster.data(lost)}" in reason
     assert "with an empty directory (docs/operations.md" in reason
     wait_ports_released(cluster.endpoints[lost])
-    with pytest.raises(ForeignDatabase, match=f"knows node {lost} with another journal"):
+    with pytest.raises(ForeignDatabase, match=f"knows node {lost} by a different journal"):
         cluster.start(lost)  # as a supervisor would
 
     assert not [line for line in caplog.messages if " leads under " in line], "its vote was counted"

@@ -45,7 +45,7 @@ def test_a_node_whose_directory_was_restored_from_an_older_copy_stops_with_the_r
 
     reason = cluster.startup_error(follower)
     assert f"{cluster.data(follower)} was restored from an older copy" in reason
-    assert "Start it on the newest one" in reason
+    assert "Start it on the most recent copy" in reason
     wait_ports_released(cluster.endpoints[follower])
     with pytest.raises(ForeignDatabase, match="was restored from an older copy"):
         cluster.start(follower)  # as a supervisor would

@@ -58,7 +58,7 @@ def test_peer_that_also_ran_from_a_copy_is_logged_and_not_counted_as_seen() -> N
         peers.heard(3)
         lines += peers.check(second * 1000, {2, 3})
     assert len(lines) == 1
-    assert "node 2 is ignored, since another process has run from a copy of its data directory" in lines[0]
+    assert "node 2 is ignored because another process has run from a copy of its data directory" in lines[0]
     assert peers.heard_lately() == (3,)
 
 
@@ -66,15 +66,15 @@ def test_peer_that_sends_but_is_unreachable_is_logged() -> None:
     """The --cluster of this node has a wrong endpoint for that peer."""
     lines = run_checks(Peers(1, ENDPOINTS), 20, seen={2, 3}, connected={3})
     assert lines == {
-        5: "node 2 could not be reached at tcp://h2:7411 for 5 s, though it is heard: "
-        "is its place in this node's --cluster right?"
+        5: "node 2 could not be reached at tcp://h2:7411 for 5 s, though its packets arrive: "
+        "is its address in this node's --cluster right?"
     }
 
 
 def test_the_return_of_a_peer_is_logged_once() -> None:
     peers = Peers(1, ENDPOINTS)
     run_checks(peers, 200, seen={3}, connected={3})
-    assert run_checks(peers, 100, seen={2, 3}, connected={2, 3}, start=200) == {200: "node 2 is heard again"}
+    assert run_checks(peers, 100, seen={2, 3}, connected={2, 3}, start=200) == {200: "node 2 is responding again"}
     assert list(run_checks(peers, 50, seen={3}, connected={3}, start=300)) == [304, 334]
 
 
@@ -89,7 +89,7 @@ def test_restarting_peer_is_not_reported_as_misconfigured(seen: set[int], connec
     lines |= run_checks(peers, 3, seen={2, 3}, connected={2, 3}, start=15)
     assert list(lines) == [8, 15], lines
     assert "is it running" in lines[8]
-    assert lines[15] == "node 2 is heard again"
+    assert lines[15] == "node 2 is responding again"
 
 
 def test_stalled_node_does_not_blame_its_peers() -> None:
@@ -119,8 +119,8 @@ def test_a_peer_of_another_cluster_is_logged_soon_and_not_for_each_packet() -> N
         assert peers.foreign(2)
         lines += [line for line in peers.check(second * 1000, {2}) if "node 2" in line]
     (line,) = lines
-    assert line.startswith("node 2 describes another cluster and is ignored: its --cluster-name, or ")
-    assert line.endswith("the numbers in its --cluster (here 1, 2, 3), differ from those here")
+    assert line.startswith("node 2 is configured for another cluster and is ignored: its --cluster-name, or ")
+    assert line.endswith("the node IDs in its --cluster (here 1, 2, 3), differ from this node's")
     assert not peers.foreign(7), "it is no peer; to keep every number that is claimed would take room without bound"
 
 
@@ -134,7 +134,7 @@ def test_nodes_with_different_cluster_lists_log_it(nodes: ClusterFactory, caplog
         other = dataclasses.replace(pair.config(2), endpoints=pair.endpoints | {3: "tcp://127.0.0.1:9"})
         with Node(other).start():
             for node, members in ((2, "1, 2"), (1, "1, 2, 3")):
-                fragment = f"node {node} describes another cluster and is ignored"
+                fragment = f"node {node} is configured for another cluster and is ignored"
                 until(lambda w=fragment, m=members: f"(here {m})" in matching_lines(caplog, w), fragment)  # type: ignore[misc]
 
 
@@ -154,7 +154,7 @@ def test_a_node_logs_which_peers_are_missing_and_when_they_return(
             "the peer to be reported unreachable",
         )
         pair.start(2)
-        until(lambda: "node 2 is heard again" in caplog.text, "the peer to return")
+        until(lambda: "node 2 is responding again" in caplog.text, "the peer to return")
     before_warning, _, _ = caplog.text.partition("could not be reached")
     assert before_warning.count("no leader is known") == 1, "it stands again and again, and that is told once"
 

@@ -180,11 +180,11 @@ def test_allow_and_revoke_commands_never_exceed_the_requested_scope(
     key = register_key(single, operator, "lea", "hold", under="nightly")
     monkeypatch.setenv("LESSOR_KEY", str(single.key("alice")))
     monkeypatch.setenv("LESSOR_ENDPOINTS", single.connect_to)
-    assert "whole cluster" in run_main(capfd, "keys", "allow", "lea", "--right", "operate", "--namespace", "n").err
-    assert "give --right" in run_main(capfd, "keys", "revoke", "lea", "--namespace", "n").err
+    assert "cluster-wide" in run_main(capfd, "keys", "allow", "lea", "--right", "operate", "--namespace", "n").err
+    assert "require --right" in run_main(capfd, "keys", "revoke", "lea", "--namespace", "n").err
     assert "with --under" in run_main(capfd, "keys", "revoke", "lea", "--right", "hold").err
     assert operator.allow_key("twice", single.key("alice").with_suffix(".pub").read_text().split()[0], right="see")
-    until(lambda: "alice.pub may do everything" in caplog.text, "a warning")
+    until(lambda: "alice.pub has full access" in caplog.text, "a warning")
     operator.revoke_key("twice")
     monkeypatch.setenv("LESSOR_KEY", str(key))
     assert "nobody holds" in run_main(capfd, "show", "--path", "nightly/a").err
@@ -198,11 +198,11 @@ def test_the_command_sets_and_shows_quotas(
     monkeypatch.setenv("LESSOR_ENDPOINTS", single.connect_to)
     register_key(single, operator, "ivy", "hold")
     assert run_main(capfd, "keys", "allow", "ivy", "--claims", "5", "--requests", "70") == Done(0, "allowed: ivy\n", "")
-    assert run_main(capfd, "keys", "allow", "ivy", "--claims", "5") == Done(0, "nothing new: ivy\n", "")
+    assert run_main(capfd, "keys", "allow", "ivy", "--claims", "5") == Done(0, "unchanged: ivy\n", "")
     assert run_main(capfd, "keys", "allow", "ivy", "--sessions", "9999999999").err.startswith(
-        "lessor keys allow: the quota of sessions must be between 0 and"
+        "lessor keys allow: the sessions quota must be between 0 and"
     )
-    assert "give --public, --right, or a quota" in run_main(capfd, "keys", "allow", "ivy").err
+    assert "specify --public, --right, or a quota" in run_main(capfd, "keys", "allow", "ivy").err
     (row,) = [line.split() for line in run_main(capfd, "keys", "list").out.splitlines() if line.startswith("ivy")]
     assert row[:5] == ["ivy", "1", "-", "5", "70"]
     rules = json.loads(run_main(capfd, "keys", "list", "--json").out)["keys"]

@@ -215,7 +215,7 @@ def test_messages_without_writes_need_no_commit_and_writes_without_messages_are_
 
 def test_commit_fails_for_a_role_without_storage(harness: Harness) -> None:
     actor = FakeActor(harness.supervisor, harness.recorder)
-    with pytest.raises(NotImplementedError, match="fake writes nothing"):
+    with pytest.raises(NotImplementedError, match="fake has no storage"):
         Shell.commit(actor, ["a write"])
     actor.inbox.close()
 
@@ -363,7 +363,7 @@ def test_a_role_that_cannot_finish_still_closes(harness: Harness) -> None:
 def test_a_role_stopped_by_other_code_ends_the_node(harness: Harness) -> None:
     harness.start().stop()
     [(role, error)] = harness.fatal
-    assert (role, str(error)) == ("fake", "the fake was stopped by something else than its node")
+    assert (role, str(error)) == ("fake", "the fake was stopped by something other than its node")
 
 
 # --- time ------------------------------------------------------------------------------------------------------------

@@ -99,7 +99,7 @@ def test_longest_lease_is_required_and_the_error_suggests_a_value(backup: Path, 
     result = restore(backup)
     assert result.code == exit_codes.USAGE
     assert "missing --longest-lease" in result.err
-    assert "The longest one in the backup lasts 30.0s" in result.err
+    assert "The longest lease in the backup lasts 30.0s" in result.err
     assert "must be between 0 and 7d" in restore(backup, "--longest-lease", "8d").err
 
 
@@ -109,7 +109,7 @@ def test_nothing_is_overwritten_without_the_overwrite_flag(
     before = backup.read_bytes()
     result = run("backup", str(backup), "--endpoints", service)
     assert (result.code, backup.read_bytes()) == (exit_codes.USAGE, before)
-    assert f"{backup} exists; choose another name, or add --overwrite" in result.err
+    assert f"{backup} already exists; choose another name or pass --overwrite" in result.err
     assert run("backup", str(backup), "--endpoints", service, "--overwrite").code == exit_codes.OK
     assert backup.read_bytes() != before
     (tmp_path / "new" / "node1").mkdir(parents=True)
@@ -117,7 +117,7 @@ def test_nothing_is_overwritten_without_the_overwrite_flag(
     assert result.code == exit_codes.USAGE
     assert f"{tmp_path / 'new' / 'node1'} exists" in result.err
     assert "is a directory" in run("backup", str(tmp_path), "--endpoints", service).err
-    assert "there is no directory" in run("backup", str(tmp_path / "no" / "file"), "--endpoints", service).err
+    assert "no such directory" in run("backup", str(tmp_path / "no" / "file"), "--endpoints", service).err
 
 
 def flip_bit(data: bytes, offset: int) -> bytes:
@@ -127,15 +127,15 @@ def flip_bit(data: bytes, offset: int) -> bytes:
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        (lambda data: data[:-1], "is cut off: the last 1 bytes are missing"),
-        (lambda data: data[: len(data) // 2], "is cut off"),
-        (lambda data: data[:20], "is damaged: its second line"),
-        (lambda _: b"", "is not a backup"),
-        (lambda data: b"#!/bin/sh\n" + data, "is not a backup"),
-        (lambda data: flip_bit(data, len(data) // 2), "is damaged: its checksum"),
-        (lambda data: flip_bit(data, len(data) - 1), "is damaged: its checksum"),
-        (lambda data: data + b"x", "is damaged: its checksum"),
-        (lambda data: data.replace(b"backup 1\n", b"backup 2\n", 1), "has format 2, this release reads format 1"),
+        (lambda data: data[:-1], "is truncated: the last 1 bytes are missing"),
+        (lambda data: data[: len(data) // 2], "is truncated"),
+        (lambda data: data[:20], "is corrupt: invalid header"),
+        (lambda _: b"", "is not a lessor backup"),
+        (lambda data: b"#!/bin/sh\n" + data, "is not a lessor backup"),
+        (lambda data: flip_bit(data, len(data) // 2), "is corrupt: checksum mismatch"),
+        (lambda data: flip_bit(data, len(data) - 1), "is corrupt: checksum mismatch"),
+        (lambda data: data + b"x", "is corrupt: checksum mismatch"),
+        (lambda data: data.replace(b"backup 1\n", b"backup 2\n", 1), "has format 2, but this release reads format 1"),
     ],
 )
 def test_a_damaged_file_is_refused_with_the_reason(
@@ -154,7 +154,7 @@ def test_backup_dated_in_the_future_is_reported_as_a_clock_error(backup: Path, r
     chunk = archive.BackupChunk(1, header.slot, 0, len(data), data)
     future = archive.replace(header, made_at=header.made_at + 3600)
     archive.write_backup(backup, future, [chunk], overwrite=True)
-    assert "the clock of this machine is wrong" in restore(backup, "--longest-lease", "0").err
+    assert "is dated in the future; correct this machine's clock" in restore(backup, "--longest-lease", "0").err
 
 
 def test_a_full_disk_leaves_no_part_of_a_file_or_directory(
@@ -168,7 +168,7 @@ def test_a_full_disk_leaves_no_part_of_a_file_or_directory(
         patch.setattr(os, "fsync", no_space)
         result = run("backup", str(tmp_path / "b.backup"), "--endpoints", service)
     assert result.code == exit_codes.NOT_WRITTEN
-    assert "No space left on device; nothing was kept" in result.err
+    assert "No space left on device; no file was written" in result.err
     assert sorted(tmp_path.iterdir()) == before
 
     def full_disk(_: object) -> None:
@@ -248,6 +248,6 @@ def test_a_restore_lists_the_keys_that_it_brings_back(
         assert run("backup", str(tmp_path / "x"), "--endpoints", cluster.connect_to).code == exit_codes.OK
         listing = run("keys", "list", "--endpoints", cluster.connect_to, "--json").json["keys"]
     output = restore(tmp_path / "x", "--longest-lease", "0").out
-    assert "repeat each `lessor keys revoke` that came after it:\n  eve (1 key): hold / in reports\n" in output
+    assert "repeat any `lessor keys revoke` issued since the backup:\n  eve (1 key): hold / in reports\n" in output
     assert "0 registers" in output
     assert restore(tmp_path / "x", "--longest-lease", "0", "--json", "--into", str(tmp_path)).json["keys"] == listing

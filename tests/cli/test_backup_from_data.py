@@ -101,7 +101,7 @@ def test_the_survivor_of_three_nodes_becomes_a_new_cluster(save: Save, file: Pat
         for node in nodes:
             node.stop()
     result = save(tmp_path / "n1")
-    assert "last writes may be missing" in result.err
+    assert "recent writes may be missing" in result.err
     into = ("--into", str(tmp_path / "new"), "--longest-lease", "0")
     assert run("restore", str(file), "--cluster", "1=tcp://127.0.0.1:1", *into).code == exit_codes.OK
     with lessor.embedded(tmp_path / "new" / "node1") as new, lessor.connect(new.endpoints) as client:
@@ -177,7 +177,7 @@ def test_a_read_only_copy_without_its_lock_is_saved(save: Save, stopped_node: Pa
 
 def test_a_node_that_refuses_to_start_is_saved_with_its_reason(save: Save, stopped_node: Path, file: Path) -> None:
     (stopped_node / "refused").write_text("it was restored from an older copy. Replace it.")
-    assert "its state may be old: it was restored from an older copy\n" in save(stopped_node).err
+    assert "its state may be stale: it was restored from an older copy\n" in save(stopped_node).err
     assert read_registers(file) == [b"precious"]
 
 
@@ -186,7 +186,7 @@ def test_the_lease_tables_are_saved_without_the_journal(
     damage: Callable[[Path], object], save: Save, stopped_node: Path, file: Path
 ) -> None:
     damage(stopped_node / "journal.db")
-    assert f"only the lease tables are saved, since {stopped_node / 'journal.db'} is " in save(stopped_node).err
+    assert f"only the lease tables were backed up, because {stopped_node / 'journal.db'} is " in save(stopped_node).err
     assert read_registers(file) == [b"precious"]
 
 
@@ -196,7 +196,7 @@ def test_damaged_lease_tables_are_refused(save: Save, stopped_node: Path) -> Non
     result = save(stopped_node)
     assert result.code == exit_codes.FAILED
     assert f"{stopped_node / 'leases.db'} is damaged" in result.err
-    assert result.err.endswith("Use the data of another node, or an earlier backup\n")
+    assert result.err.endswith("Use another node's data, or an earlier backup\n")
 
 
 def test_the_backup_is_not_written_into_the_directory(run: Run, stopped_node: Path) -> None:
@@ -206,7 +206,7 @@ def test_the_backup_is_not_written_into_the_directory(run: Run, stopped_node: Pa
     )
     for name in ("last.lessor", "leases.db"):
         result = run("backup", str(stopped_node / name), "--from-data", str(stopped_node), "--overwrite")
-        assert (result.code, "which must stay as it is" in result.err) == (exit_codes.USAGE, True)
+        assert (result.code, "which must not be modified" in result.err) == (exit_codes.USAGE, True)
     assert snapshot_directory(stopped_node.parent) == before
 
 
@@ -238,7 +238,7 @@ def test_a_node_with_postgresql_is_saved(postgres_host: str, save: Save, data: P
     with Node(NodeConfig(1, free_endpoints(1), data, store=url)).start() as node:
         write_register(node.endpoints)
         assert "is in use by a node" in expect_refusal(shutil.copytree(data, data.with_name("copy")), url)
-    assert "name it in --store" in save(data).err
+    assert "pass its URL in --store" in save(data).err
     assert "correct --store" in expect_refusal(data, url_of(postgres_host, "nosuch"))
     commits = "SELECT * FROM lessor_journal.commits, lessor_leases.commits"
     before = execute(commits)

@@ -113,11 +113,11 @@ def test_a_terminal_is_refused(terminal: int, run: Run, tmp_path: Path, monkeypa
     assert "is a terminal" in run("backup", os.ttyname(terminal), "--endpoints", NOBODY).err
     with open(terminal, closefd=False) as stream:
         monkeypatch.setattr(sys, "stdin", stream)
-        assert "redirect it" in run("restore", "-", *RESTORE_ARGS, "--into", str(tmp_path / "new")).err
+        assert "redirect stdin" in run("restore", "-", *RESTORE_ARGS, "--into", str(tmp_path / "new")).err
 
 
 def test_restore_from_an_empty_stream_is_reported(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO()))
     result = run("restore", "-", *RESTORE_ARGS, "--into", str(tmp_path / "new"))
     assert (result.code, list(tmp_path.iterdir())) == (exit_codes.FAILED, [])
-    assert "stdin is not a backup of lessor: it is empty" in result.err
+    assert "stdin is not a lessor backup: it is empty" in result.err

@@ -20,7 +20,7 @@ def terminal_input(monkeypatch: pytest.MonkeyPatch) -> io.StringIO:
     """The command's simulated terminal input."""
     stream = io.StringIO()
     monkeypatch.setattr(sys, "stdin", stream)
-    monkeypatch.setattr(output, "at_a_terminal", lambda: True)
+    monkeypatch.setattr(output, "is_interactive", lambda: True)
     return stream
 
 
@@ -52,7 +52,7 @@ def test_break_of_a_name_with_several_holders_lists_their_tokens(service: str, c
     first, second = client.acquire(read("shared")), client.acquire(read("shared"))
     result = run("break", "shared", "--reason", "r", "--yes", "--endpoints", service)
     assert result.code == exit_codes.FAILED
-    assert "'shared' in namespace 'default' has 2 holders; choose one by its token:" in result.err
+    assert "'shared' in namespace 'default' has 2 holders; select one with --token:" in result.err
     for lease in (first, second):
         assert f"--token {lease.token} " in result.err
         assert client.validate(lease.token) is not None
@@ -63,9 +63,9 @@ def test_break_does_not_end_a_lease_on_a_path_below(service: str, client: lessor
     with client.lock(("top", "part")) as lease:
         result = run("break", "top", "--reason", "r", "--yes", "--endpoints", service)
         assert result.code == exit_codes.FAILED
-        assert "nobody holds 'top' in namespace 'default' itself; choose an overlapping lease" in result.err
+        assert "nobody holds 'top' in namespace 'default' itself; select an overlapping lease" in result.err
         assert f"--token {lease.token} " in result.err
-        assert "of '/top/part'" in result.err
+        assert "on '/top/part'" in result.err
 
 
 def test_break_of_a_free_name_or_an_old_token_fails(service: str, client: lessor.Client, run: Run) -> None:
@@ -75,7 +75,7 @@ def test_break_of_a_free_name_or_an_old_token_fails(service: str, client: lessor
     with client.lock("y") as lease:
         result = run("break", "--token", str(old.token), "--reason", "r", "--yes", "--endpoints", service)
         assert result.code == exit_codes.FAILED
-        assert f"the lease of token {old.token} is not held" in result.err
+        assert f"no lease with token {old.token} is held" in result.err
         assert client.validate(lease.token) is not None
     result = run("break", "y", "--reason", "r", "--yes", "--endpoints", service)
     assert (result.code, result.out) == (exit_codes.FAILED, "")
@@ -91,7 +91,7 @@ def test_break_asks_for_a_confirmation_on_a_terminal(
     terminal_input.seek(0)
     result = run("break", "asked", "--reason", "r", "--endpoints", service)
     assert f"token {lease.token} of tester on 'asked'" in result.err
-    assert "A holder that cannot be reached works on until then. Break the lease? [y/N]" in result.err
+    assert "An unreachable holder keeps working until then. Break the lease? [y/N]" in result.err
     assert result.code == (exit_codes.OK if broken else exit_codes.FAILED)
     assert (client.validate(lease.token) is None) == broken
     lease.release()
@@ -102,7 +102,7 @@ def test_break_without_a_terminal_needs_yes(service: str, client: lessor.Client,
         for selector in (("unasked",), ("--token", str(lease.token))):
             result = run("break", *selector, "--reason", "r", "--endpoints", service)
             assert result.code == exit_codes.USAGE
-            assert "to go ahead, add --yes" in result.err
+            assert "pass --yes to proceed" in result.err
         assert client.validate(lease.token) is not None
 
 

@@ -145,7 +145,7 @@ def test_a_second_cluster_at_the_address_of_a_member(deployment: Deployment, mon
         first.stop()  # it would claim the empty node before that has a cluster of its own
         deployment.bootstrap(1)
         first = Node(first.config).start()
-        deployment.expect_condition(1, "disowned", "node 2 knows node 1 with another data directory", ready=True)
+        deployment.expect_condition(1, "disowned", "node 2 has a different data directory on record for node 1", ready=True)
         both = deployment.run("status", "--json", "--endpoints", f"{deployment.addresses[1]},{deployment.addresses[2]}")
         assert (both.code, [condition["name"] for condition in both.json["conditions"]]) == (1, ["two_clusters"])
     finally:
@@ -182,7 +182,7 @@ def test_a_store_that_hangs(deployment: Deployment, monkeypatch: pytest.MonkeyPa
     try:
         with lessor.connect(",".join(deployment.endpoints), request_timeout=60) as client:
             client.acquire("x").release()
-        deployment.expect_condition(3, "role_unresponsive", "the disk or database with its journal hangs", ready=False)
+        deployment.expect_condition(3, "role_unresponsive", "the disk or database holding its journal is hung", ready=False)
     finally:
         unblock.set()
 
@@ -216,11 +216,11 @@ def test_a_reader_that_lets_the_write_ahead_log_grow(deployment: Deployment, mon
     ("name", "expected", "setting", "value"),
     [
         ("state_full", "2 of at most 2 sessions", "limits.SESSIONS_MAX", 2),
-        ("state_nearly_full", "a full one refuses more", "diagnostics.capacity.STATE_SHARE", 0),
-        ("disk_slow", "a disk of its own", "diagnostics.capacity.JOURNAL_SLOW_US", 0),
+        ("state_nearly_full", "once full, it rejects additions", "diagnostics.capacity.STATE_SHARE", 0),
+        ("disk_slow", "a dedicated disk", "diagnostics.capacity.JOURNAL_SLOW_US", 0),
         ("disk_too_slow", "replace the disk", "diagnostics.capacity.JOURNAL_STUCK_US", 0),
-        ("disk_low", "a snapshot can take", "diagnostics.capacity.DISK_LOW", 2**62),
-        ("few_descriptors", "and may open", "diagnostics.capacity.DESCRIPTORS_SHARE", -1),
+        ("disk_low", "a snapshot can take", "diagnostics.capacity.DISK_LOW_BYTES", 2**62),
+        ("few_descriptors", "and a limit of", "diagnostics.capacity.DESCRIPTORS_SHARE", -1),
     ],
 )
 def test_resource_shortage(
@@ -245,7 +245,7 @@ def test_a_store_that_hangs_while_the_cluster_is_idle(deployment: Deployment, mo
     unblock = threading.Event()
     monkeypatch.setattr(Journal, "probe", lambda _: unblock.wait())
     try:
-        deployment.expect_condition(1, "role_unresponsive", "the disk or database with its journal hangs", ready=False)
+        deployment.expect_condition(1, "role_unresponsive", "the disk or database holding its journal is hung", ready=False)
     finally:
         unblock.set()
 

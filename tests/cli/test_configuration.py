@@ -8,7 +8,7 @@ import pytest
 
 from lessor.cli import exit_codes
 from lessor.cli.app import build_parser
-from lessor.cli.commands.config import load
+from lessor.cli.config import load
 
 from .commands import NOBODY, Run
 
@@ -93,14 +93,14 @@ def test_the_encoding_of_the_file_does_not_matter(contents: bytes, config: Path,
         ("[web]\nport = 99999", "line 2: port: must be between 0 and 65535, got '99999'"),
         ("request-timeout = 'soon'", "line 1: request-timeout: must be a number of seconds"),
         ("\nrequest-timeou = 1", "line 2: lessor has no option 'request-timeou'; did you mean `request-timeout`?"),
-        ("port = 1", "line 1: lessor has no option 'port'; it belongs below [web]"),
+        ("port = 1", "line 1: lessor has no option 'port'; it belongs under [web]"),
         ("[serve]\nnode = 1", "line 2: `lessor serve` has no option 'node'; did you mean `node-id`?"),
         ("[semaphore]\nlimit = 1", "line 2: `lessor semaphore` has no option 'limit'"),
         ("config = 'other.toml'", "line 1: lessor has no option 'config'"),
-        ("json = 2027-01-31", "line 1: json must be text, a number, true, false or a list, got 2027-01-31"),
+        ("json = 2027-01-31", "line 1: json must be a string, a number, a boolean or a list, got 2027-01-31"),
         ("Json = true\njson = false", "line 2: json is set twice"),
         ("json =", "is not valid TOML: Invalid value"),
-        ("json = true\n# caf\udce9", "line 2: not valid UTF-8; save the file in this encoding"),
+        ("json = true\n# caf\udce9", "line 2: not valid UTF-8; save the file as UTF-8"),
     ],
 )
 def test_an_invalid_option_is_reported_with_its_line(text: str, message: str, config: Path, run: Run) -> None:
@@ -130,7 +130,7 @@ def test_show_lists_each_option_with_its_source(config: Path, run: Run, monkeypa
 
 
 def test_show_lists_each_configured_option_once(config: Path, run: Run) -> None:
-    assert "nothing is set" in run("config", "show").err
+    assert "no options are set" in run("config", "show").err
     lines = run("config", "show", "--config", str(config)).out.splitlines()
     assert [line.split()[:3] for line in lines if "request-timeout" in line] == [["all", "request-timeout", "0.5"]]
     assert "did you mean `lessor config show serve`?" in run("config", "show", "serv").err

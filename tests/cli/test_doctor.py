@@ -96,42 +96,42 @@ def test_a_node_that_is_down_leaves_no_spare_node() -> None:
     assert (down.level, down.node, down.endpoint) == (FAULT, 3, ENDPOINTS[3])
     assert "start the node, open port 7411" in down.remedy
     assert spare.level == WARNING
-    assert "only 2 of 3 nodes run" in spare.text
+    assert "only 2 of 3 nodes are running" in spare.text
 
 
 def test_a_node_that_only_this_machine_cannot_reach_is_not_down() -> None:
     finding = expect_problem(
-        probe(status(1), status(2), "no answer in 2 s"), FAULT, "endpoints", "nodes 1 and 2 hear it"
+        probe(status(1), status(2), "no response in 2 s"), FAULT, "endpoints", "nodes 1 and 2 recently heard from it"
     )
-    assert finding.remedy == "open port 7411 there to this machine"
+    assert finding.remedy == "allow connections from this machine to port 7411"
 
 
 def test_node_that_has_just_exited_may_still_count_as_seen() -> None:
-    finding = expect_problem(probe(status(1), status(2), UNREACHED), FAULT, "endpoints", "nodes 1 and 2 hear it")
-    assert finding.remedy.endswith(" to this machine, or start the node if it has ended just now")
+    finding = expect_problem(probe(status(1), status(2), UNREACHED), FAULT, "endpoints", "nodes 1 and 2 recently heard from it")
+    assert finding.remedy.endswith(" to port 7411, or restart the node if it has just exited")
 
 
 def test_non_member_endpoint_is_a_fault_if_all_members_respond() -> None:
     healthy = probe(status(1), status(2), status(3))
     wrong = NodeStatus("tcp://h9:7411", None, UNREACHED)
-    result = dataclasses.replace(healthy, given=(ENDPOINTS[1], wrong.endpoint), nodes=(*healthy.nodes, wrong))
+    result = dataclasses.replace(healthy, user_endpoints=(ENDPOINTS[1], wrong.endpoint), nodes=(*healthy.nodes, wrong))
     expect_problem(result, FAULT, "endpoints", "no member of this cluster has this address", ENDPOINTS[3])
 
 
 def test_a_member_missing_from_the_endpoints_is_checked_too() -> None:
     result = probe(status(1), status(2), UNREACHED)
-    result = dataclasses.replace(result, given=(ENDPOINTS[1],))
-    expect_problem(result, FAULT, "endpoints", "node 3 runs, but cannot be reached", "add an endpoint")
+    result = dataclasses.replace(result, user_endpoints=(ENDPOINTS[1],))
+    expect_problem(result, FAULT, "endpoints", "node 3 is running but unreachable", "add an endpoint")
 
 
 def test_an_unresolvable_endpoint_is_reported() -> None:
-    result = probe(status(1), status(2), "no answer in 2 s", unresolved=("h3",))
+    result = probe(status(1), status(2), "no response in 2 s", unresolved=("h3",))
     expect_problem(result, FAULT, "endpoints", "the host name 'h3' cannot be resolved", "name server")
 
 
 def test_another_program_at_an_endpoint_is_reported() -> None:
-    result = probe("it answers in another language: not CBOR")
-    expect_problem(result, FAULT, "endpoints", "another language", "something else listens there")
+    result = probe("malformed response: not CBOR")
+    expect_problem(result, FAULT, "endpoints", "malformed response", "another program is listening there")
 
 
 def test_two_endpoints_of_one_node_are_a_warning() -> None:
@@ -164,19 +164,19 @@ def test_without_a_majority_the_number_of_needed_nodes_is_reported() -> None:
     alone = status(1, leader=0, role="candidate", unseen=[2, 3])
     reported = problems(probe(alone, UNREACHED, UNREACHED))
     assert [finding.check for finding in reported] == ["endpoints", "endpoints", "leader"]
-    assert "1 of 3 nodes answer, and 2 are needed" in reported[2].text
+    assert "1 of 3 nodes respond, and 2 are needed" in reported[2].text
 
 
 def test_a_majority_without_a_leader_is_a_fault() -> None:
     expect_problem(
-        probe(*[status(node, leader=0) for node in ENDPOINTS]), FAULT, "leader", "though 3 of 3 nodes answer"
+        probe(*[status(node, leader=0) for node in ENDPOINTS]), FAULT, "leader", "though 3 of 3 nodes respond"
     )
 
 
 def test_a_node_that_follows_another_leader_is_reported() -> None:
     late = status(3, leader=2, ballot=Ballot(2, 2))
     finding = expect_problem(
-        probe(status(1), status(2), late), WARNING, "leader", "node 1 leads, but node 3 follows node 2"
+        probe(status(1), status(2), late), WARNING, "leader", "node 1 is the leader, but node 3 follows node 2"
     )
     assert finding.node == 3
 
@@ -184,13 +184,13 @@ def test_a_node_that_follows_another_leader_is_reported() -> None:
 def test_closed_ports_between_nodes_are_reported() -> None:
     result = probe(status(1), status(2, closed=[3]), status(3))
     expect_problem(
-        result, FAULT, "peers", "node 2 cannot connect to node 3 at tcp://h3:7411, port 7413", "--cluster of node 2"
+        result, FAULT, "peers", "node 2 cannot connect to node 3 at tcp://h3:7411, port 7413", "--cluster on node 2"
     )
     result = probe(status(1), status(2, closed=[3], epoch=1), status(3))
     assert (
         "member update 3 ENDPOINT" in expect_problem(result, FAULT, "peers", "node 2 cannot connect to node 3").remedy
     )
-    expect_problem(probe(status(1, unseen=[2]), status(2), status(3)), FAULT, "peers", "node 1 does not hear node 2")
+    expect_problem(probe(status(1, unseen=[2]), status(2), status(3)), FAULT, "peers", "node 1 receives nothing from node 2")
 
 
 def test_a_broken_connection_between_two_nodes_is_reported_once() -> None:
@@ -201,12 +201,12 @@ def test_a_broken_connection_between_two_nodes_is_reported_once() -> None:
 
 def test_missing_connections_right_after_startup_are_not_a_fault() -> None:
     result = probe(status(1, unseen=[3], closed=[3]), status(2), status(3, uptime_us=2_000_000, unseen=[1, 2]))
-    expect_problem(result, WARNING, "peers", "node 3 started 2.0s ago", "restarts again and again")
+    expect_problem(result, WARNING, "peers", "node 3 started 2.0s ago", "keeps restarting")
 
 
 def test_a_closed_feed_is_a_warning() -> None:
     result = probe(status(1), status(2), status(3), feeds=(ENDPOINTS[1], ENDPOINTS[3]))
-    expect_problem(result, WARNING, "feed", "watches notice changes late", "open port 7415")
+    expect_problem(result, WARNING, "feed", "watches will be delayed", "open port 7415")
 
 
 def test_node_on_the_previous_release_gets_an_upgrade_warning() -> None:
@@ -225,11 +225,11 @@ def test_cluster_on_the_previous_release_gets_only_warnings() -> None:
 @pytest.mark.parametrize(
     ("counter", "level", "check", "expected"),
     [
-        ({"disk_free_bytes": 0}, FAULT, "disks", "0 MiB left; the node ends when it is full; free some space"),
+        ({"disk_free_bytes": 0}, FAULT, "disks", "0 MiB left; the node exits when the disk is full; free some space"),
         ({"disk_free_bytes": 500 * 1024**2}, WARNING, "disks", "500 MiB left; a snapshot can take 1.0 GiB"),
         ({"journal_commit_us": 80_000}, WARNING, "disks", "journal of node 2 takes 80ms"),
         ({"journal_commit_us": 900_000}, FAULT, "disks", "journal of node 2 takes 900ms"),
-        ({"connections_open": 900}, WARNING, "descriptors", "900 connections, and may open 1024 files; raise"),
+        ({"connections_open": 900}, WARNING, "descriptors", "900 connections and a limit of 1024 open files; raise"),
         ({"wall_clock_ms": COUNTERS["wall_clock_ms"] - 90_000}, WARNING, "clocks", "of node 2 is 1m30s slow"),
     ],
 )
@@ -346,14 +346,14 @@ def test_real_clusters_with_all_nodes_one_down_and_no_majority(doctor: Callable[
 
             until(try_doctor, f"the output to contain {fragments}", timeout=120)
 
-        expect_output(cluster.endpoints, exit_codes.OK, "leads, and nodes 1, 2 and 3 agree", "all is well")
+        expect_output(cluster.endpoints, exit_codes.OK, "is the leader, and nodes 1, 2 and 3 agree", "all is well")
         expect_output(cluster.endpoint_of[1], exit_codes.OK, "3 nodes can be reached", "all is well")
         wrong = f"tcp://127.0.0.1:{ports.bases[0]}"
-        expect_output(f"{cluster.endpoint_of[1]},{wrong}", exit_codes.FAILED, f"{wrong} does not answer", "no member")
+        expect_output(f"{cluster.endpoint_of[1]},{wrong}", exit_codes.FAILED, f"{wrong} is not responding", "no member")
         cluster.kill(3)
-        expect_output(cluster.endpoints, exit_codes.FAILED, "node 3 does not answer", "only 2 of 3 nodes run")
-        with paused(cluster.pid_of(2)):
-            expect_output(cluster.endpoints, exit_codes.FAILED, "no leader is known: 1 of 3 nodes answer", "3 faults")
+        expect_output(cluster.endpoints, exit_codes.FAILED, "node 3 is not responding", "only 2 of 3 nodes are running")
+        with paused(cluster.pid(2)):
+            expect_output(cluster.endpoints, exit_codes.FAILED, "no leader is known: 1 of 3 nodes respond", "3 faults")
 
 
 def test_json_has_the_findings_and_the_nodes(service: str, doctor: Callable[..., Done]) -> None:

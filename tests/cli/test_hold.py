@@ -58,7 +58,7 @@ def test_hold_reports_a_lost_lease(service: str, client: lessor.Client) -> None:
     client.break_lease(token, "host h7 is gone")
     result = finish(process)
     assert result.code == exit_codes.LEASE_LOST
-    expected = "lessor hold: the lease on 'x' is lost: an operator broke it: host h7 is gone\n"
+    expected = "lessor hold: the lease on 'x' was lost: an operator broke it: host h7 is gone\n"
     assert without_progress(result.err) == expected
     assert (result.json["kind"], result.json["why"]) == ("lost", "an operator broke it: host h7 is gone")
 
@@ -67,7 +67,7 @@ def test_hold_ends_after_max_hold(service: str) -> None:
     result = run_process(*hold(service, "x", "--max-hold", "1s"))
     assert result.code == exit_codes.LEASE_LOST
     assert "extended" not in result.out
-    assert "it was held for as long as it may be held (max_hold)" in result.err
+    assert "it reached its maximum hold time (max_hold)" in result.err
 
 
 def test_hold_releases_if_its_output_cannot_be_written(service: str, client: lessor.Client) -> None:
@@ -94,7 +94,7 @@ def test_hold_waits_its_turn_and_a_signal_ends_the_wait(service: str, client: le
     ("arguments", "expected"),
     [
         ((), "missing NAME (put names starting with a dash after --: lessor hold -- -NAME)"),
-        (("x", "--", "true"), "only a NAME can follow --, no options; only `lessor lock` runs a command"),
+        (("x", "--", "true"), "only a NAME can follow --, not options; only `lessor lock` runs a command"),
         (("x", "--read", "--count", "2"), "--read cannot be used with --count"),
         (("x", "--grace", "2"), "unknown argument --grace"),
         (("x", "--ttl", "1ms"), "ttl"),

@@ -34,4 +34,4 @@ def test_service_key_can_be_given_as_a_file(run: Run) -> None:
 def test_revoke_rejects_an_empty_key_file(run: Run) -> None:
     Path("old.pub").touch()
     result = run("keys", "revoke", "bob", "--public", "old.pub", "--endpoints", NOBODY)
-    assert (result.code, "old.pub has no public key" in result.err) == (exit_codes.USAGE, True)
+    assert (result.code, "old.pub contains no public key" in result.err) == (exit_codes.USAGE, True)

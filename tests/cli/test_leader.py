@@ -24,7 +24,7 @@ def has_moved(result: Done) -> bool:
     """Return whether the command reports a new leader."""
     if result.out.startswith("{"):
         return bool(result.json["leader"] != result.json["before"])
-    return ", after node " in result.out
+    return " (was node " in result.out
 
 
 def transfer(cluster: Cluster, run: Run, *args: str, endpoints: str = "") -> tuple[int, Done]:
@@ -59,14 +59,14 @@ def test_leadership_moves_to_the_named_node_and_leases_are_kept(cluster: Cluster
 def test_without_a_named_node_any_other_node_becomes_leader(cluster: Cluster, run: Run) -> None:
     before, result = transfer(cluster, run)
     assert result.code == exit_codes.OK
-    assert result.out.endswith(f" leads, after node {before}\n")
+    assert result.out.endswith(f" is now the leader (was node {before})\n")
 
 
 def test_an_impossible_transfer_is_refused_with_the_reason(cluster: Cluster, service: str, run: Run) -> None:
     leader, result = transfer(cluster, run, "--to", "{leader}")
-    assert (result.code, result.out) == (exit_codes.OK, f"node {leader} leads already\n")
+    assert (result.code, result.out) == (exit_codes.OK, f"node {leader} is already the leader\n")
     for args, endpoints, message in (
-        (("--to", "9"), cluster.endpoints, "node 9 does not answer at --endpoints"),
+        (("--to", "9"), cluster.endpoints, "node 9 did not respond at any of --endpoints"),
         ((), service, "the cluster has only one node"),
         ((), NOBODY, "no node answers; start the nodes, or correct --endpoints"),
     ):
@@ -81,7 +81,7 @@ def test_error_suggests_the_address_of_a_leader_missing_from_the_endpoints(clust
         leader = cluster.wait_for_leader()
         others = [cluster.endpoint_of(node) for node in (1, 2, 3) if node != leader]
         result = run("leader", "transfer", "--endpoints", ",".join(others))
-        expected = f"node {leader} leads, and does not answer at --endpoints, to which you can add tcp://"
+        expected = f"the leader: node {leader} did not respond at any of --endpoints; try adding tcp://"
         return result if expected in result.err else None
 
     assert until(refused, "the leader is named").code == exit_codes.FAILED

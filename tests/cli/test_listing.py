@@ -120,5 +120,5 @@ def test_ls_lists_one_namespace_unless_all_is_given(service: str, client: lessor
 def test_ls_reports_an_empty_list(service: str, run: Run) -> None:
     result = run("ls", "--endpoints", service)
     assert result.code == 0
-    assert "nothing is held" in result.err
+    assert "no leases in" in result.err
     assert run("ls", "--json", "--endpoints", service).json == {"leases": []}

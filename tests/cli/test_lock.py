@@ -162,7 +162,7 @@ def test_the_reason_for_stopping_uses_the_clock_of_the_lease(
 ) -> None:
     """After a stall just after the grant, reaching --max-hold must not be reported as a failed renewal."""
     lease = client.acquire("x", ttl, max_hold=max_hold)
-    monkeypatch.setattr(supervisor, "Command", lambda *_: SlowStart(lease))
+    monkeypatch.setattr(supervisor, "ProcessTree", lambda *_: SlowStart(lease))
     options = argparse.Namespace(command_line=["work"], resources=[], max_hold=max_hold, grace=29.9)
     signals: Any = SimpleNamespace(next=lambda _: None, restore=None)
     assert supervisor.run_under(lease, options, signals) == exit_codes.LEASE_LOST
@@ -220,7 +220,7 @@ def test_lock_reports_the_holder_while_waiting(service: str, client: lessor.Clie
     lease.release()
     result = finish(process)
     assert result.code == 0
-    assert "was granted after" in result.err
+    assert "acquired 'x' after" in result.err
 
 
 def test_lock_waits_for_a_service_that_is_down(tmp_path: Path) -> None:
@@ -228,11 +228,11 @@ def test_lock_waits_for_a_service_that_is_down(tmp_path: Path) -> None:
     endpoint = f"tcp://127.0.0.1:{port}"
     process = lessor_process(*lock(endpoint, "x"), "true")
     message = read_until(process, "waiting")
-    assert message == f"lessor lock: waiting for 'x': no node answers at {endpoint}; still trying\n"
+    assert message == f"lessor lock: waiting for 'x': no response from {endpoint}; still trying\n"
     with lessor.embedded(tmp_path / "data", port):
         result = finish(process)
     assert result.code == 0
-    assert "'x' was granted after" in result.err
+    assert "acquired 'x' after" in result.err
 
 
 class EndlessWait:
@@ -364,7 +364,7 @@ def test_a_lost_lease_stops_the_command_and_its_child_processes(tmp_path: Path) 
         command, other = map(int, written(pid_file).split())
     # the service is gone: the lease cannot be renewed
     output = read_until(process, f"stopping {sys.executable}")
-    assert "the lease could not be renewed and ends in" in output
+    assert "the lease could not be renewed and expires in" in output
     until((tmp_path / "pid.sigterm").exists, "it received SIGTERM")
     result = finish(process)
     assert result.code == exit_codes.LEASE_LOST
@@ -392,7 +392,7 @@ def test_a_loss_reported_by_the_service_stops_the_command_at_once(service: str, 
     client.release(client.describe("x")[0].token)
     result = finish(process)
     assert result.code == exit_codes.LEASE_LOST
-    assert "the lease is lost: the service says that it is not held any more" in result.err
+    assert "the lease was lost: the service reports that it is no longer held" in result.err
 
 
 def test_operators_reason_is_reported(service: str, client: lessor.Client) -> None:
@@ -402,7 +402,7 @@ def test_operators_reason_is_reported(service: str, client: lessor.Client) -> No
     client.break_lease(client.describe("x")[0].token, "host h7 is gone")
     result = finish(process)
     assert result.code == exit_codes.LEASE_LOST
-    assert "the lease is lost: an operator broke it: host h7 is gone; " in result.err
+    assert "the lease was lost: an operator broke it: host h7 is gone; " in result.err
 
 
 class SuspendedMachine:
@@ -415,7 +415,7 @@ class SuspendedMachine:
         self._asleep_s = asleep_s
         self._now = self._until = 1000.0
         self._until += 30.0
-        monkeypatch.setattr(supervisor, "Command", lambda *_: self)
+        monkeypatch.setattr(supervisor, "ProcessTree", lambda *_: self)
         monkeypatch.setattr(clock, "_read_ns", lambda: int(self._now * 1e9))
 
     def remaining(self) -> float:

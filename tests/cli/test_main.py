@@ -90,7 +90,7 @@ def test_a_node_reports_that_its_address_belongs_to_another_machine(bind: str, t
     assert result.code == exit_codes.USAGE
     assert (
         result.err
-        == "lessor serve: 192.0.2.1 is not an address of this machine; give --bind the address to listen on\n"
+        == "lessor serve: 192.0.2.1 is not an address of this machine; set the listen address with --bind\n"
     )
 
 
@@ -160,7 +160,6 @@ def test_a_health_check_loads_no_other_command(service: str) -> None:
     loaded = subprocess.run(command, capture_output=True, text=True, check=True).stdout.split()
     assert {name for name, module in MODULE_OF.items() if f"lessor.cli.commands.{module}" in loaded} == {
         "ping",
-        "config",
     }
 
 

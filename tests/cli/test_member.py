@@ -109,14 +109,14 @@ def test_a_node_with_a_new_disk_replaces_the_one_with_its_number(members: Member
     assert f"node {node} at {members.endpoints[node]} was not started with --join on an empty directory" in refused.err
     members.nodes.pop(node).stop()
     members.nodes[node] = members.start_node(node, "new", joins=True)
-    assert f"node {node} waits for `lessor member replace {node}`" in members.status()
+    assert f"node {node} is waiting for `lessor member replace {node}`" in members.status()
     with lessor.connect(members.endpoints[node % 3 + 1], request_timeout=60) as client:
         lease = client.acquire("x", ttl=60)
         assert members.run("replace", str(node), "--json").json["epoch"] == 1
         assert lease.release()
     assert "lessor member" not in members.status()
     again = members.run("replace", str(node), "--json")
-    assert f"nothing to do: node {node} is a member with this data directory already" in again.err
+    assert f"nothing to do: node {node} is already a member with this data directory" in again.err
     assert (again.code, again.json["epoch"]) == (exit_codes.OK, 1)
 
 
@@ -137,7 +137,7 @@ def test_a_leader_that_never_met_a_lost_node_replaces_it(make_cluster: Callable[
         return has_log or counts.get("packets_of_strangers", 0) > 20
 
     until(has_requested_log, "node 5 has asked node 4 for the log")
-    assert "node 5 waits for `lessor member replace 5`" in members.status()
+    assert "node 5 is waiting for `lessor member replace 5`" in members.status()
     assert members.run("replace", "5", "--json").json["epoch"] == 2
 
 
@@ -160,7 +160,7 @@ def test_the_old_disk_of_a_replaced_node_is_no_longer_a_member(members: Members)
 @pytest.mark.parametrize("elected", [False, True])
 def test_a_node_joins_and_leaves(members: Members, caplog: pytest.LogCaptureFixture, *, elected: bool) -> None:
     (endpoint,) = free_endpoints(1).values()
-    assert f"no node 4 answers at {endpoint}" in members.run("add", "4", endpoint).err
+    assert f"node 4 is not responding at {endpoint}" in members.run("add", "4", endpoint).err
     members.nodes[4] = members.start_node(4, endpoint=endpoint, joins=True)
     added = members.run("add", "4", endpoint)
     assert (added.code, added.err) == (exit_codes.OK, "")

@@ -35,7 +35,7 @@ SHORT = ("--request-timeout", "200ms")
         ("ls --no-color", "unknown argument --no-color\n"),
         ("version", "did you mean `lessor --version`?"),
         ("-v", "unknown argument -v; did you mean `lessor --version`?"),
-        ("--endpoints tcp://h:1 ls", "options follow the command, as in: lessor COMMAND --endpoints"),
+        ("--endpoints tcp://h:1 ls", "options must come after the command, as in: lessor COMMAND --endpoints"),
     ],
 )
 def test_a_mistyped_word_gets_a_suggestion(line: str, expected: str, run: Run) -> None:
@@ -50,10 +50,10 @@ def test_a_mistyped_word_gets_a_suggestion(line: str, expected: str, run: Run) -
     [
         (
             "sleep 1",
-            "command not found: sleep 1; to run a line of shell, write: lessor lock NAME -- sh -c 'sleep 1'",
+            "command not found: sleep 1; to run a shell command, use: lessor lock NAME -- sh -c 'sleep 1'",
         ),
         ("cd /x && make", "lessor lock NAME -- sh -c 'cd /x && make'"),
-        ("DEBUG=1", "to set a variable, write: lessor lock NAME -- env DEBUG=1 COMMAND"),
+        ("DEBUG=1", "to set a variable, use: lessor lock NAME -- env DEBUG=1 COMMAND"),
         ("no-such-command", "command not found: no-such-command\n"),
     ],
 )
@@ -65,7 +65,7 @@ def test_shell_syntax_as_a_command_gets_a_hint(command: str, expected: str, run:
 
 def test_unanswered_query_names_the_endpoints(run: Run) -> None:
     result = run("ls", "--endpoints", NOBODY, *SHORT)
-    assert result.err == f"lessor ls: the service is unavailable: no node answers at {NOBODY}\n"
+    assert result.err == f"lessor ls: the service is unavailable: no response from {NOBODY}\n"
 
 
 def test_default_endpoint_gets_a_hint_about_the_option(monkeypatch: pytest.MonkeyPatch, run: Run) -> None:
@@ -89,7 +89,7 @@ def test_a_lack_of_file_descriptors_is_reported(monkeypatch: pytest.MonkeyPatch)
     ("error", "expected"),
     [
         (OSError(errno.EMFILE, "Too many open files"), "no file descriptors left"),
-        (RuntimeError("can't start new thread"), "may start no more threads"),
+        (RuntimeError("can't start new thread"), "can start no more threads"),
     ],
 )
 def test_exhausted_system_resource_is_named(
@@ -112,7 +112,7 @@ def test_without_a_leader_the_missing_nodes_are_named(run: Run) -> None:
         until(lambda: cluster.status().answers, "a node answers")
         target_args = ("--endpoints", cluster.endpoints, *SHORT)
         listing = run("ls", *target_args)
-        missing = f"{cluster.endpoint_of[2]}, {cluster.endpoint_of[3]} do not answer"
+        missing = f"{cluster.endpoint_of[2]}, {cluster.endpoint_of[3]} are not responding"
         assert listing.code == exit_codes.UNAVAILABLE
         assert f"no leader is known, and {missing} (is a majority of the nodes running?)" in listing.err
         assert "may have taken effect" not in listing.err

@@ -104,7 +104,7 @@ def test_the_help_of_a_command_names_its_own_exit_codes(command: str, codes: set
 def test_each_help_explains_times_and_variables(command: str, run: Run) -> None:
     out = run(*command.split(), "--help").out
     assert exit_codes.USAGE in listed_exit_codes(out)
-    assert "TIME is a number of seconds, or a time like 250ms" in out
+    assert "TIME is a number of seconds or a duration like 250ms" in out
     assert max(map(len, out.splitlines())) <= 120
 
 
@@ -193,7 +193,7 @@ def test_a_name_after_a_double_dash_can_start_with_a_dash(command: str) -> None:
         (("ls", "--nonsense"), "lessor ls: unknown argument --nonsense"),
         (("ls", "nonsense"), "lessor ls: unknown argument nonsense"),
         (("ls", "--js"), "lessor ls: unknown argument --js"),
-        (("ls", "--", "true"), "nothing can follow --, no options; only `lessor lock` runs a command"),
+        (("ls", "--", "true"), "nothing can follow --; only `lessor lock` runs a command"),
         (("ls", "--endpoints", "http://h:1"), "tcp://HOST:PORT"),
         (("ls", "--endpoints", ","), "at least one endpoint"),
         (("ls", "--namespace", ""), "must not be empty"),
@@ -208,17 +208,17 @@ def test_a_name_after_a_double_dash_can_start_with_a_dash(command: str) -> None:
         (("break", "x"), "missing --reason (or LESSOR_REASON)"),
         (("break", "--reason", "r"), "either NAME or --token"),
         (("break", "x", "--token", "1", "--reason", "r"), "either NAME or --token"),
-        (("break", "x", "--token", "0", "--reason", "r"), "must be a whole number, 1 or more, got '0'"),
+        (("break", "x", "--token", "0", "--reason", "r"), "must be an integer of at least 1, got '0'"),
         (("pin", "x"), "missing ENTITY"),
         (("register", "put", "x", "y"), "missing --token"),
         (("register", "put", "x", "y", "--token", "1", "--version", "-1"), "--version"),
         (("namespace",), "COMMAND"),
-        (("namespace", "alter", "x"), "missing a setting to change"),
+        (("namespace", "alter", "x"), "specify a setting to change"),
         (("semaphore", "create", "x"), "missing --limit"),
         (("lock", "x", "--read", "--count", "2", "--", "true"), "--read cannot be used with --count"),
-        (("lock", "x", "--limit", "2", "--", "true"), "--limit needs --count"),
+        (("lock", "x", "--limit", "2", "--", "true"), "--limit requires --count"),
         (("lock", "x", "--max-hold", "1", "--", "true"), "--max-hold must be longer than --grace (5.0s), got 1.0s"),
-        (("watch", "--below"), "--below needs a NAME"),
+        (("watch", "--below"), "--below requires a NAME"),
         (
             ("lock", "-x", "--", "true"),
             "argument -x; put names starting with a dash after --: lessor lock -- -NAME -- COMMAND",
@@ -227,25 +227,25 @@ def test_a_name_after_a_double_dash_can_start_with_a_dash(command: str) -> None:
         (("lock", "--", "true", "--", "x"), "missing NAME"),
         (("show", "-x"), "argument -x; put names starting with a dash after --: lessor show -- -NAME"),
         (("show", "x", "--", "-x"), "only a NAME can follow --"),
-        (("show", "--", "-x", "--json"), "no options"),
+        (("show", "--", "-x", "--json"), "not options"),
         (("watch", "-x"), "after --: lessor watch -- -NAME"),
         (("ls", "-x"), "lessor ls: unknown argument -x\n"),
-        (("ls", "--request-timeout", "0"), "--request-timeout: must be longer than 0, got '0'"),
-        (("status", "--request-timeout", "0"), "--request-timeout: must be longer than 0, got '0'"),
-        (("lock", "x", "--ttl", "soon", "--", "true"), "must be a number of seconds, or a time like 250ms"),
+        (("ls", "--request-timeout", "0"), "--request-timeout: must be greater than 0, got '0'"),
+        (("status", "--request-timeout", "0"), "--request-timeout: must be greater than 0, got '0'"),
+        (("lock", "x", "--ttl", "soon", "--", "true"), "must be a number of seconds or a duration like 250ms"),
         (("lock", "x", "--ttl", "-1", "--", "true"), "--ttl"),
         (
             ("lock", "x", "--ttl", "4", "--grace", "3", "--", "true"),
-            "--grace must be between 0 and half of the ttl (2.0s), got 3.0s",
+            "--grace must be between 0 and half the TTL (2.0s), got 3.0s",
         ),
         (("lock", "x", "-E", "256", "--", "true"), "must be between 0 and 255, got '256'"),
         (("watch", "x", "--all"), "NAME cannot be used with --all"),
         (("demo", "--seconds", "3600"), "--seconds must be between 4 and 40, got 3600"),
-        (("bench", "--workers", "1,0"), "1 or more, got '0'"),
-        (("bench", "--seconds", "0"), "longer than 0"),
+        (("bench", "--workers", "1,0"), "at least 1, got '0'"),
+        (("bench", "--seconds", "0"), "greater than 0"),
         (("bench", "--nodes", "10"), "must be between 1 and 9, got 10"),
         (("serve",), "missing --node-id (or LESSOR_NODE_ID), --cluster (or LESSOR_CLUSTER)"),
-        (("serve", "--node-id", "0"), "1 or more, got '0'"),
+        (("serve", "--node-id", "0"), "at least 1, got '0'"),
         (("serve", "--node-id", "1", "--cluster", "tcp://h:1", "--data", "d"), "1=tcp://HOST:PORT"),
         (("serve", "--node-id", "1", "--cluster", "1=tcp://h:1,2=tcp://h:2", "--data", "d"), "overlap"),
         (("serve", "--bind", "0.0.0.0:7411"), "must be a host name or an IP address, got '0.0.0.0:7411'"),
@@ -264,7 +264,7 @@ def test_an_error_names_the_invalid_variable(run: Run, monkeypatch: pytest.Monke
     monkeypatch.setenv("LESSOR_NODE_ID", "first")
     result = run("serve", "--cluster", "1=tcp://h:1", "--data", "d")
     assert result.code == exit_codes.USAGE
-    assert "environment variable LESSOR_NODE_ID: must be a whole number, 1 or more, got 'first'" in result.err
+    assert "environment variable LESSOR_NODE_ID: must be an integer of at least 1, got 'first'" in result.err
 
 
 def test_an_error_names_the_invalid_variable_of_a_switch(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:

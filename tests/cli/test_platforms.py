@@ -182,4 +182,4 @@ sys.exit(main())
     result = subprocess.run([sys.executable, "-c", program, "status"], capture_output=True, text=True, check=False)
     assert result.returncode == exit_codes.USAGE
     (line,) = result.stderr.splitlines()
-    assert line.startswith("lessor: the command needs POSIX")
+    assert line.startswith("lessor: the CLI requires POSIX")

@@ -142,7 +142,7 @@ def test_health_and_metrics_are_served_at_the_http_port_until_the_node_ends(
         result = expect_refusal(*other, env=os.environ | {"LESSOR_HTTP_PORT": port})
         assert result.code == exit_codes.FAILED
         assert (
-            f"cannot listen at 127.0.0.1 port {port}: Address already in use; choose another --http-port" in result.err
+            f"cannot listen on 127.0.0.1 port {port}: Address already in use; choose another --http-port" in result.err
         )
     finally:
         process.terminate()
@@ -213,7 +213,7 @@ def test_a_connection_closed_during_the_handshake_is_logged(arguments: list[str]
         host, port = endpoint.removeprefix("tcp://").split(":")
         socket.create_connection((host, int(port))).close()
         line = read_until(process, "handshake").splitlines()[-1]
-        assert "before its handshake was over: it does not speak ZeroMQ, or it went away at once" in line
+        assert "during its handshake: the peer does not speak ZeroMQ, or hung up immediately" in line
 
 
 def test_an_unwritable_data_directory_gives_exit_code_78(arguments: list[str], tmp_path: Path) -> None:
@@ -222,7 +222,7 @@ def test_an_unwritable_data_directory_gives_exit_code_78(arguments: list[str], t
         result = expect_refusal(*arguments[:-1], path)
         assert result.code == exit_codes.NODE_UNUSABLE
         assert f"cannot use the data directory {path}: " in result.err
-        assert "let the node's user read and write it, or give --data another one" in result.err
+        assert "let the node's user read and write it, or point --data at another directory" in result.err
     (tmp_path / "data" / "node.db").mkdir(parents=True)
     result = expect_refusal(*arguments)
     assert result.code == exit_codes.NODE_UNUSABLE
@@ -258,7 +258,7 @@ def test_a_file_as_data_directory_is_refused(below: str, endpoint: str, tmp_path
     node = ("serve", "--node-id", "1", "--cluster", f"1={endpoint}")
     result = run_process(*node, "--data", str(plain / below))
     assert result.code == exit_codes.USAGE
-    assert f"--data: must be a directory, and '{plain}' is a file" in result.err
+    assert f"--data: must be a directory, but '{plain}' is a file" in result.err
     assert "LESSOR_DATA: " in run_process(*node, env=os.environ | {"LESSOR_DATA": str(plain)}).err
     assert plain.read_text() == "text"
 

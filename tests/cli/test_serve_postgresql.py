@@ -66,7 +66,7 @@ def test_node_exits_when_it_loses_its_database(
             until(has_exited, "the node to end", every=0)
         result = finish(process)
     assert result.code == exit_codes.NODE_FAILED
-    assert "the connection is lost, and the last commit may be there or not. Start the node again" in result.err
+    assert "the connection was lost, and the outcome of the last commit is unknown. Restart the node" in result.err
     assert PASSWORD not in result.err
     with serving(*arguments), lessor.connect(endpoint) as client:
         assert client.describe("x"), "the next start finds everything"

@@ -63,7 +63,7 @@ def test_show_explains_what_blocks_the_first_waiter(
     thread.start()
     until(lambda: client.describe("a"), "the client waits")
     result = run("show", "a", "--endpoints", service)
-    assert f"kept back:   the first in the queue also needs 'b', which other holds (token {lease.token})" in result.out
+    assert f"blocked:     the first waiter also needs 'b', which other holds (token {lease.token})" in result.out
     details = run("show", "a", "--json", "--endpoints", service).json
     assert details["kept_back_by"] == [{"path": ["b"], "holder": "other", "token": lease.token, "waiting": False}]
     with waiting(other, write("a"), "a", 1):
@@ -82,7 +82,7 @@ def test_a_semaphore_is_shown_with_its_units(
         assert (details["semaphore"]["limit"], details["semaphore"]["units"]) == (4, 4)
         assert details["semaphore"]["created"] is False
         assert [(holder["mode"], holder["count"]) for holder in details["holders"]] == [("count", 3), ("count", 1)]
-        assert "4 of 4 units held; not created" in run("show", "seats", "--endpoints", service).out
+        assert "4 of 4 units held; ephemeral" in run("show", "seats", "--endpoints", service).out
         listing = run("ls", "--endpoints", service).out
         assert "3 of 4 units" in listing
         assert "1 of 4 units" in listing
@@ -91,9 +91,9 @@ def test_a_semaphore_is_shown_with_its_units(
 @pytest.mark.parametrize(
     ("held", "path", "expected"),
     [
-        (("users",), "users/42", "above it:    'users' is held by other (write, token"),
-        (("users", "42"), "users", "below it:    '/users/42' is held by other (write, token"),
-        ((), "users", "above it:    the whole namespace is held by other (write, token"),
+        (("users",), "users/42", "above:       'users' is held by other (write, token"),
+        (("users", "42"), "users", "below:       '/users/42' is held by other (write, token"),
+        ((), "users", "above:       the whole namespace is held by other (write, token"),
     ],
 )
 def test_show_prints_overlapping_leases(
@@ -166,5 +166,5 @@ def test_observers_are_not_in_the_queue(service: str, client: lessor.Client, run
         until(lambda: len(client.describe("seen")) == 2, "it observes")
         details = run("show", "seen", "--json", "--endpoints", service).json
         assert (details["waiting"], details["observing"]) == ([], 1)
-        assert "1 client waits until it is free" in run("show", "seen", "--endpoints", service).out
+        assert "1 client waiting for it to become free" in run("show", "seen", "--endpoints", service).out
     thread.join(60)

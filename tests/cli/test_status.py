@@ -109,5 +109,5 @@ def test_ping_succeeds_without_a_leader_and_fails_for_an_unresponsive_node(run: 
         result = run("ping", "--endpoints", f"{alone},{NOBODY}")
         assert (result.code, result.err) == (
             exit_codes.FAILED,
-            f"lessor ping: the node at {NOBODY} does not answer: cannot be reached\n",
+            f"lessor ping: the node at {NOBODY} did not respond: cannot be reached\n",
         )

@@ -57,7 +57,7 @@ def test_a_semaphore_is_created_listed_updated_and_deleted(client: lessor.Client
         lease.release()
     assert cli("semaphore", "delete", "seats").code == exit_codes.OK
     assert cli("semaphores", "--json").json == {"semaphores": []}
-    assert "no semaphore was created" in cli("semaphores").err
+    assert "no semaphores have been created" in cli("semaphores").err
 
 
 def test_forced_deletion_of_a_semaphore_needs_a_confirmation(client: lessor.Client, cli: Run) -> None:
@@ -112,16 +112,16 @@ def test_a_register_is_written_under_a_token_and_read_without_one(client: lessor
         assert cli("register", "ls").out.splitlines()[1].split() == ["state", str(two), str(lease.token)]
         check_refused(
             cli("register", "put", "state", "x", *token, "--version", f"{one}"),
-            f"has version {two}, not {one}; read it again",
+            f"has version {two}, expected version {one}; read it again",
         )
         check_refused(
             cli("register", "put", "other", "x", *token),
             "does not cover 'other'",
-            "you need a write lease on its name, or on a path",
+            "requires a write lease on its name or on a path",
         )
         assert "erased" in cli("register", "erase", "state", *token).out
         assert cli("register", "erase", "state", *token, "--json").json["changed"] is False
-    assert "there is no register" in cli("register", "ls").err
+    assert "no registers in namespace" in cli("register", "ls").err
 
 
 def test_register_writes_with_an_old_token_are_refused(client: lessor.Client, cli: Run) -> None:
@@ -196,4 +196,4 @@ def test_sessions_are_listed_with_their_number_of_leases(service: str, cli: Run)
             *("worker", "7"),
         ]
         assert entry in cli("sessions", "--all", "--json").json["sessions"]
-        assert "there is no session in namespace 'unused'" in cli("sessions", "--namespace", "unused").err
+        assert "no sessions in namespace 'unused'" in cli("sessions", "--namespace", "unused").err

@@ -99,7 +99,7 @@ def test_a_script_without_an_interpreter_gets_a_hint(service: str, tmp_path: Pat
     script.chmod(0o755)
     result = run_process(*lock(service), str(script))
     assert (result.code, result.out) == (exit_codes.NOT_EXECUTABLE, "")
-    assert "the first line of a script must name its interpreter" in result.err
+    assert "a script must start with an interpreter line" in result.err
 
 
 def test_errors_do_not_reach_stdout_if_stderr_is_closed(service: str) -> None:
@@ -113,7 +113,7 @@ def test_no_confirmation_is_asked_if_stdin_is_closed(service: str, client: lesso
     with client.lock("x"):
         result = run_after("os.close(0)", "break", "x", "--reason", "r", "--endpoints", service)
     assert result.code == exit_codes.USAGE
-    assert "there is no terminal to ask for a confirmation" in result.err
+    assert "cannot prompt for confirmation without a terminal" in result.err
 
 
 def test_an_unwritable_stderr_does_not_change_the_exit_code(service: str, client: lessor.Client) -> None:
@@ -187,7 +187,7 @@ def test_the_command_is_killed_even_if_proc_does_not_show_it(service: str, proc:
         [*unshare, sys.executable, "-m", "lessor", *args], capture_output=True, text=True, timeout=120, check=False
     )
     assert result.returncode == exit_codes.LEASE_LOST
-    assert "processes that it started may still run: /proc does not show them" in result.stderr
+    assert "its child processes may still be running: /proc does not list them" in result.stderr
 
 
 # --- users -----------------------------------------------------------------------------------------------------------
@@ -235,7 +235,7 @@ def test_a_command_that_cannot_be_stopped_is_reported(
     with gate.open("w"):
         until(lambda: find_non_root_child(process.pid), "the command to switch users")
         client.break_lease(client.describe("x")[0].token, "gone")
-        assert "still runs WITHOUT the lease" in read_until(process, "WITHOUT")
+        assert "is still running WITHOUT the lease" in read_until(process, "WITHOUT")
         assert process.poll() is None
     assert finish(process).code == exit_codes.LEASE_LOST
 

@@ -27,7 +27,7 @@ rich = pytest.importorskip("rich.console")
 @pytest.fixture(autouse=True)
 def _long_status_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     """Use a generous status timeout, for slow machines."""
-    monkeypatch.setattr(poller, "STATUS_S", 60.0)
+    monkeypatch.setattr(poller, "STATUS_TIMEOUT_S", 60.0)
 
 
 def render(snapshot: poller.Look, width: int, height: int | None = None) -> str:
@@ -60,7 +60,7 @@ def test_top_shows_holders_queues_and_losses(service: str, client: lessor.Client
         assert all(wait.exception() for wait in waits)
     lines = result.out.splitlines()
     assert result.code == exit_codes.OK
-    assert "node 1 leads  2 held  2 waiting" in lines[0]
+    assert "leader: node 1  2 held  2 waiting" in lines[0]
     assert any(line.startswith("[bold]other: /users/42  [red]web1") for line in lines)
     queue = lines[next(index for index, line in enumerate(lines) if "LONGEST QUEUES" in line) + 1]
     assert queue.split()[:2] == ["busy", "2"]
@@ -88,7 +88,7 @@ def test_top_shows_as_many_rows_as_fit_on_the_screen(service: str, client: lesso
 def test_top_shows_the_losses_among_the_latest_events(
     service: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(poller, "REMEMBERED", 4)
+    monkeypatch.setattr(poller, "EVENT_WINDOW", 4)
     observer = Observer(client, [service])
 
     def lose(name: str) -> None:
@@ -163,10 +163,10 @@ def test_top_refreshes_until_it_is_stopped(
     service: str, client: lessor.Client, tmp_path: Path, stop: Callable[[Terminal], object], code: int
 ) -> None:
     with top(service, tmp_path) as terminal:
-        terminal.read_until("nothing is held")
+        terminal.read_until("no leases held")
         with client.lock("nightly", ttl=60):
             terminal.read_until("nightly")
-        terminal.read_until("nothing is held")
+        terminal.read_until("no leases held")
         stop(terminal)
     assert terminal.process.returncode in (code, -(code - 128))
 
@@ -180,5 +180,5 @@ def test_top_continues_after_an_outage(tmp_path: Path) -> None:
         terminal.read_until("no node answers")
         terminal.read_until("nightly")
         cluster.restart(1)
-        terminal.read_until("node 1 leads")
+        terminal.read_until("leader: node 1")
         os.write(terminal.master, b"q")

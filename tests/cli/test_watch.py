@@ -99,7 +99,7 @@ def test_watch_since_a_revision_prints_each_event_once(service: str, client: les
 def test_events_have_the_time_at_which_they_happened(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """P9: an event shows when it happened, not when it was printed."""
     past_event = replace(event(5), wall_ms=1_700_000_000_123)
-    monkeypatch.setattr(cli_watch, "client", lambda _: ScriptedClient(past_event))
+    monkeypatch.setattr(cli_watch, "connect_client", lambda _: ScriptedClient(past_event))
     (record,) = [json.loads(line) for line in run("watch", "--since", "4", "--json").out.splitlines()]
     assert (record["time"], record["time_estimated"]) == ("2023-11-14T22:13:20.123+00:00", False)
     (line,) = run("watch", "--since", "4").out.splitlines()
@@ -119,7 +119,7 @@ def test_event_times_are_not_in_the_future(service: str, client: lessor.Client) 
 
 def test_a_missing_event_time_is_estimated_and_marked(service: str, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """Events of release 0.1 have no time. The lease clock gives an estimate."""
-    monkeypatch.setattr(cli_watch, "client", lambda _: ScriptedClient(event(5), event(6)))
+    monkeypatch.setattr(cli_watch, "connect_client", lambda _: ScriptedClient(event(5), event(6)))
     arguments = ("watch", "--since", "4", "--endpoints", service)
     events = [json.loads(line) for line in run(*arguments, "--json").out.splitlines()]
     assert [record["time_estimated"] for record in events] == [True] * 2
@@ -169,7 +169,7 @@ def event(revision: int) -> Event:
 
 
 def test_events_that_are_no_longer_kept_are_reported_as_missed(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cli_watch, "client", lambda _: ScriptedClient(Missed(5, 7), event(8)))
+    monkeypatch.setattr(cli_watch, "connect_client", lambda _: ScriptedClient(Missed(5, 7), event(8)))
     result = run("watch", "--since", "4", "--json")
     missed, record = [json.loads(line) for line in result.out.splitlines()]
     assert missed == {"kind": "missed", "first": 5, "last": 7, "count": 3}
@@ -178,10 +178,10 @@ def test_events_that_are_no_longer_kept_are_reported_as_missed(run: Run, monkeyp
 
 
 def test_revision_reset_is_reported(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cli_watch, "client", lambda _: ScriptedClient(event(8), event(1), event(2)))
+    monkeypatch.setattr(cli_watch, "connect_client", lambda _: ScriptedClient(event(8), event(1), event(2)))
     result = run("watch", "--since", "4", "--json")
     assert [json.loads(line)["revision"] for line in result.out.splitlines()] == [8, 1, 2]
-    assert result.err.count("the revisions start again") == 1
+    assert result.err.count("revisions have been reset") == 1
 
 
 def test_watch_prints_one_readable_line_for_each_event(service: str, client: lessor.Client) -> None:
@@ -200,7 +200,7 @@ def test_watch_prints_one_readable_line_for_each_event(service: str, client: les
 def test_watch_reports_and_waits_for_a_service_that_is_down() -> None:
     port = free_port()
     process = lessor_process("watch", "--endpoints", f"tcp://127.0.0.1:{port}")
-    read_until(process, f"no node answers at tcp://127.0.0.1:{port}")
+    read_until(process, f"no response from tcp://127.0.0.1:{port}")
     with lessor.embedded(port=port):
         read_until(process, "lessor watch: watching")
     process.kill()
@@ -215,7 +215,7 @@ def test_watch_continues_after_an_outage(tmp_path: Path) -> None:
         read_until(process, "lessor watch: watching")
         client.acquire("before").release()
         assert [event["name"] for event in read_events(process, 2)] == ["before"] * 2
-    read_until(process, f"no node answers at {endpoint}")
+    read_until(process, f"no response from {endpoint}")
     with lessor.embedded(tmp_path, port), lessor.connect(endpoint) as client:
         read_until(process, "lessor watch: watching")
         client.acquire("after").release()

@@ -141,7 +141,7 @@ def test_a_loss_sets_the_event_and_calls_the_callbacks(run: Callable[[Body], Non
 
 def test_a_lock_lost_during_its_body_raises_lease_lost(run: Callable[[Body], None]) -> None:  # P8
     async def body(client: Client) -> None:
-        with pytest.raises(LeaseLost, match="before the body"):
+        with pytest.raises(LeaseLost, match="before the `with`"):
             async with client.lock("x", ttl=0.2, auto_renew=False) as lease:
                 await lease.lost.wait()
 
@@ -300,7 +300,7 @@ def test_a_simultaneous_cancellation_from_outside_is_not_swallowed(run: Callable
 
 def test_a_body_that_swallows_its_cancellation_still_raises_lease_lost(run: Callable[[Body], None]) -> None:  # P8
     async def body(client: Client) -> None:
-        with pytest.raises(LeaseLost, match="before the body"):  # noqa: PT012 - it is the end of the body that raises
+        with pytest.raises(LeaseLost, match="before the `with`"):  # noqa: PT012 - it is the end of the body that raises
             async with client.lock("x", ttl=0.3, auto_renew=False, cancel_on_loss=True):
                 try:
                     await asyncio.Event().wait()
@@ -488,7 +488,7 @@ def test_an_unreachable_service_raises_unavailable_with_a_definite_outcome() -> 
 def test_a_loop_other_than_asyncios_is_refused_with_a_remedy() -> None:
     """Under trio, also through anyio, no asyncio loop runs."""
     step = lessor.aio.connect(f"tcp://127.0.0.1:{free_port()}").try_acquire("x")
-    with pytest.raises(RuntimeError, match=r"no running event loop: .* call the client of lessor.connect in a thread"):
+    with pytest.raises(RuntimeError, match=r"no running event loop: .* run the blocking client \(lessor.connect\) in a thread"):
         step.send(None)
 
 

@@ -17,7 +17,7 @@ from lessor.client.sync.connection import BlockingConnection
 ENDPOINT = "tcp://127.0.0.1:7411"
 
 INVALID: list[tuple[Callable[[Any], Any], str]] = [
-    (lambda client: client.transact(None), "a transaction is made by client.transaction(), not None"),
+    (lambda client: client.transact(None), "expected a transaction from client.transaction(), got None"),
     (lambda client: client.transact([]), r"not []"),
     (lambda client: client.lock_all(5), "names must be a list, got 5"),
     (lambda client: client.lock_all("ledger"), "got 'ledger'"),
@@ -47,7 +47,7 @@ INVALID: list[tuple[Callable[[Any], Any], str]] = [
     (lambda client: client.lock("x", ttl=-1), "ttl must be between 0.1 s and 604800 s, got -1"),
     (lambda client: client.lock("x", timeout="5"), "not a str"),
     (lambda client: client.lock("x", on_lost="terminte"), "'terminte'"),
-    (lambda client: client.lock("x", keeper="thread"), "a keeper is 'process' or None, not 'thread'"),
+    (lambda client: client.lock("x", keeper="thread"), "keeper must be 'process' or None, got 'thread'"),
     (lambda client: client.read_lock("x", data="text"), "bytes, got str"),
     (lambda client: client.write_lock("a", ""), "must not be empty"),
     (lambda client: client.reentrant_lock(None), "text, got NoneType"),
@@ -60,12 +60,12 @@ INVALID: list[tuple[Callable[[Any], Any], str]] = [
     (lambda client: client.party("x", ttl=0), "ttl must be between"),
     (lambda client: client.barrier("", 2), "must not be empty"),
     (lambda client: client.barrier("x", 2, ttl=0), "ttl must be between"),
-    (lambda client: client.double_barrier("x", 0), "from 1 on, not 0"),
+    (lambda client: client.double_barrier("x", 0), "parties must be a positive integer, got 0"),
     (lambda client: client.singleton(""), "must not be empty"),
     (lambda client: client.singleton("x" * 1_020), "1024 bytes in UTF-8, got 1028"),
     (lambda client: client.singleton("x", ttl=0), "ttl must be between"),
     (lambda client: client.singleton("x", timeout=-1), "timeout must be between"),
-    (lambda client: client.singleton("x", min_hold=0.05), "min_hold other than 0 must be between 0.1 s"),
+    (lambda client: client.singleton("x", min_hold=0.05), "a nonzero min_hold must be between 0.1 s"),
     (lambda client: client.singleton("x", on_lost="terminte"), "'terminte'"),
 ]
 
@@ -114,7 +114,7 @@ def test_an_embedded_service_refuses_an_invalid_directory(
 ) -> None:
     """P11: an empty text, as from an unset variable, does not mean the current directory."""
     monkeypatch.chdir(tmp_path)
-    with pytest.raises(BadRequest, match="the directory of a node must be a path, got"):
+    with pytest.raises(BadRequest, match="a node's data directory must be a path, got"):
         lessor.embedded(data)
     assert list(tmp_path.iterdir()) == []
 
@@ -131,7 +131,7 @@ def test_revoke_refuses_an_empty_holder() -> None:
 def test_the_blocking_singleton_refuses_a_coroutine_function() -> None:
     """Calling it only creates the coroutine, which would run after the lease was released."""
     client = lessor.connect(ENDPOINT)
-    with pytest.raises(BadRequest, match="is no plain function"):
+    with pytest.raises(BadRequest, match="is not a plain function"):
 
         @client.singleton("x")
         async def job() -> None:
@@ -149,7 +149,7 @@ def test_the_asyncio_singleton_refuses_a_plain_function() -> None:
     async def ticks() -> AsyncIterator[int]:
         yield 1
 
-    with pytest.raises(BadRequest, match=r"job is no coroutine function; for plain functions use"):
+    with pytest.raises(BadRequest, match=r"job is not a coroutine function; for plain functions use"):
         recipes.aio.singleton("x")(job)  # type: ignore[arg-type]
     with pytest.raises(BadRequest, match="in a generator, use `async with"):
         recipes.aio.singleton("x")(ticks)  # type: ignore[arg-type]
@@ -170,7 +170,7 @@ def test_singleton_accepts_any_callable_of_the_right_kind() -> None:
 
     for awaited in (Job(), functools.partial(Job(), "x"), functools.partial(Job.__call__, Job())):
         recipes.aio.singleton("x")(awaited)
-        with pytest.raises(BadRequest, match="is no plain function"):
+        with pytest.raises(BadRequest, match="is not a plain function"):
             recipes.singleton("x")(awaited)
     recipes.aio.singleton("x")(traced)
     for plain in (functools.partial(print, "x"), print, waited_for):

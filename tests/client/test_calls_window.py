@@ -66,7 +66,7 @@ def test_queued_requests_can_time_out_or_be_abandoned_unsent() -> None:  # P9
     late = outcomes[-2].value
     assert isinstance(late, Unavailable | AcquireTimeout)
     assert not late.indefinite
-    assert "too many requests are under way" in str(late)
+    assert "too many requests are in flight" in str(late)
     sent = [message for hop in world.hops if hop.up for message in hop.messages if isinstance(message, Request)]
     assert max(request.number for request in sent) <= WINDOW + 5
     world.heal()

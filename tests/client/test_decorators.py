@@ -113,9 +113,9 @@ def test_a_decorated_function_that_calls_itself_is_refused_instead_of_waiting_fo
 
 
 def test_a_lock_refuses_a_function_for_the_other_client(client: lessor.Client) -> None:
-    with pytest.raises(lessor.BadRequest, match=r"coroutine is no plain function; .*lessor\.aio"):
+    with pytest.raises(lessor.BadRequest, match=r"coroutine is not a plain function; .*lessor\.aio"):
         client.lock("x")(coroutine)
-    with pytest.raises(lessor.BadRequest, match="print is no coroutine function"):
+    with pytest.raises(lessor.BadRequest, match="print is not a coroutine function"):
         lessor.aio.connect(client._config.endpoints).lock("x")(print)
     with pytest.raises(lessor.BadRequest, match="only a function can be decorated"):
         client.lock("x")(5)

@@ -472,7 +472,7 @@ if not child:
     assert watch.closed
     os._exit(0)
 os.read(ready[0], 1)
-line = watch._line
+line = watch._source
 lease = client.acquire("x", ttl=60)
 assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
 assert not select.select([line.waker.fileno()], [], [], 0)[0], "the child has not rung in the parent"

@@ -148,7 +148,7 @@ async def use_under_trio(use: str, client: Client) -> None:
 
 @pytest.mark.parametrize("use", USES)
 def test_trio_is_refused_at_once_with_a_remedy(node: Embedded, use: str) -> None:
-    with pytest.raises(RuntimeError, match=r"such as trio's, call the client of lessor\.connect in a thread"):
+    with pytest.raises(RuntimeError, match=r"such as trio, run the blocking client \(lessor\.connect\) in a thread"):
         trio.run(use_under_trio, use, lessor.aio.connect(node.endpoints))
 
 

@@ -80,7 +80,7 @@ FIRST_USES = {
     "watch.next(timeout=60).kind": "granted",
     "watch.close()": "None",
     "client.close() or lease.loss.name": "FORK",
-    "lessor._end_clients() or lease.loss.name": "FORK",
+    "lessor._close_clients() or lease.loss.name": "FORK",
 }
 
 ASYNCIO = """

@@ -103,7 +103,7 @@ def test_a_keeper_starts_when_sys_executable_is_a_server(service: str) -> None:
 def test_a_missing_interpreter_is_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(sys, "frozen", True, raising=False)
     monkeypatch.setattr(sys, "exec_prefix", str(tmp_path))
-    with pytest.raises(lessor.LessorError, match="there is no Python interpreter for it"):
+    with pytest.raises(lessor.LessorError, match="found no Python interpreter"):
         interpreter.python("lessor")
 
 

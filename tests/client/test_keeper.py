@@ -103,7 +103,7 @@ def test_a_keeper_stops_renewing_without_progress(node: Embedded, observer: less
     assert told in ("False expired\n", "False no progress\n"), "the latter if it was lost before it could begin"
 
 
-@pytest.mark.parametrize(("options", "text"), [({"ttl": None}, "needs a ttl"), ({"auto_renew": False}, "auto_renew")])
+@pytest.mark.parametrize(("options", "text"), [({"ttl": None}, "requires a ttl"), ({"auto_renew": False}, "auto_renew")])
 def test_a_keeper_needs_a_ttl_and_auto_renew(node: Embedded, options: dict[str, None], text: str) -> None:
     with lessor.connect(node.endpoints) as client, pytest.raises(lessor.BadRequest, match=text):
         client.acquire("x", keeper="process", **options)  # type: ignore[arg-type]
@@ -123,7 +123,7 @@ def test_a_dead_keeper_is_reaped_and_logged_and_the_parent_renews(
             return False
         with pytest.raises(ProcessLookupError):
             os.kill(lease._keeper.pid, 0)
-        return lease.release() and caplog.text.count("has ended") == 1
+        return lease.release() and caplog.text.count("has exited") == 1
 
     assert any(is_told_and_lives_on(ttl) for ttl in longer(1.0))
 
@@ -195,6 +195,6 @@ def test_progress_timeout_counts_from_when_the_keeper_is_ready(observer: lessor.
 
 def test_a_keeper_that_ends_before_it_is_ready_fails_the_acquire(observer: lessor.Client, keeper_gate: Path) -> None:
     threading.Thread(target=keeper_gate.write_text, args=("import os; os._exit(7)",)).start()
-    with pytest.raises(lessor.Unavailable, match="the keeper of 'x' ended with status 7 before it had renewed"):
+    with pytest.raises(lessor.Unavailable, match="the keeper of 'x' exited with status 7 before renewing"):
         observer.try_acquire("x", ttl=600, keeper="process")
     until(lambda: observer.describe("x") == [], "it is released")

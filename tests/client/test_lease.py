@@ -113,7 +113,7 @@ def test_a_lease_is_held_exactly_until_its_deadline(frozen: dict[str, int]) -> N
         ({"renewing": True}, Loss.UNREACHABLE, "it expired before it could be renewed"),
         ({"auto_renew": False}, Loss.EXPIRED, "it expired"),
         ({"progress_ms": 1}, Loss.NO_PROGRESS, "made no progress"),
-        ({"hold_until_ms": NOW_MS + 1}, Loss.MAX_HOLD, "as long as it may be held"),
+        ({"hold_until_ms": NOW_MS + 1}, Loss.MAX_HOLD, "reached its maximum hold time"),
     ],
 )
 def test_the_loss_reason_is_the_same_before_and_after_the_client_notices(
@@ -247,7 +247,7 @@ def test_wall_ms_converts_with_the_current_wall_clock(frozen: dict[str, int]) ->
 @pytest.mark.parametrize("gap", [dt.timedelta(seconds=-1), 5, None, "5 s"])
 def test_an_invalid_safety_gap_is_refused(gap: Any, frozen: dict[str, int]) -> None:
     for one in (lease(), view_of(described())):
-        with pytest.raises(BadRequest, match="a safety gap is a timedelta of 0 or more"):
+        with pytest.raises(BadRequest, match="the safety gap must be a non-negative timedelta"):
             one.expire_time_with_safety_gap(gap)
 
 

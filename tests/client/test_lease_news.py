@@ -194,7 +194,7 @@ def test_on_lost_ends_the_process_with_the_chosen_signal(node: Embedded, word: s
 
 
 def test_an_unknown_on_lost_action_is_refused(client: lessor.Client) -> None:
-    with pytest.raises(BadRequest, match="on_lost is a callable, 'terminate' or 'kill', not 'die'"):
+    with pytest.raises(BadRequest, match="on_lost must be a callable, 'terminate' or 'kill', got 'die'"):
         client.acquire("x", on_lost="die")  # type: ignore[arg-type]
     assert client.describe("x") == []
 
@@ -204,8 +204,8 @@ def test_an_unknown_on_lost_action_is_refused(client: lessor.Client) -> None:
     [
         ({"max_hold": 0}, "max_hold must be between 0.1 s"),
         ({"progress_timeout": 0}, "progress_timeout must be between 0.001 s"),
-        ({"progress_timeout": 5, "ttl": None}, "needs a ttl and auto_renew"),
-        ({"progress_timeout": 5, "auto_renew": False}, "needs a ttl and auto_renew"),
+        ({"progress_timeout": 5, "ttl": None}, "requires a ttl and auto_renew"),
+        ({"progress_timeout": 5, "auto_renew": False}, "requires a ttl and auto_renew"),
         ({"max_hold": "1"}, "not a str"),
     ],
 )

@@ -216,7 +216,7 @@ def test_after_a_stall_past_the_deadline_the_loss_names_the_stall(*, pushed: boo
         world.run(5)
     assert client.states[0][0] == client.now_ms - (5 if pushed else 0)
     assert states(client) == [LeaseState.LOST]
-    assert (lease.loss, lease.reason) == (Loss.EXPIRED, "it expired while this process stood still")
+    assert (lease.loss, lease.reason) == (Loss.EXPIRED, "it expired while this process was paused")
 
 
 def test_a_short_stall_is_not_given_as_the_reason() -> None:

@@ -72,11 +72,11 @@ def test_threads_sharing_a_lock_object_take_turns(client: lessor.Client) -> None
 
 def test_releasing_an_unacquired_lock_is_refused(client: lessor.Client) -> None:
     lock = client.lock("x")
-    with pytest.raises(LockMisused, match="'x' is not acquired through this lock"):
+    with pytest.raises(LockMisused, match="'x' was not acquired through this lock"):
         lock.release()
     assert lock.acquire()
     lock.release()
-    with pytest.raises(RuntimeError, match="or was released before"):
+    with pytest.raises(RuntimeError, match="or has already been released"):
         lock.release()
     assert lock.acquire()
     assert lock.lease is not None
@@ -196,7 +196,7 @@ def test_acquire_uses_the_locks_timeout_and_can_be_cancelled(client: lessor.Clie
 @pytest.mark.parametrize(
     ("how", "text"),
     [
-        ({"blocking": False, "timeout": 5}, "a timeout needs blocking=True"),
+        ({"blocking": False, "timeout": 5}, "a timeout requires blocking=True"),
         ({"timeout": -5}, "timeout must be between 0 s and"),
         ({"blocking": "yes"}, "blocking"),
     ],

@@ -15,7 +15,7 @@ from lessor.transport import waker
 from ..support.progress import without_progress
 
 PROGRAM = Path(__file__).parent / "programs" / "platforms.py"
-NO_KEEPER = 'keeper="process" needs a POSIX system; on Windows, choose a longer ttl instead'
+NO_KEEPER = 'keeper="process" requires a POSIX system; on Windows, choose a longer ttl instead'
 
 
 @pytest.mark.parametrize(("platform", "keeper"), [("darwin", "keeper"), ("win32", NO_KEEPER)], ids=["macOS", "Windows"])
@@ -29,7 +29,7 @@ def test_both_clients_work(node: Embedded, platform: str, keeper: str) -> None:
         timeout=200,
         check=False,
     )
-    assert [line for line in without_progress(done.stderr).splitlines() if "is told to end" not in line] == []
+    assert [line for line in without_progress(done.stderr).splitlines() if "terminating this process" not in line] == []
     assert done.stdout.splitlines() == ["asyncio", "blocking", keeper, "terminate"]
     assert done.returncode == -signal.SIGKILL
 

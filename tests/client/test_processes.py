@@ -113,9 +113,9 @@ def test_threads_that_outlive_the_childs_function_keep_their_leases(observer: le
 def test_pickling_a_client_lock_or_lease_is_refused_with_a_remedy(observer: lessor.Client) -> None:
     lease = observer.acquire("x")
     told: list[tuple[Any, str]] = [
-        (observer, "a client belongs to its process and cannot be pickled: connect in the other process"),
-        (observer.lock("x"), "a lock belongs .* make it in the other process"),
-        (lease, "a lease belongs .* hand over lease.ticket"),
+        (observer, "a client belongs to its process and cannot be pickled: call lessor.connect"),
+        (observer.lock("x"), "a lock belongs .* connect in the other process"),
+        (lease, "a lease belongs .* pass lease.ticket"),
         (observer.semaphore("x", 1), "a client belongs"),
         (lessor.aio.connect(observer._config.endpoints), "a client belongs"),
     ]
@@ -189,5 +189,5 @@ def test_endpoints_default_to_the_environment_variable(connect: Any, monkeypatch
             monkeypatch.delenv("LESSOR_ENDPOINTS")
         else:
             monkeypatch.setenv("LESSOR_ENDPOINTS", unset)
-        with pytest.raises(lessor.BadRequest, match="give connect\\(\\) those of the nodes, or set LESSOR_ENDPOINTS"):
+        with pytest.raises(lessor.BadRequest, match="pass them to connect\\(\\) or set LESSOR_ENDPOINTS"):
             connect()

@@ -51,7 +51,7 @@ def test_a_manually_pinged_session_lasts_as_long_as_its_pings() -> None:
     assert (str(ended), told) == ("the session ended", [told[0]])
     assert not isinstance(ping(client), Unavailable), "it goes on with a new session"
     assert len(told) == 1
-    assert told[0].startswith("the service ended the session: it heard nothing for too long")
+    assert told[0].startswith("the service ended the session: it timed out")
 
 
 def test_a_client_that_waits_for_a_lease_needs_no_manual_pings() -> None:

@@ -107,7 +107,7 @@ def test_an_out_of_memory_failure_reaches_all_callers_once_memory_is_available(
 def test_callers_do_not_hang_when_the_client_thread_dies_silently(
     client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(connection, "LOOK_S", 0.05)
+    monkeypatch.setattr(connection, "ENGINE_CHECK_INTERVAL_S", 0.05)
     monkeypatch.setattr(threading, "excepthook", lambda _: None)
     monkeypatch.setattr(client._connection.protocol, "fail_all", lambda _: 1 / 0)
     monkeypatch.setattr(client._connection.protocol, "take_output", lambda: 1 / 0)

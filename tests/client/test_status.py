@@ -63,7 +63,7 @@ def test_a_silent_node_costs_one_timeout_and_hides_no_other_node() -> None:
         endpoint = f"tcp://127.0.0.1:{silent.getsockname()[1]}"
         for timeout in longer(0.3):
             found = ask_status([endpoint, node.endpoints], timeout)
-            assert found.nodes[0] == NodeStatus(endpoint, None, f"no answer in {timeout:g} s")
+            assert found.nodes[0] == NodeStatus(endpoint, None, f"no response in {timeout:g} s")
             if found.answers:
                 return
     raise AssertionError("the other is hidden")
@@ -72,8 +72,8 @@ def test_a_silent_node_costs_one_timeout_and_hides_no_other_node() -> None:
 def test_an_answer_in_another_protocol_is_reported_as_an_error() -> None:
     """P11."""
     for frame, words in (
-        (b"\xff\xff", "another language"),
-        (encode_packet([]), "something else"),
+        (b"\xff\xff", "malformed response"),
+        (encode_packet([]), "unexpected response"),
         (encode_packet([Rejected(1, "never heard of it")]), "never heard of it"),
     ):
         with answering(frame) as endpoint:

@@ -166,7 +166,7 @@ def test_a_lease_released_by_another_client_is_lost_at_once(make: Callable[..., 
     lease = client.acquire("x")
     other._connection.request(partial(other._connection.protocol.call, Release(lease.token)))
     until(lambda: not lease.held, "the push has come")
-    assert "not held any more" in lease.lost_reason
+    assert "no longer held" in lease.lost_reason
     with pytest.raises(LeaseLost):
         lease.renew()
 

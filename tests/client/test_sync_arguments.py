@@ -67,7 +67,7 @@ INVALID_ACQUIRES = [
     pytest.param({"ttl": float("nan")}, "got nan", id="ttl that is no number"),
     pytest.param({"ttl": float("inf")}, "got inf", id="ttl without end"),
     pytest.param({"ttl": 10**400}, "604800 s", id="huge ttl"),
-    pytest.param({"ttl": "30"}, "number of seconds or a timedelta, not a str", id="ttl that is text"),
+    pytest.param({"ttl": "30"}, "number of seconds or a timedelta, got str", id="ttl that is text"),
     pytest.param({"ttl": True}, "not a bool", id="ttl that is a truth value"),
     pytest.param({"ttl": None, "detached": True}, "needs a ttl", id="detached without ttl"),
 ]
@@ -135,10 +135,10 @@ def test_renew_refuses_an_invalid_ttl(client: Client, ttl: Any, text: str) -> No
     [
         ({"endpoints": ""}, "at least one endpoint"),
         ({"endpoints": []}, "at least one endpoint"),
-        ({"endpoints": 7}, "or a list of texts such as 'tcp://127.0.0.1:7411', not 7"),
+        ({"endpoints": 7}, "or a list of strings such as 'tcp://127.0.0.1:7411', got 7"),
         ({"endpoints": 7411}, "not 7411"),
         ({"endpoints": b"tcp://127.0.0.1:7411"}, "not b'tcp"),
-        ({"endpoints": [ENDPOINT, 7411]}, "a list of texts"),
+        ({"endpoints": [ENDPOINT, 7411]}, "a list of strings"),
         ({"endpoints": "127.0.0.1:7411"}, "tcp://HOST:PORT"),
         ({"endpoints": "http://127.0.0.1:7411"}, "tcp://HOST:PORT"),
         ({"endpoints": f"{ENDPOINT},tcp://127.0.0.1:99999"}, "65531"),
@@ -364,7 +364,7 @@ def test_a_lock_of_names_from_an_iterator_can_be_entered_twice() -> None:
         for _ in range(2):
             with lock as lease:
                 assert [one.path for one in lease.resources] == [("a",), ("b",)]
-        with pytest.raises(BadRequest, match="got no name"):
+        with pytest.raises(BadRequest, match="no name given"):
             client.lock([])
 
 

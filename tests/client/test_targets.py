@@ -61,7 +61,7 @@ def test_an_error_names_a_leader_that_is_at_none_of_the_endpoints() -> None:
     taken = client.acquire(timeout_ms=0)
     world.finish(taken)
     assert isinstance(taken.value, Unavailable)
-    assert "node 3, does not answer at tcp://inside3:7411" in str(taken.value)
+    assert "node 3, is not responding at tcp://inside3:7411" in str(taken.value)
 
 
 @pytest.mark.parametrize("connects", [True, False], ids=["accepts connections", "accepts nothing"])
@@ -103,7 +103,7 @@ def test_an_error_names_a_leader_that_only_the_client_cannot_reach(connects: boo
     taken = world.client().acquire(timeout_ms=0)
     world.finish(taken)
     assert isinstance(taken.value, Unavailable)
-    assert f"node 3, does not answer at {world.service.endpoints[3]}" in str(taken.value)
+    assert f"node 3, is not responding at {world.service.endpoints[3]}" in str(taken.value)
 
 
 def test_the_client_does_not_wait_for_a_killed_leader_at_its_unreachable_address() -> None:

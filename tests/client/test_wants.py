@@ -50,7 +50,7 @@ def test_a_list_of_names_is_refused_outside_lock_all(want: Any) -> None:
 
 @pytest.mark.parametrize("name", [None, 7, b"x", ["x", b"y"], {"x"}])
 def test_an_invalid_name_is_refused(name: Any) -> None:
-    with pytest.raises(BadRequest, match="a name must be text"):
+    with pytest.raises(BadRequest, match="a name must be a string"):
         path_of(name)
 
 
@@ -61,7 +61,7 @@ def test_an_invalid_name_is_refused(name: Any) -> None:
         *((1, limit, "limit must be a whole number") for limit in (True, 1.5, "3")),
         *((count, None, "count must be between 1 and") for count in (0, -1, 2**63)),
         *((1, limit, "limit must be between") for limit in (-1, 2**63)),
-        (1, 0, "limit must be at least 1, got 0; use None for a semaphore that was created"),
+        (1, 0, "limit must be at least 1, got 0; use None for an existing semaphore"),
         (5, 4, "above the limit of 4"),
     ],
 )
@@ -89,7 +89,7 @@ def test_an_invalid_claim_is_refused_before_it_is_sent(want: Any) -> None:
 
 @pytest.mark.parametrize("nothing", [[], (), iter(())], ids=["list", "tuple", "iterator"])
 def test_an_empty_list_does_not_mean_the_whole_namespace(nothing: Any) -> None:
-    with pytest.raises(BadRequest, match="got no name"):
+    with pytest.raises(BadRequest, match="no name given"):
         resources_of(nothing)
 
 

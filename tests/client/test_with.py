@@ -157,7 +157,7 @@ def test_an_exit_that_fits_several_entries_is_refused_and_releases_nothing(clien
     with lock as own:
         in_threads(lambda: leave(lock, refused))
         assert len(refused) == 1
-        assert refused[0].startswith("'x' was entered 2 times without a `with`, and not by whoever leaves it now")
+        assert refused[0].startswith("'x' was entered 2 times without a `with`, but never by this caller")
         assert all(lease.held for lease in leases)
         lock.__exit__(None, None, None)
         assert [lease.held for lease in leases] == [True, False]
@@ -176,7 +176,7 @@ def test_of_two_exits_for_one_entry_one_is_refused(client: lessor.Client, monkey
         both.wait(60)  # each thread has found the entry before either takes it
         return take_end(entered, this)
 
-    monkeypatch.setattr(Entered, "take_end", meet)
+    monkeypatch.setattr(Entered, "claim_exit", meet)
     lease = lock.__enter__()
     in_threads(*[lambda: leave(lock, refused)] * 2)
     assert not lease.held

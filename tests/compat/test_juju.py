@@ -254,7 +254,7 @@ def test_extend_lease_gives_up_when_the_state_changes_too_quickly(juju: User) ->
             claim(juju, "redis", "redis/0", 60)
             one.step()
 
-    with pytest.raises(ServiceBusy, match="changes too quickly"):
+    with pytest.raises(ServiceBusy, match="is changing too quickly"):
         never_ends()
 
 

@@ -359,7 +359,7 @@ def test_released_locks_leave_nothing_behind(service: Service, anna: User, ben: 
         ((Resource(("a",) * 33),), "at most 32 segments, got 33"),
         ((Resource(("a", "")),), "a name must not be empty"),
         ((Resource(("a" * 1000,) * 5),), "4096 bytes"),
-        ((Resource(("a",), 7),), "7 is not a mode"),
+        ((Resource(("a",), 7),), "7 is not a valid claim mode"),
     ],
     ids=["no resources", "too many", "too deep", "an empty segment", "too long", "an unknown type"],
 )

@@ -248,8 +248,8 @@ def test_keys_and_rights_are_added_and_removed_one_by_one() -> None:
     assert len(service.state.access.rules["ann"].grants) == 2
     assert service.ask(admin, Revoke("ann", b"", (grant,))) == Done(changed=True)
     assert len(service.state.access.rules["ann"].grants) == 1
-    assert service.ask(admin, Revoke("ann", b"", ())) == Done(changed=True)
-    assert service.ask(admin, Revoke("ann", b"", ())) == Done(changed=False)
+    assert service.execute(admin, Revoke("ann", b"", ())) == Done(changed=True)
+    assert service.execute(admin, Revoke("ann", b"", ())) == Done(changed=False)
     assert list(service.state.access.rules) == ["eve"]
 
 

@@ -132,7 +132,7 @@ def test_a_claim_for_all_free_units_must_be_alone_and_must_not_wait() -> None:
     free = Resource(("s",), Mode.COUNT, ALL_FREE)
     check(replace(CLAIM, resources=(free,)))
     for wrong in (replace(CLAIM, resources=(free,), wait_ms=1), replace(CLAIM, resources=(Resource(("x",)), free))):
-        with pytest.raises(BadRequest, match="all free units must have one resource and no time to wait"):
+        with pytest.raises(BadRequest, match="all free units must have one resource and must not wait"):
             check(wrong)
 
 
@@ -288,7 +288,7 @@ A = ("a",)
 @pytest.mark.parametrize(
     ("resources", "field"),
     [
-        ([Resource(A, 4)], "4 is not a mode"),
+        ([Resource(A, 4)], "4 is not a valid claim mode"),
         ([Resource(A, Mode.COUNT, 0)], f"count must be between 1 and {MOST}, got 0"),
         ([Resource(A, Mode.COUNT, MOST + 1)], f"count must be between 1 and {MOST}, got {MOST + 1}"),
         ([Resource(A, Mode.COUNT, 3, 2)], "a count of 3 is above the limit of 2"),
@@ -347,7 +347,7 @@ def test_a_default_ttl_is_no_longer_than_the_maximum() -> None:
         ((), (), "needs a check or a step"),
         ((TokenHeld(1),) * 65, (), "at most 64 checks, got 65"),
         ((), tuple(Pin("n", A, str(number)) for number in range(65)), "at most 64 steps, got 65"),
-        ((TokenHeld(-1),), (), "the number of a token must be between 0"),
+        ((TokenHeld(-1),), (), "a token number must be between 0"),
         ((HeldBy("n", A, ""),), (), "a holder's name must not be empty"),
         ((RegisterIs("n", ("",), 0),), (), "a name must not be empty"),
         ((), (replace(PUT, data=b"x" * 70_000),), "at most 65536 bytes, got 70000"),
@@ -382,16 +382,16 @@ def test_steps_that_change_different_things_can_be_combined() -> None:
         (AttachSession(1, KEY, 0, 1000, ""), f"attach number must be between 1 and {limits.ATTACHES_MAX}, got 0"),
         (AttachSession(1, KEY, limits.ATTACHES_MAX + 1, 1000, ""), f"between 1 and {limits.ATTACHES_MAX}"),
         (AttachSession(1, b"short", 1, 1000, ""), "a session key must have 16 bytes, got 5"),
-        (EndSession(-1), "the number of a session must be between 0"),
+        (EndSession(-1), "a session number must be between 0"),
         (ListRecords("locks", "", 0, 10), "must be one of namespaces, sessions, .*got 'locks'"),
         (ListRecords("pins", "", 0, limits.LIST_PAGE_MAX + 1), "page size must be between 1 and 500"),
         (ReadEvents("", A, below=False, after=0, limit=1), "a path needs a namespace"),
         (ReadEvents("n", A, below=False, after=0, limit=0), "page size must be between 1 and 500, got 0"),
         (replace(CLAIM, max_hold_ms=1), "maximum hold must be between 0.1 s"),
-        (replace(CLAIM, chain=-1), "the number of a chain must be between 0"),
+        (replace(CLAIM, chain=-1), "a chain number must be between 0"),
         (PurgeRegisters("n", A, below=True, version=3), "a version can be given only for a single register"),
         (PurgeRegisters("", (), below=True), "a namespace must not be empty"),  # the rules of keys are stored there
-        (Allow("ann", b"", (), bytes_max=limits.STATE_BYTES_MAX + 1), "the quota of bytes must be between 0 and"),
+        (Allow("ann", b"", (), bytes_max=limits.STATE_BYTES_MAX + 1), "the bytes quota must be between 0 and"),
         (KeepAlive((1, 1, 0, 0)), "only a gateway merges pings"),
     ],
 )

@@ -62,7 +62,7 @@ PINNED = """
 3 Promise ballot node from_slot votes next_page truncated_upto
 4 Accept ballot slot entry chosen_upto
 5 Accepted ballot node slot
-6 Refuse ballot node promised
+6 Nack ballot node promised
 7 PreVote ballot node
 8 PreVoteAnswer ballot node granted highest
 9 Heartbeat ballot chosen_upto steps_down successor
@@ -73,9 +73,9 @@ PINNED = """
 14 SnapshotChunk node slot offset total data
 15 LostJournal node incarnation
 16 KnownVersion node version
-17 JournalMark life position
-18 Compare node life
-19 Remembered node life marks
+17 JournalMark boot commits
+18 PositionQuery node boot
+19 PositionReport node boot positions
 20 Greeting cluster_name to_node to_incarnation age_ms incarnation settings obstacle
 21 ChangeCheck node attempt members subject applied_upto
 22 ChangeReport node attempt incarnation joined cluster_name epoch applied_upto probes configured
@@ -95,7 +95,7 @@ PINNED = """
 47 Release token
 48 Describe namespace path
 49 ListClaims namespace after limit
-50 Command tag session number acked_below operation strict proof who limited address
+50 Command tag session number acked_below operation strict proof key_name limited address
 51 AttachSession session key attach timeout_ms description new_key
 52 KeepAlive pings
 53 Amend claim count to_read wait_ms new_data data
@@ -107,21 +107,21 @@ PINNED = """
 59 Pin namespace path entity
 60 SessionOpened session expires_at_ms attach claims upto
 61 SessionClosed released
-62 ClaimStatus claim phase token expires_at_ms waiters_ahead ttl_ms hold_until_ms why cause by pinned units
+62 ClaimStatus claim phase token expires_at_ms waiters_ahead ttl_ms hold_until_ms reason cause taken_over_by pinned units
 63 Pong expires_at_ms claims
-64 Denied holder token expires_at_ms why namespace paths lapsed
-65 Cancelled was
+64 Denied holder token expires_at_ms reason namespace paths tombstones
+65 Cancelled previous_phase
 66 Renewed expires_at_ms
 67 NotHeld
 68 Released
-69 Failed code detail facts
+69 Failed code message details
 70 ClaimInfo claim namespace path phase holder session token ttl_ms since_ms expires_at_ms detached data resources \
 hold_until_ms
-71 ClaimPage claims waiting upto revision about
+71 ClaimPage claims waiting upto revision path_info
 90 Event revision slot clock_ms kind namespace path claim token session holder expires_at_ms others why wall_ms \
 cause who address
 110 Request session number acked_below operation proof
-111 Answer number clock_ms result cluster
+111 Response number clock_ms result cluster
 112 Redirect number leader endpoint indefinite epoch members
 113 Busy number
 114 Rejected number reason
@@ -134,23 +134,23 @@ joined_as epoch refusal incarnation last_token progress conditions
 119 SessionStolen session attach
 120 StateHeader applied_upto clock_ms base_ms term last_token last_claim last_session revision last_item version \
 cluster members
-121 KeptReply number result
+121 CachedReply number result
 122 SessionRecord session key timeout_ms description expires_at_ms acked_below refused_below replies namespace \
 attach owner
 123 ClaimRecord claim namespace resources holder data session detached ttl_ms since_ms token ends_at_ms max_hold_ms \
 hold_until_ms chain watermark owner
-124 LapsedRecord number claim namespace resources holder token since_ms ended_at_ms closed_until_ms why cause owner
+124 TombstoneRecord number claim namespace resources holder token since_ms ended_at_ms closed_until_ms why cause owner
 125 SemaphoreRecord number namespace path limit data owner
 126 PinRecord number namespace path entities owner
 127 RegisterRecord number namespace path version token data owner
 128 NamespaceRecord number name config
 129 Announce version
-131 Lapsed claim holder token since_ms ended_at_ms closed_until_ms why cause
-132 About limit ephemeral units data version pins lapsed
+131 Tombstone claim holder token since_ms ended_at_ms closed_until_ms reason cause
+132 PathInfo limit ephemeral units data version pins tombstones
 133 KeptAlive expires_at_ms
 134 Done changed
 135 ChainLink holder namespace path token
-136 DeadlockDetected circle left_out
+136 DeadlockDetected cycle omitted
 137 Register version token data
 138 VersionDiffers version
 139 Valid claim
@@ -162,8 +162,8 @@ hold_until_ms chain watermark owner
 145 RecordPage records upto
 146 EventPage events upto missed_upto
 147 Transacted results
-148 Declined part index reason facts
-149 Facts about name numbers
+148 Declined part index reason details
+149 Details kind name numbers
 150 Unpin namespace path entity
 151 NamespaceConfig default_ttl_ms ttl_max_ms session_grace_ms lock_delay_ms claims_max
 152 CreateNamespace name config
@@ -183,11 +183,11 @@ hold_until_ms chain watermark owner
 166 ReadEvents namespace path below after limit
 167 EndSession session
 168 Upgrade version cluster voters
-169 Member node endpoint heard unreached joined_as incarnation
+169 MemberStatus node endpoint heard unreached joined_as incarnation
 170 ResizeSemaphore namespace path limit
 171 TransferLeadership number successor
 172 Voter node endpoint incarnation since
-173 Members epoch voters who address
+173 Members epoch voters key_name address
 174 ChangeMember number kind node endpoint incarnation epoch
 175 InitCluster number tokens_above
 185 FetchBackup number slot offset
@@ -207,9 +207,9 @@ hold_until_ms chain watermark owner
 """Codes used on disk and on the wire. Lines may be added, but a released code never changes its meaning."""
 
 RELEASED = {
-    "StateHeader": 9, "Batch": 3, "Event": 13, "Command": 7, "Request": 5, "Answer": 3, "Notice": 3, "StatusAnswer": 21,
-    "ClaimStatus": 8, "Failed": 2, "Denied": 4, "Declined": 3, "LapsedRecord": 10, "SessionRecord": 10,
-    "ClaimRecord": 15, "Lapsed": 7, "ClaimInfo": 14, "SessionOpened": 5, "About": 7, "HeartbeatAnswer": 3,
+    "StateHeader": 9, "Batch": 3, "Event": 13, "Command": 7, "Request": 5, "Response": 3, "Notice": 3, "StatusAnswer": 21,
+    "ClaimStatus": 8, "Failed": 2, "Denied": 4, "Declined": 3, "TombstoneRecord": 10, "SessionRecord": 10,
+    "ClaimRecord": 15, "Tombstone": 7, "ClaimInfo": 14, "SessionOpened": 5, "PathInfo": 7, "HeartbeatAnswer": 3,
     "Heartbeat": 2, "Redirect": 4,
 }  # fmt: skip
 """The number of fields in the first release, for types that have grown since or may grow."""

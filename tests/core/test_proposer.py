@@ -145,7 +145,7 @@ class Rule:
         if is_new or self.response_is_due:
             self.sends.append(to_proposer(message.ballot.node, HeartbeatAnswer(message.ballot, NODE, self.applied)))
 
-    def heartbeatanswer(self, message: HeartbeatAnswer) -> None:
+    def heartbeatresponse(self, message: HeartbeatAnswer) -> None:
         """It is only counted."""
 
     def prevote(self, message: PreVote) -> None:
@@ -161,7 +161,7 @@ class Rule:
         response = PreVoteAnswer(message.ballot, NODE, granted, self.highest)
         self.sends.append(to_proposer(message.node, response))
 
-    def prevoteanswer(self, message: PreVoteAnswer) -> None:
+    def prevoteresponse(self, message: PreVoteAnswer) -> None:
         """One grant makes two of three, and phase 1 starts with the local acceptor alone."""
         self.see(message.highest)
         if (
@@ -194,7 +194,7 @@ class Rule:
             self.stage, self.leader = Stage.LEADER, self.ballot
             self.sends += announcements("leader", self.ballot)
 
-    def refuse(self, message: Refuse) -> None:
+    def nack(self, message: Refuse) -> None:
         """A nack for the current ballot ends the attempt."""
         self.see(message.promised)
         if self.preparing and message.ballot == self.ballot:

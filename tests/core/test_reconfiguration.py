@@ -175,7 +175,7 @@ def test_a_change_ends_with_the_term():
     network.start(4, 4)
     network.run(5_000)
     assert not network.to_proposer
-    assert network.send(ADD).refusal == "node 1 does not lead"
+    assert network.send(ADD).refusal == "node 1 is not the leader"
 
 
 def test_a_node_without_a_key_is_refused():

@@ -262,7 +262,7 @@ def test_a_merged_ping_acknowledges_responses_like_a_single_one() -> None:  # P1
 
 
 def test_merged_pings_with_a_wrong_field_count_are_corrupt() -> None:
-    with pytest.raises(Corrupt, match="in fours"):
+    with pytest.raises(Corrupt, match="in groups of four"):
         Service().ask(0, KeepAlive((1, 2, 3)))
 
 

@@ -114,7 +114,7 @@ def test_the_next_process_starts_at_once_when_the_holder_stops(start: Start, num
     second.prints("waiting for x")
     started_at = time.monotonic()
     assert first.stop(number) == 0
-    assert first.lines[-2:] == ["the lock is released", "stopped"]
+    assert first.lines[-2:] == ["released the lock", "stopped"]
     second.prints("working with token 2")
     assert time.monotonic() - started_at < TTL_S / 2
     assert second.stop() == 0
@@ -134,8 +134,8 @@ def test_the_example_waits_again_after_its_lock_was_broken(start: Start, node: E
     child.prints("working with token 1")
     with lessor.connect(node.endpoints, "n") as client:
         client.break_lease(1, "a test")
-    child.prints("the lock is released")
-    child.prints("trying again: .*")
+    child.prints("released the lock")
+    child.prints("retrying: .*")
     child.prints("working with token 2")
     assert child.stop() == 0
 
@@ -207,7 +207,7 @@ def test_only_one_host_runs_the_job(start: Start) -> None:
     ended = sorted(child.process.wait(TIMEOUT_S) for child in children)
     assert ended == [0, 1, 1]
     late = start("singleton_job", "--min-hold", 600)
-    late.prints("skipped: another host runs the job, or has just run it")
+    late.prints("skipped: another host is running the job or has just run it")
     assert late.process.wait(TIMEOUT_S) == 1
 
 

@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from lessor.cli.app import build_parser
-from lessor.cli.commands.config import load
+from lessor.cli.config import load
 from lessor.core import limits
 from lessor.core.diagnostics.capacity import DISK_LOW
 from lessor.core.effects import Role

@@ -132,7 +132,7 @@ def test_a_node_that_lost_its_disk_waits_to_be_replaced(
 
     for host in hosts:
         host.start()
-    assert "is founded" in succeed("init")
+    assert " initialized" in succeed("init")
     with lessor.connect(list(endpoints.values()), key=key) as client:
         token = client.acquire("x", ttl=600, detached=True, timeout=60).token
 
@@ -140,7 +140,7 @@ def test_a_node_that_lost_its_disk_waits_to_be_replaced(
     lost.close()
     shutil.rmtree(lost.data)
     lost.start()
-    assert "exists already" in succeed("init")
+    assert "already exists" in succeed("init")
     with lessor.connect(list(endpoints.values()), key=key) as client:
         assert client.acquire("y", ttl=60, timeout=60).token > token
     assert not lost.probe("readyz"), "a supervisor must not count a node without a vote towards the majority"

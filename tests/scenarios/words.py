@@ -20,7 +20,7 @@ from lessor.core.wire.results import ClaimInfo, ClaimPhase, ClaimStatus
 
 NAMESPACE: Final = "default"
 DEFAULTS: Final = {"namespace": NAMESPACE}
-NOISE: Final = frozenset({"tag", "acked_below", "node", "revision", "incarnation", "detail", "proof"})
+NOISE: Final = frozenset({"tag", "acked_below", "node", "revision", "incarnation", "message", "proof"})
 TYPE_NOISE: Final[dict[type, frozenset[str]]] = {
     Event: frozenset({"slot", "clock_ms", "claim"}),
     SnapshotChunk: frozenset({"total", "data"}),  # the size of a snapshot is of no interest in a scenario
@@ -91,7 +91,7 @@ def _fields(value: Any) -> Iterator[str]:
     quiet = NOISE | TYPE_NOISE.get(type(value), frozenset())
     for field in dataclasses.fields(value):
         item, name = getattr(value, field.name), field.name
-        if name in ("phase", "was"):
+        if name in ("phase", "previous_phase"):
             yield ClaimPhase(item).name.lower()
         elif name == "granted" and not item:
             yield "denied"

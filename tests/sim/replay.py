@@ -19,7 +19,7 @@ from lessor.core.wire.commands import QUERIES
 from lessor.core.wire.entries import Batch
 
 PER_NODE_PREFIXES = (
-    "CONNECTIONS_ ELECTION_ EVENTS_KEPT FETCH_ GATEWAY_ HEARTBEAT_ HELD_BACK_ JOURNAL_ LEADER_ PAGE_ PINGS_FOLDED_ "
+    "CONNECTIONS_ ELECTION_ EVENTS_KEPT FETCH_ GATEWAY_ HEARTBEAT_ DEFERRED_MESSAGES_ JOURNAL_ LEADER_ PAGE_ PINGS_FOLDED_ "
     "PROPOSER_ RETRANSMIT_ SAVE_ SLOTS_ SNAPSHOT_ SUMMARY_ WINDOW_"
 ).split()
 """Prefixes of the limits that each node may have for itself."""

@@ -87,7 +87,7 @@ with DataDirectory(sys.argv[1], ALICE) as directory, directory.open_lease_tables
             keys = [(slot * 100 + index).to_bytes(16, "big") for index in range(50)]
             commands = [encode(Command(1, 0, 0, 0, OpenSession(key, 500, "x" * 200))) for key in keys]
             state.apply(slot, Batch(term, elapsed_ms, tuple(commands)))
-            tables.save_some(state, 40)
+            tables.save_partial(state, 40)
             report("slice")
         digest = hashlib.sha256(state.snapshot()).hexdigest()
         report("saving", digest)

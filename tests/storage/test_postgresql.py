@@ -163,7 +163,7 @@ import sys
 from lessor.storage.directory import DataDirectory
 from lessor.storage.postgresql_url import PostgresqlUrl
 from tests.storage.histories import ALICE, vote
-with DataDirectory(sys.argv[1], ALICE, store=PostgresqlUrl.read(sys.argv[2])) as directory:
+with DataDirectory(sys.argv[1], ALICE, store=PostgresqlUrl.parse(sys.argv[2])) as directory:
     with directory.open_journal() as journal:
         for slot in range(1, 10**9):
             journal.commit([vote(slot)])

@@ -6,12 +6,12 @@ _WAITS = re.compile(
     r"""^(?:
     (?:[-\d]+T[:.\d]+Z\ warning\ +)?waiting\ for\ the\ lock\ service\ at\ .+\ for\ [1-9]\d*\ s:\ .+;\ still\ trying
     | lessor\ (?:lock|hold):\ waiting\ for\ '.+':\ .+
-    | lessor\ (?:lock|hold):\ '.+'\ was\ granted\ after\ .+,\ with\ token\ \d+
+    | lessor\ (?:lock|hold):\ acquired\ '.+'\ after\ .+\ with\ token\ \d+
     )\n""",
     re.MULTILINE | re.VERBOSE,
 )
 _OUTAGES = re.compile(
-    r"^(?:lessor watch: no (?:node answers at|leader is known)\b.*\n)+(?:lessor watch: watching\n)?", re.MULTILINE
+    r"^(?:lessor watch: no (?:response from|leader is known)\b.*\n)+(?:lessor watch: watching\n)?", re.MULTILINE
 )
 
 

@@ -126,11 +126,11 @@ class Target:
         assert self.feed.next(0) is None
 
     def memory(self, field: str = "VmRSS") -> int:
-        lines = Path(f"/proc/{self.cluster.pid_of(1)}/status").read_text(encoding="ascii").splitlines()
+        lines = Path(f"/proc/{self.cluster.pid(1)}/status").read_text(encoding="ascii").splitlines()
         return next(int(line.split()[1]) * 1024 for line in lines if line.startswith(f"{field}:"))
 
     def forget_peak(self) -> None:
-        Path(f"/proc/{self.cluster.pid_of(1)}/clear_refs").write_text("5", encoding="ascii")
+        Path(f"/proc/{self.cluster.pid(1)}/clear_refs").write_text("5", encoding="ascii")
 
     def status(self) -> StatusAnswer:
         return status_of(self.endpoint)
@@ -177,7 +177,7 @@ def check_node_unchanged(target: Target) -> None:
     assert (status.sessions, status.held, status.waiting) == (1, 0, 0)
     assert target.memory() < 50 * MB + MEMORY_KEPT_MAX
     target.worker.close()
-    log = target.cluster.log_of(1).read_text(encoding="utf-8")
+    log = target.cluster.log_path(1).read_text(encoding="utf-8")
     assert "Traceback" not in log
     assert len(log) < 100_000, "a log line for every invalid packet could fill the disk"
     assert target.cluster.stop(1) == os.EX_OK

@@ -54,7 +54,7 @@ def test_connected_clients_are_served_when_descriptors_run_short(node: "subproce
     with lessor.connect(endpoint, request_timeout=60) as client, make_context() as context:
         lease = client.acquire("held", ttl=60)
         clients: list[Dealer] = [dealer(context, endpoint) for _ in range(CLIENTS)]
-        read_until(node, "file descriptors run short")
+        read_until(node, "file descriptors are running out")
 
         waiting, looks = list(clients), itertools.count(1)
 
@@ -80,7 +80,7 @@ def test_status_reports_a_node_without_free_descriptors(node: "subprocess.Popen[
     with make_context() as context:
         clients = [dealer(context, endpoint) for _ in range(DESCRIPTORS - DESCRIPTORS // 8 - 40)]
         until(lambda: clients[-1].poll(0, zmq.POLLOUT), "the clients to be connected")
-        while "run short" not in "".join(new_output(node)):
+        while "are running out" not in "".join(new_output(node)):
             clients.append(dealer(context, endpoint))
             until(lambda: clients[-1].poll(0, zmq.POLLOUT), "one more client to be connected")
 

@@ -278,7 +278,7 @@ def test_expiring_a_session_passes_its_leases_on(three: Cluster) -> None:
     waiting.join()
     assert granted[0].token > leases[2].token
     until(lambda: not any(lease.held for lease in leases), "the loss of all leases")
-    assert {lease.lost_reason for lease in leases} == {"the service says that it is not held any more"}
+    assert {lease.lost_reason for lease in leases} == {"the service reports that it is no longer held"}
     assert granted[0].held
     assert [view.name for view in client.leases()] == ["job"]
     again = client.acquire("other", timeout=60)  # the client continues with a new session

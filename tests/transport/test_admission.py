@@ -74,7 +74,7 @@ def test_the_end_of_the_descriptor_shortage_is_logged(
             "the connection to be closed",
             every=0.002,
         )
-    assert "file descriptors run short" in caplog.text
+    assert "file descriptors are running out" in caplog.text
     assert "enough" not in caplog.text
     limits.append(PLENTY)
     until(

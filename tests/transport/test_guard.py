@@ -415,7 +415,7 @@ def test_a_connection_that_sends_much_more_than_is_read_is_closed(
             assert sent < 4 * limits.UNREAD_MEMORY_MAX, "the connection is not closed"
             port.turn()
         assert port.counts["connections_flooding"] == 1
-        assert "still to be read" in port.counts.texts[0]
+        assert "still unread" in port.counts.texts[0]
         assert sent > guard_module.AHEAD_BYTES
         assert port.guard._admission.closed, "nobody can connect and send as much again"
         other.send(zmtp_frame(b"still served"))

@@ -38,7 +38,7 @@ def test_a_private_file_that_others_can_read_is_refused(keys: Path, caplog: pyte
     file.chmod(0o640)
     with caplog.at_level(logging.WARNING):
         assert read_client(file).name == "alice"
-    assert "the group of the private key" in caplog.text
+    assert "is readable by its group" in caplog.text
     file.chmod(0o604)
     with pytest.raises(BadRequest, match=f"every user of this machine can read .* run: chmod 600 {file}"):
         read_client(file)
@@ -46,7 +46,7 @@ def test_a_private_file_that_others_can_read_is_refused(keys: Path, caplog: pyte
 
 def test_a_key_is_not_overwritten_unless_asked_to(keys: Path) -> None:
     before = (keys / "alice.pub").read_text()
-    with pytest.raises(BadRequest, match="has a key 'alice'; --replace makes a new one"):
+    with pytest.raises(BadRequest, match="has a key 'alice'; --replace generates a new one"):
         make_key(keys, "alice")
     assert (keys / "alice.pub").read_text() == before
     _, new = make_key(keys, "alice", replace=True)
@@ -55,18 +55,18 @@ def test_a_key_is_not_overwritten_unless_asked_to(keys: Path) -> None:
 
 @pytest.mark.parametrize("name", ["", "-x", "../x", "a/b", "a b", "ä", "x" * 65, ".hidden"])
 def test_invalid_key_name_is_refused(tmp_path: Path, name: str) -> None:
-    with pytest.raises(BadRequest, match="the name of a key must have 1 to 64"):
+    with pytest.raises(BadRequest, match="the name of a key must be 1 to 64"):
         make_key(tmp_path, name)
     assert not list(tmp_path.iterdir())
 
 
 def test_a_client_needs_the_key_of_the_service(tmp_path: Path) -> None:
-    with pytest.raises(BadRequest, match="has no key of the service; make it first with `lessor keys new service`"):
+    with pytest.raises(BadRequest, match="has no service key; create it first with `lessor keys new service`"):
         make_key(tmp_path, "alice")
     _, service = make_key(tmp_path / "there", "service")
     private, _ = make_key(tmp_path, "alice", services=[service])
     assert len(read_client(private).services) == 1
-    with pytest.raises(BadRequest, match="has no public key of the service"):
+    with pytest.raises(BadRequest, match="lacks the service's public key"):
         read_client(tmp_path / "there/service.key")
 
 
@@ -93,9 +93,9 @@ def test_errors_never_reveal_file_contents(keys: Path) -> None:
 @pytest.mark.parametrize(
     ("missing", "reason"),
     [
-        ("service.key", "no private key 'service'; make it with `lessor keys new service`"),
-        ("node-1.key", "no private key 'node-1'; make it with `lessor keys new node-1`"),
-        ("node-1.pub", "no public key of node 1, node-1.pub"),
+        ("service.key", "no private key 'service'; create it with `lessor keys new service`"),
+        ("node-1.key", "no private key 'node-1'; create it with `lessor keys new node-1`"),
+        ("node-1.pub", "no public key for node 1, node-1.pub"),
     ],
 )
 def test_a_node_says_which_key_is_missing(keys: Path, missing: str, reason: str) -> None:
@@ -142,7 +142,7 @@ def public_key(private: Path) -> str:
         (lambda path: path.symlink_to(path.name), "cannot read the key"),
         (os.mkfifo, "is not a regular file"),
         (Path.mkdir, "is not a regular file"),
-        (lambda path: path.write_bytes(b"\xff"), "is not a key of lessor"),
+        (lambda path: path.write_bytes(b"\xff"), "is not a key file"),
     ],
 )
 def test_a_bad_file_is_logged_once_and_affects_no_other(
@@ -220,7 +220,7 @@ def test_only_a_node_without_state_needs_the_keys_of_all_members(keys: Path, cap
     directory = KeyDirectory(keys, 1)
     directory.require([1])
     assert not caplog.text
-    with pytest.raises(BadRequest, match="no public key of node 2"):
+    with pytest.raises(BadRequest, match="no public key for node 2"):
         directory.require([1, 2])
     directory.require([1, 2], has_state=True)
     assert "node-2.pub: copy it there, unless that node was removed" in caplog.text

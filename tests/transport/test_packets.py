@@ -75,9 +75,9 @@ BAD: dict[str, tuple[Any, str]] = {
     "no version": ([[GOOD]], "another"),
     "an older version": (
         [VERSION - 1, [GOOD]],
-        f"speaks version {VERSION} of the protocol, and the packet has another",
+        f"speaks version {VERSION} of the protocol, but the packet uses another",
     ),
-    "a newer version": ([VERSION + 1, [GOOD]], f"speaks version {VERSION} of the protocol, and the packet has another"),
+    "a newer version": ([VERSION + 1, [GOOD]], f"speaks version {VERSION} of the protocol, but the packet uses another"),
     "a newer version of another shape": ([VERSION + 1, {"what": "ever"}, 1, 2], "another"),
     "a version that is true": ([True, [GOOD]], "another"),
     "a version that is a float": ([float(VERSION), [GOOD]], "another"),

@@ -42,7 +42,7 @@ def test_a_base_is_not_offered_while_one_of_its_ports_is_taken(base: int) -> Non
     for offset in range(limits.PORTS_PER_NODE):
         with (
             socket.create_server((HOST, base + offset)),
-            pytest.raises(AddressInUse, match="1 times 5 consecutive free ports"),
+            pytest.raises(AddressInUse, match="1 x 5 consecutive free ports"),
         ):
             free_base_port()
     with pytest.raises(AddressInUse):

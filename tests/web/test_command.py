@@ -131,7 +131,7 @@ def test_the_access_token_is_read_from_a_private_file(service: str, tmp_path: Pa
 
 @pytest.mark.parametrize("address", ["0.0.0.0", "::", "192.0.2.7", "2001:db8::7"])
 def test_a_public_address_without_a_token_causes_a_warning(address: str) -> None:
-    assert "give --access-token-file or LESSOR_ACCESS_TOKEN" in exposure(address, None)
+    assert "set --access-token-file or LESSOR_ACCESS_TOKEN" in exposure(address, None)
     assert exposure(address, "t0ken-of-the-tests") == exposure("127.0.0.1", None) == exposure("::1", None) == ""
 
 
@@ -140,7 +140,7 @@ def test_a_port_in_use_is_reported(service: str) -> None:
         port = address.rpartition(":")[2]
         result = finish(lessor_process("web", "--endpoints", service, "--port", port))
     assert result == Done(exit_codes.FAILED, "", result.err)
-    assert f"cannot listen at 127.0.0.1 port {port}: Address already in use; choose another" in result.err
+    assert f"cannot listen on 127.0.0.1 port {port}: Address already in use; choose another" in result.err
 
 
 @pytest.mark.parametrize("missing", ["starlette", "uvicorn", "websockets"])

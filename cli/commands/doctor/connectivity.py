@@ -46,7 +46,7 @@ def _diagnose_endpoint(cluster: ProbedCluster, node: NodeStatus) -> Finding:
     elif node.error == UNREACHED:
         cause = "connection refused or host unreachable"
         remedy = f"start the node, open port {parse(endpoint)[1]} to this machine, or correct the endpoint"
-    elif node.error.startswith("no answer"):
+    elif node.error.startswith("no response"):
         cause = f"{node.error}, so either the node is hung or a firewall is dropping packets"
         remedy = f"check the node's log, or open port {parse(endpoint)[1]} to this machine"
     elif "another service key" in node.error:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from ...linux import adopt_orphans, ask_to_die_with_parent
+from ....transport.prctl import adopt_orphans, set_parent_death_signal
 
 KILL_ROUNDS_MAX: Final = 20
 """How many times to rescan for processes that were forked while the others were being killed."""
@@ -50,7 +50,7 @@ class Command:
         def prepare() -> None:
             # This runs between fork and exec in a multithreaded process, so it must not take any locks.
             restore_signals()
-            ask_to_die_with_parent()
+            set_parent_death_signal()
             if os.getppid() != parent:
                 os._exit(1)
 

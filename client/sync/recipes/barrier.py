@@ -29,7 +29,7 @@ class Barrier:
 
     def __init__(self, client: LeaseClient, name: Name, parties: int, *, ttl: Duration | None = 30.0) -> None:
         self._client = client
-        self._parties = check_count("the parties of a barrier are", parties)
+        self._parties = check_count("parties", parties)
         self._ttl = ttl
         self._gate, self._presence = under(name, "gate"), under(name, "here")
         checked(self._gate, ttl)

@@ -32,7 +32,7 @@ def test_a_group_exists_before_and_after_its_members(one: lessor.Client, other: 
 def test_a_member_name_is_unique_in_its_group(one: lessor.Client, other: lessor.Client) -> None:
     group, same = one.group("web"), other.group("web")
     group.create()
-    with group.join("a"), pytest.raises(MemberExists, match="'a' is a member of <Group 'web'> already"):
+    with group.join("a"), pytest.raises(MemberExists, match="'a' is already a member of <Group 'web'>"):
         same.join("a")
     with same.join("a"):
         pass

@@ -99,7 +99,7 @@ def test_a_job_can_access_its_lease(one: lessor.Client, background: Callable[...
         return [ask(), one.singleton("inner")(ask)(), ask()]
 
     assert outer() == [("outer", True), ("inner", True), ("outer", True)]
-    with pytest.raises(lessor.LockMisused, match="no singleton runs here"):
+    with pytest.raises(lessor.LockMisused, match="outside a singleton job"):
         job_lease()
     with pytest.raises(lessor.LockMisused):
         one.singleton("job")(lambda: background(job_lease).result(SOON_S))()

@@ -40,7 +40,7 @@ def _identity_ignored() -> Iterator[None]:
 def _earlier_state_not_noticed() -> Iterator[None]:
     def wrap(original: Any) -> Any:
         def judge(self: Origin, cluster: int, clock_ms: int, **kwargs: Any) -> Verdict:
-            return original(self, cluster, clock_ms, **kwargs | {"asked_at_ms": 0})  # type: ignore[no-any-return]
+            return original(self, cluster, clock_ms, **kwargs | {"min_clock_ms": 0})  # type: ignore[no-any-return]
 
         return judge
 
