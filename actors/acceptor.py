@@ -11,20 +11,20 @@ from typing import Any
 
 from ..core.ballot import Ballot
 from ..core.effects import Role
-from ..core.histogram import MILLISECONDS, Histogram
-from ..core.paxos.rollback import UNKNOWN_MARK, ComparingAcceptor, next_life, restore_heard
+from ..core.histogram import LATENCY_BOUNDS_MS, Histogram
+from ..core.paxos.rollback import UNKNOWN_POSITION, ComparingAcceptor, load_peer_positions, next_boot
 from ..core.wire.codec import INT_MAX
-from ..core.wire.messages import JournalMark
+from ..core.wire.messages import JournalPosition
 from ..storage.directory import DataDirectory
 from ..storage.journal import Journal
-from ..storage.write_ahead_log import log_of
+from ..storage.write_ahead_log import wal_path
 from ..transport.clock import awake_ns
 from ..transport.sockets import Socket
 from .base import SavedState, Shell, Supervisor
 from .inbox import Batch
 from .links import Links
 
-LOOK_EVERY_MS = 5_000
+PROBE_INTERVAL_MS = 5_000
 """How often to check the disk and the reachability of peers."""
 
 SLOW_COMMIT_US = 10_000
@@ -57,7 +57,7 @@ class AcceptorShell(Shell):
         self.directory = directory
         self.applied_upto, self.snapshot_upto, self.version, self.membership = saved_state
         self.journal: Journal | None = None
-        self.commit_ms = Histogram(MILLISECONDS)
+        self.commit_ms = Histogram(LATENCY_BOUNDS_MS)
         """Commit latency, including the fsync."""
         self._recent_commits_us: deque[int] = deque(maxlen=LATENCY_WINDOW)
 
@@ -65,8 +65,12 @@ class AcceptorShell(Shell):
         """Open the journal and restore the core from it. Return the promised ballot."""
         self.journal = self.directory.open_journal()
         state = self.journal.reconcile(self.journal.load(), self.applied_upto, self.snapshot_upto)
-        restore_heard(
-            self.links.headers, state.heard, self.membership, state.promised, self.links.admission.incarnation_of
+        load_peer_positions(
+            self.links.headers,
+            state.peer_positions,
+            self.membership,
+            state.promised,
+            self.links.admission.incarnation_of,
         )
         self.core = ComparingAcceptor(
             self.links.sender.node,
@@ -76,17 +80,17 @@ class AcceptorShell(Shell):
             truncated_upto=state.truncated_upto,
             watermark=state.watermark,
             applied_upto=self.applied_upto,
-            life=next_life(state.lives, random.random()),  # noqa: S311 - not a secret
-            lives=state.lives,
+            boot=next_boot(state.boots, random.random()),  # noqa: S311 - not a secret
+            boots=state.boots,
             position=state.position,
             peers=self.links.headers,
             version=self.version,
         )
         self.links.connect(Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER)
-        self.inbox.call_regularly(self.links.follow)
-        self.inbox.read_from(self.port, self.links.reader(self.port, Role.ACCEPTOR, self.guard(self.port)))
-        self.links.headers.journal = self._get_journal_position
-        self.inbox.call_regularly(self._probe)
+        self.inbox.call_periodically(self.links.maintain_connections)
+        self.inbox.add_reader(self.port, self.links.make_reader(self.port, Role.ACCEPTOR, self.add_guard(self.port)))
+        self.links.headers.get_journal_position = self._get_journal_position
+        self.inbox.call_periodically(self._probe)
         membership_effects, recovery_effects = self.core.step(self.membership), self.core.recover()
         if membership_effects.writes or recovery_effects.writes:
             self.commit([*membership_effects.writes, *recovery_effects.writes])
@@ -98,10 +102,10 @@ class AcceptorShell(Shell):
             self.core.connected = self.links.send_hello(Role.ACCEPTOR)
         super().on_receive(batch)
 
-    def _get_journal_position(self) -> JournalMark:
+    def _get_journal_position(self) -> JournalPosition:
         """Return the position for peers to record. It is reported as unknown until this node votes."""
         assert self.journal is not None
-        return self.journal.mark if self.core.is_remembered else UNKNOWN_MARK
+        return self.journal.current_position if self.core.publishes_position else UNKNOWN_POSITION
 
     def commit(self, writes: Sequence[Any]) -> None:
         assert self.journal is not None
@@ -121,20 +125,20 @@ class AcceptorShell(Shell):
         """
         assert self.journal is not None
         self.journal.probe()
-        self.links.headers.unreached = self.links.unreached()
+        self.links.headers.unreachable = self.links.find_unreachable()
         if self._recent_commits_us:
             self.links.counters.put("journal_commit_us", median_low(self._recent_commits_us))
         with suppress(OSError):  # other stores have no WAL file
-            self.links.counters.put("leases_wal_bytes", log_of(self.directory.path / "leases.db").stat().st_size)
+            self.links.counters.put("leases_wal_bytes", wal_path(self.directory.path / "leases.db").stat().st_size)
         if sys.platform != "win32":
             try:
                 disk = os.statvfs(self.directory.path)
             except OSError:
-                return LOOK_EVERY_MS  # the journal reports disk failures
+                return PROBE_INTERVAL_MS  # the journal reports disk failures
             self.links.counters.put("disk_free_bytes", disk.f_bavail * disk.f_frsize)
             if disk.f_files:  # file systems without an inode limit report 0
                 self.links.counters.put("disk_free_inodes", min(disk.f_favail, INT_MAX))
-        return LOOK_EVERY_MS
+        return PROBE_INTERVAL_MS
 
     def tear_down(self) -> None:
         if self.journal is not None:

@@ -43,7 +43,7 @@ class Supervisor:
         self._stop_events: list[threading.Event] = []
         self.loop = Loop(partial(self.fail, "loop", starting=False))
         self.guards: list[Guard] = []
-        self.ending = False
+        self.is_stopping = False
         """Whether the node is shutting down. A role that stops any earlier was stopped by outside code."""
 
     def register_role(self) -> threading.Event:
@@ -52,7 +52,7 @@ class Supervisor:
         self._stop_events.append(event)
         return event
 
-    def wait_ended(self, timeout_s: float) -> None:
+    def wait_stopped(self, timeout_s: float) -> None:
         """Wait for all roles to stop, allowing `timeout_s` for each."""
         for event in self._stop_events:
             event.wait(timeout_s)
@@ -120,12 +120,12 @@ class Shell(pykka.ThreadingActor):
         self._actor_loop_teardown()
         return False
 
-    def guard(self, port: Socket) -> Guard:
+    def add_guard(self, port: Socket) -> Guard:
         """Guard a bound port for the lifetime of the role."""
         guard = Guard(port, self.links.counters)
         self._guards.append(guard)
         self.supervisor.guards.append(guard)
-        self.inbox.call_regularly(guard.look)
+        self.inbox.call_periodically(guard.check)
         return guard
 
     # --- for subclasses ----------------------------------------------------------------------------------------------
@@ -204,7 +204,7 @@ class Shell(pykka.ThreadingActor):
                 self.finish()
         finally:
             self._close()
-            if not self.supervisor.ending:
+            if not self.supervisor.is_stopping:
                 error = InvariantBroken(f"the {self.role_name} was stopped by something other than its node")
                 self.supervisor.fail(self.role_name, error, starting=False)
 

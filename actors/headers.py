@@ -5,8 +5,8 @@ from collections.abc import Callable
 
 from ..core.paxos.admission import Admission
 from ..core.paxos.founding import Founding
-from ..core.paxos.rollback import UNKNOWN_MARK, Heard, Peer, PeerJournals
-from ..core.wire.messages import JournalMark
+from ..core.paxos.rollback import UNKNOWN_POSITION, Peer, PeerJournals, PeerPositions
+from ..core.wire.messages import JournalPosition
 from ..transport.headers import Header, encode_header
 
 
@@ -17,37 +17,39 @@ class Headers(PeerJournals):
         self.admission = admission
         """Kept up to date by the learner."""
         self.founding = Founding(admission)
-        self.journal: Callable[[], JournalMark] = lambda: UNKNOWN_MARK
+        self.get_journal_position: Callable[[], JournalPosition] = lambda: UNKNOWN_POSITION
         """Returns this node's durable journal position, which is unknown until it votes. Set by the acceptor."""
-        self.heard_lately: tuple[int, ...] = ()
+        self.recently_seen: tuple[int, ...] = ()
         """The peers that the proposer has seen in the last few seconds."""
-        self.unreached: tuple[tuple[int, tuple[int, ...]], ...] = ()
+        self.unreachable: tuple[tuple[int, tuple[int, ...]], ...] = ()
         """(node, roles) pairs for the peer ports that the acceptor cannot connect to."""
-        self.disowned = (0, 0)
+        self.last_disowned = (0, 0)
         """The last peer to report a different data directory for this node, and the time of that report."""
         self._lock = threading.RLock()
         super().__init__()
 
-    def own(self) -> bytes:
+    def encode_outgoing(self) -> bytes:
         """Return the header frame for an outgoing packet."""
-        return encode_header(Header(self.admission.cluster, self.journal(), self.admission.facts.joined))
+        return encode_header(
+            Header(self.admission.cluster, self.get_journal_position(), self.admission.settings.joined)
+        )
 
-    def hear(self, peer: Peer, position: JournalMark) -> bool:
+    def observe(self, peer: Peer, position: JournalPosition) -> bool:
         with self._lock:
-            return super().hear(peer, position)
+            return super().observe(peer, position)
 
     def forget(self, peer: Peer) -> None:
         with self._lock:
             super().forget(peer)
 
-    def answer(self, peer: Peer, boot_id: int) -> tuple[JournalMark, ...]:
+    def record_boot(self, peer: Peer, boot_id: int) -> tuple[JournalPosition, ...]:
         with self._lock:
-            return super().answer(peer, boot_id)
+            return super().record_boot(peer, boot_id)
 
-    def of(self, peer: Peer) -> tuple[JournalMark, ...]:
+    def positions(self, peer: Peer) -> tuple[JournalPosition, ...]:
         with self._lock:
-            return super().of(peer)
+            return super().positions(peer)
 
-    def all(self) -> Heard:
+    def all_positions(self) -> PeerPositions:
         with self._lock:
-            return super().all()
+            return super().all_positions()

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
-from ..transport.sockets import Socket, readable
+from ..transport.sockets import Socket, is_readable
 
 DEFERRED_MAX: Final = 100
 """An actor with more queued messages than this is due, even if they are all deferrable."""
@@ -92,13 +92,13 @@ class Inbox:
         self._turn_at_ms: int | None = None  # cleared once this turn's batch is taken
         self._closed = False
 
-    def read_from(self, socket: Socket, reader: Reader) -> None:
+    def add_reader(self, socket: Socket, reader: Reader) -> None:
         """Call `reader` to extend the batch whenever `socket` may have messages."""
         self.readers[socket] = reader
         self.signal(socket)
         self.scheduler.sockets_changed()
 
-    def stop_reading(self, socket: Socket) -> None:
+    def remove_reader(self, socket: Socket) -> None:
         """Stop reading a socket, without closing it."""
         del self.readers[socket]
         self._signalled.pop(socket, None)
@@ -110,11 +110,11 @@ class Inbox:
         self._signalled[socket] = None
         self.woken = True
 
-    def used(self, socket: Socket) -> None:
+    def mark_used(self, socket: Socket) -> None:
         """Recheck a socket at the end of this turn. Any ZeroMQ call can consume its edge-triggered event."""
         self._to_recheck[socket] = None
 
-    def call_regularly(self, callback: Callable[[], int]) -> None:
+    def call_periodically(self, callback: Callable[[], int]) -> None:
         """Run `callback` periodically during the actor's turns, whether or not messages arrive.
 
         The callback runs after the sockets have been read, and returns the delay in milliseconds until its next call.
@@ -197,7 +197,7 @@ class Inbox:
     def _schedule_next_turn(self) -> None:
         while self._to_recheck:
             socket, _ = self._to_recheck.popitem()
-            if readable(socket):
+            if is_readable(socket):
                 self.signal(socket)
         if self._queue or self._signalled:  # a message deferred by another thread may no longer be deferrable
             self.woken = True

@@ -23,11 +23,11 @@ from ..core import limits
 from ..core.effects import Role
 from ..core.endpoints import parse
 from ..core.errors import BadRequest, ForeignDatabase, InvariantBroken
-from ..core.paxos.admission import Admission, NodeFacts
+from ..core.paxos.admission import Admission, NodeSettings
 from ..core.paxos.rollback import JournalRolledBack
 from ..core.wire.messages import HandOver
 from ..storage.directory import DataDirectory, Identity
-from ..storage.failures import exclusion_advice
+from ..storage.failures import replacement_advice
 from ..storage.postgresql_url import PostgresqlUrl
 from ..transport.clock import now_ms
 from ..transport.feed import FeedPublisher
@@ -36,7 +36,7 @@ from ..transport.ingress.inspection import close_ports
 from ..transport.packets import Sender
 from ..transport.ports import AddressInUse
 from ..transport.security.keys import KeyDirectory
-from ..transport.sockets import Context, SecureContext, Socket, end_context, make_context, router
+from ..transport.sockets import Context, SecureContext, Socket, bind_router, end_context, make_context
 from .acceptor import AcceptorShell
 from .base import SavedState, Shell, Supervisor
 from .expiry_timer import ExpiryTimerShell
@@ -125,7 +125,7 @@ class Node:
         config_hash = int.from_bytes(hashlib.sha256(cluster_config.encode()).digest()[:7], "big")
         self._authenticator: KeyAuthenticator | None = None
         self._sender = Sender(config_hash, config.node, self.directory.incarnation)
-        info = NodeFacts(
+        info = NodeSettings(
             config.node,
             config.cluster,
             metadata.version("lessor"),
@@ -143,7 +143,7 @@ class Node:
                 assert isinstance(self.context, SecureContext)
                 self._authenticator = KeyAuthenticator(self.context, keys, self.counters)
             for role in (Role.GATEWAY, Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER):
-                self._ports[role] = self._bind(role, partial(router, self.context, clients=role is Role.GATEWAY))
+                self._ports[role] = self._bind(role, partial(bind_router, self.context, clients=role is Role.GATEWAY))
             self._feed = self._bind(Role.FEED, lambda endpoint: FeedPublisher(self.context, endpoint))
         except BaseException:
             for port in self._ports.values():
@@ -178,7 +178,7 @@ class Node:
             )
             applied_upto, _, _, membership = saved_state
             if self._keys is not None:
-                self._keys.require(membership.nodes, has_state=applied_upto > 0)
+                self._keys.require_member_keys(membership.nodes, has_state=applied_upto > 0)
             self._launch(Role.GATEWAY, GatewayShell, supervisor, self._make_links(), ports[Role.GATEWAY])
             self._recipients[Role.GATEWAY].tell(membership)
             self._launch(Role.EXPIRY_TIMER, ExpiryTimerShell, supervisor, self._make_links())
@@ -212,7 +212,7 @@ class Node:
             raise
         return self
 
-    def ask_for_report(self, role: Role, callback: Callable[[Shell], None]) -> None:
+    def request_report(self, role: Role, callback: Callable[[Shell], None]) -> None:
         """Have a role run `callback` between two batches. An exception in the callback stops the node."""
         self._recipients[role].tell(ProxyCall(("report_to",), (callback,), {}))
 
@@ -221,14 +221,14 @@ class Node:
         with self._lifecycle_lock:
             if self._stopped.is_set():
                 return
-            self._supervisor.ending = True
+            self._supervisor.is_stopping = True
             self._recipients[Role.PROPOSER].tell(HandOver())  # so that peers need not wait for this node to stop
             for ref in reversed(self._refs):
                 try:
                     ref.stop(block=True, timeout=STOP_TIMEOUT_S)
                 except (pykka.Timeout, pykka.ActorDeadError):
                     log.debug("%s had already stopped, or did not stop in time", ref)
-            self._supervisor.wait_ended(STOP_TIMEOUT_S)  # a failed role closes its own files
+            self._supervisor.wait_stopped(STOP_TIMEOUT_S)  # a failed role closes its own files
             launched = len(self._refs)
             for role in list(self._ports)[launched:]:
                 self._ports[role].close()
@@ -296,16 +296,16 @@ class Node:
     def _on_disowned(self, peer: int, age_ms: int) -> None:
         """Handle a peer that has a different data directory on record for this node ID."""
         node, admission = self.config.node, self._headers.admission
-        if admission.gives_way(age_ms):
+        if admission.must_yield(age_ms):
             error = ForeignDatabase(
                 f"the cluster of node {peer} knows node {node} by a different journal than the new one in "
                 f"{self.config.data}: its promises are lost, so it must not rejoin under this node ID. "
-                f"Start it on its old data directory, or {exclusion_advice(node)}."
+                f"Start it on its old data directory, or {replacement_advice(node)}."
             )
             self._persist_refusal(error)
             self._fail("identity", error)
-        elif not admission.waits:
-            self._headers.disowned = peer, now_ms()
+        elif not admission.is_joining:
+            self._headers.last_disowned = peer, now_ms()
             self.counters.warn(
                 "called_a_stranger",
                 f"node {peer} knows node {node} by a different data directory. If this node was replaced, stop it; "
@@ -325,7 +325,7 @@ class Node:
             error = ForeignDatabase(
                 f"{self.config.data} was restored from an older copy: {error}. Node {self.config.node} has lost "
                 "promises, so it must not vote with this directory. Start it on the most recent copy, if that still "
-                f"exists, or {exclusion_advice(self.config.node)}."
+                f"exists, or {replacement_advice(self.config.node)}."
             )
             self._persist_refusal(error)
         self.failure = (role, error)

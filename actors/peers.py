@@ -35,7 +35,7 @@ class _PeerStatus:
     repeat_ms: int = REPEAT_MS
 
 
-class Peers:
+class PeerHealth:
     """Turns observations about a node's peers into log lines. It performs no I/O and reads no clock."""
 
     def __init__(self, node: int, endpoints: dict[int, str]) -> None:
@@ -50,11 +50,11 @@ class Peers:
         self._strangers: set[int] = set()
         self._foreign: dict[int, bool] = {}  # peer -> whether its configuration matches ours
 
-    def heard(self, peer: int, *, current: bool = True) -> None:
+    def on_packet(self, peer: int, *, current: bool = True) -> None:
         """Record a valid packet. `current` is False if it comes from a boot that a later one has superseded."""
         (self._seen if current else self._superseded).add(peer)
 
-    def foreign(self, peer: int, *, same_config: bool = False) -> bool:
+    def on_foreign_packet(self, peer: int, *, same_config: bool = False) -> bool:
         """Record a packet from a different cluster. Return False if its node ID is not one of our peers.
 
         `same_config` means that the other cluster has the same name and members, but a different cluster ID.
@@ -63,11 +63,11 @@ class Peers:
             self._foreign[peer] = same_config
         return peer in self._peers
 
-    def stranger(self, peer: int) -> None:
+    def on_stranger_packet(self, peer: int) -> None:
         """Record a packet with a peer's node ID but an unknown incarnation. The caller logs it."""
         self._strangers.add(peer)
 
-    def heard_lately(self) -> tuple[int, ...]:
+    def get_recently_seen(self) -> tuple[int, ...]:
         """Return the peers that had been seen within `SILENCE_MS` as of the last check."""
         return tuple(node for node, peer in self._peers.items() if peer.is_present)
 

@@ -12,18 +12,18 @@ from ..core.effects import Address, Role, Send
 from ..core.paxos.proposer import Proposer
 from ..core.wire.messages import Alive, Leadership, LivenessCheck, PeerLost
 from ..transport.clock import now_ms
-from ..transport.sockets import HANDSHAKE_FAILURE_EVENTS, Socket, end_monitor, read_events
+from ..transport.sockets import HANDSHAKE_FAILURE_EVENTS, Socket, close_monitor, read_events
 from .base import SavedState, Shell, Supervisor
 from .inbox import Batch
 from .links import Links, RemoteRef
 
 log = logging.getLogger(__name__)
 
-GREETING_EVERY_MS = 1_000
+GREETING_INTERVAL_MS = 1_000
 """How often a node greets its peers. Followers exchange no other messages, but each needs to know which peers are up,
 and must notify any that has lost its data directory."""
 
-GREETING_WAITING_MS = 250
+GREETING_INTERVAL_WAITING_MS = 250
 """The interval while waiting for `lessor init`, which takes two rounds of greetings."""
 
 
@@ -60,8 +60,8 @@ class ProposerShell(Shell):
         )
         self.core.step(self.membership)
         self.links.connect(Role.PROPOSER, Role.ACCEPTOR)
-        self.inbox.call_regularly(self.links.follow)
-        self.inbox.read_from(self.port, self.links.reader(self.port, Role.PROPOSER, self.guard(self.port)))
+        self.inbox.call_periodically(self.links.maintain_connections)
+        self.inbox.add_reader(self.port, self.links.make_reader(self.port, Role.PROPOSER, self.add_guard(self.port)))
         self._update_monitors()
 
     def _update_monitors(self) -> None:
@@ -70,20 +70,20 @@ class ProposerShell(Shell):
             return
         self._monitored_routes = routes = self.links.routes
         refs = {
-            endpoint: self.links.remote(endpoint, Role.PROPOSER)
+            endpoint: self.links.get_remote(endpoint, Role.PROPOSER)
             for endpoints in routes.values()
             for endpoint in endpoints
         }
         for endpoint, (ref, monitor) in list(self._monitors.items()):
             if refs.get(endpoint) is not ref:
                 del self._monitors[endpoint]
-                self.inbox.stop_reading(monitor)
-                end_monitor(ref.socket, monitor)
+                self.inbox.remove_reader(monitor)
+                close_monitor(ref.socket, monitor)
         for endpoint, ref in refs.items():
             if endpoint not in self._monitors:
                 monitor = ref.take_monitor()
                 self._monitors[endpoint] = ref, monitor
-                self.inbox.read_from(monitor, self._make_monitor_reader(endpoint, ref, monitor))
+                self.inbox.add_reader(monitor, self._make_monitor_reader(endpoint, ref, monitor))
 
     def _make_monitor_reader(self, endpoint: str, ref: RemoteRef, monitor: Socket) -> Callable[[list[Any]], None]:
         def read(batch: list[Any]) -> None:
@@ -91,7 +91,7 @@ class ProposerShell(Shell):
             if ref.socket.closed:
                 read_events(monitor)
                 return
-            for event in self.links.learn(ref, monitor):
+            for event in self.links.read_monitor(ref, monitor):
                 # A disconnect that follows a failed handshake is not the loss of a connection.
                 disconnected |= event == zmq.EVENT_DISCONNECTED and not handshake_failed
                 handshake_failed = event in HANDSHAKE_FAILURE_EVENTS
@@ -106,15 +106,15 @@ class ProposerShell(Shell):
     def on_receive(self, batch: Batch) -> None:
         """Handle a batch. Periodically greet the peers and log any problems with them."""
         super().on_receive(batch)
-        now, is_waiting = now_ms(), self.links.headers.founding.waits
+        now, is_waiting = now_ms(), self.links.headers.founding.can_found
         if now >= self._next_greeting_ms:
-            self._next_greeting_ms = now + (GREETING_WAITING_MS if is_waiting else GREETING_EVERY_MS)
+            self._next_greeting_ms = now + (GREETING_INTERVAL_WAITING_MS if is_waiting else GREETING_INTERVAL_MS)
             connected = self.links.send_hello(Role.PROPOSER)
             admission = self.links.admission
             for line in self.links.peers.check(now, connected):
-                if admission.membership.votes or admission.waits:  # a removed node is expected to be ignored
+                if admission.membership.is_voter or admission.is_joining:  # a removed node is expected to be ignored
                     log.warning("%s", line)
-            self.links.headers.heard_lately = self.links.peers.heard_lately()
+            self.links.headers.recently_seen = self.links.peers.get_recently_seen()
         if is_waiting:
             self.inbox.wake_at_ms = min(self.core.wake_at_ms, self._next_greeting_ms)
         self._update_monitors()
@@ -154,5 +154,5 @@ class ProposerShell(Shell):
 
     def tear_down(self) -> None:
         for ref, monitor in self._monitors.values():
-            end_monitor(ref.socket, monitor)
+            close_monitor(ref.socket, monitor)
         self.port.close()

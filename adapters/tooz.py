@@ -17,7 +17,7 @@ import tooz
 from oslo_utils import netutils
 from tooz import coordination, locking, utils
 
-from ..client.durations import milliseconds
+from ..client.durations import to_milliseconds
 from ..client.errors import AcquireTimeout, LessorError, NotHeldError, Unavailable
 from ..client.resources import read, write
 from ..client.shared.recipes import GroupNotEmpty, Member, MemberExists, NoSuchGroup
@@ -63,7 +63,7 @@ def _parse_ttl(options: dict[str, Any], name: str, default: float) -> float:
     """Parse an option that sets a TTL, and check its range."""
     seconds = _parse_seconds(options, name, default)
     with _translate_errors():
-        milliseconds(seconds, name, limits.TTL_MS_MIN, limits.TTL_MS_MAX)
+        to_milliseconds(seconds, name, limits.TTL_MS_MIN, limits.TTL_MS_MAX)
     return seconds
 
 

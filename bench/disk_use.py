@@ -28,10 +28,10 @@ from lessor.core.wire.commands import (
     Operation,
     Release,
     Upgrade,
-    proof_of,
+    derive_proof,
 )
 from lessor.core.wire.entries import Batch, Lead
-from lessor.core.wire.messages import Accept, ReplaceState, SaveSome, SaveState, Tick
+from lessor.core.wire.messages import Accept, ReplaceState, SaveSlice, SaveState, Tick
 from lessor.core.wire.resources import Resource
 from lessor.storage.directory import DataDirectory, Identity
 
@@ -80,8 +80,8 @@ class SingleNode:
             self.tables.save(self.learner.state)
         else:
             for write in effects.writes:
-                assert isinstance(write, SaveSome)
-                self.tables.save_some(self.learner.state, write.count)
+                assert isinstance(write, SaveSlice)
+                self.tables.save_partial(self.learner.state, write.count)
         for send in effects.sends:
             if send.to.role is Role.ACCEPTOR:
                 self._accept(self.acceptor.step(send.message))
@@ -124,7 +124,7 @@ class CommandStream:
             self.released += 1
             operation = Release(self.released)
         self.number += 1
-        return encode(Command(0, 1, self.number, self.number, operation, proof=proof_of(KEY)))
+        return encode(Command(0, 1, self.number, self.number, operation, proof=derive_proof(KEY)))
 
 
 def measure(path: Path, commands: int, held: int, data: bytes, report_every: int) -> SingleNode:

@@ -20,12 +20,12 @@ import lessor
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.paxos.learner import Learner
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import ClaimRecord, SessionRecord, StateHeader
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import Command, OpenSession
 from lessor.core.wire.entries import Batch, NoOp
-from lessor.core.wire.messages import Chosen, FetchSnapshot, SaveSome, SnapshotChunk, Tick, Vote
+from lessor.core.wire.messages import Chosen, FetchSnapshot, SaveSlice, SnapshotChunk, Tick, Vote
 from lessor.core.wire.resources import Resource
 from lessor.storage.directory import DataDirectory, Identity
 from lessor.testing.launcher import ClusterFailed
@@ -38,11 +38,11 @@ CLAIMS_PER_SESSION = 100
 QUIET_S = 5.0
 
 
-def make_state(claims: int) -> LeaseState:
+def make_state(claims: int) -> StateMachine:
     """Return a state in which `claims` names are held."""
     sessions = -(-claims // CLAIMS_PER_SESSION)
     header = StateHeader(SLOT, 1, 0, TERM, claims, claims, sessions)
-    return LeaseState.from_records(
+    return StateMachine.from_records(
         header,
         [SessionRecord(n, n.to_bytes(16, "big"), HOUR_MS, "", HOUR_MS, 0, 0, ()) for n in range(1, sessions + 1)],
         [
@@ -64,7 +64,7 @@ def make_state(claims: int) -> LeaseState:
     )
 
 
-def longest_step_s(state: LeaseState) -> float:
+def longest_step_s(state: StateMachine) -> float:
     """Return the longest CPU time of a learner for one batch, while it sends its state as a snapshot."""
     learner = Learner(1, (1, 2, 3), state)
     now_ms = slot = offset = total = 0
@@ -84,24 +84,24 @@ def longest_step_s(state: LeaseState) -> float:
     return longest
 
 
-def longest_write_s(state: LeaseState, directory: Path) -> tuple[float, float]:
+def longest_write_s(state: StateMachine, directory: Path) -> tuple[float, float]:
     """Return a learner's longest single write after all claims have changed, and its total write time."""
     with DataDirectory(directory, Identity("bench", 1, (1,))) as data, data.open_lease_tables() as tables:
         tables.replace(state)
         learner = Learner(1, (1,), state)
         learner.step(Chosen(Vote(state.applied_upto + 1, TERM, encode(NoOp()))))
-        state.claims.changed.update(dict.fromkeys(state.claims.all))
+        state.claims.changed.update(dict.fromkeys(state.claims.by_number))
         now_ms, longest, total = limits.SAVE_EVERY_MS, 0.0, 0.0
         while learner.saved_upto < learner.applied_upto:
             started = time.perf_counter()
             for write in learner.step(Tick(now_ms)).writes:
-                if isinstance(write, SaveSome):
-                    tables.save_some(state, write.count)
+                if isinstance(write, SaveSlice):
+                    tables.save_partial(state, write.count)
                 else:
                     tables.save(state)
             elapsed = time.perf_counter() - started
             longest, total = max(longest, elapsed), total + elapsed
-            now_ms += limits.SAVE_SLICE_EVERY_MS
+            now_ms += limits.SAVE_SLICE_INTERVAL_MS
     return longest, total
 
 
@@ -136,7 +136,7 @@ class BusyClient:
         self._thread.join()
 
 
-def measure_cluster(state: LeaseState, directory: Path, seconds: float) -> None:
+def measure_cluster(state: StateMachine, directory: Path, seconds: float) -> None:
     """Start an empty node alongside two nodes that have this state."""
     with LocalCluster(3, directory) as cluster:
         for node in (1, 2):

@@ -17,7 +17,7 @@ from processes import cpu_s, memory_bytes, written_bytes
 from raw import RawClient
 
 from lessor.core.ballot import Ballot
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import Claim, Command, OpenSession, Ping, Release
 from lessor.core.wire.entries import Batch, Lead
@@ -208,8 +208,8 @@ def measure_cost() -> None:
             print(f"{others:>7} claims, {kind}: {per_pair * 1e6:.0f} us for a claim and its release, decoding included")
 
 
-def _make_state(others: int, kind: str) -> tuple[LeaseState, int]:
-    state = LeaseState()
+def _make_state(others: int, kind: str) -> tuple[StateMachine, int]:
+    state = StateMachine()
     state.apply(1, Lead(TERM))
     state.apply(2, Batch(TERM, 2, (_encode_command(0, 1, OpenSession(bytes(16), 30 * 60 * 1000, "")),)))
     slot = 2

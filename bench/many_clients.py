@@ -22,7 +22,7 @@ from processes import cpu_s, memory_bytes, open_files
 
 import lessor
 from lessor.testing.local_cluster import LocalCluster
-from lessor.transport.fd_limits import raise_limit
+from lessor.transport.fd_limits import raise_fd_limit
 
 CONCURRENT_CONNECTS = 20
 """How many clients in one process may connect concurrently."""
@@ -121,7 +121,7 @@ def main() -> None:
     options = parser.parse_args()
     signal.alarm(TIMEOUT_S)
     if options.hold:
-        raise_limit()
+        raise_fd_limit()
         # Thousands of clients start at once, and each would log that it is waiting.
         logging.getLogger("lessor").setLevel(logging.ERROR)
         asyncio.run(hold(options.hold, options.name, options.clients))

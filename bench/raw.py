@@ -9,10 +9,10 @@ from typing import Any
 
 import zmq
 
-from lessor.client.status import ask_status
+from lessor.client.status import query_status
 from lessor.core.errors import BadRequest
-from lessor.core.wire.commands import OpenSession, Operation, proof_of
-from lessor.core.wire.requests import Answer, Busy, Redirect, Rejected, Request
+from lessor.core.wire.commands import OpenSession, Operation, derive_proof
+from lessor.core.wire.requests import Busy, Redirect, Rejected, Request, Response
 from lessor.core.wire.results import SessionOpened
 from lessor.transport import sockets
 from lessor.transport.packets import decode_packet, encode_packet
@@ -39,7 +39,7 @@ class RawClient:
         self._endpoints = endpoints
         self._context = sockets.make_context()
         self._endpoint = self._find_leader()
-        self._dealer = sockets.dealer(self._context, self._endpoint)
+        self._dealer = sockets.connect_dealer(self._context, self._endpoint)
         self._last_number = 0
         self._proofs: dict[int, int] = {}
 
@@ -51,12 +51,12 @@ class RawClient:
         ]
         assert all(isinstance(result, SessionOpened) for result in opened), opened[:3]
         session_ids = [result.session for result in opened]
-        self._proofs.update(zip(session_ids, map(proof_of, keys), strict=True))
+        self._proofs.update(zip(session_ids, map(derive_proof, keys), strict=True))
         return session_ids
 
-    def execute(self, operations: Iterable[tuple[int, Operation]]) -> list[Answer]:
+    def execute(self, operations: Iterable[tuple[int, Operation]]) -> list[Response]:
         """Send (session, operation) pairs and return the responses in order. Session 0 means no session."""
-        responses: dict[int, Answer] = {}
+        responses: dict[int, Response] = {}
         first = self._last_number + 1
         # Unlike dict, OrderedDict finds its first key in constant time after many removals.
         in_flight: OrderedDict[int, Request] = OrderedDict()
@@ -84,7 +84,7 @@ class RawClient:
                 raise ConnectionError(f"timed out after {TIMEOUT_S:g} s waiting for a response")
             reconnect = not messages
             for message in messages:
-                if isinstance(message, Answer):
+                if isinstance(message, Response):
                     request = in_flight.pop(message.number, None)
                     if request is not None:
                         del pending[request.session][message.number]
@@ -105,14 +105,14 @@ class RawClient:
         if redirected or endpoint != self._endpoint:
             self.leader_changes += 1
             self._dealer.close()  # also discards late responses on the old connection
-            self._endpoint, self._dealer = endpoint, sockets.dealer(self._context, endpoint)
+            self._endpoint, self._dealer = endpoint, sockets.connect_dealer(self._context, endpoint)
 
     def _find_leader(self) -> str:
         deadline = time.monotonic() + TIMEOUT_S
         while time.monotonic() < deadline:
-            cluster = ask_status(self._endpoints, RESEND_TIMEOUT_S)
+            cluster = query_status(self._endpoints, RESEND_TIMEOUT_S)
             for node in cluster.nodes:
-                if node.answer and node.answer.node == cluster.leader and node.answer.role == "leader":
+                if node.response and node.response.node == cluster.leader and node.response.role == "leader":
                     return node.endpoint
             time.sleep(POLL_INTERVAL_S)
         raise ConnectionError(f"timed out after {TIMEOUT_S:g} s waiting for a leader")

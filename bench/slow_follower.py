@@ -14,7 +14,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import lessor
-from lessor.cli.output import table
+from lessor.cli.output import format_table
 from lessor.testing.local_cluster import LocalCluster
 
 VARIANTS = {"a majority first": "0", "every follower": "1"}
@@ -76,7 +76,7 @@ def main(arguments: list[str]) -> None:
                 figures = (statistics.median(latencies), latencies[len(latencies) * 99 // 100], latencies[-1])
                 rows.append([f"{delay_ms:g}", name, *(f"{figure:.1f}" for figure in figures)])
     header = ["DELAY, MS", "THE LEADER ASKS", "MEDIAN", "99TH PERCENTILE", "LONGEST"]
-    print(table(header, rows, header))
+    print(format_table(header, rows, header))
 
 
 if __name__ == "__main__":

@@ -25,7 +25,7 @@ from processes import cpu_s
 
 import lessor
 from lessor.core.effects import Role
-from lessor.core.endpoints import of_role
+from lessor.core.endpoints import for_role
 from lessor.testing.local_cluster import LocalCluster
 from lessor.transport import sockets
 from lessor.transport.subscriptions import Subscriptions
@@ -41,7 +41,7 @@ def subscribe(endpoint: str, subscribers: int) -> None:
     """On each line of stdin, alternately connect, or drain and disconnect. Print the number of events received."""
     context = sockets.make_context()
     for _ in sys.stdin:
-        feeds = [sockets.subscriber(context) for _ in range(subscribers)]
+        feeds = [sockets.make_subscriber(context) for _ in range(subscribers)]
         for feed in feeds:
             feed.setsockopt(zmq.RCVHWM, 0)  # buffer without limit
         connections = [Subscriptions(feed, (endpoint,)) for feed in feeds]
@@ -134,7 +134,7 @@ def measure(subscribers: int, threads: int, turns: int) -> None:
     with LocalCluster(3) as cluster:
         cluster.start()
         leader = cluster.wait_for_leader()
-        feed = of_role(cluster.endpoint_of[leader], Role.FEED)
+        feed = for_role(cluster.endpoint_of[leader], Role.FEED)
         with run_subscribers(feed, subscribers) as toggle, closing(Load(cluster, leader, threads)) as load:
             load.measure()  # the first pairs are slower
             for turn in range(turns):

@@ -7,15 +7,15 @@ from importlib import import_module
 from typing import Final
 
 from ..client.errors import AcquireTimeout, ServiceBusy, Unavailable
-from ..client.shared.credentials import KEY
+from ..client.shared.credentials import KEY_VARIABLE
 from ..core.errors import BadRequest, LessorError
-from ..transport.fd_limits import shortage
+from ..transport.fd_limits import translate_exhaustion_error
 from . import exit_codes
-from .command_tree import tree_of
-from .config import load
-from .errors import ServerMissing, explain
-from .options import command_of
-from .output import complain
+from .command_tree import build_command_tree
+from .config import load_config
+from .errors import ServerNotInstalled, explain_error
+from .options import get_command_name
+from .output import print_error
 from .parser import Parser, split_command
 
 SUMMARY = "A distributed lock and lease service: three or five small servers agree on who holds which lease."
@@ -31,7 +31,7 @@ lessor show nightly-report                         show the holder of a lease an
 lessor status                                      show the leader and the progress of each node
 """
 
-MODULE_OF: Final = {
+COMMAND_MODULES: Final = {
     "serve": "serve",
     "init": "init",
     "demo": "demo.command",
@@ -69,7 +69,7 @@ MODULE_OF: Final = {
 }
 """The module that registers each command, in the order that `--help` lists them."""
 
-READ_ONLY: Final = frozenset(
+READ_ONLY_COMMANDS: Final = frozenset(
     {"ls", "show", "watch", "backup", "status", "top", "doctor", "ping", "sessions", "namespaces", "semaphores", "pins"}
     | {"namespace describe", "semaphore show", "register ls", "register get", "keys list", "member list"}
 )
@@ -86,10 +86,10 @@ def build_parser(only: str = "") -> Parser:
     parser = Parser(prog="lessor", summary=SUMMARY, examples=EXAMPLES, notes=NOTES, codes=" ".join(exit_codes.MEANINGS))
     parser.add_argument("--version", action="version", version=f"lessor {__version__}")
     commands = parser.add_subparsers(title="commands", dest="command", metavar="COMMAND", required=True)
-    for module in [MODULE_OF[only]] if only in MODULE_OF else dict.fromkeys(MODULE_OF.values()):
+    for module in [COMMAND_MODULES[only]] if only in COMMAND_MODULES else dict.fromkeys(COMMAND_MODULES.values()):
         import_module(f".commands.{module}", __package__).register(commands)
-    for command in tree_of(parser).walk():
-        if not command.below:
+    for command in build_command_tree(parser).walk():
+        if not command.subcommands:
             command.parser.option("--config", metavar="FILE", help="read options from this TOML file")
     parser.set_defaults(build_parser=build_parser)
     return parser
@@ -110,7 +110,7 @@ def main(argv: Sequence[str] | None = None, on_loaded: Callable[[], object] = la
             raise
         _discard_output()
         print(f"lessor: cannot write to stdout: {error.strerror}", file=sys.stderr)
-        return exit_codes.NOT_WRITTEN
+        return exit_codes.OUTPUT_ERROR
 
 
 def _discard_output() -> None:
@@ -127,38 +127,38 @@ def _run(argv: Sequence[str] | None, on_loaded: Callable[[], object]) -> int:
     parser.reject_leading_option(arguments[0])
     options, unknown = parser.parse_known_args(arguments)
     subparser: Parser = options.parser
-    subparser.take_extras(options, unknown)
-    options.command_line = subparser.take_after_dashes(options, rest)
+    subparser.assign_extra_args(options, unknown)
+    options.command_line = subparser.assign_trailing_args(options, rest)
     try:
         path = subparser.get_config_path(options)
-        config = load(path, build_parser()) if path else None  # the file may configure any command
+        config = load_config(path, build_parser()) if path else None  # the file may configure any command
     except BadRequest as error:
         subparser.error(str(error))
-    subparser.complete(options, config)
+    subparser.resolve_options(options, config)
     if getattr(options, "key", None):
-        os.environ[KEY] = options.key  # applies to every connection, including those of child processes
+        os.environ[KEY_VARIABLE] = options.key  # applies to every connection, including those of child processes
     try:
         on_loaded()
         code: int = options.run(options)
     except KeyboardInterrupt as interrupt:
-        return exit_codes.of_interrupt(interrupt)
-    except (LessorError, ServerMissing) as error:
-        command = command_of(options)
+        return exit_codes.from_interrupt(interrupt)
+    except (LessorError, ServerNotInstalled) as error:
+        command = get_command_name(options)
         addresses = getattr(options, "endpoints", None) or ()
-        complain(command, explain(error, addresses, read_only=command in READ_ONLY))
-        return code_of(error)
+        print_error(command, explain_error(error, addresses, read_only=command in READ_ONLY_COMMANDS))
+        return exit_code_for(error)
     except (OSError, RuntimeError) as error:
-        resource_error = shortage(error)
+        resource_error = translate_exhaustion_error(error)
         if resource_error is None:
             raise
-        complain(command_of(options), str(resource_error))
-        return code_of(resource_error)
+        print_error(get_command_name(options), str(resource_error))
+        return exit_code_for(resource_error)
     return code
 
 
-def code_of(error: Exception) -> int:
+def exit_code_for(error: Exception) -> int:
     match error:
-        case BadRequest() | ServerMissing():
+        case BadRequest() | ServerNotInstalled():
             return exit_codes.USAGE
         case AcquireTimeout(indefinite=False):
             return exit_codes.NOT_ACQUIRED

@@ -29,33 +29,33 @@ class OptionSpec:
 class CommandNode:
     """A command, a command group such as `namespace`, or `lessor` itself."""
 
-    words: str
+    full_name: str
     """The words after `lessor`, such as `namespace create`. Empty for the root."""
     help: str
     parser: Parser
     options: tuple[OptionSpec, ...]
     positionals: tuple[str, ...]
     """The metavars of the positional arguments."""
-    below: tuple["CommandNode", ...]
+    subcommands: tuple["CommandNode", ...]
 
     def walk(self) -> Iterator["CommandNode"]:
         """Yield this command and all its descendants, depth first."""
         yield self
-        for command in self.below:
+        for command in self.subcommands:
             yield from command.walk()
 
     @property
     def name(self) -> str:
         """The last word of the full name, such as `create`."""
-        return self.words.rpartition(" ")[2]
+        return self.full_name.rpartition(" ")[2]
 
 
-def tree_of(parser: Parser, help_: str = "") -> CommandNode:
+def build_command_tree(parser: Parser, help_: str = "") -> CommandNode:
     options, positionals, children = [], [], []
     for action in parser._actions:  # noqa: SLF001 - argparse has no public introspection API
         if isinstance(action, Commands):
             help_texts = {choice.dest: choice.help or "" for choice in action._choices_actions}  # noqa: SLF001
-            children += [tree_of(subparser, help_texts[name]) for name, subparser in action.choices.items()]
+            children += [build_command_tree(subparser, help_texts[name]) for name, subparser in action.choices.items()]
         elif action.help == argparse.SUPPRESS:
             continue
         elif action.option_strings:

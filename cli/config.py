@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ..core.errors import BadRequest
-from .command_tree import tree_of
+from .command_tree import build_command_tree
 from .parser import ConfigFile, Parser, Setting
 from .suggestions import did_you_mean
 
@@ -19,7 +19,7 @@ TABLE: Final = re.compile(r"\s*\[([^\[\]]+)\]\s*(?:#.*)?")
 KEY: Final = re.compile(r"\s*([\w\"'-]+)\s*=")
 
 
-def load(path: str, root_parser: Parser) -> ConfigFile | None:
+def load_config(path: str, root_parser: Parser) -> ConfigFile | None:
     """Read the configuration file and check that every key is a known option. Return None if `path` is empty.
 
     Raises:
@@ -27,11 +27,11 @@ def load(path: str, root_parser: Parser) -> ConfigFile | None:
     """
     if not path:
         return None
-    commands = {command.words: command for command in tree_of(root_parser).walk() if command.words}
+    commands = {command.full_name: command for command in build_command_tree(root_parser).walk() if command.full_name}
     config = _read_file(path, frozenset(commands))
     for name, settings in config.commands.items():
         command = commands[name]
-        _check_keys(settings, set() if command.below else command.parser.option_names(), f"`lessor {name}`", {})
+        _check_keys(settings, set() if command.subcommands else command.parser.option_names(), f"`lessor {name}`", {})
     shared = {option for command in commands.values() for option in command.parser.shared_option_names()}
     # Reversed, so that the first command with a given option is the one suggested.
     sections = {option: name for name in reversed(commands) for option in commands[name].parser.option_names()}

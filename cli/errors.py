@@ -14,11 +14,11 @@ from ..client.errors import (
     SemaphoreExists,
     Unavailable,
 )
-from ..client.status import ask_status
-from ..core.diagnostics.conditions import Kind, why_unavailable
-from ..core.diagnostics.diagnosis import WAY_OUT
+from ..client.status import query_status
+from ..core.diagnostics.conditions import ConditionKind, find_outage
+from ..core.diagnostics.diagnosis import RECOVERY_HINT
 from ..transport.fd_limits import NoDescriptors
-from ..transport.resolver import why_unresolved
+from ..transport.resolver import describe_unresolved_hosts
 from .options import DEFAULT_ENDPOINTS
 from .output import printable
 
@@ -37,11 +37,11 @@ HINTS: Final[dict[type[Exception], str]] = {
 }
 
 
-class ServerMissing(Exception):
+class ServerNotInstalled(Exception):
     """A command requires the `lessor[server]` extra, which is not installed."""
 
 
-def explain(error: Exception, endpoints: Sequence[str] = (), *, read_only: bool = False) -> str:
+def explain_error(error: Exception, endpoints: Sequence[str] = (), *, read_only: bool = False) -> str:
     """Build the message to print for an error.
 
     Args:
@@ -53,7 +53,7 @@ def explain(error: Exception, endpoints: Sequence[str] = (), *, read_only: bool 
     if isinstance(error, KeyRefused):
         return text
     indefinite = getattr(error, "indefinite", False)
-    outage = what_is_missing(endpoints) if endpoints and (indefinite or isinstance(error, Unavailable)) else ""
+    outage = diagnose_outage(endpoints) if endpoints and (indefinite or isinstance(error, Unavailable)) else ""
     if isinstance(error, Unavailable):
         text = f"the service is unavailable: {outage or text}"
     elif outage:
@@ -64,27 +64,27 @@ def explain(error: Exception, endpoints: Sequence[str] = (), *, read_only: bool 
     return f"{text}; {hint}" if hint else text
 
 
-def what_is_missing(endpoints: Sequence[str]) -> str:
+def diagnose_outage(endpoints: Sequence[str]) -> str:
     """Query the nodes' status and explain why the service is unavailable. Return "" if it is available."""
     try:
-        cluster = ask_status(endpoints, STATUS_TIMEOUT_S)
+        cluster = query_status(endpoints, STATUS_TIMEOUT_S)
     except NoDescriptors as error:
         return str(error)
-    if cluster.answers and cluster.leader:
+    if cluster.responses and cluster.leader:
         return ""
-    if cluster.answers:
-        outage = why_unavailable(cluster.conditions, leader=0)
-        if outage is not None and outage.name not in (Kind.NO_MAJORITY, Kind.NO_LEADER):
+    if cluster.responses:
+        outage = find_outage(cluster.conditions, leader=0)
+        if outage is not None and outage.name not in (ConditionKind.NO_MAJORITY, ConditionKind.NO_LEADER):
             return printable(str(outage))
-        advice = f". {WAY_OUT}" if outage is not None and outage.name == Kind.NO_MAJORITY else ""
-        down = [node.endpoint for node in cluster.nodes if node.answer is None]
+        advice = f". {RECOVERY_HINT}" if outage is not None and outage.name == ConditionKind.NO_MAJORITY else ""
+        down = [node.endpoint for node in cluster.nodes if node.response is None]
         detail = f", and {', '.join(down)} {'is' if len(down) == 1 else 'are'} not responding" if down else ""
         return f"no leader is known{detail} (is a majority of the nodes running?){advice}"
-    refusals = [node.error for node in cluster.nodes if node.refused]
+    refusals = [node.error for node in cluster.nodes if node.key_refused]
     if refusals:
         return refusals[0]
     text = f"no response from {', '.join(endpoints)}"
-    if dns_error := why_unresolved(endpoints):
+    if dns_error := describe_unresolved_hosts(endpoints):
         text += f"; {dns_error}"
     elif list(endpoints) == [DEFAULT_ENDPOINTS]:
         text += " (the default); set --endpoints or LESSOR_ENDPOINTS to the addresses of your nodes"
@@ -92,19 +92,19 @@ def what_is_missing(endpoints: Sequence[str]) -> str:
 
 
 @contextmanager
-def needs_server(feature: str) -> Iterator[None]:
+def guard_server_import(feature: str) -> Iterator[None]:
     """Wrap an import of server code, and raise `ServerNotInstalled` if one of the server's packages is missing."""
     try:
         yield
     except ModuleNotFoundError as error:
         if error.name is None or error.name.partition(".")[0] not in SERVER_PACKAGES:
             raise
-        raise ServerMissing(
+        raise ServerNotInstalled(
             f'{feature} requires the server extra ({error.name} is not installed); run: pip install "lessor[server]"'
         ) from None
 
 
 def require_server(feature: str) -> None:
     """Raise `ServerNotInstalled` up front, rather than let a child process fail on the import."""
-    with needs_server(feature):
+    with guard_server_import(feature):
         from ..actors import node  # noqa: F401 - the import is the check

@@ -19,7 +19,7 @@ USAGE: Final = 2
 NODE_FAILED: Final = 70
 """A node component failed or hung, or the data directory is in use. This may be transient, so a restart can help."""
 
-NOT_WRITTEN: Final = 74
+OUTPUT_ERROR: Final = 74
 """The output could not be written, e.g. to a full disk. The result is lost, but any requested change was applied."""
 
 NODE_UNUSABLE: Final = 78
@@ -50,7 +50,7 @@ BROKEN_PIPE: Final = SIGNALLED + 13
 """The process reading the output closed the pipe."""
 
 
-def of_interrupt(interrupt: KeyboardInterrupt) -> int:
+def from_interrupt(interrupt: KeyboardInterrupt) -> int:
     """Return the exit code for the signal number that the exception carries, or for Ctrl-C if it carries none."""
     return SIGNALLED + interrupt.args[0] if interrupt.args else INTERRUPTED
 

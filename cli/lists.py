@@ -5,8 +5,8 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from . import exit_codes
-from .options import command_of
-from .output import complain, print_json, table
+from .options import get_command_name
+from .output import format_table, print_error, print_json
 
 
 def print_list(
@@ -16,8 +16,8 @@ def print_list(
     header: Sequence[str],
     rows: Iterable[Sequence[Any]],
     *,
-    numbers: Iterable[str] = (),
-    nothing: str,
+    numeric_columns: Iterable[str] = (),
+    empty_message: str,
 ) -> int:
     """Print a list and return the exit code.
 
@@ -36,7 +36,7 @@ def print_list(
     start = 1 if header[0] == "NAMESPACE" and not getattr(options, "all", True) else 0
     visible_rows = [row[start:] for row in rows]
     if visible_rows:
-        print(table(header[start:], visible_rows, numbers))
+        print(format_table(header[start:], visible_rows, numeric_columns))
     else:
-        complain(command_of(options), nothing)
+        print_error(get_command_name(options), empty_message)
     return exit_codes.OK

@@ -10,7 +10,7 @@ from typing import Final
 
 from ..core.errors import LessorError
 from .options import Choice
-from .output import complain, counted
+from .output import pluralize, print_error
 from .parser import Parser
 
 FORMATS: Final = ("text", "json")
@@ -68,7 +68,7 @@ def _escape_controls(text: str) -> str:
     return "".join(char if char.isprintable() else char.encode("unicode_escape").decode() for char in text)
 
 
-class Log:
+class CommandLog:
     """A command's logging setup. In JSON format, startup and shutdown messages are written as log records too."""
 
     def __init__(self, command: str, log_format: str = "text", node: int | None = None) -> None:
@@ -83,17 +83,17 @@ class Log:
         logging.basicConfig(level=level.upper(), handlers=[handler], force=True)
         logging.getLogger("pykka").setLevel(max(logging.WARNING, logging.getLogger().level))
 
-    def say(self, text: str, level: int = logging.ERROR) -> None:
+    def report(self, text: str, level: int = logging.ERROR) -> None:
         """Print a message regardless of the log level, either as `lessor serve: …` or as a line of JSON."""
         if self._json:
             with suppress(OSError):  # like print_error, ignore an unwritable stderr
                 print(self._format_line(level, text), file=sys.stderr, flush=True)
         else:
-            complain(self._command, text)
+            print_error(self._command, text)
 
-    def dropped_line(self, lines: int) -> str:
+    def format_drop_notice(self, lines: int) -> str:
         """Return a log line that reports how many lines were dropped."""
-        text = f"dropped {counted(lines, 'log line')}: the reader is too slow or the disk is full"
+        text = f"dropped {pluralize(lines, 'log line')}: the reader is too slow or the disk is full"
         return self._format_line(logging.WARNING, text) + "\n"
 
     def _format_line(self, level: int, text: str) -> str:
@@ -104,7 +104,7 @@ def add_log_format(parser: Parser) -> None:
     parser.option(
         "--log-format",
         metavar="FORMAT",
-        read=Choice(*FORMATS),
+        parse=Choice(*FORMATS),
         default="text",
         help="the log format: text, or json for one object per line",
     )

@@ -9,36 +9,36 @@ from .parser import Parser
 
 Path = tuple[str, ...]
 
-PATHS: Final = r"""
+PATH_HELP: Final = r"""
 NAME is a single path segment. With --path it is a slash-separated path, such as users/42 or /users/42; escape a literal
 slash as \/. The path / covers the whole namespace. A path overlaps every path above and below it.
 """
 
 
-def add_name(
+def add_name_argument(
     parser: Parser,
     help: str,  # noqa: A002 - same name as in argparse
     *extra: tuple[str, str],
     required: bool = True,
-    several: bool = False,
+    multiple: bool = False,
     runs_command: bool = False,
 ) -> None:
     """Add the NAME argument and the `--path` switch, which controls how it is parsed."""
-    parser.name(help, *extra, required=required, several=several, runs_command=runs_command)
+    parser.positional(help, *extra, required=required, multiple=multiple, runs_command=runs_command)
     parser.switch("--path", help="treat NAME as a path: users/42 is below users, and / is the whole namespace")
 
 
-def path_of(options: argparse.Namespace) -> Path:
+def get_path(options: argparse.Namespace) -> Path:
     """Return the path given by the NAME argument."""
     return parse_name(options.name, options)
 
 
 def parse_name(name: str, options: argparse.Namespace) -> Path:
     """Parse `name` as a path if `--path` is set, and as a single segment otherwise."""
-    return read_path(name) if options.path else (name,)
+    return parse_path(name) if options.path else (name,)
 
 
-def read_path(text: str) -> Path:
+def parse_path(text: str) -> Path:
     r"""Split a path on unescaped slashes.
 
     >>> [parse_path(text) for text in ("users/42", "/users/42", "/", r"a\/b/c")]
@@ -66,7 +66,7 @@ def read_path(text: str) -> Path:
     return tuple(segments)
 
 
-def shown(path: Path) -> str:
+def format_path(path: Path) -> str:
     r"""Format a single segment as is, and any other path in `--path` syntax.
 
     >>> [format_path(path) for path in ((), ("a/b",), ("users", "42"), ("a/b", "c"))]
@@ -77,12 +77,12 @@ def shown(path: Path) -> str:
     return printable("/" + "/".join(segment.replace("\\", "\\\\").replace("/", "\\/") for segment in path))
 
 
-def called(path: Path) -> str:
+def quote_path(path: Path) -> str:
     """Format a path for use in a message."""
-    return repr(shown(path)) if path else "the whole namespace"
+    return repr(format_path(path)) if path else "the whole namespace"
 
 
 def path_fields(options: argparse.Namespace) -> dict[str, Any]:
     """Return the JSON fields that identify the path a command operated on."""
-    path = path_of(options)
+    path = get_path(options)
     return {"name": "/".join(path), "path": list(path), "namespace": options.namespace}

@@ -12,7 +12,7 @@ from ..core.endpoints import parse, parse_list
 from ..core.errors import BadRequest
 from ..core.wire.commands import DEFAULT_NAMESPACE
 from .parser import Commands, Parser
-from .process import as_meant
+from .process import decode_argument
 
 DEFAULT_ENDPOINTS: Final = "tcp://127.0.0.1:7411"
 
@@ -38,7 +38,7 @@ def duration(text: str) -> float:
     return seconds
 
 
-def some_time(text: str) -> float:
+def positive_duration(text: str) -> float:
     seconds = duration(text)
     if not seconds:
         raise argparse.ArgumentTypeError(f"must be greater than 0, got {text!r}")
@@ -55,17 +55,17 @@ def host(text: str) -> str:
         raise argparse.ArgumentTypeError(f"must be a host name or an IP address, got {text!r}") from None
 
 
-def positive(text: str) -> int:
+def positive_int(text: str) -> int:
     return _parse_int(text, minimum=1)
 
 
-def whole(text: str) -> int:
+def non_negative_int(text: str) -> int:
     return _parse_int(text, minimum=0)
 
 
 def port(text: str) -> int:
     """Parse a port number. 0 means any free port."""
-    number = whole(text)
+    number = non_negative_int(text)
     if number > 65_535:
         raise argparse.ArgumentTypeError(f"must be between 0 and 65535, got {text!r}")
     return number
@@ -77,18 +77,18 @@ def _parse_int(text: str, *, minimum: int) -> int:
     return int(text)
 
 
-def positives(text: str) -> list[int]:
+def positive_int_list(text: str) -> list[int]:
     """Parse a comma-separated list of positive integers."""
-    return [positive(part) for part in text.split(",")]
+    return [positive_int(part) for part in text.split(",")]
 
 
-def word(text: str) -> str:
+def non_empty_str(text: str) -> str:
     if not text:
         raise argparse.ArgumentTypeError("must not be empty")
-    return as_meant(text)
+    return decode_argument(text)
 
 
-def endpoints(text: str) -> list[str]:
+def endpoint_list(text: str) -> list[str]:
     try:
         return parse_list(text)
     except BadRequest as error:
@@ -115,13 +115,17 @@ def add_endpoints(parser: Parser) -> None:
     parser.option(
         "--endpoints",
         metavar="LIST",
-        read=endpoints,
+        parse=endpoint_list,
         default=[DEFAULT_ENDPOINTS],
-        shown=DEFAULT_ENDPOINTS,
+        default_text=DEFAULT_ENDPOINTS,
         help="comma-separated client endpoints of the nodes",
     )
     parser.option(
-        "--key", metavar="FILE", read=word, shown="none", help="the private key, if the nodes require authentication"
+        "--key",
+        metavar="FILE",
+        parse=non_empty_str,
+        default_text="none",
+        help="the private key, if the nodes require authentication",
     )
 
 
@@ -129,15 +133,17 @@ def add_request_timeout(parser: Parser, default: float) -> None:
     parser.option(
         "--request-timeout",
         metavar="TIME",
-        read=some_time,
+        parse=positive_duration,
         default=default,
-        shown=f"{default:g}s",
+        default_text=f"{default:g}s",
         help="how long to wait for a response from the service",
     )
 
 
 def add_namespace(parser: Parser) -> None:
-    parser.option("--namespace", metavar="NAME", read=word, default=DEFAULT_NAMESPACE, help="use this namespace")
+    parser.option(
+        "--namespace", metavar="NAME", parse=non_empty_str, default=DEFAULT_NAMESPACE, help="use this namespace"
+    )
 
 
 def add_json(parser: Parser) -> None:
@@ -151,11 +157,11 @@ def add_client_options(parser: Parser) -> None:
     add_request_timeout(parser, 10.0)
 
 
-def add_all(parser: Parser) -> None:
+def add_all_namespaces(parser: Parser) -> None:
     parser.switch("--all", help="list across all namespaces")
 
 
-def finish(parser: Parser, run: Callable[[argparse.Namespace], int]) -> None:
+def setup_client_command(parser: Parser, run: Callable[[argparse.Namespace], int]) -> None:
     """Add the client options and `--json`, and register `run` as the command's handler."""
     add_client_options(parser)
     add_json(parser)
@@ -171,18 +177,18 @@ def add_group(commands: "Commands[Parser]", name: str, help: str, summary: str, 
 # --- using parsed options --------------------------------------------------------------------------------------------
 
 
-def client(options: argparse.Namespace, **settings: Any) -> Client:
+def connect_client(options: argparse.Namespace, **settings: Any) -> Client:
     """Connect with the endpoints, namespace and request timeout from the options."""
     namespace = getattr(options, "namespace", DEFAULT_NAMESPACE)
     return connect(options.endpoints, namespace, request_timeout=options.request_timeout, **settings)
 
 
-def where(options: argparse.Namespace) -> str:
+def describe_scope(options: argparse.Namespace) -> str:
     """Describe which namespaces a listing covers, such as `in namespace 'default'`."""
     return "in any namespace" if options.all else f"in namespace {options.namespace!r}"
 
 
-def command_of(options: argparse.Namespace) -> str:
+def get_command_name(options: argparse.Namespace) -> str:
     """Return the full name of the running command, such as `namespace create`."""
     parser: Parser = options.parser
     return parser.command_name

@@ -27,7 +27,7 @@ def _is_utf8(stream: TextIO) -> bool:
     return codecs.lookup(stream.encoding or "ascii").name == "utf-8"
 
 
-def complain(command: str, text: str) -> None:
+def print_error(command: str, text: str) -> None:
     """Print `lessor COMMAND: text` to stderr. Write errors are ignored."""
     try:
         print(f"lessor {command}: {text}", file=sys.stderr, flush=True)
@@ -44,13 +44,13 @@ def printable(text: str) -> str:
     return text if text.isprintable() else repr(text)
 
 
-def shown_data(data: bytes) -> str:
+def format_data(data: bytes) -> str:
     """Format a payload as text, or as base64 if it is not UTF-8."""
     text = decode_text(data)
     return f"{base64.b64encode(data).decode()} (base64)" if text is None else printable(text)
 
 
-def counted(count: int, noun: str, plural: str = "") -> str:
+def pluralize(count: int, noun: str, plural: str = "") -> str:
     """Format a count followed by the singular or plural form of a noun.
 
     >>> pluralize(1, "claim"), pluralize(0, "claim"), pluralize(2, "entry", "entries")
@@ -59,12 +59,12 @@ def counted(count: int, noun: str, plural: str = "") -> str:
     return f"{count} {noun if count == 1 else plural or noun + 's'}"
 
 
-def at_a_terminal() -> bool:
+def is_interactive() -> bool:
     """Return whether the user can be prompted."""
     return sys.stdin.isatty() and sys.stderr.isatty()
 
 
-def confirmed(command: str, question: str, *, yes: bool) -> bool:
+def confirm(command: str, question: str, *, yes: bool) -> bool:
     """Prompt for confirmation, unless `--yes` was given.
 
     Raises:
@@ -72,27 +72,27 @@ def confirmed(command: str, question: str, *, yes: bool) -> bool:
     """
     if yes:
         return True
-    if not at_a_terminal():
+    if not is_interactive():
         raise BadRequest("cannot prompt for confirmation without a terminal; pass --yes to proceed")
     print(f"{question} [y/N] ", end="", file=sys.stderr, flush=True)
     if sys.stdin.readline().strip().lower() in ("y", "yes"):
         return True
-    complain(command, "aborted; nothing was changed")
+    print_error(command, "aborted; nothing was changed")
     return False
 
 
-def table(header: Sequence[str], rows: Iterable[Sequence[Any]], right: Iterable[str] = ()) -> str:
+def format_table(header: Sequence[str], rows: Iterable[Sequence[Any]], align_right: Iterable[str] = ()) -> str:
     """Format rows as aligned columns under a header. Columns named in `align_right` are right-aligned."""
     lines = [list(header), *([str(cell) for cell in row] for row in rows)]
     widths = [max(len(line[column]) for line in lines) for column in range(len(header))]
-    justifiers = [str.rjust if name in set(right) else str.ljust for name in header]
+    justifiers = [str.rjust if name in set(align_right) else str.ljust for name in header]
     return "\n".join(
         "  ".join(justify(cell, width) for cell, width, justify in zip(line, widths, justifiers, strict=True)).rstrip()
         for line in lines
     )
 
 
-def short(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Format a duration compactly.
 
     >>> [format_duration(seconds) for seconds in (0.012, 4.2, 75, 3700, 200000)]
@@ -110,12 +110,12 @@ def short(seconds: float) -> str:
     return f"{hours}h{minutes:02}m" if hours else f"{minutes}m{rest:02}s"
 
 
-def colourful(stream: TextIO) -> bool:
+def supports_colour(stream: TextIO) -> bool:
     """Return whether to use colours on this stream (https://no-color.org)."""
     return stream.isatty() and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
 
 
-def paint(text: str, *colours: str) -> str:
+def colourize(text: str, *colours: str) -> str:
     """Wrap text in ANSI escape codes."""
     codes = ";".join(str(COLOURS[colour]) for colour in colours)
     return f"\x1b[{codes}m{text}\x1b[0m"

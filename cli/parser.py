@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, NoReturn
 
 from . import exit_codes
-from .process import as_meant
+from .process import decode_argument
 from .suggestions import suggest_command, suggest_option
 
 ENV_PREFIX: Final = "LESSOR_"
@@ -49,7 +49,7 @@ class _Option(NamedTuple):
     """An option that can also be set in the environment or the configuration file."""
 
     action: argparse.Action
-    variable: str
+    env_var: str
     """Empty if the option has no environment variable."""
     default: Any
     required: bool
@@ -64,7 +64,7 @@ class _Option(NamedTuple):
     @property
     def is_shared(self) -> bool:
         """Whether the option means the same in every command that accepts it."""
-        return self.variable.startswith(ENV_PREFIX)
+        return self.env_var.startswith(ENV_PREFIX)
 
 
 class Parser(argparse.ArgumentParser):
@@ -109,14 +109,14 @@ class Parser(argparse.ArgumentParser):
         self,
         *flags: str,
         help: str,  # noqa: A002 - same name as in argparse
-        read: Callable[[str], Any] = as_meant,
+        parse: Callable[[str], Any] = decode_argument,
         default: Any = None,
-        shown: str = "",
+        default_text: str = "",
         required: bool = False,
         metavar: str | None = None,
-        variable: str | None = None,
+        env_var: str | None = None,
         repeated: bool = False,
-        masked: Callable[[str], str] = str,
+        redact: Callable[[str], str] = str,
     ) -> None:
         """Add an option that takes a value.
 
@@ -133,12 +133,12 @@ class Parser(argparse.ArgumentParser):
             repeated: allow the option more than once, and concatenate the lists that `parse` returns.
             redact: masks the secrets in a value before it is displayed.
         """
-        if default is not None and not shown:
-            shown = str(default)
-        text = f"{help} (default: {shown})" if shown else help
+        if default is not None and not default_text:
+            default_text = str(default)
+        text = f"{help} (default: {default_text})" if default_text else help
         action_type = _ExtendAction if repeated else "store"
-        action = self.add_argument(*flags, action=action_type, metavar=metavar, type=read, default=_UNSET, help=text)
-        self._register(action, default, variable, required=required, default_text=shown, redact=masked)
+        action = self.add_argument(*flags, action=action_type, metavar=metavar, type=parse, default=_UNSET, help=text)
+        self._register(action, default, env_var, required=required, default_text=default_text, redact=redact)
 
     def switch(self, *flags: str, help: str) -> None:  # noqa: A002 - same name as in argparse
         """Add a boolean flag, plus a hidden --no- form for overriding the environment."""
@@ -152,12 +152,12 @@ class Parser(argparse.ArgumentParser):
         )
         self._register(action, False, None, default_text="off")
 
-    def name(
+    def positional(
         self,
         help: str,  # noqa: A002 - same name as in argparse
         *extra: tuple[str, str],
         required: bool = True,
-        several: bool = False,
+        multiple: bool = False,
         runs_command: bool = False,
         metavar: str = "NAME",
     ) -> None:
@@ -168,7 +168,7 @@ class Parser(argparse.ArgumentParser):
         """
         self._dashed_name_usage = f"{self.prog} -- -{metavar}{' -- COMMAND' if runs_command else ''}"
         self._name_required = required
-        self._multiple_names = several or runs_command
+        self._multiple_names = multiple or runs_command
         self.runs_command = runs_command
         for label, text in ((metavar, help), *extra):
             dest = label.lower()
@@ -177,7 +177,7 @@ class Parser(argparse.ArgumentParser):
 
     # --- parsing the command line ------------------------------------------------------------------------------------
 
-    def take_extras(self, args: argparse.Namespace, unknown: list[str]) -> None:
+    def assign_extra_args(self, args: argparse.Namespace, unknown: list[str]) -> None:
         """Assign the positional arguments that argparse left over because they follow an option."""
         if any(text.startswith("-") for text in unknown):
             self._reject_argument(next(text for text in unknown if text.startswith("-")))
@@ -190,7 +190,7 @@ class Parser(argparse.ArgumentParser):
             else:
                 self._reject_argument(text)
 
-    def take_after_dashes(self, args: argparse.Namespace, rest: list[str] | None) -> list[str] | None:
+    def assign_trailing_args(self, args: argparse.Namespace, rest: list[str] | None) -> list[str] | None:
         """Assign the names that follow the first `--`, and return the command to run, if any."""
         missing = self._missing_positionals(args)
         if rest and self.runs_command and missing and rest[0].startswith("-") and rest[1:2] == ["--"]:
@@ -208,9 +208,9 @@ class Parser(argparse.ArgumentParser):
         for dest, _ in self._positional_args:
             value = getattr(args, dest)
             if isinstance(value, list):
-                setattr(args, dest, [as_meant(item) for item in value])
+                setattr(args, dest, [decode_argument(item) for item in value])
             elif value:
-                setattr(args, dest, as_meant(value))
+                setattr(args, dest, decode_argument(value))
         missing = self._missing_positionals(args)
         if self._name_required and missing:
             if rest:
@@ -246,7 +246,7 @@ class Parser(argparse.ArgumentParser):
             self.error(f"unknown command {value!r}{suggest_command(self.prog, value, action.choices)}")
         super()._check_value(action, value)
 
-    def complete(self, args: argparse.Namespace, config: ConfigFile | None = None) -> None:
+    def resolve_options(self, args: argparse.Namespace, config: ConfigFile | None = None) -> None:
         """Fill in the options missing from the command line: from the environment, then the file, then the defaults."""
         missing = []
         args.on_command_line = set()
@@ -258,7 +258,7 @@ class Parser(argparse.ArgumentParser):
             if setting is not None:
                 setattr(args, option.action.dest, self._parse_setting(option.action, setting))
             elif option.required:
-                missing.append(f"--{option.name}" + (f" (or {option.variable})" if option.variable else ""))
+                missing.append(f"--{option.name}" + (f" (or {option.env_var})" if option.env_var else ""))
             else:
                 setattr(args, option.action.dest, option.default)
         if missing:
@@ -267,7 +267,7 @@ class Parser(argparse.ArgumentParser):
     def get_config_path(self, args: argparse.Namespace) -> str:
         """Return the configuration file named on the command line or in the environment, or "" if there is none."""
         path = getattr(args, "config", _UNSET)
-        return str(os.environ.get(variable_of("--config"), "") if path is _UNSET else path)
+        return str(os.environ.get(env_var_for("--config"), "") if path is _UNSET else path)
 
     def effective_settings(self, config: ConfigFile | None) -> dict[str, Setting | None]:
         """Return the redacted setting that each option falls back to, or None if a required option has none.
@@ -291,16 +291,16 @@ class Parser(argparse.ArgumentParser):
     def shared_option_names(self) -> set[str]:
         return {option.name for option in self._options if option.is_shared}
 
-    def variables(self) -> dict[str, str]:
+    def env_vars(self) -> dict[str, str]:
         """Map each flag to its environment variable."""
-        return {f"--{option.name}": option.variable for option in self._options if option.variable}
+        return {f"--{option.name}": option.env_var for option in self._options if option.env_var}
 
     def _find_setting(self, option: _Option, config: ConfigFile | None) -> Setting | None:
         """Look up an option in the environment, then in the configuration file."""
-        text = os.environ.get(option.variable, "") if option.variable else ""
+        text = os.environ.get(option.env_var, "") if option.env_var else ""
         # Ignore the NAME_PORT=tcp://… variable that Kubernetes injects for every service.
-        if text and not (option.variable.endswith("_PORT") and text.startswith("tcp://")):
-            return Setting(text, f"environment variable {option.variable}")
+        if text and not (option.env_var.endswith("_PORT") and text.startswith("tcp://")):
+            return Setting(text, f"environment variable {option.env_var}")
         if config is None:
             return None
         setting = config.get(self.command_name, option.name, shared=option.is_shared)
@@ -321,7 +321,7 @@ class Parser(argparse.ArgumentParser):
         redact: Callable[[str], str] = str,
     ) -> None:
         if env_var is None:
-            env_var = variable_of(action.option_strings[-1])
+            env_var = env_var_for(action.option_strings[-1])
         if env_var:
             action.help = f"{action.help} [{env_var}]"
         self._options.append(_Option(action, env_var, default, required, default_text, redact))
@@ -368,7 +368,7 @@ Commands = argparse._SubParsersAction  # noqa: SLF001 - argparse has no public n
 """The return type of `add_subparsers`."""
 
 
-def variable_of(flag: str, prefix: str = ENV_PREFIX) -> str:
+def env_var_for(flag: str, prefix: str = ENV_PREFIX) -> str:
     """Derive the name of an environment variable from a flag.
 
     >>> env_var_for("--node-id")

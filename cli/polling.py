@@ -4,28 +4,28 @@ import sys
 import time
 from typing import Final
 
-from ..client.status import ClusterStatus, ask_status
+from ..client.status import ClusterStatus, query_status
 from ..core.endpoints import is_valid
-from .output import complain
+from .output import print_error
 
-POLL_S: Final = 0.05
+POLL_INTERVAL_S: Final = 0.05
 
-ASK_S: Final = 2.0
+POLL_TIMEOUT_S: Final = 2.0
 """The timeout of each status poll. It is short because some nodes may be down."""
 
 PROGRESS_INTERVAL_S: Final = 3.0
 
 
-def ask_members(endpoints: list[str]) -> ClusterStatus:
+def poll_members(endpoints: list[str]) -> ClusterStatus:
     """Fetch the status of these endpoints, and of any other members that the responses list."""
-    cluster = ask_status(endpoints, ASK_S)
-    if not cluster.answers:
+    cluster = query_status(endpoints, POLL_TIMEOUT_S)
+    if not cluster.responses:
         return cluster
-    responders = {response.node for response in cluster.answers}
-    newest = max(cluster.answers, key=lambda response: response.epoch)
+    responders = {response.node for response in cluster.responses}
+    newest = max(cluster.responses, key=lambda response: response.epoch)
     remaining = [member.endpoint for member in newest.members if member.node not in responders]
     usable = [endpoint for endpoint in remaining if endpoint not in endpoints and is_valid(endpoint)]
-    return ClusterStatus((*cluster.nodes, *ask_status(usable, ASK_S).nodes)) if usable else cluster
+    return ClusterStatus((*cluster.nodes, *query_status(usable, POLL_TIMEOUT_S).nodes)) if usable else cluster
 
 
 class Progress:
@@ -40,4 +40,4 @@ class Progress:
         """Print the text if it has changed, at most once every `PROGRESS_INTERVAL_S`."""
         if text != self._last_text and time.monotonic() >= self._next_at and sys.stderr.isatty():
             self._last_text, self._next_at = text, time.monotonic() + PROGRESS_INTERVAL_S
-            complain(self._command, f"waiting: {text}")
+            print_error(self._command, f"waiting: {text}")

@@ -53,7 +53,7 @@ def _reset_signals() -> None:
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
 
-def as_meant(argument: str) -> str:
+def decode_argument(argument: str) -> str:
     """Decode an argument as UTF-8 if the locale could not, so that a name is the same in a terminal and under cron."""
     try:
         argument.encode()
@@ -65,7 +65,7 @@ def as_meant(argument: str) -> str:
     return argument
 
 
-def for_environment(text: str) -> str:
+def encode_for_environment(text: str) -> str:
     """Make a string safe to put in a child's environment, falling back to UTF-8 if the locale cannot encode it."""
     try:
         os.fsencode(text)

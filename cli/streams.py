@@ -11,17 +11,17 @@ from contextlib import contextmanager
 from queue import Empty, SimpleQueue
 from typing import Any, Final
 
-PARTS_MAX: Final = 10_000
+QUEUE_SIZE_MAX: Final = 10_000
 """How many writes (mostly single lines, 1–2 MB in total) may be queued. Further writes are dropped."""
 
-RESUME_THRESHOLD: Final = PARTS_MAX // 2
+RESUME_THRESHOLD: Final = QUEUE_SIZE_MAX // 2
 """Dropping continues until the queue is this short, so a slow reader sees a few long gaps, not many short ones."""
 
 DRAIN_TIMEOUT_S: Final = 2.0
 """How long to wait at exit for queued output to be written."""
 
 
-class Outlet(io.TextIOBase):
+class NonBlockingWriter(io.TextIOBase):
     """A text stream that hands its writes to a background thread, and drops them rather than block.
 
     `write` is safe to call from any thread and from a signal handler. `format_notice` receives the number of dropped
@@ -53,14 +53,14 @@ class Outlet(io.TextIOBase):
 
     def write(self, text: str, /) -> int:
         """Queue the text, or drop it if the queue is full."""
-        if self._queue.qsize() >= (RESUME_THRESHOLD if self._dropped else PARTS_MAX):
+        if self._queue.qsize() >= (RESUME_THRESHOLD if self._dropped else QUEUE_SIZE_MAX):
             self._dropped += text.count("\n")
         else:
             self._report_dropped(self._queue.put)
             self._queue.put(text)
         return len(text)
 
-    def end(self, timeout_s: float = DRAIN_TIMEOUT_S) -> None:
+    def drain(self, timeout_s: float = DRAIN_TIMEOUT_S) -> None:
         """Wait up to `timeout_s` for queued text to be written. Anything written afterwards is dropped."""
         self._queue.put(None)
         self._thread.join(timeout_s)
@@ -104,28 +104,28 @@ class Outlet(io.TextIOBase):
 
 
 @contextmanager
-def outlets(format_notice: Callable[[int], str]) -> Iterator[None]:
+def non_blocking_output(format_notice: Callable[[int], str]) -> Iterator[None]:
     """Replace `sys.stdout` and `sys.stderr` with non-blocking writers, and drain both on exit."""
     originals = sys.stdout, sys.stderr
     sys.stdout, sys.stderr = [_wrap(stream, format_notice) for stream in originals]
     try:
         yield
     finally:
-        end_outlets()
+        drain_output()
         sys.stdout, sys.stderr = originals
 
 
-def end_outlets(timeout_s: float = DRAIN_TIMEOUT_S) -> None:
+def drain_output(timeout_s: float = DRAIN_TIMEOUT_S) -> None:
     """Wait up to `timeout_s` in total for stdout and stderr to drain."""
     deadline = time.monotonic() + timeout_s
     for stream in (sys.stderr, sys.stdout):
-        if isinstance(stream, Outlet):
-            stream.end(max(0.0, deadline - time.monotonic()))
+        if isinstance(stream, NonBlockingWriter):
+            stream.drain(max(0.0, deadline - time.monotonic()))
 
 
 def _wrap(stream: Any, format_notice: Callable[[int], str]) -> Any:
     try:
         stream.flush()
-        return Outlet(stream.fileno(), format_notice)
+        return NonBlockingWriter(stream.fileno(), format_notice)
     except (AttributeError, OSError, ValueError):  # closed, or not backed by a file descriptor
         return stream

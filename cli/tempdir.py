@@ -13,7 +13,7 @@ TERMINATION_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 @dataclass(slots=True)
-class Made:
+class TempDir:
     """A temporary directory. Set `keep` to prevent its removal."""
 
     path: Path
@@ -21,7 +21,7 @@ class Made:
 
 
 @contextmanager
-def temporary_directory(prefix: str, parent: Path | None = None) -> Iterator[Made]:
+def temporary_directory(prefix: str, parent: Path | None = None) -> Iterator[TempDir]:
     """Create a directory and remove it when the block exits.
 
     Inside the block, SIGTERM and SIGHUP raise KeyboardInterrupt as Ctrl-C does, with the signal number as its argument.
@@ -41,7 +41,7 @@ def temporary_directory(prefix: str, parent: Path | None = None) -> Iterator[Mad
     for signum in signals:
         signal.signal(signum, defer)
     try:
-        temp_dir = Made(Path(tempfile.mkdtemp(prefix=prefix, dir=parent)))
+        temp_dir = TempDir(Path(tempfile.mkdtemp(prefix=prefix, dir=parent)))
         try:
             for signum in signals:
                 signal.signal(signum, _interrupt)

@@ -3,11 +3,11 @@
 from ..core import limits
 from ..core.errors import BadRequest
 from ..core.value import frozen
-from ..core.wire.access import AS_BEFORE, EVERYWHERE, Allow, Grant, KeyInfo, KeyPage, ListKeys, Quota, Revoke, Right
+from ..core.wire.access import ALL_NAMESPACES, UNCHANGED, Allow, Grant, KeyInfo, KeyPage, ListKeys, Quota, Revoke, Right
 from .errors import expect
 from .operations import PreparedRequest, Steps, parse_changed
-from .plain import plain
-from .resources import Name, path_of
+from .plain import normalize
+from .resources import Name, to_path
 
 
 @frozen
@@ -41,7 +41,7 @@ class KeyRule:
     bytes_used: int = 0
 
 
-def allow(
+def allow_key(
     name: str,
     key: str,
     right: str | None,
@@ -55,31 +55,33 @@ def allow(
     """
     if not key and right is None and quota == (None, None, None, None):
         raise BadRequest("specify a key, a right or a quota")
-    *counts, bytes_max = [AS_BEFORE if number is None else number for number in quota]
+    *counts, bytes_max = [UNCHANGED if number is None else number for number in quota]
     return PreparedRequest(
         Allow(name, _parse_key(key), _make_grants(right, namespace, under), Quota(*counts), bytes_max),
         parse=parse_changed,
     )
 
 
-def revoke(name: str, key: str, right: str | None, namespace: str | None, under: Name | None) -> PreparedRequest[bool]:
+def revoke_key(
+    name: str, key: str, right: str | None, namespace: str | None, under: Name | None
+) -> PreparedRequest[bool]:
     """Remove a key or a right, or the whole rule if neither is given."""
     return PreparedRequest(Revoke(name, _parse_key(key), _make_grants(right, namespace, under)), parse=parse_changed)
 
 
-def rules() -> Steps[list[KeyRule]]:
+def list_rules() -> Steps[list[KeyRule]]:
     """Fetch all rules, one page at a time."""
     key_rules: list[KeyRule] = []
     after = 0
     while True:
         page = expect((yield ListKeys(after, limits.KEYS_PAGE_MAX)), KeyPage)
-        key_rules += [key_rule(info) for info in page.keys]
+        key_rules += [to_key_rule(info) for info in page.keys]
         after = page.upto
         if not after:
             return key_rules
 
 
-def key_rule(info: KeyInfo) -> KeyRule:
+def to_key_rule(info: KeyInfo) -> KeyRule:
     """Convert a stored rule to its public form."""
     rights = tuple(
         KeyRight(Right(grant.right).name.lower(), grant.namespace or None, grant.path) for grant in info.rule.grants
@@ -94,11 +96,15 @@ def key_rule(info: KeyInfo) -> KeyRule:
 def _make_grants(right: str | None, namespace: str | None, under: Name | None) -> tuple[Grant, ...]:
     if right is None:
         return ()
-    parsed = {member.name.lower(): member for member in Right}.get(plain(right))
+    parsed = {member.name.lower(): member for member in Right}.get(normalize(right))
     if parsed is None:
         raise BadRequest(f"a right must be see, hold, manage or operate, got {right!r:.80}")
     is_global = namespace is None or parsed == Right.OPERATE
-    return (Grant(parsed, EVERYWHERE if is_global else str(plain(namespace)), () if under is None else path_of(under)),)
+    return (
+        Grant(
+            parsed, ALL_NAMESPACES if is_global else str(normalize(namespace)), () if under is None else to_path(under)
+        ),
+    )
 
 
 def _parse_key(text: str) -> bytes:

@@ -6,13 +6,13 @@ from typing import Final
 
 from ..core.errors import Malformed
 from ..core.wire import versions
-from ..core.wire.requests import Announce, BackupChunk, FetchBackup, Rejected, StatusAnswer, StatusRequest
+from ..core.wire.requests import Announce, BackupChunk, FetchBackup, Rejected, StatusRequest, StatusResponse
 from ..transport import sockets
 from ..transport.packets import decode_packet, encode_packet
 from .errors import NotAllowed, Unavailable
 from .sansio.cluster import UNKNOWN_KIND
-from .shared.credentials import credentials_of
-from .status import ask_status
+from .shared.credentials import load_credentials
+from .status import query_status
 from .sync.client import Client
 
 RETRY_INTERVAL_S: Final = 0.5
@@ -46,30 +46,30 @@ def fetch_state(client: Client, endpoints: list[str], timeout: float) -> Generat
             return
 
 
-def find_source(client: Client, endpoints: list[str], timeout: float) -> tuple[str, StatusAnswer]:
+def find_source(client: Client, endpoints: list[str], timeout: float) -> tuple[str, StatusResponse]:
     """Find a leader that has applied every request acknowledged so far. Return its endpoint and a status response.
 
     Raises:
         Unavailable: no such leader was found in time.
     """
     for _ in range(LEADER_ATTEMPTS_MAX):
-        before = ask_status(endpoints, timeout)
+        before = query_status(endpoints, timeout)
         client.validate(1)  # a barrier: like every read, it goes through the log
-        after = ask_status(endpoints, timeout)
+        after = query_status(endpoints, timeout)
         if not before.leader or (before.leader, before.ballot) != (after.leader, after.ballot):
             continue
         for node in after.nodes:
-            if node.answer is not None and node.answer.node == after.leader:
-                return node.endpoint, node.answer
-        status = next(response for response in after.answers if response.leader == after.leader)
+            if node.response is not None and node.response.node == after.leader:
+                return node.endpoint, node.response
+        status = next(response for response in after.responses if response.leader == after.leader)
         return status.leader_endpoint, status
     raise Unavailable("the leader keeps changing", indefinite=False)
 
 
 def _fetch_from(endpoint: str, timeout: float) -> Generator[BackupChunk, None, None]:
     """Yield the chunks of the snapshot of the node at `endpoint`."""
-    context = sockets.make_context(credentials=credentials_of())
-    dealer, monitor = sockets.watched_dealer(context, endpoint)
+    context = sockets.make_context(credentials=load_credentials())
+    dealer, monitor = sockets.connect_monitored_dealer(context, endpoint)
     try:
         slot = offset = total = number = 0
         while not slot or offset < total:
@@ -80,7 +80,7 @@ def _fetch_from(endpoint: str, timeout: float) -> Generator[BackupChunk, None, N
             yield chunk
             slot, total, offset = chunk.slot, chunk.total, chunk.offset + len(chunk.data)
     finally:
-        sockets.end_monitor(dealer, monitor)
+        sockets.close_monitor(dealer, monitor)
         dealer.close()
         sockets.end_context(context)
 
@@ -92,7 +92,7 @@ def _fetch_chunk(
     packet = encode_packet([Announce(versions.LATEST), request, StatusRequest(request.number)])
     received_at, sent_at = time.monotonic(), 0.0
     while (now := time.monotonic()) - received_at < timeout:
-        dealer.learn(monitor)
+        dealer.read_monitor(monitor)
         if now - sent_at >= RETRY_INTERVAL_S and sockets.send(dealer, [packet]):
             sent_at = now
         dealer.poll(10 if not sent_at else 100)

@@ -6,9 +6,9 @@ import time
 from typing import Final
 
 from ..core import limits
-from ..transport.clock import awake_ns, passed_ns
+from ..transport.clock import awake_ns, continuous_ns
 
-MARGIN: Final = 2 * limits.CLOCK_RATE_DRIFT_PPM / 1_000_000
+DRIFT_MARGIN: Final = 2 * limits.CLOCK_RATE_DRIFT_PPM / 1_000_000
 """The maximum relative drift between two clocks that each err by the assumed bound, in opposite directions."""
 
 LEAP_MS: Final = 100
@@ -25,12 +25,12 @@ def now_ms() -> int:
     return _read_ns() // 1_000_000
 
 
-def asleep_ms() -> int:
+def suspended_ms() -> int:
     """Return the total milliseconds that the machine has spent suspended, or 0 if the platform cannot measure that."""
     return (_read_ns() - _read_awake_ns()) // 1_000_000
 
 
-_read_ns, _read_awake_ns = passed_ns, awake_ns
+_read_ns, _read_awake_ns = continuous_ns, awake_ns
 
 
 def wall_ms(local_ms: int) -> int:
@@ -38,7 +38,7 @@ def wall_ms(local_ms: int) -> int:
     return time.time_ns() // 1_000_000 + local_ms - now_ms()
 
 
-def as_datetime(epoch_ms: float) -> dt.datetime:
+def to_datetime(epoch_ms: float) -> dt.datetime:
     """Convert milliseconds since the epoch to an aware datetime in UTC."""
     return dt.datetime.fromtimestamp(epoch_ms / 1000, dt.UTC)
 
@@ -57,7 +57,7 @@ class Anchor:
         self._since_ms = 0  # send time of the request that the offset came from
         self._latest: tuple[int, int] = (0, 0)
 
-    def learn(self, sent_ms: int, received_ms: int, clock_ms: int) -> bool:
+    def update(self, sent_ms: int, received_ms: int, clock_ms: int) -> bool:
         """Update the anchor from a response. Return True if this moved all deadlines earlier.
 
         Args:
@@ -66,7 +66,7 @@ class Anchor:
             clock_ms: the lease clock in the response.
         """
         # the lease clock is truncated to milliseconds, so it may be almost 1 ms further along
-        offset = sent_ms - 1 - clock_ms * (1 - MARGIN)
+        offset = sent_ms - 1 - clock_ms * (1 - DRIFT_MARGIN)
         moved_earlier = False
         if self._offset_ms is None or offset > self._offset_ms or self._ahead_ms(received_ms, clock_ms) > 0:
             moved_earlier = self._offset_ms is not None and offset < self._offset_ms
@@ -75,7 +75,7 @@ class Anchor:
             self._latest = (received_ms, clock_ms)
         return moved_earlier
 
-    def leapt(self, received_ms: int, clock_ms: int) -> bool:
+    def has_jumped(self, received_ms: int, clock_ms: int) -> bool:
         """Return whether the lease clock is further ahead than drift can explain."""
         return self._ahead_ms(received_ms, clock_ms) > (received_ms - self._since_ms) // 4 + LEAP_MS
 
@@ -84,7 +84,7 @@ class Anchor:
         return self.safe_until_ms(clock_ms) - received_ms if self._offset_ms is not None else 0
 
     @property
-    def known(self) -> bool:
+    def is_set(self) -> bool:
         """Whether a response has been received yet."""
         return self._offset_ms is not None
 
@@ -92,12 +92,12 @@ class Anchor:
         """Return the local time until which a lease that expires at `expires_at_ms` can be relied on."""
         if self._offset_ms is None:
             return 0
-        return math.floor(self._offset_ms + expires_at_ms * (1 - MARGIN))
+        return math.floor(self._offset_ms + expires_at_ms * (1 - DRIFT_MARGIN))
 
-    def over_after_ms(self, expires_at_ms: int) -> int:
+    def estimate_expiry_ms(self, expires_at_ms: int) -> int:
         """Estimate the local time at which a lease expires. It may be later, because the lease clock can pause."""
         received_ms, clock_ms = self._latest
-        return received_ms + int((expires_at_ms - clock_ms) * (1 + MARGIN)) + 1
+        return received_ms + int((expires_at_ms - clock_ms) * (1 + DRIFT_MARGIN)) + 1
 
     @property
     def clock_ms(self) -> int:

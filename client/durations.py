@@ -4,13 +4,15 @@ import datetime as dt
 
 from ..core import limits
 from ..core.errors import BadRequest
-from ..core.wire.validation import in_seconds
+from ..core.wire.validation import format_seconds
 
 Duration = float | dt.timedelta
 """A number of seconds, or a timedelta."""
 
 
-def milliseconds(duration: Duration, name: str = "duration", low_ms: int = 0, high_ms: int = limits.TTL_MS_MAX) -> int:
+def to_milliseconds(
+    duration: Duration, name: str = "duration", low_ms: int = 0, high_ms: int = limits.TTL_MS_MAX
+) -> int:
     """Convert a duration to milliseconds. `name` identifies the argument in error messages.
 
     Raises:
@@ -20,16 +22,18 @@ def milliseconds(duration: Duration, name: str = "duration", low_ms: int = 0, hi
     if not isinstance(seconds, (int, float)) or isinstance(seconds, bool):
         raise BadRequest(f"{name} must be a number of seconds or a timedelta, got {type(duration).__name__}")
     if not low_ms / 1000 <= seconds <= high_ms / 1000:
-        raise BadRequest(f"{name} must be between {in_seconds(low_ms)} and {in_seconds(high_ms)}, got {duration!r:.80}")
+        raise BadRequest(
+            f"{name} must be between {format_seconds(low_ms)} and {format_seconds(high_ms)}, got {duration!r:.80}"
+        )
     return round(seconds * 1000)  # truncating would turn 2.3 s into 2299 ms
 
 
-def ttl_milliseconds(ttl: Duration) -> int:
+def ttl_to_milliseconds(ttl: Duration) -> int:
     """Convert a ttl to milliseconds, raising BadRequest if it is invalid."""
-    return milliseconds(ttl, "ttl", limits.TTL_MS_MIN, limits.TTL_MS_MAX)
+    return to_milliseconds(ttl, "ttl", limits.TTL_MS_MIN, limits.TTL_MS_MAX)
 
 
-def checked_gap(gap: object) -> dt.timedelta:
+def validate_gap(gap: object) -> dt.timedelta:
     """Validate and return a safety gap.
 
     Raises:

@@ -8,8 +8,8 @@ from typing import Final, TypeVar
 
 from ..core.errors import BadRequest, LessorError
 from ..core.wire import results
-from ..core.wire.compat import as_first_release
-from ..core.wire.reasons import in_words
+from ..core.wire.compat import downgrade_to_v1
+from ..core.wire.reasons import format_reason
 from ..core.wire.results import ChainLink, Failed, Result
 from .states import Loss
 
@@ -219,9 +219,9 @@ _ERRORS_BY_CODE: Final[dict[str, type[LessorError]]] = {
 }
 
 
-def refusal(failed: Failed, *, doubtful: bool = False) -> LessorError:
+def failure_to_error(failed: Failed, *, doubtful: bool = False) -> LessorError:
     """Return the exception for a failed request. `doubtful` means that an earlier attempt may have taken effect."""
-    text = in_words(failed)
+    text = format_reason(failed)
     return Unavailable(text, indefinite=True) if doubtful else _ERRORS_BY_CODE.get(failed.code, ServiceBusy)(text)
 
 
@@ -229,15 +229,15 @@ _RESULTS_WITHOUT_REASON: Final = (results.ClaimStatus, results.Released, results
 """The most common results. They carry no reason to format, so they take a fast path."""
 
 
-def readable(result: Result) -> Result:
+def expand_reasons(result: Result) -> Result:
     """Return the result with its reason codes expanded to human-readable messages."""
     if type(result) in _RESULTS_WITHOUT_REASON:
         return result
     match result:
         case results.Denied() | results.Declined() | results.ClaimPage():
-            return as_first_release(result)
+            return downgrade_to_v1(result)
         case results.EventPage(events):
-            return replace(result, events=tuple([replace(event, why=in_words(event)) for event in events]))
+            return replace(result, events=tuple([replace(event, why=format_reason(event)) for event in events]))
         case _:
             return result
 
@@ -247,14 +247,14 @@ def check_result(result: object) -> None:
     match result:
         case results.NotHeld():
             raise NotHeldError("the lease is not held: it was released, has ended, or never existed")
-        case results.VersionDiffers(version):
+        case results.VersionMismatch(version):
             raise VersionConflict(version)
         case results.Declined(part, index, reason):
             raise TransactionDeclined(part, index, reason)
         case results.DeadlockDetected(cycle, omitted):
             raise DeadlockDetected(cycle, omitted)
         case Failed():
-            raise refusal(result)
+            raise failure_to_error(result)
         case _:
             pass
 

@@ -31,7 +31,7 @@ class ClaimDenied(Refused):
 
 
 @frozen
-class Held:
+class HeldLease:
     """A granted lease, valid at least until `expires_at_ms` on the lease clock."""
 
     token: int
@@ -51,7 +51,7 @@ def _contention_error(path: tuple[str, ...]) -> ServiceBusy:
     return ServiceBusy(f"the lease on {'/'.join(path)!r} is changing too quickly; try again shortly")
 
 
-def claim(namespace: str, path: tuple[str, ...], holder: str, ttl_ms: int, data: bytes = b"") -> Steps[Held]:
+def claim(namespace: str, path: tuple[str, ...], holder: str, ttl_ms: int, data: bytes = b"") -> Steps[HeldLease]:
     """Acquire the lease if it is free. If the holder already has it, extend it to at least `ttl_ms` from now.
 
     Raises:
@@ -66,22 +66,22 @@ def claim(namespace: str, path: tuple[str, ...], holder: str, ttl_ms: int, data:
         if lease is not None:
             renewed = yield Renew(lease.token, ttl_ms)
             if not isinstance(renewed, NotHeld):
-                return Held(lease.token, expect(renewed, Renewed).expires_at_ms)
+                return HeldLease(lease.token, expect(renewed, Renewed).expires_at_ms)
             denied = None
             continue  # the lease ended after the lookup
         resources = (Resource(path, Mode.WRITE),)
         result = yield Claim(namespace, resources, holder, data, ttl_ms, wait_ms=0, detached=True)
         if isinstance(result, ClaimStatus):
-            return Held(result.token, result.expires_at_ms)
+            return HeldLease(result.token, result.expires_at_ms)
         denied = expect(result, Denied)
         if denied.holder != holder or not denied.token:
             break  # otherwise the same holder acquired it after the lookup, so retry
     if denied is None:
         raise _contention_error(path)
-    raise ClaimDenied(denied.holder, denied.why)
+    raise ClaimDenied(denied.holder, denied.reason)
 
 
-def extend(namespace: str, path: tuple[str, ...], holder: str, ttl_ms: int) -> Steps[Held]:
+def extend(namespace: str, path: tuple[str, ...], holder: str, ttl_ms: int) -> Steps[HeldLease]:
     """Extend the holder's lease so that it lasts at least `ttl_ms` from now.
 
     Raises:
@@ -93,7 +93,7 @@ def extend(namespace: str, path: tuple[str, ...], holder: str, ttl_ms: int) -> S
         lease = yield from check(namespace, path, holder)
         renewed = yield Renew(lease.token, ttl_ms)
         if not isinstance(renewed, NotHeld):
-            return Held(lease.token, expect(renewed, Renewed).expires_at_ms)
+            return HeldLease(lease.token, expect(renewed, Renewed).expires_at_ms)
     raise _contention_error(path)
 
 

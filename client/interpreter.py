@@ -11,7 +11,7 @@ class NoInterpreter(LessorError):
     """No Python interpreter could be found to run a subprocess."""
 
 
-def python(module: str, *arguments: str) -> list[str]:
+def build_command(module: str, *arguments: str) -> list[str]:
     """Return the command that runs `module` in a new interpreter. Run it with `build_environment()`.
 
     Raises:
@@ -21,7 +21,7 @@ def python(module: str, *arguments: str) -> list[str]:
     return [_find_interpreter(), "-P", "-m", module, *arguments]
 
 
-def environment() -> dict[str, str]:
+def build_environment() -> dict[str, str]:
     """Return this process's environment, with a PYTHONPATH that lets a subprocess import the same modules.
 
     The inherited PYTHONPATH is not enough, because programs that bundle their dependencies modify `sys.path`.

@@ -24,7 +24,7 @@ from .shared.keeper import (
     SLOT_COUNT,
 )
 from .sync.client import connect
-from .ticket import read
+from .ticket import parse_ticket
 
 
 def main() -> int:
@@ -35,7 +35,7 @@ def main() -> int:
     description = f"keeper of process {config['parent']}"
     with connect(config["endpoints"], description=description, key=config["key"]) as client:
         try:
-            lease = client._resume(read(config["ticket"]), Terms(), on_lost=None, adopt=False)  # noqa: SLF001
+            lease = client._resume(parse_ticket(config["ticket"]), Terms(), on_lost=None, adopt=False)  # noqa: SLF001
         except LeaseLost:
             lease = None
         except LessorError:
@@ -47,7 +47,7 @@ def main() -> int:
             while not shared[ENDED] and not parent.wait_for_exit(wait_ms):
                 wait_ms = min(POLL_INTERVAL_MS_MAX, record.ttl_ms // POLLS_PER_TTL)
                 record.auto_renew = not shared[RENEW_UNTIL] or now_ms() < shared[RENEW_UNTIL]
-                until_ms = 0 if record.over else client._connection.protocol.safe_until_ms(record)  # noqa: SLF001
+                until_ms = 0 if record.has_ended else client._connection.protocol.safe_until_ms(record)  # noqa: SLF001
                 shared[KEEPER_DEADLINE] = until_ms
                 if now_ms() >= _effective_deadline(until_ms, shared):
                     break

@@ -57,11 +57,11 @@ from ..core.wire.results import (
     SemaphoreInfo,
     SessionInfo,
 )
-from ..core.wire.validation import check, check_flag, check_part
-from .durations import Duration, milliseconds, ttl_milliseconds
+from ..core.wire.validation import check_flag, check_operation, check_transaction_part
+from .durations import Duration, to_milliseconds, ttl_to_milliseconds
 from .errors import check_result, expect
-from .plain import plain
-from .resources import Name, path_of
+from .plain import normalize
+from .resources import Name, to_path
 
 T = TypeVar("T")
 InfoT = TypeVar("InfoT")
@@ -81,7 +81,7 @@ class PreparedRequest(Generic[T]):
     parse: Callable[[Result], T]
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "operation", plain(self.operation))
+        object.__setattr__(self, "operation", normalize(self.operation))
 
 
 @frozen
@@ -178,30 +178,30 @@ class Events:
 
 
 def create_semaphore(namespace: str, name: Name, limit: int, data: bytes) -> PreparedRequest[None]:
-    return PreparedRequest(CreateSemaphore(namespace, path_of(name), limit, data), parse=check_result)
+    return PreparedRequest(CreateSemaphore(namespace, to_path(name), limit, data), parse=check_result)
 
 
 def update_semaphore(namespace: str, name: Name, data: bytes) -> PreparedRequest[bool]:
-    return PreparedRequest(UpdateSemaphore(namespace, path_of(name), data), parse=parse_changed)
+    return PreparedRequest(UpdateSemaphore(namespace, to_path(name), data), parse=parse_changed)
 
 
 def resize_semaphore(namespace: str, name: Name, limit: int) -> PreparedRequest[bool]:
-    return PreparedRequest(ResizeSemaphore(namespace, path_of(name), limit), parse=parse_changed)
+    return PreparedRequest(ResizeSemaphore(namespace, to_path(name), limit), parse=parse_changed)
 
 
 def delete_semaphore(namespace: str, name: Name, *, force: bool) -> PreparedRequest[None]:
     check_flag("force", force)
-    return PreparedRequest(DeleteSemaphore(namespace, path_of(name), force), parse=check_result)
+    return PreparedRequest(DeleteSemaphore(namespace, to_path(name), force), parse=check_result)
 
 
-def semaphore(info: SemaphoreInfo) -> Semaphore:
+def to_semaphore(info: SemaphoreInfo) -> Semaphore:
     return Semaphore("/".join(info.path), info.path, info.namespace, info.limit, info.units, info.waiting, info.data)
 
 
 def shrink(claim: int, count: int) -> PreparedRequest[ClaimStatus]:
     """Reduce the number of units that a claim holds."""
-    operation = Amend(claim, plain(count), to_read=False, wait_ms=KEEP, new_data=False, data=b"")
-    check(operation)  # fail before the lease lowers its local count
+    operation = Amend(claim, normalize(count), to_read=False, wait_ms=KEEP, new_data=False, data=b"")
+    check_operation(operation)  # fail before the lease lowers its local count
     return PreparedRequest(operation, parse=_parse_claim_status)
 
 
@@ -223,14 +223,14 @@ def update(claim: int, data: bytes) -> PreparedRequest[ClaimStatus]:
 
 
 def pin(namespace: str, name: Name, entity: str) -> PreparedRequest[bool]:
-    return PreparedRequest(Pin(namespace, path_of(name), entity), parse=parse_changed)
+    return PreparedRequest(Pin(namespace, to_path(name), entity), parse=parse_changed)
 
 
 def unpin(namespace: str, name: Name, entity: str) -> PreparedRequest[bool]:
-    return PreparedRequest(Unpin(namespace, path_of(name), entity), parse=parse_changed)
+    return PreparedRequest(Unpin(namespace, to_path(name), entity), parse=parse_changed)
 
 
-def pinned(info: PinInfo) -> Pinned:
+def to_pinned(info: PinInfo) -> Pinned:
     return Pinned("/".join(info.path), info.path, info.namespace, info.entities)
 
 
@@ -251,10 +251,10 @@ def drop_namespace(name: str, *, force: bool) -> PreparedRequest[None]:
 
 
 def describe_namespace(name: str) -> PreparedRequest[Namespace]:
-    return PreparedRequest(DescribeNamespace(name), parse=lambda result: namespace(expect(result, NamespaceInfo)))
+    return PreparedRequest(DescribeNamespace(name), parse=lambda result: to_namespace(expect(result, NamespaceInfo)))
 
 
-def namespace(info: NamespaceInfo) -> Namespace:
+def to_namespace(info: NamespaceInfo) -> Namespace:
     config = info.config
     return Namespace(
         name=info.name,
@@ -281,7 +281,7 @@ def namespace_config(
     """Convert settings to their wire form, in which `unset` stands for None."""
 
     def to_ms(duration: Duration | None, name: str) -> int:
-        return unset if duration is None else milliseconds(duration, name)
+        return unset if duration is None else to_milliseconds(duration, name)
 
     return NamespaceConfig(
         default_ttl_ms=to_ms(default_ttl, "default_ttl"),
@@ -292,7 +292,7 @@ def namespace_config(
     )
 
 
-def session(info: SessionInfo) -> Session:
+def to_session(info: SessionInfo) -> Session:
     return Session(
         info.number, info.namespace, info.description, info.timeout_ms / 1000, info.attach, info.held, info.waiting
     )
@@ -302,7 +302,7 @@ def session(info: SessionInfo) -> Session:
 
 
 def read_register(namespace: str, name: Name) -> PreparedRequest[Register]:
-    return PreparedRequest(GetRegister(namespace, path_of(name)), parse=_parse_register)
+    return PreparedRequest(GetRegister(namespace, to_path(name)), parse=_parse_register)
 
 
 def write_register(
@@ -310,16 +310,16 @@ def write_register(
 ) -> PreparedRequest[Register]:
     """Write a register under a fencing token."""
     expected = ANY_VERSION if version is None else version
-    operation = PutRegister(namespace, path_of(name), token, expected, data)
+    operation = PutRegister(namespace, to_path(name), token, expected, data)
     return PreparedRequest(
-        operation, parse=lambda result: Register(_parse_register(result).version, plain(token), plain(data))
+        operation, parse=lambda result: Register(_parse_register(result).version, normalize(token), normalize(data))
     )
 
 
 def erase_register(namespace: str, name: Name, token: int, version: int | None) -> PreparedRequest[bool]:
     """Erase a register under a fencing token."""
     expected = ANY_VERSION if version is None else version
-    return PreparedRequest(EraseRegister(namespace, path_of(name), token, expected), parse=parse_changed)
+    return PreparedRequest(EraseRegister(namespace, to_path(name), token, expected), parse=parse_changed)
 
 
 def purge_registers(namespace: str, path: tuple[str, ...], *, below: bool, version: int | None) -> Steps[int]:
@@ -333,11 +333,11 @@ def purge_registers(namespace: str, path: tuple[str, ...], *, below: bool, versi
             return count
 
 
-def register(info: RegisterInfo) -> RegisterView:
+def to_register_view(info: RegisterInfo) -> RegisterView:
     return RegisterView("/".join(info.path), info.path, info.namespace, info.version, info.token)
 
 
-def everywhere(namespace: str, *, all_namespaces: bool) -> str:
+def namespace_filter(namespace: str, *, all_namespaces: bool) -> str:
     """Return the namespace filter for a listing, where "" matches all namespaces."""
     check_flag("all_namespaces", all_namespaces)
     return "" if all_namespaces else namespace
@@ -368,15 +368,15 @@ class Transaction:
 
     def if_holder(self, name: Name, holder: str) -> "Transaction":
         """Require that `holder` holds the name (Juju's trapdoor)."""
-        return self._add_check(HeldBy(self._namespace, path_of(name), holder))
+        return self._add_check(HeldBy(self._namespace, to_path(name), holder))
 
     def if_free(self, name: Name) -> "Transaction":
         """Require that nobody holds the name, or any path above or below it."""
-        return self._add_check(Unheld(self._namespace, path_of(name)))
+        return self._add_check(Unheld(self._namespace, to_path(name)))
 
     def if_version(self, name: Name, version: int) -> "Transaction":
         """Require that the register is at this version. Pass 0 to require that it does not exist."""
-        return self._add_check(RegisterIs(self._namespace, path_of(name), version))
+        return self._add_check(RegisterIs(self._namespace, to_path(name), version))
 
     def write(self, name: Name, data: bytes, token: int, version: int | None = None) -> "Transaction":
         """Write a register under the token of a lease that covers it."""
@@ -392,7 +392,7 @@ class Transaction:
 
     def renew(self, token: int, ttl: Duration | None = None) -> "Transaction":
         """Renew the lease with this token."""
-        return self._add_step(Renew(token, 0 if ttl is None else ttl_milliseconds(ttl)))
+        return self._add_step(Renew(token, 0 if ttl is None else ttl_to_milliseconds(ttl)))
 
     def pin(self, name: Name, entity: str) -> "Transaction":
         """Pin a name on behalf of an entity."""
@@ -411,14 +411,14 @@ class Transaction:
         return PreparedRequest(Transact(tuple(self._checks), tuple(self._steps)), parse=check_result)
 
     def _add_check(self, check: Check) -> "Transaction":
-        check = plain(check)
-        check_part(check, Check)
+        check = normalize(check)
+        check_transaction_part(check, Check)
         self._checks.append(check)
         return self
 
     def _add_step(self, step: Operation) -> "Transaction":
-        step = plain(step)
-        check_part(step, Step)
+        step = normalize(step)
+        check_transaction_part(step, Step)
         self._steps.append(cast(Step, step))
         return self
 
@@ -449,7 +449,7 @@ def list_records(kind: str, namespace: str, info_type: type[InfoT], *, view: Cal
 def events_since(namespace: str, name: Name | None, revision: int, *, below: bool) -> PreparedRequest[Events]:
     """Read the events on a name after `revision`."""
     check_flag("below", below)
-    path = () if name is None else path_of(name)
+    path = () if name is None else to_path(name)
     operation = ReadEvents(namespace, path, below or name is None, revision, limits.EVENT_PAGE_MAX)
 
     def parse(result: Result) -> Events:

@@ -7,7 +7,7 @@ from ..core.value import frozen
 from ..core.wire.resources import Mode
 from .views import LeaseView
 
-SHOWN: Final = 20
+LIST_LENGTH_MAX: Final = 20
 """The length of each list in an overview, short enough to read at a glance."""
 
 
@@ -31,7 +31,7 @@ class Overview:
     queues: tuple[Queue, ...]
 
 
-def overview_of(leases: Iterable[LeaseView]) -> Overview:
+def build_overview(leases: Iterable[LeaseView]) -> Overview:
     """Summarize leases and waiting claims. Claims that only observe a name are not counted."""
     held: list[LeaseView] = []
     queues: dict[tuple[str, tuple[str, ...]], list[LeaseView]] = {}
@@ -43,8 +43,8 @@ def overview_of(leases: Iterable[LeaseView]) -> Overview:
             waiting += 1
             for path in dict.fromkeys(resource.path for resource in lease.resources):
                 queues.setdefault((lease.namespace, path), []).append(lease)
-    oldest = sorted(held, key=lambda lease: -lease.held_for)[:SHOWN]
-    longest = sorted(queues.items(), key=lambda queue: -len(queue[1]))[:SHOWN]
+    oldest = sorted(held, key=lambda lease: -lease.held_for)[:LIST_LENGTH_MAX]
+    longest = sorted(queues.items(), key=lambda queue: -len(queue[1]))[:LIST_LENGTH_MAX]
     return Overview(
         held=len(held),
         waiting=waiting,

@@ -16,7 +16,7 @@ _PLAIN_TYPES: Final = frozenset({str, int, bytes, bool, type(None), Mode, Right}
 _WIRE_PACKAGE: Final = Mode.__module__.rpartition(".")[0]
 
 
-def plain(value: T) -> T:
+def normalize(value: T) -> T:
     """Normalize a value, recursing into tuples and wire messages. Other types are left for validation to reject."""
     cls = type(value)
     converted: Any = value
@@ -30,8 +30,8 @@ def plain(value: T) -> T:
     elif isinstance(value, bytes):
         converted = bytes.__bytes__(value)
     elif isinstance(value, tuple):
-        converted = tuple([plain(item) for item in value])
+        converted = tuple([normalize(item) for item in value])
     elif is_dataclass(cls) and cls.__module__.startswith(_WIRE_PACKAGE):
-        converted = replace(converted, **{field.name: plain(getattr(value, field.name)) for field in fields(cls)})
+        converted = replace(converted, **{field.name: normalize(getattr(value, field.name)) for field in fields(cls)})
     result: T = converted
     return result

@@ -6,14 +6,14 @@ from typing import Any, TypeGuard, TypeVar
 from ..core.errors import BadRequest
 from ..core.wire.resources import WRITE, Mode, Resource
 from ..core.wire.validation import check_resource
-from .plain import plain
+from .plain import normalize
 
 T = TypeVar("T")
 
 Name = str | Sequence[str]
 """A plain name, or a path of segments."""
 
-Want = Name | Resource | Iterable[Resource]
+ResourceSpec = Name | Resource | Iterable[Resource]
 """A name or path to lock exclusively, or one or more resources from `read`, `write` and `units`."""
 
 
@@ -23,7 +23,7 @@ def write(*path: str) -> Resource:
     >>> write("users", "42").path
     ('users', '42')
     """
-    return Resource(path_of(path), Mode.WRITE)
+    return Resource(to_path(path), Mode.WRITE)
 
 
 def read(*path: str) -> Resource:
@@ -32,7 +32,7 @@ def read(*path: str) -> Resource:
     >>> read("users").mode.name
     'READ'
     """
-    return Resource(path_of(path), Mode.READ)
+    return Resource(to_path(path), Mode.READ)
 
 
 def units(name: Name, count: int = 1, limit: int | None = None) -> Resource:
@@ -47,31 +47,31 @@ def units(name: Name, count: int = 1, limit: int | None = None) -> Resource:
     >>> units("workers", 2, limit=4).count
     2
     """
-    count, limit = plain((count, limit))
+    count, limit = normalize((count, limit))
     if limit is not None and limit == 0:  # on the wire, 0 means that the semaphore must already exist
         raise BadRequest("limit must be at least 1, got 0; use None for an existing semaphore")
-    resource = Resource(path_of(name), Mode.COUNT, count, 0 if limit is None else limit)
+    resource = Resource(to_path(name), Mode.COUNT, count, 0 if limit is None else limit)
     check_resource(resource)
     return resource
 
 
-def path_of(name: object) -> tuple[str, ...]:
+def to_path(name: object) -> tuple[str, ...]:
     """Convert a name to a path.
 
     Raises:
         BadRequest: the name is neither a string nor a sequence of strings.
     """
     if isinstance(name, str):
-        return (plain(name),)
+        return (normalize(name),)
     if not isinstance(name, Sequence) or isinstance(name, bytes):
         raise BadRequest(f"a name must be a string, got {type(name).__name__}; a path is a tuple of strings")
     for part in name:
         if not isinstance(part, str):
             raise BadRequest(f"each segment of a name must be a string, got {type(part).__name__}")
-    return plain(tuple(name))
+    return normalize(tuple(name))
 
 
-def resources_of(want: object) -> tuple[Resource, ...]:
+def to_resources(want: object) -> tuple[Resource, ...]:
     """Convert a name, a path, or the results of `read`, `write` and `units` to a tuple of resources.
 
     Raises:
@@ -80,33 +80,33 @@ def resources_of(want: object) -> tuple[Resource, ...]:
     if type(want) is str:
         return (Resource((want,), WRITE),)
     if isinstance(want, Resource):
-        return (plain(want),)
+        return (normalize(want),)
     if _is_collection(want):
         items = list(want)
         if not items:
             # a computed list may be empty by mistake, so never treat it as the whole namespace
             raise BadRequest("no name given; use `write()` or `read()` for the whole namespace")
         if all(isinstance(item, Resource) for item in items):
-            return plain(tuple(items))
+            return normalize(tuple(items))
         if any(isinstance(item, Resource) for item in items):
             raise BadRequest("use read(), write() or units() for every name or for none of them")
-        path = path_of(items)
+        path = to_path(items)
         if not isinstance(want, tuple):  # ambiguous: either a path or several names
             raise BadRequest("a path must be a tuple of strings; use `lock_all` for several names")
         return (Resource(path, Mode.WRITE),)
-    return (Resource(path_of(want), Mode.WRITE),)
+    return (Resource(to_path(want), Mode.WRITE),)
 
 
-def all_resources(wants: Iterable[Want]) -> list[Resource]:
+def flatten_resources(wants: Iterable[ResourceSpec]) -> list[Resource]:
     """Convert several arguments to a flat list of resources.
 
     Raises:
         BadRequest: an argument is invalid, or `wants` is a single name.
     """
-    return [resource for want in several(wants) for resource in resources_of(want)]
+    return [resource for want in to_list(wants) for resource in to_resources(want)]
 
 
-def several(names: Iterable[T]) -> list[T]:
+def to_list(names: Iterable[T]) -> list[T]:
     """Convert an iterable of names or resources to a list.
 
     Raises:

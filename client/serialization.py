@@ -5,7 +5,7 @@ import datetime as dt
 from typing import Any, Final
 
 from ..core.wire.events import Event
-from ..core.wire.reasons import in_words
+from ..core.wire.reasons import format_reason
 
 _SUMMARY_KEYS: Final = (
     "revision",
@@ -39,7 +39,7 @@ def serialize_event(event: Event, estimated_time: dt.datetime | None = None) -> 
         "slot": event.slot,
         "clock_ms": event.clock_ms,
         "expires_at_ms": event.expires_at_ms,
-        "why": in_words(event),
+        "why": format_reason(event),
         "cause": event.cause,
         "who": event.who,
         "address": event.address,

@@ -17,15 +17,15 @@ from ..core.wire.requests import (
     Condition,
     InitCluster,
     Rejected,
-    StatusAnswer,
     StatusRequest,
+    StatusResponse,
     TransferLeadership,
 )
 from ..transport import sockets
 from ..transport.clock import awake_ns
 from ..transport.packets import decode_packet, encode_packet
 from .sansio.cluster import UNKNOWN_KIND
-from .shared.credentials import KeyFile, credentials_of
+from .shared.credentials import KeyFile, load_credentials
 
 _Request = StatusRequest | TransferLeadership | ChangeMember | InitCluster
 """The requests to which a node responds with its status."""
@@ -33,7 +33,7 @@ _Request = StatusRequest | TransferLeadership | ChangeMember | InitCluster
 POLL_MS = 10
 """Interval between attempts to send while a connection is being established."""
 
-UNREACHED = "cannot be reached"
+UNREACHABLE_ERROR = "cannot be reached"
 """The error reported if the connection is refused, or the host is unreachable or does not exist."""
 
 
@@ -45,13 +45,13 @@ class NodeStatus:
     """
 
     endpoint: str
-    answer: StatusAnswer | None
+    response: StatusResponse | None
     error: str = ""
-    asked_ns: int = 0
-    answered_ns: int = 0
-    refused: bool = False
+    sent_ns: int = 0
+    received_ns: int = 0
+    key_refused: bool = False
     """Whether the node refused the client's key, or requires one and got none."""
-    rejected: str = ""
+    rejection: str = ""
     """The node's reason for rejecting the request, if it did."""
 
 
@@ -62,25 +62,25 @@ class ClusterStatus:
     nodes: tuple[NodeStatus, ...]
 
     @property
-    def answers(self) -> list[StatusAnswer]:
+    def responses(self) -> list[StatusResponse]:
         """The responses of the nodes that responded."""
-        return [node.answer for node in self.nodes if node.answer is not None]
+        return [node.response for node in self.nodes if node.response is not None]
 
     @property
     def leader(self) -> int:
         """The leader reported with the highest ballot, or 0 if no node knows of a leader."""
-        with_leader = [response for response in self.answers if response.leader]
+        with_leader = [response for response in self.responses if response.leader]
         return max(with_leader, key=lambda response: response.ballot).leader if with_leader else 0
 
     @property
     def ballot(self) -> Ballot:
         """The leader's ballot."""
-        return max((response.ballot for response in self.answers if response.leader), default=NO_BALLOT)
+        return max((response.ballot for response in self.responses if response.leader), default=NO_BALLOT)
 
     @property
     def majority(self) -> bool:
         """Whether a majority of the queried nodes responded."""
-        return len(self.answers) >= quorum(len(self.nodes))
+        return len(self.responses) >= quorum(len(self.nodes))
 
     @property
     def healthy(self) -> bool:
@@ -90,10 +90,10 @@ class ClusterStatus:
     @property
     def conditions(self) -> tuple[Condition, ...]:
         """The problems of the cluster and its nodes, most severe first."""
-        return diagnose_cluster({node.endpoint: node.answer for node in self.nodes})
+        return diagnose_cluster({node.endpoint: node.response for node in self.nodes})
 
 
-def ask_status(endpoints: Sequence[str], timeout: float = 2.0, key: KeyFile = None) -> ClusterStatus:
+def query_status(endpoints: Sequence[str], timeout: float = 2.0, key: KeyFile = None) -> ClusterStatus:
     """Query all endpoints in parallel, waiting up to `timeout` seconds. `key` is the same as for `connect`."""
     return _query(list(endpoints), StatusRequest(1), timeout, key)
 
@@ -123,7 +123,7 @@ class _Query:
         self.endpoint = endpoint
         self.packet = encode_packet([Announce(versions.LATEST), request])
         self.status: NodeStatus | None = None
-        self.dealer, self.monitor = sockets.watched_dealer(context, endpoint)
+        self.dealer, self.monitor = sockets.connect_monitored_dealer(context, endpoint)
         self._sent_ns = 0
         self._closed = False
         self._disconnected = False
@@ -137,10 +137,10 @@ class _Query:
                 self._sent_ns = now
         for frames in sockets.receive(self.dealer):
             status = _parse_response(self.endpoint, frames[-1])
-            if status is not None and status.answer is not None:
-                status = replace(status, asked_ns=self._sent_ns, answered_ns=awake_ns())
+            if status is not None and status.response is not None:
+                status = replace(status, sent_ns=self._sent_ns, received_ns=awake_ns())
             self.status = status or self.status
-        for event, _ in self.dealer.learn(self.monitor):
+        for event, _ in self.dealer.read_monitor(self.monitor):
             if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:  # a retry worked, at another address or with another service key
                 self._closed = self._disconnected = False
             self._closed |= event == zmq.EVENT_CLOSED
@@ -148,15 +148,15 @@ class _Query:
         handshakes = self.dealer.handshakes
         assert handshakes is not None
         if self.status is None and handshakes.refusal:
-            self.status = NodeStatus(self.endpoint, None, handshakes.refusal, refused=True)
+            self.status = NodeStatus(self.endpoint, None, handshakes.refusal, key_refused=True)
         if self.status is None and self._closed and self.dealer.all_tried:
-            self.status = NodeStatus(self.endpoint, None, UNREACHED)
-        elif self.status is None and self._disconnected and not handshakes.unsure:
+            self.status = NodeStatus(self.endpoint, None, UNREACHABLE_ERROR)
+        elif self.status is None and self._disconnected and not handshakes.is_diagnosing:
             self.status = NodeStatus(self.endpoint, None, "connection closed by peer")
 
 
 def _query(endpoints: list[str], request: _Request, timeout: float, key: KeyFile = None) -> ClusterStatus:
-    context = sockets.make_context(credentials_of(key))
+    context = sockets.make_context(load_credentials(key))
     try:
         return _query_all(context, endpoints, request, timeout)
     finally:
@@ -175,7 +175,7 @@ def _query_all(context: sockets.Context, endpoints: list[str], request: _Request
         for query in queries.values():
             query.poll()
     for query in queries.values():
-        sockets.end_monitor(query.dealer, query.monitor)
+        sockets.close_monitor(query.dealer, query.monitor)
         query.dealer.close()
     timed_out = f"no response in {timeout:g} s"
     return ClusterStatus(
@@ -190,11 +190,11 @@ def _parse_response(endpoint: str, frame: bytes) -> NodeStatus | None:
     except Malformed as error:
         return NodeStatus(endpoint, None, f"malformed response: {error}")
     for message in messages:
-        if isinstance(message, StatusAnswer):
+        if isinstance(message, StatusResponse):
             return NodeStatus(endpoint, message)
         if isinstance(message, Rejected) and message.reason != UNKNOWN_KIND:
             problem = f"request rejected: {message.reason}"
-            return NodeStatus(endpoint, None, problem, rejected=message.reason)
+            return NodeStatus(endpoint, None, problem, rejection=message.reason)
     if any(isinstance(message, Rejected) for message in messages):
         return None  # a node of the first release rejects the announcement, but still responds to the request
     return NodeStatus(endpoint, None, "unexpected response")

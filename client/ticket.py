@@ -38,7 +38,7 @@ class Ticket:
         return pack(VERSION, fields)
 
 
-def read(text: str) -> Ticket:
+def parse_ticket(text: str) -> Ticket:
     """Decode a lease ticket.
 
     Raises:

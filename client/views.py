@@ -5,9 +5,9 @@ from dataclasses import replace
 
 from ..core.value import frozen
 from ..core.wire.resources import Mode, Resource
-from ..core.wire.results import About, ClaimInfo, ClaimPhase, Lapsed
+from ..core.wire.results import ClaimInfo, ClaimPhase, PathInfo, Tombstone
 from . import clock
-from .durations import checked_gap
+from .durations import validate_gap
 
 
 @frozen
@@ -45,7 +45,7 @@ class LeaseView:
 
     def expire_time_with_safety_gap(self, gap: dt.timedelta) -> dt.datetime:
         """Return the deadline *plus* `gap`. By then the lease has ended, unless it has since been renewed."""
-        return clock.as_datetime(self.expire_time_unsafe()) + checked_gap(gap)
+        return clock.to_datetime(self.expire_time_unsafe()) + validate_gap(gap)
 
 
 @frozen
@@ -91,7 +91,7 @@ class Description:
 
 def claim_view(info: ClaimInfo, anchor: clock.Anchor) -> LeaseView:
     """Return the public view of a claim as of the anchor's latest response."""
-    return lease_view(info, anchor.clock_ms, anchor.over_after_ms(info.expires_at_ms))
+    return lease_view(info, anchor.clock_ms, anchor.estimate_expiry_ms(info.expires_at_ms))
 
 
 def lease_view(info: ClaimInfo, clock_ms: int, deadline_ms: int) -> LeaseView:
@@ -118,7 +118,7 @@ def lease_view(info: ClaimInfo, clock_ms: int, deadline_ms: int) -> LeaseView:
     )
 
 
-def description(leases: list[LeaseView], info: About, clock_ms: int) -> Description:
+def build_description(leases: list[LeaseView], info: PathInfo, clock_ms: int) -> Description:
     """Build the description of a name as of `clock_ms` on the lease clock."""
     return Description(
         leases=tuple(leases),
@@ -128,16 +128,16 @@ def description(leases: list[LeaseView], info: About, clock_ms: int) -> Descript
         data=info.data,
         pins=info.pins,
         version=info.version,
-        lapse=_make_lapse(info.lapsed[0], clock_ms) if info.lapsed else None,
+        lapse=_make_lapse(info.tombstones[0], clock_ms) if info.tombstones else None,
     )
 
 
-def _make_lapse(tombstone: Lapsed, clock_ms: int) -> Lapse:
+def _make_lapse(tombstone: Tombstone, clock_ms: int) -> Lapse:
     return Lapse(
         holder=tombstone.holder,
         token=tombstone.token,
         ended_ago=max(0, clock_ms - tombstone.ended_at_ms) / 1000,
         held_for=max(0, tombstone.ended_at_ms - tombstone.since_ms) / 1000,
         closed_for=max(0, tombstone.closed_until_ms - clock_ms) / 1000,
-        why=tombstone.why,
+        why=tombstone.reason,
     )

@@ -19,14 +19,14 @@ class Role(enum.IntEnum):
 
 
 @value
-class Connection:
+class ClientConnection:
     """A client's connection to this gateway, identified by its ZeroMQ identity.
 
     The remaining fields travel with the connection so that no request is ever authorized without them.
     """
 
     identity: bytes
-    who: str = field(default="", compare=False)  # "" if keys are not in use
+    key_name: str = field(default="", compare=False)  # "" if keys are not in use
     limited: bool = field(default=False, compare=False)  # restricted by the key's access rule
     requests_max: int = field(default=0, compare=False)  # per second; 0 means unlimited
     address: str = field(default="", compare=False)  # the client's network address, if it has a key
@@ -41,7 +41,7 @@ class Address:
 
 
 @value
-class Direct:
+class DirectAddress:
     """A role on whichever node listens at `endpoint`. Unlike with an `Address`, no other endpoint is tried."""
 
     endpoint: str
@@ -52,7 +52,7 @@ class Direct:
 class Send:
     """An outgoing message. It may be lost, delayed, duplicated or reordered."""
 
-    to: Address | Direct | Connection
+    to: Address | DirectAddress | ClientConnection
     message: Any
 
 
@@ -67,6 +67,6 @@ class Effects:
         """Queue a durable write."""
         self.writes.append(row)
 
-    def send(self, to: Address | Direct | Connection, message: Any) -> None:
+    def send(self, to: Address | DirectAddress | ClientConnection, message: Any) -> None:
         """Queue a message, to be sent once the writes are durable."""
         self.sends.append(Send(to, message))

@@ -81,7 +81,7 @@ def parse_cluster(cluster: str) -> dict[int, str]:
     return dict(sorted(members.items()))
 
 
-def of_role(endpoint: str, role: Role) -> str:
+def for_role(endpoint: str, role: Role) -> str:
     """Return the endpoint of `role`, given the node's client endpoint."""
     host, port = parse(endpoint)
     return f"tcp://{host}:{port + int(role)}"

@@ -4,11 +4,11 @@ It is only a trigger: the lease clock alone decides whether a deadline has passe
 """
 
 from .effects import Address, Effects, Role
-from .wire.messages import Leadership, NextDeadline, Nudge, Tick
+from .wire.messages import ExpiryDue, Leadership, NextDeadline, Tick
 
 Message = NextDeadline | Leadership | Tick
 
-RENUDGE_MS = 50
+EXPIRY_RETRY_MS = 50
 """The timer fires again if no batch has passed the deadline by then. The lease clock may lag this node's clock."""
 
 
@@ -17,7 +17,7 @@ class ExpiryTimer:
 
     def __init__(self, node: int) -> None:
         self.node = node
-        self.leads = False
+        self.is_leader = False
         self.remaining_ms: int | None = None  # until the new deadline; the next tick turns it into `due_at_ms`
         self.due_at_ms: int | None = None
 
@@ -28,19 +28,19 @@ class ExpiryTimer:
                 self.remaining_ms = max(deadline_ms - clock_ms, 0) if deadline_ms else None
                 self.due_at_ms = None
             case Leadership():
-                self.leads = message.leader == self.node
-                if not self.leads:
+                self.is_leader = message.leader == self.node
+                if not self.is_leader:
                     self.remaining_ms = self.due_at_ms = None
             case Tick(now_ms):
                 if self.remaining_ms is not None:
                     self.due_at_ms = now_ms + self.remaining_ms
                     self.remaining_ms = None
-                if self.leads and self.due_at_ms is not None and now_ms >= self.due_at_ms:
-                    self.due_at_ms = now_ms + RENUDGE_MS
-                    effects.send(Address(self.node, Role.PROPOSER), Nudge())
+                if self.is_leader and self.due_at_ms is not None and now_ms >= self.due_at_ms:
+                    self.due_at_ms = now_ms + EXPIRY_RETRY_MS
+                    effects.send(Address(self.node, Role.PROPOSER), ExpiryDue())
         return effects
 
     @property
     def wake_at_ms(self) -> int | None:
         """When the next tick is due on the node's monotonic clock, unless a message arrives first."""
-        return self.due_at_ms if self.leads else None
+        return self.due_at_ms if self.is_leader else None

@@ -19,5 +19,5 @@ class Histogram:
         self.total += value
 
 
-MILLISECONDS: Final = (0.1, 0.3, 1, 3, 10, 30, 100, 300, 1_000, 3_000, 10_000)
+LATENCY_BOUNDS_MS: Final = (0.1, 0.3, 1, 3, 10, 30, 100, 300, 1_000, 3_000, 10_000)
 """Bucket bounds for work that normally takes milliseconds, and seconds when something is wrong."""

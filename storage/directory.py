@@ -84,7 +84,7 @@ class DataDirectory:
         self._write_lock = threading.Lock()
         try:
             if not self._node_db.exists():
-                self.refuse_misplaced_files()
+                self.check_for_misplaced_files()
             _create_directory(self.path)
             self._lock_fd = _take_lock(self.path / "lock", identity.node)
         except OSError as error:
@@ -108,7 +108,7 @@ class DataDirectory:
             os.close(self._lock_fd)
             raise
 
-    def refuse_misplaced_files(self) -> None:
+    def check_for_misplaced_files(self) -> None:
         """Raise `ForeignDatabase` if a subdirectory holds a node's files, as after `cp -r` into an existing directory.
 
         Call this while the node has no state. It would otherwise start a new cluster instead of the intended one.
@@ -229,7 +229,7 @@ class DataDirectory:
         """Whether the node was started with `--join` or restored, and so votes only if the log lists it as a member."""
         return self._stored_members == JOINED
 
-    def release_members(self) -> None:
+    def mark_members_changed(self) -> None:
         """Stop checking `--cluster` against the original members, now that the lease state tracks the membership.
 
         Raises:

@@ -38,7 +38,7 @@ class EventTable:
         self._written_upto = 0
         self._committed_upto = 0
 
-    def write(self, connection: StoreConnection, history: History, count: int = limits.EVENTS_KEPT) -> int:
+    def write(self, connection: StoreConnection, history: History, count: int = limits.EVENTS_RETAINED) -> int:
         """Write up to `count` new events and return the approximate number of bytes added to the write-ahead log."""
         events = history.after(self._written_upto)[:count]
         if not events:
@@ -46,7 +46,7 @@ class EventTable:
         rows = [_encode_row(events[start : start + EVENTS_PER_ROW]) for start in range(0, len(events), EVENTS_PER_ROW)]
         connection.executemany(_UPSERT, rows)
         self._written_upto = events[-1].revision
-        connection.execute(_DELETE_UPTO, (self._written_upto - limits.EVENTS_KEPT,))
+        connection.execute(_DELETE_UPTO, (self._written_upto - limits.EVENTS_RETAINED,))
         return sum(len(data) for _, _, data, _ in rows)
 
     def replace(self, connection: StoreConnection, history: History) -> None:

@@ -62,7 +62,7 @@ _ACCESS_CODES: Final = (sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_PERM, sqlite3.SQ
 _ACCESS_ERRNOS: Final = (errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOENT, errno.ENOTDIR, errno.EISDIR)
 
 
-def exclusion_advice(node: int) -> str:
+def replacement_advice(node: int) -> str:
     """Return instructions for replacing a node that has lost its promises."""
     steps = f"start it with --join, then run `lessor member replace {node}`"
     return f'replace node {node} by starting over with an empty directory (docs/operations.md, "A lost node"): {steps}'
@@ -72,7 +72,7 @@ def corruption_error(name: Path | str, node: int, detail: str) -> Corrupt:
     """Build the error for a file or database whose contents are invalid."""
     return Corrupt(
         f"{name} is damaged: {detail}. Do not restore it from a copy, which would lack the node's later promises: "
-        + exclusion_advice(node)
+        + replacement_advice(node)
     )
 
 
@@ -80,7 +80,7 @@ def data_loss_error(name: Path | str, node: int, problem: str) -> ForeignDatabas
     """Build the error for a file or database that is missing or does not match the rest of the node's data."""
     return ForeignDatabase(
         f"{name} {problem}: it was lost or replaced with a copy. Node {node} has lost its promises, so it must "
-        f"not rejoin as node {node}: {exclusion_advice(node)}"
+        f"not rejoin as node {node}: {replacement_advice(node)}"
     )
 
 

@@ -17,12 +17,12 @@ import sqlite_utils
 
 from ..core.ballot import Ballot
 from ..core.errors import InvariantBroken, Malformed
-from ..core.state.machine import LeaseState
+from ..core.state.machine import StateMachine
 from ..core.state.records import RECORD_KINDS, StateHeader
 from ..core.wire import versions
 from ..core.wire.codec import dumps, from_list, loads, to_list
 from ..core.wire.commands import NamespaceConfig
-from ..core.wire.entries import NO_CHANGE, Members, Voter
+from ..core.wire.entries import INITIAL_MEMBERS, Members, Voter
 from ..core.wire.resources import Resource
 from . import event_table
 from .database import PAGE_BYTES, Owner, Store, StoreConnection, build_upsert, checksum, define_schema, strip_defaults
@@ -93,12 +93,12 @@ def _decode_resources(text: str) -> tuple[Resource, ...]:
 
 
 def _encode_members(members: Members) -> str:
-    return _to_json([members.epoch, *map(astuple, members.voters)]) if members != NO_CHANGE else ""
+    return _to_json([members.epoch, *map(astuple, members.voters)]) if members != INITIAL_MEMBERS else ""
 
 
 def _decode_members(text: str) -> Members:
     if not text:
-        return NO_CHANGE
+        return INITIAL_MEMBERS
     epoch, *voters = json.loads(text)
     return Members(epoch, tuple(Voter(*voter) for voter in voters))
 
@@ -171,7 +171,7 @@ class _HeaderCodec:
         self.columns = (*_HEADER_COLUMNS, *added)
         self.upsert_sql = build_upsert("header", (*self.columns, "checksum"))
 
-    def encode(self, state: LeaseState, snapshot_upto: int, rows_sum: int) -> tuple[Any, ...]:
+    def encode(self, state: StateMachine, snapshot_upto: int, rows_sum: int) -> tuple[Any, ...]:
         header = state.header
         columns = (
             1,
@@ -255,7 +255,7 @@ _FORMATS: Final = {
 }
 """The format to use, keyed by the database's pending migration."""
 
-_REQUIRED_BY_VERSION: Final = {SCHEMA.deferred: versions.CODES, SCHEMA.deferred_next: versions.BYTE_QUOTAS}
+_REQUIRED_BY_VERSION: Final = {SCHEMA.deferred: versions.REASON_CODES, SCHEMA.deferred_next: versions.BYTE_QUOTAS}
 """The state version that requires each deferred migration. Below that version, a node can still be downgraded."""
 
 
@@ -275,7 +275,7 @@ class LeaseTables:
         """
         self.snapshot_upto = 0
         """The slot of the last installed snapshot, or 0 if none was ever installed."""
-        self._state: LeaseState | None = None  # the state that these rows mirror; saves write only its changes
+        self._state: StateMachine | None = None  # the state that these rows mirror; saves write only its changes
         self._checksums: dict[str, dict[int, int]] = {}  # row checksums, by table and record ID
         self._rows_sum = 0
         self._uncommitted: list[dict[str, list[int]]] = []  # IDs written by each partial save, by table
@@ -300,10 +300,10 @@ class LeaseTables:
             with database.transaction as connection:
                 database.write_owner(owner)
                 header = _FORMATS[database.pending_migration].header
-                connection.execute(header.upsert_sql, header.encode(LeaseState(), 0, 0))
+                connection.execute(header.upsert_sql, header.encode(StateMachine(), 0, 0))
             database.checkpoint()
 
-    def load(self) -> LeaseState:
+    def load(self) -> StateMachine:
         """Verify the tables and return the state they hold.
 
         Raises:
@@ -325,7 +325,7 @@ class LeaseTables:
         if self._rows_sum != expected_sum:
             raise database.corruption_error("its records do not match the last write")
         try:
-            self._state = LeaseState.from_records(header, *records_by_kind)
+            self._state = StateMachine.from_records(header, *records_by_kind)
         except Malformed as error:
             raise database.corruption_error(str(error)) from error
         if database.upgraded:
@@ -333,7 +333,7 @@ class LeaseTables:
                 self._events.load(database.connection, self._state.history, header.revision)
         return self._state
 
-    def save(self, state: LeaseState) -> None:
+    def save(self, state: StateMachine) -> None:
         """Durably write the changes made to `state` since the last save.
 
         Raises:
@@ -355,7 +355,7 @@ class LeaseTables:
         self._clear_uncommitted()
         self._database.maybe_checkpoint(bytes_committed)
 
-    def save_some(self, state: LeaseState, count: int) -> None:
+    def save_partial(self, state: StateMachine, count: int) -> None:
         """Write up to `count` changed records and `count` events without committing, to shorten the next `save`.
 
         Until then the database keeps the previously saved state, even across a crash. Records that change again are
@@ -368,7 +368,7 @@ class LeaseTables:
             if self._database.upgraded:
                 self._uncommitted_bytes += self._events.write(connection, state.history, count)
 
-    def replace(self, state: LeaseState) -> None:
+    def replace(self, state: StateMachine) -> None:
         """Replace the contents with `state`, which has just been restored from a snapshot.
 
         Raises:
@@ -390,7 +390,7 @@ class LeaseTables:
         self._events.on_commit()
         self.snapshot_upto = state.applied_upto
         self._state = state
-        state.forget_changes()
+        state.clear_changes()
         self._database.checkpoint()
 
     def probe(self) -> None:
@@ -407,7 +407,7 @@ class LeaseTables:
     def __exit__(self, *exc_info: object) -> None:
         self.close()
 
-    def _write_changes(self, connection: StoreConnection, state: LeaseState, count: int) -> dict[str, list[int]]:
+    def _write_changes(self, connection: StoreConnection, state: StateMachine, count: int) -> dict[str, list[int]]:
         """Write the current values of up to `count` changed records, and return their IDs by table."""
         changes = state.take_changes(count)
         state_tables = state.tables
@@ -451,11 +451,11 @@ class LeaseTables:
     def _clear_uncommitted(self) -> None:
         self._uncommitted, self._uncommitted_bytes = [], 0
 
-    def _require_loaded(self, state: LeaseState) -> None:
+    def _require_loaded(self, state: StateMachine) -> None:
         if state is not self._state:
             raise InvariantBroken(f"cannot save a state that was not loaded from {self._database.name}")
 
-    def _upgrade_if_needed(self, state: LeaseState) -> None:
+    def _upgrade_if_needed(self, state: StateMachine) -> None:
         while (pending := self._database.pending_migration) and state.header.version >= _REQUIRED_BY_VERSION[pending]:
             self._rollback_uncommitted()  # the schema cannot be altered inside the open transaction
             self._database.upgrade()

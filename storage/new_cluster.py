@@ -6,14 +6,14 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from ..core.errors import BadRequest
-from ..core.paxos.founding import founders
-from ..core.state.machine import LeaseState
+from ..core.paxos.founding import initial_members
+from ..core.state.machine import StateMachine
 from ..core.wire.messages import Truncate
 from .directory import DataDirectory, Identity
 
 
-def make_directories(
-    target: Path, staging: Path, cluster: str, members: Mapping[int, str], state: LeaseState
+def create_directories(
+    target: Path, staging: Path, cluster: str, members: Mapping[int, str], state: StateMachine
 ) -> dict[int, Path]:
     """Create a data directory under `target` for each member, and return the paths by node ID.
 
@@ -36,7 +36,7 @@ def make_directories(
             for node, path in paths.items()
         }
         incarnations = {node: directory.incarnation for node, directory in directories.items()}
-        state.header.members = founders(members, incarnations)
+        state.header.members = initial_members(members, incarnations)
         for directory in directories.values():
             with directory.open_lease_tables() as tables:
                 tables.replace(state)

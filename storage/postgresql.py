@@ -23,7 +23,7 @@ from psycopg.pq import TransactionStatus
 from ..core.errors import ForeignDatabase, LessorError
 from .commit_marks import CommitMarks
 from .database import Database, Owner, Schema, StoreCursor
-from .failures import StorageFailed, StorageForbidden, data_loss_error, exclusion_advice, translate_os_error
+from .failures import StorageFailed, StorageForbidden, data_loss_error, replacement_advice, translate_os_error
 from .migrations import column_defaults, expected_layout, is_upgraded
 from .postgresql_types import register_types
 from .postgresql_url import PostgresqlUrl
@@ -230,7 +230,7 @@ class PostgresqlDatabase(Database):
             raise ForeignDatabase(
                 f"{self.name} has only {self._commit_count} of the {expected_commits} commits of node {self.node}: it "
                 "was restored from a backup, or a lagging standby was promoted, so the node's promises are lost. If a "
-                f"complete database still exists, point --store at it; if not, {exclusion_advice(self.node)}"
+                f"complete database still exists, point --store at it; if not, {replacement_advice(self.node)}"
             )
         if applied != expected_layout(self.schema, self.pending_migration)[0]:
             self.begin()

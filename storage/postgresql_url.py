@@ -28,7 +28,7 @@ class PostgresqlUrl:
     secret: str = field(repr=False)
 
     @classmethod
-    def read(cls, text: str) -> Self:
+    def parse(cls, text: str) -> Self:
         """Validate a URL. libpq accepts more forms, but its errors can quote part of an unescaped password.
 
         Raises:

@@ -15,7 +15,7 @@ from typing import Final
 
 from ..core.errors import BadRequest, LessorError
 from ..core.paxos.learner import Learner
-from ..core.state.machine import LeaseState
+from ..core.state.machine import StateMachine
 from ..core.wire.messages import Learn, Watermark
 from . import journal, lease_tables
 from .database import Owner
@@ -23,7 +23,7 @@ from .directory import SCHEMA as NODE_SCHEMA
 from .directory import read_lock_holder
 from .postgresql_url import PostgresqlUrl
 from .sqlite import SqliteDatabase, SqliteStore
-from .write_ahead_log import log_of
+from .write_ahead_log import wal_path
 
 SCHEMAS: Final = (journal.SCHEMA, lease_tables.SCHEMA)
 
@@ -40,7 +40,7 @@ class StoppedNode:
     """The state recovered from a stopped node. `warnings` lists reasons to prefer another node's directory."""
 
     owner: Owner
-    state: LeaseState
+    state: StateMachine
     warnings: tuple[str, ...]
 
 
@@ -57,7 +57,7 @@ def read_stopped_node(path: Path, scratch: Path, url: PostgresqlUrl | None = Non
         UnusableNode: the node is running or has no state, or its data is damaged or unreadable.
         OSError: a file cannot be read or copied.
     """
-    require_node(path)
+    require_data_directory(path)
     if not (path / "commits").exists():
         url = None
     elif url is None:
@@ -95,7 +95,7 @@ def read_stopped_node(path: Path, scratch: Path, url: PostgresqlUrl | None = Non
     return StoppedNode(owner, state, tuple(warnings))
 
 
-def require_node(path: Path) -> None:
+def require_data_directory(path: Path) -> None:
     """Raise `BadRequest` unless `path` is a node's data directory."""
     if not path.is_dir():
         raise BadRequest(f"there is no directory {path}; point --from-data at a stopped node's --data")
@@ -129,7 +129,7 @@ def _lock_directory(path: Path) -> Iterator[None]:
 def _copy_databases(path: Path, scratch: Path, url: PostgresqlUrl | None) -> None:
     for schema in (NODE_SCHEMA, *(() if url else SCHEMAS)):
         database = path / f"{schema.kind}.db"
-        for file in (database, log_of(database)):  # after a crash, the latest commits exist only in the log
+        for file in (database, wal_path(database)):  # after a crash, the latest commits exist only in the log
             if file.exists():
                 shutil.copyfile(file, scratch / file.name)
     if url:
@@ -147,7 +147,7 @@ def _read_identity(path: Path) -> tuple[Owner, tuple[int, ...]]:
     return owner, tuple(json.loads(row[1]))
 
 
-def _replay(state: LeaseState, contents: journal.JournalContents, node: int, founders: tuple[int, ...]) -> None:
+def _replay(state: StateMachine, contents: journal.JournalContents, node: int, founders: tuple[int, ...]) -> None:
     """Apply the entries that the node would apply on its next start, before contacting any peer.
 
     The node's own vote is a quorum only in a single-node cluster, so assume that it has a peer if the founders are

@@ -24,7 +24,7 @@ SECTOR_BYTES: Final = 512
 """The smallest unit that a disk writes atomically."""
 
 
-def log_of(path: Path) -> Path:
+def wal_path(path: Path) -> Path:
     """Return the path of a database's write-ahead log."""
     return path.with_name(path.name + "-wal")
 
@@ -36,7 +36,7 @@ def find_corruption(path: Path) -> str | None:
         OSError: the log cannot be read.
     """
     try:
-        log = log_of(path).read_bytes()
+        log = wal_path(path).read_bytes()
     except FileNotFoundError:
         return None
     if len(log) <= _HEADER.size or not log.strip(b"\0"):

@@ -3,9 +3,9 @@
 import time
 from contextlib import ExitStack
 
-from ..client.shared.credentials import credentials_of
+from ..client.shared.credentials import load_credentials
 from ..core.wire.commands import EndSession
-from ..core.wire.requests import Answer, Request
+from ..core.wire.requests import Request, Response
 from ..transport import sockets
 from ..transport.packets import decode_packet, encode_packet
 
@@ -15,19 +15,19 @@ POLL_INTERVAL_MS = 5
 def end_session(endpoint: str, session: int, timeout: float, key: str = "") -> bool:
     """Send `EndSession` to the node at `endpoint`, and return whether the node confirmed it."""
     with ExitStack() as stack:
-        context = sockets.make_context(credentials=credentials_of(key))
+        context = sockets.make_context(credentials=load_credentials(key))
         stack.callback(context.destroy, linger=0)
-        socket, monitor = sockets.watched_dealer(context, endpoint)
-        stack.callback(sockets.end_monitor, socket, monitor)
+        socket, monitor = sockets.connect_monitored_dealer(context, endpoint)
+        stack.callback(sockets.close_monitor, socket, monitor)
         request = encode_packet([Request(0, 1, 0, EndSession(session))])
         deadline = time.monotonic() + timeout
         sent = False
         while time.monotonic() < deadline:
-            socket.learn(monitor)
+            socket.read_monitor(monitor)
             sent = sent or sockets.send(socket, [request])
             if socket.poll(POLL_INTERVAL_MS):
                 responses = [message for frames in sockets.receive(socket) for message in decode_packet(frames[-1])]
                 # Any result confirms that the session is gone, even if it never existed. After anything else, such as
                 # a redirect to another leader, the caller must retry.
-                return any(isinstance(response, Answer) for response in responses)
+                return any(isinstance(response, Response) for response in responses)
         return False

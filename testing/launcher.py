@@ -14,11 +14,11 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Final, Generic, Protocol, Self, TypeVar
 
-from ..client.interpreter import environment
-from ..client.status import ClusterStatus, ask_status
+from ..client.interpreter import build_environment
+from ..client.status import ClusterStatus, query_status
 from ..core.ballot import quorum
 from ..core.errors import LessorError
-from ..core.wire.requests import StatusAnswer
+from ..core.wire.requests import StatusResponse
 from ..transport.security.keys import make_keys
 
 HOST: Final = "127.0.0.1"
@@ -209,12 +209,12 @@ class Launcher(Generic[Handle]):
     def status(self, *nodes: int) -> ClusterStatus:
         """Query the given nodes, or by default all that are started and not paused."""
         endpoints = [self.handles[node].endpoint for node in nodes or sorted(self.handles.keys() - self.paused)]
-        return ask_status(endpoints, STATUS_TIMEOUT_S, key=self.client_key)
+        return query_status(endpoints, STATUS_TIMEOUT_S, key=self.client_key)
 
     @property
     def leader(self) -> int:
         """The leader that a majority follows, or 0."""
-        return find_leader(self.status().answers, quorum(len(self.nodes)), self._is_reachable)
+        return find_leader(self.status().responses, quorum(len(self.nodes)), self._is_reachable)
 
     def wait_for_leader(self, timeout: float = WAIT_TIMEOUT_S, *, other_than: int = 0) -> int:
         """Wait until a majority follows a leader, and return its node ID."""
@@ -227,10 +227,10 @@ class Launcher(Generic[Handle]):
 
     def wait_until_caught_up(self, node: int, timeout: float = WAIT_TIMEOUT_S) -> None:
         """Wait until a node knows the leader and has applied every entry that any node had applied at the call."""
-        target = max((status.applied_upto for status in self.status().answers), default=0)
+        target = max((status.applied_upto for status in self.status().responses), default=0)
 
         def has_caught_up() -> bool:
-            return any(status.leader and status.applied_upto >= target for status in self.status(node).answers)
+            return any(status.leader and status.applied_upto >= target for status in self.status(node).responses)
 
         self.wait_until(has_caught_up, f"node {node} to catch up", timeout)
 
@@ -260,7 +260,7 @@ class Launcher(Generic[Handle]):
 
 
 def find_leader(
-    statuses: Sequence[StatusAnswer], min_followers: int, is_reachable: Callable[[int, int], bool] | None = None
+    statuses: Sequence[StatusResponse], min_followers: int, is_reachable: Callable[[int, int], bool] | None = None
 ) -> int:
     """Return the leader if at least `min_followers` nodes follow it, counting itself. Otherwise return 0."""
     for leader in statuses:
@@ -290,5 +290,5 @@ def spawn(
     """
     with log_path.open("ab") as log:
         return subprocess.Popen(  # noqa: S603 - trusted command
-            command, env=env or environment(), stdin=stdin, stdout=stdout or log, stderr=log, process_group=0
+            command, env=env or build_environment(), stdin=stdin, stdout=stdout or log, stderr=log, process_group=0
         )

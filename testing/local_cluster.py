@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from ..client.interpreter import environment, python
-from ..client.shared.credentials import KEY
+from ..client.interpreter import build_command, build_environment
+from ..client.shared.credentials import KEY_VARIABLE
 from ..transport.ports import ReservedPorts
 from .launcher import HOST, ClusterFailed, Launcher, ProcessHandle, spawn
 
@@ -30,9 +30,9 @@ class LocalCluster(Launcher[ProcessHandle]):
         self._ports = ReservedPorts(size, HOST)
         self.endpoint_of = {node: f"tcp://{HOST}:{base}" for node, base in enumerate(self._ports.bases, start=1)}
         super().__init__(size, directory, secure=secure, poll_interval=POLL_INTERVAL_S)
-        self._previous_key = os.environ.pop(KEY, None)
+        self._previous_key = os.environ.pop(KEY_VARIABLE, None)
         if secure:
-            os.environ[KEY] = self.client_key
+            os.environ[KEY_VARIABLE] = self.client_key
 
     @property
     def endpoints(self) -> str:
@@ -59,14 +59,14 @@ class LocalCluster(Launcher[ProcessHandle]):
             ClusterFailed: the loopback interface is unreachable.
         """
         _check_loopback()
-        inherited = {name: value for name, value in environment().items() if not name.startswith("LESSOR_")}
+        inherited = {name: value for name, value in build_environment().items() if not name.startswith("LESSOR_")}
         members = ",".join(f"{node}={endpoint}" for node, endpoint in self.endpoint_of.items())
         arguments = ["--cluster", members, "--cluster-name", self.name, "--parent", str(os.getpid())]
         if self.key_dir is not None:
             arguments += ["--keys", str(self.key_dir)]
         for node in nodes or self.nodes:
             assert node not in self.running, f"node {node} is already running"
-            command = python("lessor", "serve", "--node-id", str(node), "--data", str(self.data_dir(node)))
+            command = build_command("lessor", "serve", "--node-id", str(node), "--data", str(self.data_dir(node)))
             command += [*arguments, *options]
             process = spawn(command, self.log_path(node), env=inherited | dict(env or {}), stdin=subprocess.DEVNULL)
             self.handles[node] = ProcessHandle(self.endpoint_of[node], process)
@@ -83,9 +83,9 @@ class LocalCluster(Launcher[ProcessHandle]):
         super().close()
         self._ports.close()
         if self.client_key:
-            os.environ.pop(KEY, None)
+            os.environ.pop(KEY_VARIABLE, None)
         if self._previous_key is not None:
-            os.environ[KEY], self._previous_key = self._previous_key, None
+            os.environ[KEY_VARIABLE], self._previous_key = self._previous_key, None
 
 
 def _check_loopback() -> None:

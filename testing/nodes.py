@@ -10,7 +10,7 @@ from typing import Any
 from ..actors.base import Shell
 from ..actors.inbox import Batch
 from ..actors.node import Node, NodeConfig
-from ..client.interpreter import python
+from ..client.interpreter import build_command
 from ..core import limits
 from ..core.effects import Role, Send
 from ..transport.ports import AddressInUse
@@ -118,7 +118,7 @@ class ProcessNode(ProcessHandle):
     def __init__(self, config: NodeConfig, log_path: Path) -> None:
         self._config = config
         fields = asdict(config) | {"data": str(config.data), "keys": config.keys and str(config.keys)}
-        process = spawn(python("lessor.testing.node_process", repr(fields)), log_path, stdout=subprocess.PIPE)
+        process = spawn(build_command("lessor.testing.node_process", repr(fields)), log_path, stdout=subprocess.PIPE)
         super().__init__(f"tcp://{HOST}:{config.bind_port}", process)
 
     def start(self) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 import pytest
 
 from .support import postgres
-from .support.seeds import seed_of
+from .support.seeds import derive_seed
 
 DEEP = (
     "tests/bench/",
@@ -56,7 +56,7 @@ WAYS = ("[restarted", "[new leader", "-restarted", "-new leader")
 @pytest.fixture
 def seed(request: pytest.FixtureRequest) -> int:
     """The seed of a test's random numbers."""
-    return seed_of(request.node.nodeid)
+    return derive_seed(request.node.nodeid)
 
 
 @pytest.fixture

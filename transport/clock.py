@@ -16,7 +16,7 @@ NOISE_NS: Final = 1_000_000
 """A smaller gap between two clocks is just the delay between reading them. A system suspend always takes longer."""
 
 
-def clocks_of(time_module: Any) -> tuple[Clock, Clock]:
+def select_clocks(time_module: Any) -> tuple[Clock, Clock]:
     """Return the platform's best two clocks: one that excludes time spent suspended, and one that includes it."""
     raw, boottime = _find_clock(time_module, "CLOCK_MONOTONIC_RAW"), _find_clock(time_module, "CLOCK_BOOTTIME")
     if raw is None:
@@ -70,7 +70,7 @@ def _add_suspended_time(monotonic: Clock, boottime: Clock, raw: Clock) -> Clock:
     return read_ns
 
 
-awake_ns, passed_ns = clocks_of(time)
+awake_ns, continuous_ns = select_clocks(time)
 
 
 def now_ms() -> int:

@@ -23,7 +23,7 @@ class NoDescriptors(LessorError):
     """The process has run out of file descriptors or threads. The condition may be transient."""
 
 
-def limit() -> int:
+def get_fd_limit() -> int:
     """Return the soft limit on open file descriptors."""
     if sys.platform == "win32":
         return UNLIMITED
@@ -31,7 +31,7 @@ def limit() -> int:
     return UNLIMITED if soft == resource.RLIM_INFINITY else soft
 
 
-def raise_limit() -> int:
+def raise_fd_limit() -> int:
     """Raise the soft limit to the hard limit, capped at `DESCRIPTORS_MAX`, and return the resulting limit."""
     if sys.platform != "win32":
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -41,28 +41,28 @@ def raise_limit() -> int:
                 resource.setrlimit(resource.RLIMIT_NOFILE, (target, hard))
             except (OSError, ValueError):
                 pass  # macOS, for one, enforces a lower limit of its own
-    return limit()
+    return get_fd_limit()
 
 
-def shortage(error: Exception) -> NoDescriptors | None:
+def translate_exhaustion_error(error: Exception) -> NoDescriptors | None:
     """Translate an error caused by descriptor or thread exhaustion. Return None for any other error."""
     if isinstance(error, OSError) and error.errno in (errno.EMFILE, errno.ENFILE):
         return NoDescriptors(
-            f"this process has no file descriptors left for a connection; its limit is {limit()} (`ulimit -n`)"
+            f"this process has no file descriptors left for a connection; its limit is {get_fd_limit()} (`ulimit -n`)"
         )
     if isinstance(error, RuntimeError) and "start new thread" in str(error):
         return NoDescriptors("this process can start no more threads (`ulimit -u`, or its container's limit)")
     return None
 
 
-def need(count: int) -> None:
+def require_descriptors(count: int) -> None:
     """Raise `NoDescriptors` unless `count` more descriptors can be opened."""
     fds: list[int] = []
     try:
         while len(fds) < count:
             fds += os.pipe()
     except OSError as error:
-        raise shortage(error) or error from None
+        raise translate_exhaustion_error(error) or error from None
     finally:
         for fd in fds:
             os.close(fd)
@@ -82,19 +82,19 @@ def require_threads(count: int) -> None:
         for _ in range(count):
             threads.append(native.start_thread(wait, "lessor-trial"))  # noqa: PERF401 - joined even if the next fails
     except RuntimeError as error:
-        raise shortage(error) or error from None
+        raise translate_exhaustion_error(error) or error from None
     finally:
         gate.release()
         for thread in threads:
             thread.join()
 
 
-def lowest_free() -> int:
+def get_lowest_free_fd() -> int:
     """Return the lowest unused descriptor, or the limit if all are in use."""
     try:
         read_fd, write_fd = os.pipe()
     except OSError:
-        return limit()
+        return get_fd_limit()
     os.close(read_fd)
     os.close(write_fd)
     return min(read_fd, write_fd)

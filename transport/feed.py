@@ -13,10 +13,10 @@ from ..core import limits
 from ..core.errors import Malformed
 from ..core.wire.codec import dumps, to_list
 from ..core.wire.events import Event
-from ..core.wire.reasons import in_words
-from .packets import decode_packet, encode_packet, payload
+from ..core.wire.reasons import format_reason
+from .packets import decode_packet, encode_packet, extract_packet
 from .security.keys import Identity
-from .sockets import Context, Port, publisher, readable, send, subscriber
+from .sockets import Context, Port, bind_publisher, is_readable, make_subscriber, send
 from .subscriptions import Subscriptions
 
 _UNSUBSCRIBE, _SUBSCRIBE = b"\x00", b"\x01"
@@ -40,7 +40,7 @@ _ARRAY_HEADERS = [bytes([0x80 + length]) for length in range(24)]
 """CBOR array headers, indexed by length. Events have fewer than 24 items."""
 
 
-def both_forms(event: Event) -> tuple[bytes, bytes]:
+def encode_event(event: Event) -> tuple[bytes, bytes]:
     """Encode an event as two packets: in the current format and in the first release's.
 
     The common fields are encoded once, and the remainder is cached because simultaneous events tend to share it.
@@ -49,7 +49,7 @@ def both_forms(event: Event) -> tuple[bytes, bytes]:
     items = to_list(event)
     common = dumps(items[:_COMMON_FIELDS])[1:]
     current = b"".join((_PACKET_PREFIX, _ARRAY_HEADERS[len(items)], common, _encode_items(*items[_COMMON_FIELDS:])))
-    legacy = b"".join((_PACKET_PREFIX, _ARRAY_HEADERS[_COMMON_FIELDS + 1], common, _encode_items(in_words(event))))
+    legacy = b"".join((_PACKET_PREFIX, _ARRAY_HEADERS[_COMMON_FIELDS + 1], common, _encode_items(format_reason(event))))
     return current, legacy
 
 
@@ -59,7 +59,7 @@ def _encode_items(*items: int | str) -> bytes:
 
 
 @lru_cache(1_000)  # most resources produce several events
-def topic_of(namespace: str, path: tuple[str, ...]) -> bytes:
+def encode_topic(namespace: str, path: tuple[str, ...]) -> bytes:
     """Return the topic for a resource's events. A namespace's topic is a prefix of its resources' topics.
 
     Each segment ends with a NUL byte, which names cannot contain, so subscribing to `a` does not match `ab`.
@@ -76,7 +76,7 @@ class FeedPublisher:
         Raises:
             zmq.ZMQError: the address cannot be bound.
         """
-        self.socket: Port = publisher(context, endpoint)
+        self.socket: Port = bind_publisher(context, endpoint)
         self._topics: set[bytes] = set()
         self._publish_all = False
         self._out_of_sync = False  # see `_apply_subscription`
@@ -88,14 +88,14 @@ class FeedPublisher:
             return
         messages: list[list[bytes]] = []
         for event in events:
-            packets = both_forms(event)
+            packets = encode_event(event)
             # A multi-path claim is published under each path, so a subscriber to several of them gets duplicates.
-            messages += [[topic_of(event.namespace, path), *packets] for path in (event.path, *event.others)]
+            messages += [[encode_topic(event.namespace, path), *packets] for path in (event.path, *event.others)]
         # Send back to back, so that ZeroMQ's I/O thread wakes once and coalesces the messages into few TCP segments.
         for message in messages:
             send(self.socket, message)
 
-    def look(self) -> int:
+    def poll_subscriptions(self) -> int:
         """Process pending subscriptions. Return the delay in milliseconds until the next call."""
         return POLL_INTERVAL_MS if self._update_topics() else POLL_BACKLOG_INTERVAL_MS
 
@@ -141,17 +141,17 @@ class FeedPublisher:
         if self._out_of_sync or len(frames) > 1 or not _is_from_peer(request):
             return
         option = zmq.SUBSCRIBE if request.bytes[:1] == _SUBSCRIBE else zmq.UNSUBSCRIBE
-        for topic in topics_within(request.bytes[1:], identify(str(request.get("User-Id")))):
+        for topic in restrict_topic(request.bytes[1:], identify(str(request.get("User-Id")))):
             self.socket.setsockopt(option, topic)
 
 
-def topics_within(topic: bytes, identity: Identity | None) -> list[bytes]:
+def restrict_topic(topic: bytes, identity: Identity | None) -> list[bytes]:
     """Narrow a requested topic to the topics that `identity` is allowed to see."""
     if identity is None:
         return []
     if identity.grants is None:
         return [topic]
-    scopes = [topic_of(grant.namespace, grant.path) for grant in identity.grants]
+    scopes = [encode_topic(grant.namespace, grant.path) for grant in identity.grants]
     return [max(topic, scope, key=len) for scope in scopes if scope.startswith(topic) or topic.startswith(scope)]
 
 
@@ -167,7 +167,7 @@ class FeedSubscriber:
 
     def __init__(self, context: Context, *endpoints: str, namespace: str = "", path: tuple[str, ...] = ()) -> None:
         """Subscribe to one resource, one namespace or, by default, everything."""
-        self._socket = subscriber(context, topic_of(namespace, path))
+        self._socket = make_subscriber(context, encode_topic(namespace, path))
         self._subscriptions = Subscriptions(self._socket, endpoints)
 
     def wait_connected(self, timeout_ms: int) -> bool:
@@ -184,7 +184,7 @@ class FeedSubscriber:
 
     def _receive_event(self) -> Event:
         frames = self._socket.recv_multipart()
-        messages = decode_packet(payload(frames[:2]))
+        messages = decode_packet(extract_packet(frames[:2]))
         if len(messages) != 1 or not isinstance(messages[0], Event):
             raise Malformed("the feed sent something that is not an event")
         return messages[0]
@@ -194,16 +194,16 @@ class FeedSubscriber:
         return int(self._socket.fileno())
 
     @property
-    def readable(self) -> bool:
+    def is_readable(self) -> bool:
         """Whether a message is pending. The descriptor may not signal it again."""
-        return readable(self._socket)
+        return is_readable(self._socket)
 
-    def arrived(self) -> tuple[list[Event], bool]:
+    def drain(self) -> tuple[list[Event], bool]:
         """Return all pending events without blocking, and whether any message was malformed."""
         events: list[Event] = []
         has_malformed = False
         self._subscriptions.check()
-        while readable(self._socket):
+        while is_readable(self._socket):
             try:
                 events.append(self._receive_event())
             except Malformed:

@@ -10,10 +10,10 @@ from struct import Struct
 from typing import Final
 
 from ..core.errors import Malformed
-from ..core.paxos.rollback import UNKNOWN_MARK
+from ..core.paxos.rollback import UNKNOWN_POSITION
 from ..core.value import value
 from ..core.wire.codec import INT_MAX, decode
-from ..core.wire.messages import Greeting, JournalMark
+from ..core.wire.messages import Greeting, JournalPosition
 
 _FIELDS: Final = Struct(">QQQ")
 _JOINED: Final = b"\1"
@@ -24,13 +24,13 @@ _JOINED: Final = b"\1"
 class Header:
     cluster: int = 0
     """The cluster's random ID, or 0 if the sender does not know it yet."""
-    journal: JournalMark = UNKNOWN_MARK
+    journal: JournalPosition = UNKNOWN_POSITION
     joined: bool = False
     """The sender was started to join a running cluster, so it is a member only if the log says so."""
 
 
 def encode_header(header: Header) -> bytes:
-    fields = _FIELDS.pack(header.cluster, header.journal.life, header.journal.position)
+    fields = _FIELDS.pack(header.cluster, header.journal.boot, header.journal.commits)
     return fields + (_JOINED if header.joined else b"\0")
 
 
@@ -49,7 +49,7 @@ def decode_header(frames: Sequence[bytes]) -> Header:
     cluster, boot_id, position = _FIELDS.unpack_from(frames[-2])
     if cluster | boot_id | position > INT_MAX:
         raise Malformed(f"the numbers in the header of a packet must be at most {INT_MAX}")
-    return Header(cluster, JournalMark(boot_id, position), frames[-2].startswith(_JOINED, _FIELDS.size))
+    return Header(cluster, JournalPosition(boot_id, position), frames[-2].startswith(_JOINED, _FIELDS.size))
 
 
 def decode_greeting(frames: Sequence[bytes]) -> Greeting | None:

@@ -14,10 +14,10 @@ class _ThreadState(threading.local):
 _state = _ThreadState()
 
 
-def mark_own_thread() -> None:
+def mark_internal_thread() -> None:
     _state.is_internal = True
 
 
-def in_own_thread() -> bool:
+def is_internal_thread() -> bool:
     """Return whether the calling thread belongs to any node or client."""
     return _state.is_internal

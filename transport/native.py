@@ -15,15 +15,15 @@ from typing import Any, Final, Protocol
 import zmq
 
 
-def original(module: str, name: str) -> Any:
+def get_original(module: str, name: str) -> Any:
     """Return the unpatched version of a standard library attribute."""
     monkey = sys.modules.get("gevent.monkey")
     return getattr(import_module(module), name) if monkey is None else monkey.get_original(module, name)
 
 
-allocate_lock: Final[Callable[[], _thread.LockType]] = original("_thread", "allocate_lock")
-allocate_rlock: Final[Callable[[], "threading.RLock"]] = original("_thread", "RLock")
-sleep: Final[Callable[[float], None]] = original("time", "sleep")
+allocate_lock: Final[Callable[[], _thread.LockType]] = get_original("_thread", "allocate_lock")
+allocate_rlock: Final[Callable[[], "threading.RLock"]] = get_original("_thread", "RLock")
+sleep: Final[Callable[[float], None]] = get_original("time", "sleep")
 
 
 class Thread(Protocol):
@@ -38,16 +38,16 @@ class Thread(Protocol):
 
 def make_poller() -> Any:
     """Return a native `select.poll` object, or a substitute where it is missing (on Windows and under eventlet)."""
-    return original("select", "poll")() if hasattr(select, "poll") else zmq.Poller()
+    return get_original("select", "poll")() if hasattr(select, "poll") else zmq.Poller()
 
 
-def gevent_patched_threads() -> bool:
+def is_threading_patched() -> bool:
     """Return whether `threading.Thread` starts a gevent greenlet."""
     monkey = sys.modules.get("gevent.monkey")
     return monkey is not None and bool(monkey.is_object_patched("_thread", "start_new_thread"))
 
 
-def gevent_hub() -> Any:
+def get_gevent_hub() -> Any:
     """Return this thread's gevent hub, or None. Never creates one."""
     hub_local = sys.modules.get("gevent._hub_local")  # the public `get_hub` would create one
     return None if hub_local is None else hub_local.get_hub_if_exists()
@@ -59,7 +59,7 @@ def start_thread(target: Callable[[], object], name: str) -> Thread:
     Raises:
         RuntimeError: the process cannot start another thread.
     """
-    if gevent_patched_threads():
+    if is_threading_patched():
         return _BareThread(target)
     thread = threading.Thread(target=_run, args=(target,), name=name, daemon=True)
     thread.start()
@@ -68,7 +68,7 @@ def start_thread(target: Callable[[], object], name: str) -> Thread:
 
 def start_bare_thread(target: Callable[[], object]) -> None:
     """Run `target` on a native daemon thread, bypassing `threading`, whose locks the interrupted code may hold."""
-    original("_thread", "start_new_thread")(_run, (target,))
+    get_original("_thread", "start_new_thread")(_run, (target,))
 
 
 def _run(target: Callable[[], object]) -> None:
@@ -76,7 +76,7 @@ def _run(target: Callable[[], object]) -> None:
         target()
     finally:
         # Any patched call, such as one in a log handler, creates a hub whose descriptors would outlive the thread.
-        if (hub := gevent_hub()) is not None:
+        if (hub := get_gevent_hub()) is not None:
             hub.destroy(destroy_loop=True)
 
 

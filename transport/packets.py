@@ -40,7 +40,7 @@ def decode_packet(frame: bytes) -> list[Any]:
     Raises:
         Malformed: the frame is not a valid packet of this version.
     """
-    return _decode_messages(_parts(frame, 2)[1])
+    return _decode_messages(_decode_envelope(frame, 2)[1])
 
 
 def encode_peer_packet(sender: Sender, messages: Iterable[Any]) -> bytes:
@@ -54,24 +54,24 @@ def decode_peer_packet(frame: bytes) -> tuple[Sender, list[Any]]:
     Raises:
         Malformed: the frame is not a valid packet of this version.
     """
-    _, cluster, node, incarnation, items = _parts(frame, 5)
+    _, cluster, node, incarnation, items = _decode_envelope(frame, 5)
     for field in (cluster, node, incarnation):
         if type(field) is not int or not 0 <= field <= INT_MAX:
             raise Malformed("the sender must be three whole numbers")
     return Sender(cluster, node, incarnation), _decode_messages(items)
 
 
-def split(messages: Sequence[Any], encode: Callable[[Sequence[Any]], bytes]) -> list[bytes]:
+def split_into_packets(messages: Sequence[Any], encode: Callable[[Sequence[Any]], bytes]) -> list[bytes]:
     """Encode messages in order, splitting them across packets as the size limits require."""
     if len(messages) <= limits.PACKET_MESSAGES_MAX:
         packet = encode(messages)
         if len(packet) <= limits.PACKET_BYTES_MAX or len(messages) == 1:
             return [packet]
     middle = len(messages) // 2
-    return split(messages[:middle], encode) + split(messages[middle:], encode)
+    return split_into_packets(messages[:middle], encode) + split_into_packets(messages[middle:], encode)
 
 
-def payload(frames: Sequence[bytes]) -> bytes:
+def extract_packet(frames: Sequence[bytes]) -> bytes:
     """Return the packet from a multipart message, which is its last frame.
 
     Raises:
@@ -82,7 +82,7 @@ def payload(frames: Sequence[bytes]) -> bytes:
     return frames[-1]
 
 
-def _parts(frame: bytes, length: int) -> list[Any]:
+def _decode_envelope(frame: bytes, length: int) -> list[Any]:
     if len(frame) > limits.PACKET_BYTES_MAX:
         raise Malformed(f"a packet must have at most {limits.PACKET_BYTES_MAX} bytes, got {len(frame)}")
     parts = loads(frame)

@@ -12,8 +12,8 @@ from ..core.errors import LessorError
 
 LOWEST_PORT: Final = 10_000
 PORT_MAX: Final = 65_535
-PORT_RANGE: Final = Path("/proc/sys/net/ipv4/ip_local_port_range")
-PORT_RANGE_ELSEWHERE: Final = (32_768, 60_999)
+EPHEMERAL_RANGE_FILE: Final = Path("/proc/sys/net/ipv4/ip_local_port_range")
+DEFAULT_EPHEMERAL_RANGE: Final = (32_768, 60_999)
 RESERVATION: Final = "\0lessor-ports-{}"
 """The name of the abstract socket that a process binds to reserve a base port."""
 
@@ -38,7 +38,7 @@ class ReservedPorts:
         self.bases: list[int] = []
         self._reservations: list[socket.socket] = []
         step = limits.PORTS_PER_NODE
-        low, high = outgoing_ports()
+        low, high = get_ephemeral_range()
         all_bases = range(LOWEST_PORT, PORT_MAX - step, step)
         candidates = [base for base in all_bases if base + step <= low or base > high] or list(all_bases)
         # Pick at random, so that concurrent processes rarely try the same ports.
@@ -89,19 +89,19 @@ def listen(host: str, port: int, hint: str, backlog: int = 100) -> socket.socket
         raise AddressInUse(f"cannot listen on {host} port {port}: {reason}; {hint}") from None
 
 
-def url_of(listener: socket.socket) -> str:
+def format_listener_url(listener: socket.socket) -> str:
     """Return the HTTP URL of a listening socket."""
     address, port = listener.getsockname()[:2]
     return f"http://{f'[{address}]' if ':' in address else address}:{port}"
 
 
-def outgoing_ports() -> tuple[int, int]:
+def get_ephemeral_range() -> tuple[int, int]:
     """Return the first and last port of the kernel's ephemeral range."""
     try:
-        low, high = PORT_RANGE.read_text(encoding="ascii").split()
+        low, high = EPHEMERAL_RANGE_FILE.read_text(encoding="ascii").split()
         return int(low), int(high)
     except (OSError, ValueError):
-        return PORT_RANGE_ELSEWHERE
+        return DEFAULT_EPHEMERAL_RANGE
 
 
 def _is_free(host: str, port: int) -> bool:

@@ -17,12 +17,12 @@ from typing import Final
 from ..core.endpoints import parse
 from . import native
 
-getaddrinfo = native.original("socket", "getaddrinfo")  # gevent's version would start a thread pool per lookup
+getaddrinfo = native.get_original("socket", "getaddrinfo")  # gevent's version would start a thread pool per lookup
 
-EVERY_S: Final = 0.5
+LOOKUP_INTERVAL_S: Final = 0.5
 """How often to resolve a name while its host is unreachable or unknown. A restarted container may get a new address."""
 
-AT_ONCE_MAX: Final = 10
+CONCURRENT_LOOKUPS_MAX: Final = 10
 """Concurrent lookups per name: as many as can start while the first one waits for a lost response."""
 
 FIRST_LOOKUP_WAIT_S: Final = 0.02
@@ -34,17 +34,17 @@ TIMEOUT_S: Final = 0.2
 TIMEOUT_S_MAX: Final = 3.0
 """The cap on that timeout, which also applies to an address that has worked before."""
 
-DOUBT_S: Final = 10.0
+REVALIDATE_S: Final = 10.0
 """How often to resolve a name again while connected."""
 
-DOUBT_MOVED_S: Final = 60.0
+REVALIDATE_MOVED_S: Final = 60.0
 """The interval after revalidation has changed the address. A load balancer's name may resolve differently each time."""
 
 DIAGNOSIS_TIMEOUT_S: Final = 1.0
 """The total time allowed for resolving names to explain a failure, while the user is waiting."""
 
 
-def addresses_of(name: str) -> list[str]:
+def resolve_host(name: str) -> list[str]:
     """Return a host's addresses, or an empty list if it cannot be resolved. May block for many seconds."""
     try:
         results = getaddrinfo(name, None, type=SOCK_STREAM)
@@ -64,31 +64,31 @@ class Host:
         self._first_lookup = native.allocate_lock()  # held until the first lookup completes
         self._first_lookup.acquire()
         self._first_lookup_done = False
-        self.found: list[str] = []
+        self.cached_addresses: list[str] = []
         """The most recently resolved addresses."""
-        self.found_by = 0
+        self.cached_sequence = 0
         """The sequence number of the lookup that returned them."""
-        self.begun = 0
+        self.lookups_started = 0
         self._in_flight = 0
-        self._last_started_at = -EVERY_S
+        self._last_started_at = -LOOKUP_INTERVAL_S
 
-    def look_up(self) -> None:
+    def refresh(self) -> None:
         """Start a background lookup, subject to the rate and concurrency limits."""
         with self._lock:
-            if monotonic() - self._last_started_at < EVERY_S or self._in_flight >= AT_ONCE_MAX:
+            if monotonic() - self._last_started_at < LOOKUP_INTERVAL_S or self._in_flight >= CONCURRENT_LOOKUPS_MAX:
                 return
             self._last_started_at = monotonic()
             try:
-                native.start_thread(partial(self._run_lookup, self.begun + 1), "lessor-names")
+                native.start_thread(partial(self._run_lookup, self.lookups_started + 1), "lessor-names")
             except RuntimeError:
                 return  # out of threads
-            self.begun += 1
+            self.lookups_started += 1
             self._in_flight += 1
 
     def addresses(self) -> list[str]:
         """Return the cached addresses, and refresh them in the background if they are stale."""
-        self.look_up()
-        return self.found
+        self.refresh()
+        return self.cached_addresses
 
     def first_addresses(self) -> list[str]:
         """Like `addresses`, but wait briefly for the first lookup to complete."""
@@ -96,14 +96,14 @@ class Host:
             timeout = max(0.0, self._last_started_at + FIRST_LOOKUP_WAIT_S - monotonic())
             if self._first_lookup.acquire(timeout=timeout):
                 self._first_lookup.release()
-        return self.found
+        return self.cached_addresses
 
     def _run_lookup(self, sequence: int) -> None:
-        addresses = addresses_of(self._name)
+        addresses = resolve_host(self._name)
         with self._lock:
             self._in_flight -= 1
-            if addresses and sequence > self.found_by:
-                self.found, self.found_by = addresses, sequence
+            if addresses and sequence > self.cached_sequence:
+                self.cached_addresses, self.cached_sequence = addresses, sequence
             if not self._first_lookup_done:
                 self._first_lookup_done = True
                 self._first_lookup.release()
@@ -112,7 +112,7 @@ class Host:
 _hosts: dict[str, Host] = {}
 
 
-def host(name: str) -> Host:
+def get_host(name: str) -> Host:
     """Return the cache entry that all connections to this host share."""
     return _hosts.setdefault(name, Host(name))
 
@@ -135,7 +135,7 @@ def _split_endpoint(endpoint: str) -> tuple[str, str]:
     return name.strip("[]"), port
 
 
-def literal(endpoint: str) -> bool:
+def is_ip_literal(endpoint: str) -> bool:
     """Return whether an endpoint's host is an IP address rather than a name."""
     try:
         ipaddress.ip_address(_split_endpoint(endpoint)[0])
@@ -144,7 +144,7 @@ def literal(endpoint: str) -> bool:
     return True
 
 
-def plain(endpoint: str) -> str:
+def normalize_endpoint(endpoint: str) -> str:
     """Return an IP endpoint in canonical form, for comparison with ZeroMQ's reports, which map IPv4 into IPv6.
 
     >>> normalize_endpoint("tcp://[::ffff:10.0.0.1]:7411"), normalize_endpoint("tcp://[fd00:0::1]:7411")
@@ -156,13 +156,13 @@ def plain(endpoint: str) -> str:
     return f"tcp://[{address}]:{port}" if address.version == 6 else f"tcp://{address}:{port}"
 
 
-def look_up(endpoint: str) -> list[str]:
+def resolve_endpoint(endpoint: str) -> list[str]:
     """Return one endpoint per address of the host, or none if it cannot be resolved. May block for many seconds."""
     name, port = _split_endpoint(endpoint)
-    return [f"tcp://{address}:{port}" for address in addresses_of(name)]
+    return [f"tcp://{address}:{port}" for address in resolve_host(name)]
 
 
-class Addresses:
+class AddressSelector:
     """Rotates through an endpoint's addresses until one works. The connection's owner reports whether it is up.
 
     A node may listen on only one of its host's addresses, and may get a different one after a restart. ZeroMQ is never
@@ -177,7 +177,7 @@ class Addresses:
         self.endpoint = endpoint
         self.all_tried = False
         name, self._port = _split_endpoint(endpoint)
-        self._host = host(name)
+        self._host = get_host(name)
         self._ips = self._host.first_addresses()
         self._untried = self._candidates()
         self._unreachable_since: float | None = None
@@ -188,14 +188,14 @@ class Addresses:
         self.address = self._untried.pop(0) if self._untried else ""
         """The address to connect to, or "" while none is known."""
 
-    def connected(self) -> None:
+    def on_connect(self) -> None:
         """Record a new connection."""
         if not self._is_moving:
             self._revalidate_at = monotonic()
         self._is_moving = False
         self._revalidate_after_lookup = None
 
-    def reached(self) -> str | None:
+    def on_reachable(self) -> str | None:
         """Record that the connection is up. Return a new address if the name no longer resolves to the current one."""
         self._unreachable_since = None
         self._timeout_s = TIMEOUT_S_MAX
@@ -204,20 +204,20 @@ class Addresses:
         if now < self._revalidate_at:
             return None
         if self._revalidate_after_lookup is None:
-            self._revalidate_after_lookup = self._host.begun
-        if self._host.found_by <= self._revalidate_after_lookup:
-            self._host.look_up()  # no fresh result yet: the lookup is in flight, or the name does not resolve
+            self._revalidate_after_lookup = self._host.lookups_started
+        if self._host.cached_sequence <= self._revalidate_after_lookup:
+            self._host.refresh()  # no fresh result yet: the lookup is in flight, or the name does not resolve
             return None
         self._revalidate_after_lookup = None
-        self._revalidate_at = now + DOUBT_S
-        self._ips = self._host.found
+        self._revalidate_at = now + REVALIDATE_S
+        self._ips = self._host.cached_addresses
         if self.address in self._candidates():
             return None
         self._is_moving = True
-        self._revalidate_at = now + DOUBT_MOVED_S
+        self._revalidate_at = now + REVALIDATE_MOVED_S
         return self._restart(now)
 
-    def unreached(self) -> str | None:
+    def on_unreachable(self) -> str | None:
         """Record that the connection is down. Return the next address if it is time to try one."""
         now = monotonic()
         if self._unreachable_since is None:
@@ -254,18 +254,18 @@ class Addresses:
         return self.address if self.address != previous else None
 
 
-def host_of(endpoint: str) -> str:
+def parse_host(endpoint: str) -> str:
     """Return an endpoint's host in the form that a resolver accepts, without IPv6 brackets."""
     return parse(endpoint)[0].strip("[]")
 
 
-def unresolved(endpoints: Iterable[str], timeout_s: float = DIAGNOSIS_TIMEOUT_S) -> list[str]:
+def find_unresolved_hosts(endpoints: Iterable[str], timeout_s: float = DIAGNOSIS_TIMEOUT_S) -> list[str]:
     """Return the hosts among these endpoints that do not resolve within the timeout."""
-    names = list(dict.fromkeys(map(host_of, endpoints)))
+    names = list(dict.fromkeys(map(parse_host, endpoints)))
     resolved: set[str] = set()
 
     def resolve(name: str) -> None:
-        if addresses_of(name):
+        if resolve_host(name):
             resolved.add(name)
 
     # Lookups cannot be cancelled, so use daemon threads, which do not delay exit.
@@ -278,7 +278,7 @@ def unresolved(endpoints: Iterable[str], timeout_s: float = DIAGNOSIS_TIMEOUT_S)
     return [name for name in names if name not in resolved]
 
 
-def why_unresolved(endpoints: Iterable[str], timeout_s: float = DIAGNOSIS_TIMEOUT_S) -> str:
+def describe_unresolved_hosts(endpoints: Iterable[str], timeout_s: float = DIAGNOSIS_TIMEOUT_S) -> str:
     """Return a message that names the unresolvable hosts, or "" if there are none."""
-    names = [repr(name) for name in unresolved(endpoints, timeout_s)]
+    names = [repr(name) for name in find_unresolved_hosts(endpoints, timeout_s)]
     return f"the host name{'s' * (len(names) > 1)} {', '.join(names)} cannot be resolved" if names else ""

@@ -11,12 +11,12 @@ from typing import Final
 
 import zmq
 
-from .resolver import Addresses, literal, plain
+from .resolver import AddressSelector, is_ip_literal, normalize_endpoint
 from .sockets import (
     HANDSHAKE_FAILURE_EVENTS,
     REFUSED_RETRY_S,
     Socket,
-    end_monitor,
+    close_monitor,
     monitor_connection,
     read_endpoint_events,
     select_service_key,
@@ -37,10 +37,10 @@ class Subscriptions:
         self._monitor = monitor_connection(socket)
         self._connected: set[str] = set()
         # We retry failed handshakes ourselves, because ZeroMQ either gives up or reuses the same service key.
-        self._refused: dict[str, float] = {}
+        self._refused_at: dict[str, float] = {}
         self._attempts: Counter[str] = Counter()
-        self._static_addresses = {plain(endpoint) for endpoint in endpoints if literal(endpoint)}
-        self._names = [Addresses(endpoint) for endpoint in endpoints if not literal(endpoint)]
+        self._static_addresses = {normalize_endpoint(endpoint) for endpoint in endpoints if is_ip_literal(endpoint)}
+        self._selectors = [AddressSelector(endpoint) for endpoint in endpoints if not is_ip_literal(endpoint)]
         self._targets: set[str] = set()  # the addresses passed to `connect`
         self._update_connections()
         self.check()
@@ -48,12 +48,14 @@ class Subscriptions:
     def check(self) -> bool:
         """Advance to the next address or retry a handshake where due. Return whether all named hosts are connected."""
         self._read_monitor()
-        is_connected = [selector.address in self._connected for selector in self._names]
+        is_connected = [selector.address in self._connected for selector in self._selectors]
         new_addresses = [
-            selector.reached() if is_up else selector.unreached()
-            for selector, is_up in zip(self._names, is_connected, strict=True)
+            selector.on_reachable() if is_up else selector.on_unreachable()
+            for selector, is_up in zip(self._selectors, is_connected, strict=True)
         ]
-        retries = [address for address, since in self._refused.items() if time.monotonic() - since >= REFUSED_RETRY_S]
+        retries = [
+            address for address, since in self._refused_at.items() if time.monotonic() - since >= REFUSED_RETRY_S
+        ]
         if any(new_addresses) or retries:
             self._update_connections(*retries)
         return all(is_connected)
@@ -79,33 +81,33 @@ class Subscriptions:
 
     def close(self) -> None:
         """Close the monitor. The caller remains responsible for the SUB socket."""
-        end_monitor(self._socket, self._monitor)
+        close_monitor(self._socket, self._monitor)
 
     def _read_monitor(self) -> None:
         for event, endpoint in read_endpoint_events(self._monitor):
-            address = plain(endpoint)
+            address = normalize_endpoint(endpoint)
             if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
-                self._refused.pop(address, None)
+                self._refused_at.pop(address, None)
                 self._connected.add(address)
-                for selector in self._names:
+                for selector in self._selectors:
                     if selector.address == address:
-                        selector.connected()
+                        selector.on_connect()
             else:
                 self._connected.discard(address)
             if event in HANDSHAKE_FAILURE_EVENTS:
-                self._refused.setdefault(address, time.monotonic())
+                self._refused_at.setdefault(address, time.monotonic())
 
     def _update_connections(self, *retries: str) -> None:
         """Connect to exactly the current address of every endpoint, and reconnect to those in `retries`.
 
         The addresses are reconciled as a set, because two names may swap theirs.
         """
-        targets = self._static_addresses.union(selector.address for selector in self._names if selector.address)
+        targets = self._static_addresses.union(selector.address for selector in self._selectors if selector.address)
         self._attempts.update(retries)
         stale = (self._targets - targets).union(retries)
         for address in stale:
             self._connected.discard(address)  # ZeroMQ may not report this disconnect
-            self._refused.pop(address, None)
+            self._refused_at.pop(address, None)
             with suppress(zmq.ZMQError):  # ZeroMQ may already have dropped the connection
                 self._socket.disconnect(address)
         for address in targets - (self._targets - stale):

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Protocol
 
-from .native import original
+from .native import get_original
 
 
 class Waker(Protocol):
@@ -15,7 +15,7 @@ class Waker(Protocol):
         """Return the descriptor to poll for reading."""
         ...
 
-    def ring(self) -> None:
+    def wake(self) -> None:
         """Make the descriptor readable. Safe to call from any thread."""
         ...
 
@@ -33,14 +33,14 @@ class _Descriptor(int):
 
     # Calls `os.close(self)` without running any Python code. A Python `__del__` would swallow exceptions raised by
     # signal handlers, and could run after the interpreter has cleared this module at exit.
-    __del__ = property(partial(partial, original("os", "close")))
+    __del__ = property(partial(partial, get_original("os", "close")))
 
 
 class _EventFd:
     def __init__(self) -> None:
         self._fd: int = _Descriptor(os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC))
         # A single C call, so that no signal handler can interrupt it.
-        self.ring: Callable[[], None] = partial(os.eventfd_write, self._fd, 1)
+        self.wake: Callable[[], None] = partial(os.eventfd_write, self._fd, 1)
 
     def fileno(self) -> int:
         return int(self._fd)
@@ -52,7 +52,7 @@ class _EventFd:
             pass
 
     def close(self) -> None:
-        self.ring = self._noop
+        self.wake = self._noop
         self._fd = -1
 
     @staticmethod
@@ -71,7 +71,7 @@ class _Pipe:
     def fileno(self) -> int:
         return int(self._reader)
 
-    def ring(self) -> None:
+    def wake(self) -> None:
         writer = self._writer
         try:
             if writer >= 0:
@@ -110,7 +110,7 @@ class _SocketPair:
     def fileno(self) -> int:
         return -1 if self._reader is None else self._reader.fileno()
 
-    def ring(self) -> None:
+    def wake(self) -> None:
         try:
             if (writer := self._writer) is not None:
                 writer.send(b"\0")

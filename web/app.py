@@ -10,7 +10,7 @@ from starlette.middleware import Middleware
 from starlette.middleware.cors import CORSMiddleware
 from starlette.routing import BaseRoute, Mount, Router
 
-from ..client.durations import Duration, milliseconds
+from ..client.durations import Duration, to_milliseconds
 from ..core import limits
 from .api.service import REPLAYED_HEADER, HttpApi
 from .auth import Authenticator, AuthMiddleware
@@ -51,10 +51,10 @@ def make_app(
         BadRequest: an argument is invalid.
     """
     clients = ClientPool(endpoints)
-    timeout_ms = milliseconds(abandon_timeout, "abandon timeout", 0, limits.ABANDON_TIMEOUT_MS_MAX)
+    timeout_ms = to_milliseconds(abandon_timeout, "abandon timeout", 0, limits.ABANDON_TIMEOUT_MS_MAX)
     locktopus = LocktopusService(clients, timeout_ms / 1000)
     api = HttpApi(clients)
-    stats_ms = milliseconds(stats_interval, "stats interval", 0)
+    stats_ms = to_milliseconds(stats_interval, "stats interval", 0)
 
     @asynccontextmanager
     async def lifespan(_: Starlette) -> AsyncIterator[None]:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from ..client.aio.client import Client, connect
 from ..client.errors import ServiceBusy
-from ..client.shared.client import ENDPOINTS
+from ..client.shared.client import ENDPOINTS_VARIABLE
 from ..core import limits
 from ..core.endpoints import parse_list
 
@@ -32,7 +32,7 @@ class ClientPool:
     def __init__(self, endpoints: str | Sequence[str] | None) -> None:
         connect(endpoints)  # only validates the endpoints: a client opens no socket until its first request
         if endpoints is None:
-            endpoints = os.environ[ENDPOINTS]
+            endpoints = os.environ[ENDPOINTS_VARIABLE]
         self.endpoints = parse_list(endpoints if isinstance(endpoints, str) else ",".join(endpoints))
         self._entries: dict[str, _PoolEntry] = {}
 

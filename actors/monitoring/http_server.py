@@ -12,12 +12,12 @@ from contextlib import suppress
 from http import HTTPStatus
 from typing import Final, NamedTuple, Self
 
-from ...transport.ports import url_of
+from ...transport.ports import format_listener_url
 
 CONNECTIONS_MAX: Final = 32
 """At this limit, a new connection evicts the oldest one, so that a health check always gets through."""
 
-ANSWER_WITHIN_S: Final = 10.0
+REQUEST_TIMEOUT_S: Final = 10.0
 """The time allowed from accepting a connection to sending the last byte. It matches Prometheus's scrape timeout."""
 
 REQUEST_BYTES_MAX: Final = 16_384
@@ -35,12 +35,12 @@ class Page(NamedTuple):
     content_type: str = PLAIN_TEXT
 
 
-class HttpPort:
+class MonitoringServer:
     """Serves pages until `close`."""
 
     def __init__(self, listener: socket.socket, pages: Mapping[str, Callable[[], Page]]) -> None:
         """Take ownership of a listening socket. `pages` maps each path to the function that renders it."""
-        self.url = url_of(listener)
+        self.url = format_listener_url(listener)
         self._listener = listener
         self._pages = pages
         self._handlers: dict[asyncio.Task[None], asyncio.StreamWriter] = {}  # oldest first
@@ -94,7 +94,7 @@ class HttpPort:
     async def _handle(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Serve one request and close the connection."""
         try:
-            async with asyncio.timeout(ANSWER_WITHIN_S):
+            async with asyncio.timeout(REQUEST_TIMEOUT_S):
                 try:
                     head = await reader.readuntil(b"\r\n\r\n")
                 except asyncio.LimitOverrunError:

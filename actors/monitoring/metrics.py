@@ -12,11 +12,11 @@ from prometheus_client import CollectorRegistry, ProcessCollector, generate_late
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from ...core.diagnostics.conditions import Kind, prevents_readiness
+from ...core.diagnostics.conditions import ConditionKind, prevents_readiness
 from ...core.effects import Role
 from ...core.histogram import Histogram
 from ...core.paxos.learner import Summary
-from ...core.state.statistics import Tally
+from ...core.state.statistics import Statistics
 from ...core.wire.requests import Condition
 from ..acceptor import AcceptorShell
 from ..gateway import GatewayShell
@@ -88,41 +88,41 @@ class Metrics(Collector):
         acceptor: AcceptorShell = self._roles[Role.ACCEPTOR]
         learner: LearnerShell = self._roles[Role.LEARNER]
         summary = gateway.core.summary
-        yield _gauge("leading", "Whether the node is the leader: 1 or 0.", gateway.core.leads)
+        yield _gauge("leading", "Whether the node is the leader: 1 or 0.", gateway.core.is_leader)
         yield _gauge("chosen_slot", "The highest log slot that the node knows to be chosen.", summary.chosen_upto)
         yield _gauge("applied_slot", "The highest log slot that the node has applied.", summary.applied_upto)
-        yield _counter("requests", "Requests that the node has served as leader.", gateway.core.answered)
+        yield _counter("requests", "Requests that the node has served as leader.", gateway.core.response_count)
         yield _counter(
             "requests_busy",
             "Requests rejected because too many were in flight, or a client exceeded its quota.",
-            gateway.core.busy,
+            gateway.core.busy_count,
         )
         yield _seconds("journal_commit", "Duration of journal commits, including the fsync.", acceptor.commit_ms)
         yield _seconds("apply", "Time to apply a batch of log entries.", learner.apply_ms)
         yield _seconds("save", "Duration of writes to the lease tables.", learner.save_ms)
-        counts = dict(self._counters.all())
+        counts = dict(self._counters.snapshot())
         for name, (metric, help_text) in GAUGES.items():
             yield _gauge(metric, help_text, counts.get(name, 0))
         for name, (metric, help_text) in COUNTERS.items():
             yield _counter(metric, help_text, counts.get(name, 0))
         refused = {name: counts.get(name, 0) for name in REFUSED}
         yield _labeled_counter("refused", "Input that the node rejected, by kind.", "kind", refused)
-        yield from _collect_cluster_metrics(summary, learner.core.state.context.tally)
+        yield from _collect_cluster_metrics(summary, learner.core.state.context.stats)
 
 
 def _condition_gauge(conditions: Sequence[Condition]) -> Metric:
     family = GaugeMetricFamily("lessor_condition", "Whether the node reports this condition: 1 or 0.", labels=["name"])
-    for kind in Kind:
+    for kind in ConditionKind:
         family.add_metric([kind.value], any(condition.name == kind for condition in conditions))
     return family
 
 
-def _collect_cluster_metrics(summary: Summary, stats: Tally) -> Iterator[Metric]:
+def _collect_cluster_metrics(summary: Summary, stats: Statistics) -> Iterator[Metric]:
     """Yield the metrics that are derived from the log, and are therefore the same on every node."""
     yield _gauge("sessions", "Open sessions.", summary.sessions)
     yield _gauge("leases", "Leases currently held.", summary.held)
     yield _gauge("waiting", "Requests waiting for a lease.", summary.waiting)
-    yield _histogram("queue_ahead", "Number of requests ahead of a request when it is queued.", stats.queue_places)
+    yield _histogram("queue_ahead", "Number of requests ahead of a request when it is queued.", stats.queue_positions)
     yield _seconds("wait", "Time from a lease request to its grant.", stats.waits_ms)
     yield _seconds("hold", "Time for which a lease was held.", stats.holds_ms)
     yield _seconds(

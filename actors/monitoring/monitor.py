@@ -6,15 +6,15 @@ from http import HTTPStatus
 from typing import Any
 
 from ...core.diagnostics.conditions import prevents_readiness
-from ...core.diagnostics.diagnosis import Vitals, starting, unresponsive
-from ...core.diagnostics.health import DEAD_AFTER, Health, Standing
+from ...core.diagnostics.diagnosis import Vitals, diagnose_starting, diagnose_unresponsive
+from ...core.diagnostics.health import LIVENESS_TIMEOUT_S, HealthTracker, ReplicationProgress
 from ...core.effects import Role
 from ...core.wire.requests import Condition
 from ..base import Shell
 from ..gateway import GatewayShell
 from ..learner import LearnerShell
 from ..node import Node
-from .http_server import HttpPort, Page
+from .http_server import MonitoringServer, Page
 from .metrics import CONTENT_TYPE, Metrics
 
 
@@ -24,27 +24,27 @@ class Monitor:
     def __init__(self, node: Node) -> None:
         """Monitor `node`, which need not have started yet."""
         self._node = node
-        self._health = Health(node.config.node)
+        self._health = HealthTracker(node.config.node)
         self._roles: dict[Role, Any] = {}
         self._metrics = Metrics(node.counters, self._roles, self.conditions)
 
-    def serve(self, listener: socket.socket) -> HttpPort:
+    def serve(self, listener: socket.socket) -> MonitoringServer:
         """Serve the pages until the returned server is closed."""
-        return HttpPort(listener, {"/metrics": self.metrics, "/livez": self.live, "/readyz": self.ready})
+        return MonitoringServer(listener, {"/metrics": self.metrics, "/livez": self.live, "/readyz": self.ready})
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Probe the roles. Call this once a second."""
-        for role in self._health.second(self._get_progress()):
-            self._node.ask_for_report(role, self._make_probe(role))
+        for role in self._health.tick(self._get_progress()):
+            self._node.request_report(role, self._make_probe(role))
 
     def conditions(self) -> tuple[Condition, ...]:
         """Return the same conditions that the node's status reports."""
         gateway: GatewayShell | None = self._roles.get(Role.GATEWAY)
-        return (starting(self._health.node),) if gateway is None else gateway.conditions()
+        return (diagnose_starting(self._health.node),) if gateway is None else gateway.conditions()
 
     def hung_roles(self, seconds: int) -> list[Condition]:
         """Return a condition for each role that has been unresponsive for at least `seconds`."""
-        return list(unresponsive(self._health.node, self._health.unresponsive(seconds)))
+        return list(diagnose_unresponsive(self._health.node, self._health.unresponsive_roles(seconds)))
 
     def _make_probe(self, role: Role) -> Callable[[Shell], None]:
         def probe(shell: Shell) -> None:  # runs in the role's turn, where an exception would stop the node
@@ -52,26 +52,28 @@ class Monitor:
                 shell.vitals = self._get_vitals
                 shell.refresh_status()
             self._roles[role] = shell
-            self._health.answered(role)
+            self._health.record_response(role)
 
         return probe
 
     def _get_vitals(self) -> Vitals:
         return self._health.vitals(self._get_progress())
 
-    def _get_progress(self) -> Standing | None:
+    def _get_progress(self) -> ReplicationProgress | None:
         gateway: GatewayShell | None = self._roles.get(Role.GATEWAY)
         learner: LearnerShell | None = self._roles.get(Role.LEARNER)
         if gateway is None or learner is None:
             return None
         header = learner.core.state.header
-        return Standing(gateway.core.leadership.ballot, header.term, learner.core.watermark, header.applied_upto)
+        return ReplicationProgress(
+            gateway.core.leadership.ballot, header.term, learner.core.watermark, header.applied_upto
+        )
 
     # --- pages -------------------------------------------------------------------------------------------------------
 
     def live(self) -> Page:
         """Report whether the process and its roles are responsive."""
-        return _render_health("alive", self.hung_roles(DEAD_AFTER))
+        return _render_health("alive", self.hung_roles(LIVENESS_TIMEOUT_S))
 
     def ready(self) -> Page:
         """Report whether the node is a member, knows the leader and keeps up with the log, and list its conditions."""

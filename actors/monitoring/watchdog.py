@@ -5,8 +5,8 @@ import threading
 from collections.abc import Callable, Sequence
 from typing import Final, Self
 
-from ...core.diagnostics.diagnosis import END_AFTER, starting
-from ...core.diagnostics.health import DEAD_AFTER, START_WITHIN
+from ...core.diagnostics.diagnosis import EXIT_TIMEOUT_S, diagnose_starting
+from ...core.diagnostics.health import LIVENESS_TIMEOUT_S, STARTUP_TIMEOUT_S
 from ...core.errors import LessorError
 from ...core.wire.requests import Condition
 from .monitor import Monitor
@@ -61,15 +61,15 @@ class Watchdog:
 
     def watch(self, monitor: Monitor) -> None:
         """Start checking the node's roles, which need not have started yet."""
-        monitor.look()
+        monitor.poll()
         self._monitor = monitor
 
-    def started(self) -> None:
+    def notify_started(self) -> None:
         """Report that all roles are running. This does not wait for a leader, since systemd may start peers later."""
         self._started = True
         self._notifier.notify(READY=1)
 
-    def stopping(self) -> None:
+    def notify_stopping(self) -> None:
         """Report a graceful shutdown. Conditions are no longer logged, but the deadline still applies."""
         self._stopping = True
         self._notifier.notify(STOPPING=1)
@@ -81,21 +81,21 @@ class Watchdog:
             NodeHung: the node must be terminated.
         """
         monitor = self._monitor
-        conditions: Sequence[Condition] = (starting(self._node),)
+        conditions: Sequence[Condition] = (diagnose_starting(self._node),)
         if monitor is not None:
-            monitor.look()
+            monitor.poll()
             conditions = monitor.conditions()
-            if hung := monitor.hung_roles(END_AFTER):
+            if hung := monitor.hung_roles(EXIT_TIMEOUT_S):
                 raise NodeHung(hung[0].cause)
         if not self._stopping:
             self._log.update(conditions)
         fields: dict[str, object] = {"STATUS": conditions[0] if conditions else "ready"}
-        if monitor is None or not monitor.hung_roles(DEAD_AFTER):
+        if monitor is None or not monitor.hung_roles(LIVENESS_TIMEOUT_S):
             fields["WATCHDOG"] = 1
         if not self._started:
-            if self._check_count >= START_WITHIN:
-                raise NodeHung(f"it has not opened its data within {START_WITHIN} s: its disk or database is hung")
-            fields["EXTEND_TIMEOUT_USEC"] = DEAD_AFTER * 1_000_000
+            if self._check_count >= STARTUP_TIMEOUT_S:
+                raise NodeHung(f"it has not opened its data within {STARTUP_TIMEOUT_S} s: its disk or database is hung")
+            fields["EXTEND_TIMEOUT_USEC"] = LIVENESS_TIMEOUT_S * 1_000_000
         self._check_count += 1
         self._notifier.notify(**fields)
 

@@ -26,7 +26,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from lessor.cli.output import table
+from lessor.cli.output import format_table
 
 from ..processes import cpu_s
 from .chart import draw_chart
@@ -181,7 +181,7 @@ def main(arguments: list[str]) -> int:
             + ["-" if ratio is None else f"{ratio:.2f}"] * ("etcd" in names)
             for workload, medians, ratio in rows
         ]
-        print(table(header, cells, header))
+        print(format_table(header, cells, header))
     if options.picture:
         draw_chart(options.picture, names, [(workload, medians) for workload, medians, _ in rows])
         print(f"wrote {options.picture}", file=sys.stderr)

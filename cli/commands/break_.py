@@ -9,9 +9,9 @@ from ...client.sync.client import Client
 from ...client.views import LeaseView
 from .. import exit_codes
 from ..claims import claims_at, format_mode, resource_at
-from ..names import PATHS, add_name, called, path_of
-from ..options import client, command_of, finish, positive, word
-from ..output import complain, confirmed, counted, print_json, printable, short
+from ..names import PATH_HELP, add_name_argument, get_path, quote_path
+from ..options import connect_client, get_command_name, non_empty_str, positive_int, setup_client_command
+from ..output import confirm, format_duration, pluralize, print_error, print_json, printable
 from ..parser import Commands, Parser
 
 SUMMARY = "Revoke a lease that its holder has not released. The next waiter gets it once any lock delay has passed."
@@ -36,33 +36,35 @@ def register(commands: "Commands[Parser]") -> None:
         help="revoke another client's lease",
         usage="lessor break (NAME | --token N) --reason TEXT [options]",
         summary=SUMMARY,
-        notes=NOTES + PATHS,
+        notes=NOTES + PATH_HELP,
         examples=EXAMPLES,
         codes="0 1 2 74 121 128+N",
         failure="no lease was broken: none matched, several matched, or the prompt was declined",
     )
-    add_name(parser, "the name to free; it must have exactly one holder", required=False)
-    parser.option("--token", metavar="N", read=positive, help="the lease's token, as printed by `lessor show`")
-    parser.option("--reason", metavar="TEXT", read=word, required=True, help="the reason to send to the holder")
+    add_name_argument(parser, "the name to free; it must have exactly one holder", required=False)
+    parser.option("--token", metavar="N", parse=positive_int, help="the lease's token, as printed by `lessor show`")
+    parser.option(
+        "--reason", metavar="TEXT", parse=non_empty_str, required=True, help="the reason to send to the holder"
+    )
     parser.switch("--yes", help="do not prompt for confirmation")
-    finish(parser, run)
+    setup_client_command(parser, run)
 
 
 def run(options: argparse.Namespace) -> int:
     if (options.name is None) == (options.token is None):
         options.parser.error("specify either NAME or --token")
-    with client(options) as service:
+    with connect_client(options) as service:
         try:
             lease = _find_lease(service, options)
         except Unavailable as error:
             error.indefinite = False  # only reads have been sent so far
             raise
-        if lease is None or not confirmed(command_of(options), _format_prompt(lease), yes=options.yes):
+        if lease is None or not confirm(get_command_name(options), _format_prompt(lease), yes=options.yes):
             return exit_codes.FAILED
         try:
             service.break_lease(lease.token, options.reason)
         except NotHeldError:
-            complain("break", f"{_describe(lease)} has already ended")
+            print_error("break", f"{_describe(lease)} has already ended")
             return exit_codes.FAILED
         if not options.json:
             print(f"broken: {_describe(lease)}")
@@ -89,24 +91,24 @@ def _find_lease(service: Client, options: argparse.Namespace) -> LeaseView | Non
     if options.token is not None:
         lease = service.validate(options.token)
         if lease is None:
-            complain("break", f"no lease with token {options.token} is held: it has ended or never existed")
+            print_error("break", f"no lease with token {options.token} is held: it has ended or never existed")
         return lease
-    path = path_of(options)
+    path = get_path(options)
     claims = claims_at(path, service.describe(path))
     if len(claims.holders) == 1:
         return claims.holders[0]
-    target = f"{called(path)} in namespace {options.namespace!r}"
+    target = f"{quote_path(path)} in namespace {options.namespace!r}"
     if not claims.held:
-        complain("break", f"nobody holds {target}")
+        print_error("break", f"nobody holds {target}")
         return None
     if claims.holders:
-        complain("break", f"{target} has {len(claims.holders)} holders; select one with --token:")
+        print_error("break", f"{target} has {len(claims.holders)} holders; select one with --token:")
     else:
-        complain("break", f"nobody holds {target} itself; select an overlapping lease with --token:")
+        print_error("break", f"nobody holds {target} itself; select an overlapping lease with --token:")
     for view in claims.holders or claims.overlapping:
         resource = resource_at(view, path)
-        suffix = "" if resource.path == path else f" on {called(resource.path)}"
-        description = f"{printable(view.holder)}, {format_mode(resource)}{suffix}, for {short(view.held_for)}"
+        suffix = "" if resource.path == path else f" on {quote_path(resource.path)}"
+        description = f"{printable(view.holder)}, {format_mode(resource)}{suffix}, for {format_duration(view.held_for)}"
         print(f"  --token {view.token:<8} {description}", file=sys.stderr)
     return None
 
@@ -115,17 +117,19 @@ def _print_successor(service: Client, lease: LeaseView) -> None:
     info = service.about(lease.path)
     claims = claims_at(lease.path, info.leases)
     if info.closed_for:
-        print(f"the name stays closed for {short(info.closed_for)} (lock delay)")
+        print(f"the name stays closed for {format_duration(info.closed_for)} (lock delay)")
     for view in claims.holders:
         print(f"now held by {printable(view.holder)}, token {view.token}")
     if claims.waiting:
-        print(f"{counted(len(claims.waiting), 'client')} waiting")
+        print(f"{pluralize(len(claims.waiting), 'client')} waiting")
 
 
 def _format_prompt(lease: LeaseView) -> str:
-    times = f"held for {short(lease.held_for)}, expires in {short(lease.expires_in)}"
+    times = f"held for {format_duration(lease.held_for)}, expires in {format_duration(lease.expires_in)}"
     return f"{_describe(lease)}: {times}.\nAn unreachable holder keeps working until then. Break the lease?"
 
 
 def _describe(lease: LeaseView) -> str:
-    return f"token {lease.token} of {printable(lease.holder)} on {called(lease.path)} in namespace {lease.namespace!r}"
+    return (
+        f"token {lease.token} of {printable(lease.holder)} on {quote_path(lease.path)} in namespace {lease.namespace!r}"
+    )

@@ -18,10 +18,18 @@ from ...testing.chaos.runner import RunConfig, RunResult, run_chaos
 from ...testing.local_cluster import LocalCluster
 from .. import exit_codes
 from ..errors import require_server
-from ..options import DEFAULT_ENDPOINTS, add_endpoints, add_json, positive, some_time, whole, word
-from ..output import complain, print_json, short, table
+from ..options import (
+    DEFAULT_ENDPOINTS,
+    add_endpoints,
+    add_json,
+    non_empty_str,
+    non_negative_int,
+    positive_duration,
+    positive_int,
+)
+from ..output import format_duration, format_table, print_error, print_json
 from ..parser import Commands, Parser
-from ..tempdir import Made, temporary_directory
+from ..tempdir import TempDir, temporary_directory
 
 SUMMARY = "Test a cluster under faults: record every request and response of a client workload, then check them."
 NOTES = """
@@ -64,29 +72,39 @@ def register(commands: "Commands[Parser]") -> None:
     )
     add_endpoints(parser)
     parser.switch("--local", help="start local nodes and inject faults into them")
-    parser.option("--nodes", metavar="N", read=positive, shown="3", help="with --local: the number of nodes")
+    parser.option(
+        "--nodes", metavar="N", parse=positive_int, default_text="3", help="with --local: the number of nodes"
+    )
     parser.option(
         "--seconds",
         metavar="TIME",
-        read=some_time,
+        parse=positive_duration,
         default=DEFAULT_SECONDS,
-        shown="30s",
+        default_text="30s",
         help="how long to inject faults, at most 1h",
     )
     parser.option(
         "--clients",
         metavar="N",
-        read=positive,
+        parse=positive_int,
         default=DEFAULT_CLIENTS,
         help=f"the number of client processes, at most {CLIENTS_MAX}",
     )
     parser.option(
-        "--faults", metavar="TEXT", read=word, help="inject only faults whose name contains TEXT, e.g. `kill`"
+        "--faults", metavar="TEXT", parse=non_empty_str, help="inject only faults whose name contains TEXT, e.g. `kill`"
     )
-    parser.option("--seed", metavar="N", read=whole, shown="random", help="repeat a run with this seed")
-    parser.option("--report", metavar="FILE", read=word, help="write an HTML report with a timeline and the results")
-    parser.option("--history", metavar="DIR", read=word, help="keep the histories in DIR, which must be empty or new")
-    parser.option("--namespace", metavar="NAME", read=word, default=DEFAULT_NAMESPACE, help="the namespace to use")
+    parser.option(
+        "--seed", metavar="N", parse=non_negative_int, default_text="random", help="repeat a run with this seed"
+    )
+    parser.option(
+        "--report", metavar="FILE", parse=non_empty_str, help="write an HTML report with a timeline and the results"
+    )
+    parser.option(
+        "--history", metavar="DIR", parse=non_empty_str, help="keep the histories in DIR, which must be empty or new"
+    )
+    parser.option(
+        "--namespace", metavar="NAME", parse=non_empty_str, default=DEFAULT_NAMESPACE, help="the namespace to use"
+    )
     add_json(parser)
     parser.set_defaults(run=run_command, parser=parser)
 
@@ -97,8 +115,8 @@ def run_command(options: argparse.Namespace) -> int:
     except OSError as error:
         if error.filename is None:
             raise  # a failed write to stdout, which is handled centrally
-        complain("chaos", f"cannot write {error.filename}: {error.strerror}")
-        return exit_codes.NOT_WRITTEN
+        print_error("chaos", f"cannot write {error.filename}: {error.strerror}")
+        return exit_codes.OUTPUT_ERROR
 
 
 def _run_and_report(options: argparse.Namespace) -> int:
@@ -112,7 +130,7 @@ def _run_and_report(options: argparse.Namespace) -> int:
         def keep_history() -> None:
             if temporary is not None:
                 temporary.keep = True
-                complain("chaos", f"histories and logs are kept in {directory}")
+                print_error("chaos", f"histories and logs are kept in {directory}")
 
         try:
             result = _run(options, seed, directory)
@@ -152,7 +170,7 @@ def _validate_options(options: argparse.Namespace) -> None:
             error(f"--history: {directory} is not an empty directory")
 
 
-def _history_directory(history: str | None) -> AbstractContextManager[Made | None]:
+def _history_directory(history: str | None) -> AbstractContextManager[TempDir | None]:
     """Create the `--history` directory, or a temporary directory if the option was not given."""
     if history is None:
         return temporary_directory("lessor-chaos-")
@@ -212,7 +230,7 @@ def _repeat_command(options: argparse.Namespace, seed: int) -> str:
 def format_result(result: RunResult) -> str:
     """Format the verdicts, violations and outages as text."""
     rows = [(_format_status(verdict), verdict.rule, f"{verdict.checked}") for verdict in result.verdicts]
-    lines = ["", table(("", "rule", "checked"), rows, right=("checked",))]
+    lines = ["", format_table(("", "rule", "checked"), rows, align_right=("checked",))]
     for verdict in result.verdicts:
         for violation in verdict.violations[:VIOLATIONS_PER_RULE_MAX]:
             timestamp = f" at {violation.at - result.started_at:.1f} s" if violation.at else ""
@@ -236,12 +254,12 @@ def _format_outages(result: RunResult) -> str:
     if by_fault := outages_by_fault(result.history):
         header = ("time without a grant", "times", "median", "longest")
         rows = [
-            (outages.fault, len(outages.durations), short(outages.median), short(outages.longest))
+            (outages.fault, len(outages.durations), format_duration(outages.median), format_duration(outages.longest))
             for outages in by_fault
         ]
-        return table(header, rows, right=header[1:])
-    longest = [(short(seconds), f"{start:.1f} s") for start, seconds in longest_outages(result)]
-    return table(("longest times without a grant", "at"), longest)
+        return format_table(header, rows, align_right=header[1:])
+    longest = [(format_duration(seconds), f"{start:.1f} s") for start, seconds in longest_outages(result)]
+    return format_table(("longest times without a grant", "at"), longest)
 
 
 def result_to_json(result: RunResult, seed: int, repeat_command: str) -> dict[str, Any]:

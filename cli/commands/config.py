@@ -6,10 +6,10 @@ from typing import Final
 
 from ...core.errors import BadRequest
 from .. import exit_codes
-from ..command_tree import CommandNode, tree_of
-from ..config import load
+from ..command_tree import CommandNode, build_command_tree
+from ..config import load_config
 from ..options import add_group, add_json
-from ..output import complain, print_json, printable, table
+from ..output import format_table, print_error, print_json, printable
 from ..parser import DEFAULT_ORIGIN, Commands, ConfigFile, Parser, Setting
 from ..suggestions import did_you_mean
 
@@ -51,15 +51,17 @@ def register(commands: "Commands[Parser]") -> None:
     parser = group.add_parser(
         "show", help="show the value of each option", summary=SUMMARY, notes=NOTES, examples=EXAMPLES, codes="0 2 74"
     )
-    parser.name("the command, such as serve (default: every option that is set)", required=False, several=True)
+    parser.positional("the command, such as serve (default: every option that is set)", required=False, multiple=True)
     add_json(parser)
     parser.set_defaults(run=run, parser=parser)
 
 
 def run(options: argparse.Namespace) -> int:
     root_parser = options.build_parser()
-    config = load(options.config or "", root_parser)
-    commands = {command.words: command for command in tree_of(root_parser).walk() if not command.below}
+    config = load_config(options.config or "", root_parser)
+    commands = {
+        command.full_name: command for command in build_command_tree(root_parser).walk() if not command.subcommands
+    }
     name = " ".join(options.name)
     if name and name not in commands:
         raise BadRequest(f"unknown command {name!r}{did_you_mean(name, commands, 'lessor config show ')}")
@@ -67,15 +69,15 @@ def run(options: argparse.Namespace) -> int:
     if options.json:
         print_json({"options": [_to_json(*row) for row in rows]})
     elif rows:
-        print(table(["COMMAND", "OPTION", "VALUE", "FROM"], [_format_row(*row) for row in rows]))
+        print(format_table(["COMMAND", "OPTION", "VALUE", "FROM"], [_format_row(*row) for row in rows]))
     else:
-        complain("config show", "no options are set in the environment or a configuration file; see --config")
+        print_error("config show", "no options are set in the environment or a configuration file; see --config")
     return exit_codes.OK
 
 
 def _list_options(command: CommandNode, config: ConfigFile | None) -> list[Row]:
     settings = command.parser.effective_settings(config)
-    return [(command.words, option, setting) for option, setting in settings.items() if option != "config"]
+    return [(command.full_name, option, setting) for option, setting in settings.items() if option != "config"]
 
 
 def _list_overrides(commands: Iterable[CommandNode], config: ConfigFile | None) -> list[Row]:

@@ -7,8 +7,8 @@ from typing import Any, Final
 from ...client.shared.lease import ends_by_max_hold
 from ...client.sync.client import Lease
 from .. import exit_codes
-from ..names import PATHS, add_name
-from ..options import add_json, command_of
+from ..names import PATH_HELP, add_name_argument
+from ..options import add_json, get_command_name
 from ..output import print_json_line
 from ..parser import Commands, Parser
 from .lock.acquire import format_names
@@ -46,11 +46,11 @@ def register(commands: "Commands[Parser]") -> None:
         help="hold a lease until Ctrl-C",
         usage="lessor hold NAME... [options]",
         summary=SUMMARY,
-        notes=NOTES + PATHS,
+        notes=NOTES + PATH_HELP,
         examples=EXAMPLES,
         codes="0 2 74 120 121 122 128+N",
     )
-    add_name(parser, "the name to hold; multiple names are acquired atomically", several=True)
+    add_name_argument(parser, "the name to hold; multiple names are acquired atomically", multiple=True)
     add_claim_options(parser, max_hold_help="the maximum time to hold the lease")
     add_json(parser)
     parser.set_defaults(run=run, parser=parser)
@@ -68,12 +68,12 @@ def _hold(lease: Lease, options: argparse.Namespace, signals: SignalReceiver) ->
         received = signals.next(CHECK_INTERVAL_S)
         if received is None or received.number not in FORWARDED:
             continue
-        if release(lease, command_of(options)):
+        if release(lease, get_command_name(options)):
             _print_event(lease, options, "released", f"released {format_names(options)}")
             return exit_codes.OK
         if lease.loss is None:
             return exit_codes.UNAVAILABLE  # `release` has already reported the error
-    report(command_of(options), f"the lease on {format_names(options)} was lost: {lease.why_lost}")
+    report(get_command_name(options), f"the lease on {format_names(options)} was lost: {lease.why_lost}")
     if options.json:
         print_json_line(_to_json(lease, "lost", options.ttl))
     return exit_codes.LEASE_LOST

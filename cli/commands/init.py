@@ -7,12 +7,12 @@ from typing import Final
 from ...client.status import ClusterStatus, init_cluster
 from ...core import limits
 from ...core.errors import LessorError
-from ...core.wire.requests import StatusAnswer
+from ...core.wire.requests import StatusResponse
 from .. import exit_codes
-from ..options import add_endpoints, add_json, add_request_timeout, whole
-from ..output import complain, print_json
+from ..options import add_endpoints, add_json, add_request_timeout, non_negative_int
+from ..output import print_error, print_json
 from ..parser import Commands, Parser
-from ..polling import ASK_S, POLL_S, Progress, ask_members
+from ..polling import POLL_INTERVAL_S, POLL_TIMEOUT_S, Progress, poll_members
 from .status import describe_non_members, find_cluster_conflict, format_members
 
 SUMMARY: Final = "Initialize a cluster from nodes started with --join on empty data directories."
@@ -43,7 +43,7 @@ def register(commands: "Commands[Parser]") -> None:
         failure="a member is missing, not empty or misconfigured, or the cluster exists with lower tokens",
     )
     parser.option(
-        "--tokens-above", metavar="N", read=_parse_token, default=0, help="issue only fencing tokens greater than N"
+        "--tokens-above", metavar="N", parse=_parse_token, default=0, help="issue only fencing tokens greater than N"
     )
     add_endpoints(parser)
     add_request_timeout(parser, 30.0)
@@ -52,7 +52,7 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def _parse_token(text: str) -> int:
-    number = whole(text)
+    number = non_negative_int(text)
     if number > limits.TOKENS_ABOVE_MAX:
         raise argparse.ArgumentTypeError(f"must be at most {limits.TOKENS_ABOVE_MAX}, got {text!r}")
     return number
@@ -62,11 +62,11 @@ def run(options: argparse.Namespace) -> int:
     try:
         cluster, created = _initialize(options)
     except _InitFailed as error:
-        complain("init", str(error))
+        print_error("init", str(error))
         return exit_codes.FAILED
-    latest = max(cluster.answers, key=lambda status: status.applied_upto)
+    latest = max(cluster.responses, key=lambda status: status.applied_upto)
     if latest.last_token < options.tokens_above:
-        complain(
+        print_error(
             "init",
             f"the cluster already exists and its tokens continue above {latest.last_token}, not "
             f"{options.tokens_above}; nothing was changed. Initialize a new cluster on empty data directories",
@@ -79,7 +79,7 @@ def run(options: argparse.Namespace) -> int:
         print(f"cluster {latest.cluster!r} " + ("initialized" if created else "already exists; nothing was changed"))
         print(format_members(latest))
     for message in describe_non_members(cluster):
-        complain("init", message)
+        print_error("init", message)
     return exit_codes.OK
 
 
@@ -88,10 +88,10 @@ def _initialize(options: argparse.Namespace) -> tuple[ClusterStatus, bool]:
     deadline, progress = time.monotonic() + options.request_timeout, Progress("init")
     requested = False
     while True:
-        cluster = ask_members(options.endpoints)
+        cluster = poll_members(options.endpoints)
         _check_endpoints(cluster)
-        joined = [status for status in cluster.answers if status.applied_upto]
-        if joined and (not requested or (cluster.leader and len(joined) == len(cluster.answers))):
+        joined = [status for status in cluster.responses if status.applied_upto]
+        if joined and (not requested or (cluster.leader and len(joined) == len(cluster.responses))):
             return cluster, requested
         if joined:
             message = "the cluster is initialized, but not all nodes have joined yet; run `lessor doctor`"
@@ -101,14 +101,14 @@ def _initialize(options: argparse.Namespace) -> tuple[ClusterStatus, bool]:
         if time.monotonic() >= deadline:
             raise _InitFailed(f"timed out after {options.request_timeout:g} s: {message}")
         progress.show(message)
-        time.sleep(POLL_S)
+        time.sleep(POLL_INTERVAL_S)
 
 
 def _check_endpoints(cluster: ClusterStatus) -> None:
     if conflict := find_cluster_conflict(cluster):
         raise _InitFailed(conflict)
     for node in cluster.nodes:
-        if node.refused:
+        if node.key_refused:
             raise _InitFailed(f"{node.endpoint}: {node.error}")
 
 
@@ -117,27 +117,29 @@ def _request_init(cluster: ClusterStatus, tokens_above: int) -> tuple[str, bool]
 
     Return a progress message and whether the request may have been accepted.
     """
-    if not cluster.answers:
+    if not cluster.responses:
         return "no node is responding; start each one with `lessor serve --join` and check --endpoints", False
-    first = cluster.answers[0]
+    first = cluster.responses[0]
     _check_members(cluster, first)
     lowest = min(first.members, key=lambda member: member.node)
-    endpoint = next((node.endpoint for node in cluster.nodes if node.answer and node.answer.node == lowest.node), None)
+    endpoint = next(
+        (node.endpoint for node in cluster.nodes if node.response and node.response.node == lowest.node), None
+    )
     if endpoint is None:
         return f"node {lowest.node} is not responding at {lowest.endpoint}; start it with --join", False
-    result = init_cluster(endpoint, tokens_above, ASK_S)
-    if result.answer is None:
-        if result.rejected:
-            raise _InitFailed(result.rejected)
+    result = init_cluster(endpoint, tokens_above, POLL_TIMEOUT_S)
+    if result.response is None:
+        if result.rejection:
+            raise _InitFailed(result.rejection)
         return f"node {lowest.node} is not responding at {endpoint}: {result.error}", True
-    if result.answer.refusal and not _was_initialized_concurrently(cluster):
-        raise _InitFailed(result.answer.refusal)
-    return result.answer.progress or "the cluster is starting", not result.answer.refusal
+    if result.response.refusal and not _was_initialized_concurrently(cluster):
+        raise _InitFailed(result.response.refusal)
+    return result.response.progress or "the cluster is starting", not result.response.refusal
 
 
-def _check_members(cluster: ClusterStatus, first: StatusAnswer) -> None:
+def _check_members(cluster: ClusterStatus, first: StatusResponse) -> None:
     for node in cluster.nodes:
-        status = node.answer
+        status = node.response
         if status is None:
             continue
         if not status.incarnation:
@@ -151,4 +153,4 @@ def _check_members(cluster: ClusterStatus, first: StatusAnswer) -> None:
 
 def _was_initialized_concurrently(cluster: ClusterStatus) -> bool:
     """Query the nodes again to see whether another `lessor init` won the race."""
-    return any(status.applied_upto for status in ask_members([node.endpoint for node in cluster.nodes]).answers)
+    return any(status.applied_upto for status in poll_members([node.endpoint for node in cluster.nodes]).responses)

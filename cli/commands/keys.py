@@ -11,10 +11,10 @@ from typing import Final
 from ...client.access import KeyRight, KeyRule
 from ...core.errors import BadRequest
 from ...core.wire.access import Right
-from ...transport.security.keys import is_key, make_key, read_public, service_keys
+from ...transport.security.keys import is_key, make_key, read_public, read_service_keys
 from .. import exit_codes
 from ..lists import print_list
-from ..names import read_path
+from ..names import parse_path
 from ..options import (
     Choice,
     add_endpoints,
@@ -22,11 +22,11 @@ from ..options import (
     add_json,
     add_namespace,
     add_request_timeout,
-    client,
-    whole,
-    word,
+    connect_client,
+    non_empty_str,
+    non_negative_int,
 )
-from ..output import complain, print_json, printable
+from ..output import print_error, print_json, printable
 from ..parser import Commands, Parser
 
 GROUP_SUMMARY: Final = "Generate keys for nodes and clients, and manage client rights."
@@ -103,13 +103,20 @@ def register(commands: "Commands[Parser]") -> None:
     parser = group.add_parser(
         "new", help="generate keys", summary=NEW_SUMMARY, notes=NEW_NOTES, examples=NEW_EXAMPLES, codes="0 2 74"
     )
-    parser.name("the names of the keys", several=True)
-    parser.option("--keys", metavar="DIR", read=word, default="keys", shown="./keys", help="where to write the files")
+    parser.positional("the names of the keys", multiple=True)
+    parser.option(
+        "--keys",
+        metavar="DIR",
+        parse=non_empty_str,
+        default="keys",
+        default_text="./keys",
+        help="where to write the files",
+    )
     parser.option(
         "--service",
         metavar="KEY",
-        read=word,
-        shown="the one in DIR",
+        parse=non_empty_str,
+        default_text="the one in DIR",
         help="the service's public key, or a file containing it",
     )
     parser.switch("--replace", help="replace existing keys")
@@ -125,12 +132,25 @@ def register(commands: "Commands[Parser]") -> None:
         ("revoke", "revoke a key or a right", REVOKE_SUMMARY, REVOKE_EXAMPLES, run_revoke),
     ):
         parser = group.add_parser(name, help=help_, summary=summary, notes=RIGHTS_NOTES, examples=examples, codes=CODES)
-        parser.name("the name of the client's key")
-        parser.option("--public", metavar="KEY", read=word, default="", shown="none", help="a public key or .pub file")
-        parser.option("--right", metavar="RIGHT", read=Choice(*RIGHT_NAMES), shown="none", help=", ".join(RIGHT_NAMES))
+        parser.positional("the name of the client's key")
+        parser.option(
+            "--public",
+            metavar="KEY",
+            parse=non_empty_str,
+            default="",
+            default_text="none",
+            help="a public key or .pub file",
+        )
+        parser.option(
+            "--right", metavar="RIGHT", parse=Choice(*RIGHT_NAMES), default_text="none", help=", ".join(RIGHT_NAMES)
+        )
         add_namespace(parser)
         parser.option(
-            "--under", metavar="PATH", read=read_path, shown="all", help="restrict the right to this path and below"
+            "--under",
+            metavar="PATH",
+            parse=parse_path,
+            default_text="all",
+            help="restrict the right to this path and below",
         )
         parser.switch("--all", help="apply to all namespaces")
         if name == "allow":
@@ -138,7 +158,9 @@ def register(commands: "Commands[Parser]") -> None:
                 hint = "0 for no limit"
                 if quota in ("bytes", "sessions"):
                     hint = "0 for a quarter of the total, if the client has another quota"
-                parser.option(f"--{quota}", metavar="N", read=whole, shown="unchanged", help=f"{text}; {hint}")
+                parser.option(
+                    f"--{quota}", metavar="N", parse=non_negative_int, default_text="unchanged", help=f"{text}; {hint}"
+                )
         _add_common_options(parser, run)
 
 
@@ -164,7 +186,7 @@ def _load_public_keys(text: str) -> list[str]:
 
 
 def run_list(options: argparse.Namespace) -> int:
-    with client(options) as service:
+    with connect_client(options) as service:
         rules = service.keys()
     rows = [
         [
@@ -179,7 +201,9 @@ def run_list(options: argparse.Namespace) -> int:
     empty_message = "no keys are stored in the cluster; keys in the nodes' key directories have full access"
     numeric = ["KEYS", "SESSIONS", "CLAIMS", "REQUESTS/S", "BYTES", "STORED"]
     header = ["NAME", *numeric, "RIGHTS"]
-    return print_list(options, "keys", map(asdict, rules), header, rows, numbers=numeric, nothing=empty_message)
+    return print_list(
+        options, "keys", map(asdict, rules), header, rows, numeric_columns=numeric, empty_message=empty_message
+    )
 
 
 def format_rights(rule: KeyRule) -> str:
@@ -213,7 +237,7 @@ def _update_rule(options: argparse.Namespace, changed_label: str, unchanged_labe
     if options.right == "operate" and is_allow and has_namespace:
         raise BadRequest("the operate right is cluster-wide; omit --namespace, or use --right manage")
     namespace = None if options.all else options.namespace
-    with client(options) as service:
+    with connect_client(options) as service:
         update = service.allow_key if is_allow else service.revoke_key
         changed = False
         for key in _load_public_keys(options.public):
@@ -223,7 +247,7 @@ def _update_rule(options: argparse.Namespace, changed_label: str, unchanged_labe
     else:
         print(f"{changed_label if changed else unchanged_label}: {printable(options.name)}")
         if not changed and not is_allow:
-            complain("keys revoke", REVOKE_HINT)
+            print_error("keys revoke", REVOKE_HINT)
     return exit_codes.OK
 
 
@@ -236,6 +260,6 @@ def run_new(options: argparse.Namespace) -> int:
         except OSError as error:
             raise BadRequest(f"cannot write key {name!r} to {directory}: {error.strerror}") from None
         print(f"{public} {name} (private: {private})")
-    if not services and (warning := service_keys(directory)[1]):
-        complain("keys new", f"warning: {warning}")
+    if not services and (warning := read_service_keys(directory)[1]):
+        print_error("keys new", f"warning: {warning}")
     return exit_codes.OK

@@ -4,10 +4,10 @@ import argparse
 import time
 from typing import Final
 
-from ...client.status import ClusterStatus, ask_status, transfer_leadership
+from ...client.status import ClusterStatus, query_status, transfer_leadership
 from .. import exit_codes
-from ..options import add_endpoints, add_group, add_json, add_request_timeout, positive
-from ..output import complain, print_json
+from ..options import add_endpoints, add_group, add_json, add_request_timeout, positive_int
+from ..output import print_error, print_json
 from ..parser import Commands, Parser
 from .status import explain_unhealthy
 
@@ -36,7 +36,13 @@ def register(commands: "Commands[Parser]") -> None:
         examples=EXAMPLES,
         failure="there is no leader, the --to node is not responding, or a different node was elected",
     )
-    parser.option("--to", metavar="N", read=positive, shown="the most up-to-date node", help="the ID of the new leader")
+    parser.option(
+        "--to",
+        metavar="N",
+        parse=positive_int,
+        default_text="the most up-to-date node",
+        help="the ID of the new leader",
+    )
     add_endpoints(parser)
     add_request_timeout(parser, 5.0)
     add_json(parser)
@@ -44,16 +50,16 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    before = ask_status(options.endpoints, options.request_timeout)
+    before = query_status(options.endpoints, options.request_timeout)
     if problem := _check_transfer(before, options.to):
-        complain("leader transfer", problem)
+        print_error("leader transfer", problem)
         return exit_codes.FAILED
     leader = before.leader
     if leader != options.to:
-        endpoint = next(node.endpoint for node in before.nodes if node.answer and node.answer.node == leader)
+        endpoint = next(node.endpoint for node in before.nodes if node.response and node.response.node == leader)
         result = transfer_leadership(endpoint, options.to or 0, options.request_timeout)
-        if result.answer is None:
-            complain("leader transfer", f"the request to the leader, node {leader}, failed: {result.error}")
+        if result.response is None:
+            print_error("leader transfer", f"the request to the leader, node {leader}, failed: {result.error}")
             return exit_codes.FAILED
         leader = _wait_for_new_leader(options, before)
     if options.json:
@@ -62,9 +68,9 @@ def run(options: argparse.Namespace) -> int:
         change = "already the leader" if leader == before.leader else f"now the leader (was node {before.leader})"
         print(f"node {leader} is {change}")
     if not leader:
-        complain("leader transfer", f"no new leader was elected within {options.request_timeout:g} s")
+        print_error("leader transfer", f"no new leader was elected within {options.request_timeout:g} s")
     elif options.to and leader != options.to:
-        complain("leader transfer", f"node {options.to} did not become leader; run `lessor doctor`")
+        print_error("leader transfer", f"node {options.to} did not become leader; run `lessor doctor`")
     else:
         return exit_codes.OK
     return exit_codes.FAILED
@@ -74,19 +80,19 @@ def _check_transfer(cluster: ClusterStatus, successor: int | None) -> str:
     """Return the reason that leadership cannot be transferred, or "" if it can."""
     if not cluster.healthy:
         return explain_unhealthy(cluster)
-    responsive = {status.node for status in cluster.answers}
+    responsive = {status.node for status in cluster.responses}
     if cluster.leader not in responsive:
         return f"cannot reach the leader: {_describe_unreachable(cluster, cluster.leader)}"
     if successor and successor not in responsive:
         return _describe_unreachable(cluster, successor)
-    if not successor and all(len(status.members) == 1 for status in cluster.answers):
+    if not successor and all(len(status.members) == 1 for status in cluster.responses):
         return "the cluster has only one node"
     return ""
 
 
 def _describe_unreachable(cluster: ClusterStatus, node_id: int) -> str:
     """Report that a node did not respond, and suggest its address if it is a member."""
-    addresses = [member.endpoint for status in cluster.answers for member in status.members if member.node == node_id]
+    addresses = [member.endpoint for status in cluster.responses for member in status.members if member.node == node_id]
     hint = f"; try adding {addresses[0]}" if addresses else ""
     return f"node {node_id} did not respond at any of --endpoints{hint}"
 
@@ -95,7 +101,7 @@ def _wait_for_new_leader(options: argparse.Namespace, before: ClusterStatus) -> 
     """Wait for a leader with a higher ballot. Return its ID, or 0 on timeout."""
     deadline = time.monotonic() + options.request_timeout
     while (remaining := deadline - time.monotonic()) > 0:
-        cluster = ask_status(options.endpoints, min(remaining, 1.0))
+        cluster = query_status(options.endpoints, min(remaining, 1.0))
         if cluster.leader and cluster.ballot > before.ballot:
             return cluster.leader
         time.sleep(POLL_S)

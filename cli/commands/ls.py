@@ -6,9 +6,9 @@ from typing import Any
 from ...client.views import LeaseView
 from ..claims import PathClaims, claims_by_path, claims_to_json, format_mode, resource_at
 from ..lists import print_list
-from ..names import shown
-from ..options import add_all, client, finish, where
-from ..output import printable, short
+from ..names import format_path
+from ..options import add_all_namespaces, connect_client, describe_scope, setup_client_command
+from ..output import format_duration, printable
 from ..parser import Commands, Parser
 
 SUMMARY = "List the leases in a namespace with their holders, modes, expiry times and number of waiters."
@@ -29,12 +29,12 @@ def register(commands: "Commands[Parser]") -> None:
     parser = commands.add_parser(
         "ls", help="list leases", summary=SUMMARY, notes=NOTES, examples=EXAMPLES, codes="0 2 74 121 128+N"
     )
-    add_all(parser)
-    finish(parser, run)
+    add_all_namespaces(parser)
+    setup_client_command(parser, run)
 
 
 def run(options: argparse.Namespace) -> int:
-    with client(options) as service:
+    with connect_client(options) as service:
         entries = claims_by_path(service.leases(all_namespaces=options.all))
     return print_list(
         options,
@@ -42,15 +42,15 @@ def run(options: argparse.Namespace) -> int:
         [claims_to_json(namespace, claims) for namespace, claims in entries],
         HEADER,
         [[namespace, *row] for namespace, claims in entries for row in _build_rows(claims)],
-        numbers=NUMERIC_COLUMNS,
-        nothing=f"no leases {where(options)}",
+        numeric_columns=NUMERIC_COLUMNS,
+        empty_message=f"no leases {describe_scope(options)}",
     )
 
 
 def _build_rows(claims: PathClaims) -> list[list[Any]]:
     """Build one row per holder. Only the first row shows the number of waiters."""
     if not claims.holders:
-        return [[shown(claims.path), "-", "-", "-", "-", "-", len(claims.waiting)]]
+        return [[format_path(claims.path), "-", "-", "-", "-", "-", len(claims.waiting)]]
     rows = [_build_row(claims, view) for view in claims.holders]
     rows[0][-1] = len(claims.waiting)
     return rows
@@ -58,11 +58,11 @@ def _build_rows(claims: PathClaims) -> list[list[Any]]:
 
 def _build_row(claims: PathClaims, view: LeaseView) -> list[Any]:
     return [
-        shown(claims.path),
+        format_path(claims.path),
         printable(view.holder),
         view.token,
         format_mode(resource_at(view, claims.path)),
-        short(view.held_for),
-        f"in {short(view.expires_in)}",
+        format_duration(view.held_for),
+        f"in {format_duration(view.expires_in)}",
         "",
     ]

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Final
 
 from .. import exit_codes
-from ..command_tree import CommandNode, tree_of
-from ..output import complain
+from ..command_tree import CommandNode, build_command_tree
+from ..output import print_error
 from ..parser import HELP_FOOTER, Commands, Parser
 from ..suggestions import did_you_mean
 
@@ -38,14 +38,14 @@ def register(commands: "Commands[Parser]") -> None:
         codes="0 1 2 74",
         failure="the pages could not be written",
     )
-    parser.name("the command, such as lock (default: lessor itself)", required=False, several=True)
+    parser.positional("the command, such as lock (default: lessor itself)", required=False, multiple=True)
     parser.option("--write", metavar="DIR", help="write the pages for all commands to this directory")
     parser.set_defaults(run=run, parser=parser)
 
 
 def run(options: argparse.Namespace) -> int:
-    root = tree_of(options.build_parser())
-    pages = {command.words: command for command in root.walk()}
+    root = build_command_tree(options.build_parser())
+    pages = {command.full_name: command for command in root.walk()}
     name = " ".join(options.name)
     if options.write is None:
         if name not in pages:
@@ -63,7 +63,7 @@ def _write_pages(directory: Path, commands: list[CommandNode]) -> int:
         for command in commands:
             (directory / f"{_title(command)}.1").write_text(render_page(command), encoding="ascii")
     except OSError as error:
-        complain("manual", f"cannot write {error.filename or directory}: {error.strerror}")
+        print_error("manual", f"cannot write {error.filename or directory}: {error.strerror}")
         return exit_codes.FAILED
     print(f"wrote {len(commands)} pages to {directory}")
     return exit_codes.OK
@@ -86,17 +86,17 @@ def render_page(command: CommandNode) -> str:
         *(".SH SYNOPSIS", _escape(usage)),
         *(".SH DESCRIPTION", *_render_paragraphs(parser.description or "")),
     ]
-    if command.below:
+    if command.subcommands:
         lines.append(".SH COMMANDS")
-        for child in command.below:
+        for child in command.subcommands:
             lines += [".TP", f"\\fB{_escape(child.name)}\\fR", f"{_escape(child.help)}; see {_reference(child)}"]
     lines += [".SH OPTIONS", *_render_options(parser)]
     lines += [".SH EXAMPLES", *_render_examples(parser.examples)]
     exit_status = "\n".join(f"  {line}" for line in parser.exit_code_help.splitlines())
     lines += [".SH EXIT STATUS", *_render_paragraphs(exit_status)]
     lines += [".SH ENVIRONMENT", *_render_paragraphs(HELP_FOOTER)]
-    if command.words:
-        group = command.words.rpartition(" ")[0]
+    if command.full_name:
+        group = command.full_name.rpartition(" ")[0]
         lines += [".SH SEE ALSO", f"\\fBlessor{_escape('-' + group) if group else ''}\\fR(1)"]
     # .SH already starts a paragraph, so a .PP right after it is redundant.
     lines = [line for previous, line in pairwise(["", *lines]) if line != ".PP" or not previous.startswith(".SH")]
@@ -150,7 +150,7 @@ def _escape(text: str) -> str:
 
 
 def _title(command: CommandNode) -> str:
-    return "-".join(["lessor", *command.words.split()])
+    return "-".join(["lessor", *command.full_name.split()])
 
 
 def _reference(command: CommandNode) -> str:

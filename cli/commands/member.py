@@ -4,15 +4,15 @@ import argparse
 import time
 from typing import Any, Final
 
-from ...client.status import ClusterStatus, ask_status, change_member
+from ...client.status import ClusterStatus, change_member, query_status
 from ...core.endpoints import parse
 from ...core.errors import BadRequest, LessorError
-from ...core.wire.requests import Change, ChangeMember, Member, StatusAnswer
+from ...core.wire.requests import ChangeKind, ChangeMember, MemberStatus, StatusResponse
 from .. import exit_codes
-from ..options import add_endpoints, add_group, add_json, add_request_timeout, positive
-from ..output import complain, print_json
+from ..options import add_endpoints, add_group, add_json, add_request_timeout, positive_int
+from ..output import print_error, print_json
 from ..parser import Commands, Parser
-from ..polling import ASK_S, POLL_S, Progress, ask_members
+from ..polling import POLL_INTERVAL_S, POLL_TIMEOUT_S, Progress, poll_members
 from .status import describe_non_members, explain_unhealthy, find_cluster_conflict, format_members
 
 SUMMARY: Final = "List the cluster's members, or change them one at a time, for example after losing a disk."
@@ -87,7 +87,7 @@ def register(commands: "Commands[Parser]") -> None:
             failure="no node responded" if kind == "list" else "the change was refused or did not propagate in time",
         )
         if kind != "list":
-            parser.add_argument("node", metavar="N", type=positive, help="the node ID")
+            parser.add_argument("node", metavar="N", type=positive_int, help="the node ID")
         if kind in ("add", "replace", "update"):
             optional: dict[str, Any] = {"nargs": "?"} if kind == "replace" else {}
             endpoint_help = "the address at which peers and clients reach the node"
@@ -110,7 +110,7 @@ def run(options: argparse.Namespace) -> int:
     try:
         status = _fetch_membership(options) if options.kind == "list" else _change_membership(options)
     except _MemberError as error:
-        complain(f"member {options.kind}", str(error))
+        print_error(f"member {options.kind}", str(error))
         return exit_codes.FAILED
     if options.json:
         print_json({"epoch": status.epoch, "members": {str(member.node): member.endpoint for member in status.members}})
@@ -119,15 +119,15 @@ def run(options: argparse.Namespace) -> int:
     return exit_codes.OK
 
 
-def _fetch_membership(options: argparse.Namespace) -> StatusAnswer:
+def _fetch_membership(options: argparse.Namespace) -> StatusResponse:
     """Return the status of the node with the highest membership epoch."""
-    cluster = ask_status(options.endpoints, options.request_timeout)
-    if not cluster.answers:
+    cluster = query_status(options.endpoints, options.request_timeout)
+    if not cluster.responses:
         raise _MemberError(explain_unhealthy(cluster))
-    return max(cluster.answers, key=lambda status: status.epoch)
+    return max(cluster.responses, key=lambda status: status.epoch)
 
 
-def _change_membership(options: argparse.Namespace) -> StatusAnswer:
+def _change_membership(options: argparse.Namespace) -> StatusResponse:
     """Apply a membership change and return the leader's status afterwards. The leader checks that it is safe."""
     command = f"member {options.kind}"
     deadline, progress = time.monotonic() + options.request_timeout, Progress(command)
@@ -135,10 +135,10 @@ def _change_membership(options: argparse.Namespace) -> StatusAnswer:
     request, initial_epoch = _build_request(options, leader), leader.epoch
     endpoints = [*dict.fromkeys([*options.endpoints, leader_endpoint, *filter(None, [request.endpoint])])]
     while True:  # the request is idempotent, so it is safe to resend
-        result = change_member(leader_endpoint, request, ASK_S)
-        status = result.answer
-        if result.rejected:
-            raise _MemberError(result.rejected)
+        result = change_member(leader_endpoint, request, POLL_TIMEOUT_S)
+        status = result.response
+        if result.rejection:
+            raise _MemberError(result.rejection)
         if status is None or status.leader != status.node:
             leader, leader_endpoint = _wait_for_leader(endpoints, deadline, ignore_node=options.node)
         elif status.refusal:
@@ -154,35 +154,35 @@ def _change_membership(options: argparse.Namespace) -> StatusAnswer:
                 "The change may still take effect; run this command again"
             )
         progress.show(message)
-        time.sleep(POLL_S)
+        time.sleep(POLL_INTERVAL_S)
     if status.epoch == initial_epoch:
-        complain(command, f"nothing to do: node {options.node} {NO_OP_REASONS[options.kind]}")
-        for hint in describe_non_members(ask_members(endpoints)):  # the user may have meant a different change
-            complain(command, hint)
+        print_error(command, f"nothing to do: node {options.node} {NO_OP_REASONS[options.kind]}")
+        for hint in describe_non_members(poll_members(endpoints)):  # the user may have meant a different change
+            print_error(command, hint)
     return _wait_for_leader(endpoints, deadline, min_epoch=status.epoch)[0]
 
 
-def _build_request(options: argparse.Namespace, leader: StatusAnswer) -> ChangeMember:
-    kind, node_id = Change[options.kind.upper()], options.node
+def _build_request(options: argparse.Namespace, leader: StatusResponse) -> ChangeMember:
+    kind, node_id = ChangeKind[options.kind.upper()], options.node
     member = _find_member(leader, node_id)
     endpoint, incarnation = "", 0
-    if kind is not Change.REMOVE:
+    if kind is not ChangeKind.REMOVE:
         endpoint = options.endpoint or (member.endpoint if member else "")
-    if kind is Change.ADD and member and member.endpoint == endpoint:
+    if kind is ChangeKind.ADD and member and member.endpoint == endpoint:
         incarnation = member.joined_as  # a node that has already been added need not be running
     # Replacing a non-member needs no incarnation: the leader refuses it with a clearer error.
-    if not incarnation and (kind is Change.ADD or (kind is Change.REPLACE and member)):
+    if not incarnation and (kind is ChangeKind.ADD or (kind is ChangeKind.REPLACE and member)):
         incarnation = _query_joining_node(node_id, endpoint, leader).joined_as
     return ChangeMember(1, kind, node_id, endpoint, incarnation, leader.epoch)
 
 
-def _find_member(status: StatusAnswer, node_id: int) -> Member | None:
+def _find_member(status: StatusResponse, node_id: int) -> MemberStatus | None:
     return next((member for member in status.members if member.node == node_id), None)
 
 
-def _query_joining_node(node_id: int, endpoint: str, leader: StatusAnswer) -> StatusAnswer:
+def _query_joining_node(node_id: int, endpoint: str, leader: StatusResponse) -> StatusResponse:
     """Return the status of the node at `endpoint` after checking that it is waiting to join this cluster."""
-    status = ask_status([endpoint], ASK_S).nodes[0].answer if endpoint else None
+    status = query_status([endpoint], POLL_TIMEOUT_S).nodes[0].response if endpoint else None
     if status is None:
         raise _MemberError(f"node {node_id} is not responding at {endpoint}; start it with --join")
     if status.node != node_id:
@@ -192,9 +192,9 @@ def _query_joining_node(node_id: int, endpoint: str, leader: StatusAnswer) -> St
     return status
 
 
-def _is_applied(request: ChangeMember, leader: StatusAnswer) -> bool:
+def _is_applied(request: ChangeMember, leader: StatusResponse) -> bool:
     member = _find_member(leader, request.node)
-    if request.kind == Change.REMOVE:
+    if request.kind == ChangeKind.REMOVE:
         return member is None
     if member is None or not leader.epoch:
         return False
@@ -203,39 +203,39 @@ def _is_applied(request: ChangeMember, leader: StatusAnswer) -> bool:
 
 def _wait_for_leader(
     endpoints: list[str], deadline: float, *, min_epoch: int = 0, ignore_node: int = 0
-) -> tuple[StatusAnswer, str]:
+) -> tuple[StatusResponse, str]:
     """Wait until the leader has reached `min_epoch` and every responding member except `ignore_node` is at its epoch.
 
     Return the leader's status and endpoint.
     """
     while True:
-        cluster = ask_members(endpoints)
+        cluster = poll_members(endpoints)
         if not min_epoch and (conflict := find_cluster_conflict(cluster)):
             raise _MemberError(conflict)
         leader = next(
             (
                 node
                 for node in cluster.nodes
-                if node.answer and node.answer.node == node.answer.leader == cluster.leader
+                if node.response and node.response.node == node.response.leader == cluster.leader
             ),
             None,
         )
         if not cluster.leader:
             reason = explain_unhealthy(cluster)
-        elif leader is None or leader.answer is None:
+        elif leader is None or leader.response is None:
             reason = f"the leader, node {cluster.leader}, is not responding"
-        elif not (reason := _describe_lag(cluster, leader.answer, min_epoch, ignore_node)):
-            return leader.answer, leader.endpoint
+        elif not (reason := _describe_lag(cluster, leader.response, min_epoch, ignore_node)):
+            return leader.response, leader.endpoint
         if time.monotonic() >= deadline:
             raise _MemberError(reason)
-        time.sleep(POLL_S)
+        time.sleep(POLL_INTERVAL_S)
 
 
-def _describe_lag(cluster: ClusterStatus, leader: StatusAnswer, min_epoch: int, ignore_node: int) -> str:
+def _describe_lag(cluster: ClusterStatus, leader: StatusResponse, min_epoch: int, ignore_node: int) -> str:
     """Describe the first member that has not applied the latest membership change, or return "" if all have."""
     if leader.epoch < min_epoch:
         return f"the leader, node {leader.node}, has not applied the change yet"
-    for status in cluster.answers:
+    for status in cluster.responses:
         if status.node != ignore_node and leader.includes(status) and status.epoch != leader.epoch:
             return (
                 f"node {status.node} has not applied the latest membership change yet; "

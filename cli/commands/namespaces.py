@@ -9,8 +9,17 @@ from ...client.errors import NamespaceInUse
 from ...client.operations import Namespace
 from .. import exit_codes
 from ..lists import print_list
-from ..options import add_endpoints, add_group, add_json, add_request_timeout, client, command_of, duration, whole
-from ..output import complain, confirmed, counted, print_json, short
+from ..options import (
+    add_endpoints,
+    add_group,
+    add_json,
+    add_request_timeout,
+    connect_client,
+    duration,
+    get_command_name,
+    non_negative_int,
+)
+from ..output import confirm, format_duration, pluralize, print_error, print_json
 from ..parser import Commands, Parser
 
 SUMMARY = "List all namespaces that were created or are in use, with their settings and usage."
@@ -95,14 +104,16 @@ def _add_subcommand(group: "Commands[Parser]", name: str, help: str, summary: st
         examples=examples,
         codes=CODES,
     )
-    parser.name("the name of the namespace")
+    parser.positional("the name of the namespace")
     return parser
 
 
 def _add_settings(parser: Parser) -> None:
     for name, text in DURATION_SETTINGS.items():
-        parser.option(f"--{name.replace('_', '-')}", metavar="TIME", read=duration, help=text)
-    parser.option("--claims-max", metavar="N", read=whole, help="the maximum number of claims, held or waiting")
+        parser.option(f"--{name.replace('_', '-')}", metavar="TIME", parse=duration, help=text)
+    parser.option(
+        "--claims-max", metavar="N", parse=non_negative_int, help="the maximum number of claims, held or waiting"
+    )
 
 
 def _add_common_options(parser: Parser, run: Callable[[argparse.Namespace], int]) -> None:
@@ -119,7 +130,7 @@ def _collect_settings(options: argparse.Namespace) -> dict[str, Any]:
 
 
 def run_list(options: argparse.Namespace) -> int:
-    with client(options) as service:
+    with connect_client(options) as service:
         namespaces = service.namespaces()
     return print_list(
         options,
@@ -127,8 +138,8 @@ def run_list(options: argparse.Namespace) -> int:
         map(asdict, namespaces),
         HEADER,
         map(_namespace_to_row, namespaces),
-        numbers=NUMERIC_COLUMNS,
-        nothing="no namespaces have been created or are in use",
+        numeric_columns=NUMERIC_COLUMNS,
+        empty_message="no namespaces have been created or are in use",
     )
 
 
@@ -139,13 +150,13 @@ def _namespace_to_row(namespace: Namespace) -> list[Any]:
         "yes" if namespace.created else "no",
         namespace.claims,
         namespace.sessions,
-        *[short(seconds) if seconds else "-" for seconds in durations],
+        *[format_duration(seconds) if seconds else "-" for seconds in durations],
         namespace.claims_max or "-",
     ]
 
 
 def run_create(options: argparse.Namespace) -> int:
-    with client(options) as service:
+    with connect_client(options) as service:
         service.create_namespace(options.name, **_collect_settings(options))
         return _report(options, "created", service.describe_namespace(options.name))
 
@@ -154,38 +165,38 @@ def run_alter(options: argparse.Namespace) -> int:
     settings = _collect_settings(options)
     if not settings:
         options.parser.error("specify a setting to change, for example: lessor namespace alter NAME --ttl-max 1h")
-    with client(options) as service:
+    with connect_client(options) as service:
         changed = service.alter_namespace(options.name, **settings)
         return _report(options, "altered" if changed else "unchanged", service.describe_namespace(options.name))
 
 
 def run_describe(options: argparse.Namespace) -> int:
-    with client(options) as service:
+    with connect_client(options) as service:
         namespace = service.describe_namespace(options.name)
     if namespace.created or namespace.claims or namespace.sessions:
         return _report(options, "created" if namespace.created else "in use, not created", namespace)
     if options.json:
         print_json(asdict(namespace))
     else:
-        complain(command_of(options), f"namespace {options.name!r} was not created and is not in use")
+        print_error(get_command_name(options), f"namespace {options.name!r} was not created and is not in use")
     return exit_codes.FAILED
 
 
 def run_drop(options: argparse.Namespace) -> int:
-    command = command_of(options)
-    with client(options) as service:
+    command = get_command_name(options)
+    with connect_client(options) as service:
         if options.force:
             namespace = service.describe_namespace(options.name)
-            usage = f"{counted(namespace.claims, 'claim')} and {counted(namespace.sessions, 'session')}"
+            usage = f"{pluralize(namespace.claims, 'claim')} and {pluralize(namespace.sessions, 'session')}"
             warning = "They will be terminated, and its registers, semaphores and pins will be deleted"
             prompt = f"Namespace {options.name!r} has {usage}. {warning}. Drop it?"
-            if not confirmed(command, prompt, yes=options.yes):
+            if not confirm(command, prompt, yes=options.yes):
                 return exit_codes.FAILED
         try:
             service.drop_namespace(options.name, force=options.force)
         except NamespaceInUse as error:
             hint = f"list its leases with `lessor ls --namespace {options.name}`, or end them with --force"
-            complain(command, f"{error}; {hint}")
+            print_error(command, f"{error}; {hint}")
             return exit_codes.FAILED
     if options.json:
         print_json({"name": options.name, "dropped": True})
@@ -199,9 +210,9 @@ def _report(options: argparse.Namespace, label: str, namespace: Namespace) -> in
         print_json(asdict(namespace))
         return exit_codes.OK
     print(f"{'namespace:':16}{namespace.name} ({label})")
-    print(f"{'contains:':16}{counted(namespace.claims, 'claim')}, {counted(namespace.sessions, 'session')}")
+    print(f"{'contains:':16}{pluralize(namespace.claims, 'claim')}, {pluralize(namespace.sessions, 'session')}")
     for name in DURATION_SETTINGS:
         seconds = getattr(namespace, name)
-        print(f"{name.replace('_', '-') + ':':16}{short(seconds) if seconds else 'none'}")
+        print(f"{name.replace('_', '-') + ':':16}{format_duration(seconds) if seconds else 'none'}")
     print(f"{'claims-max:':16}{namespace.claims_max or 'none'}")
     return exit_codes.OK

@@ -2,10 +2,10 @@
 
 import argparse
 
-from ...client.status import ask_status
+from ...client.status import query_status
 from .. import exit_codes
 from ..options import add_endpoints, add_request_timeout
-from ..output import complain
+from ..output import print_error
 from ..parser import Commands, Parser
 
 SUMMARY = "Check that the node at each endpoint responds."
@@ -33,8 +33,8 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    cluster = ask_status(options.endpoints, options.request_timeout)
-    failed = [node for node in cluster.nodes if node.answer is None]
+    cluster = query_status(options.endpoints, options.request_timeout)
+    failed = [node for node in cluster.nodes if node.response is None]
     for node in failed:
-        complain("ping", f"the node at {node.endpoint} did not respond: {node.error}")
+        print_error("ping", f"the node at {node.endpoint} did not respond: {node.error}")
     return exit_codes.FAILED if failed else exit_codes.OK

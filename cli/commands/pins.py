@@ -6,8 +6,8 @@ from typing import Any
 from ...client.operations import Pinned
 from .. import exit_codes
 from ..lists import print_list
-from ..names import PATHS, add_name, called, path_fields, path_of, shown
-from ..options import add_all, client, finish, where
+from ..names import PATH_HELP, add_name_argument, format_path, get_path, path_fields, quote_path
+from ..options import add_all_namespaces, connect_client, describe_scope, setup_client_command
 from ..output import print_json, printable
 from ..parser import Commands, Parser
 
@@ -19,7 +19,7 @@ ENTITY is free text that identifies the pin's owner, such as an operator or a ma
 A pinned lease can still be released by its holder or broken by an operator. A client that fails to renew a pinned lease
 still treats it as lost at the deadline.
 """
-    + PATHS
+    + PATH_HELP
 )
 PIN_EXAMPLES = """
 lessor pin nightly-report ops/ticket-42
@@ -40,7 +40,7 @@ CODES = "0 2 74 121 128+N"
 def register(commands: "Commands[Parser]") -> None:
     for name, help_, summary, notes, examples, run in (
         ("pin", "keep leases on a name from expiring", PIN_SUMMARY, PIN_NOTES, PIN_EXAMPLES, run_pin),
-        ("unpin", "remove a pin", UNPIN_SUMMARY, PATHS, UNPIN_EXAMPLES, run_unpin),
+        ("unpin", "remove a pin", UNPIN_SUMMARY, PATH_HELP, UNPIN_EXAMPLES, run_unpin),
     ):
         parser = commands.add_parser(
             name,
@@ -51,32 +51,37 @@ def register(commands: "Commands[Parser]") -> None:
             examples=examples,
             codes=CODES,
         )
-        add_name(parser, "the pinned name", ("ENTITY", "the pin's owner"))
-        finish(parser, run)
+        add_name_argument(parser, "the pinned name", ("ENTITY", "the pin's owner"))
+        setup_client_command(parser, run)
     parser = commands.add_parser("pins", help="list pins", summary=LIST_SUMMARY, examples=LIST_EXAMPLES, codes=CODES)
-    add_all(parser)
-    finish(parser, run_list)
+    add_all_namespaces(parser)
+    setup_client_command(parser, run_list)
 
 
 def run_pin(options: argparse.Namespace) -> int:
-    with client(options) as service:
-        changed = service.pin(path_of(options), options.entity)
+    with connect_client(options) as service:
+        changed = service.pin(get_path(options), options.entity)
     return _report(options, "pinned" if changed else "already pinned", changed=changed)
 
 
 def run_unpin(options: argparse.Namespace) -> int:
-    with client(options) as service:
-        changed = service.unpin(path_of(options), options.entity)
+    with connect_client(options) as service:
+        changed = service.unpin(get_path(options), options.entity)
     return _report(options, "unpinned" if changed else "was not pinned", changed=changed)
 
 
 def run_list(options: argparse.Namespace) -> int:
-    with client(options) as service:
+    with connect_client(options) as service:
         pins = service.pins(all_namespaces=options.all)
-    rows = [[pin.namespace, shown(pin.path), ", ".join(map(printable, pin.entities))] for pin in pins]
+    rows = [[pin.namespace, format_path(pin.path), ", ".join(map(printable, pin.entities))] for pin in pins]
     header = ["NAMESPACE", "NAME", "PINNED BY"]
     return print_list(
-        options, "pins", map(_pin_to_json, pins), header, rows, nothing=f"nothing is pinned {where(options)}"
+        options,
+        "pins",
+        map(_pin_to_json, pins),
+        header,
+        rows,
+        empty_message=f"nothing is pinned {describe_scope(options)}",
     )
 
 
@@ -89,5 +94,5 @@ def _report(options: argparse.Namespace, outcome: str, *, changed: bool) -> int:
         print_json({**path_fields(options), "changed": changed})
     else:
         entity = printable(options.entity)
-        print(f"{outcome}: {called(path_of(options))} in namespace {options.namespace!r} by {entity}")
+        print(f"{outcome}: {quote_path(get_path(options))} in namespace {options.namespace!r} by {entity}")
     return exit_codes.OK

@@ -8,9 +8,18 @@ from ...client.errors import NotHeldError, VersionConflict
 from ...client.serialization import data_fields
 from .. import exit_codes
 from ..lists import print_list
-from ..names import PATHS, add_name, called, path_fields, path_of, shown
-from ..options import add_all, add_group, client, command_of, finish, positive, where, whole
-from ..output import complain, confirmed, counted, print_json
+from ..names import PATH_HELP, add_name_argument, format_path, get_path, path_fields, quote_path
+from ..options import (
+    add_all_namespaces,
+    add_group,
+    connect_client,
+    describe_scope,
+    get_command_name,
+    non_negative_int,
+    positive_int,
+    setup_client_command,
+)
+from ..output import confirm, pluralize, print_error, print_json
 from ..parser import Commands, Parser
 
 SUMMARY = "Read and write registers: small values stored under a name and protected by fencing tokens."
@@ -35,7 +44,7 @@ VALUE is text, or `-` to read the value from stdin.
 
 The write fails if the token's lease is no longer held or the register's version does not match --version.
 """
-    + PATHS
+    + PATH_HELP
 )
 PUT_EXAMPLES = """
 lessor register put nightly-report "day 5 done" --token 41
@@ -47,7 +56,7 @@ ERASE_NOTES = (
 --force requires the manage right, and works even when the cluster's state is full. With --below, registers are erased
 in batches of a few hundred, so run the command again if it is interrupted.
 """
-    + PATHS
+    + PATH_HELP
 )
 ERASE_EXAMPLES = """
 lessor register erase nightly-report --token 41
@@ -61,9 +70,9 @@ HEADER = "NAMESPACE NAME VERSION TOKEN".split()
 def register(commands: "Commands[Parser]") -> None:
     group = add_group(commands, "register", "read and write fenced registers", SUMMARY, EXAMPLES)
     parser = group.add_parser("ls", help="list registers", summary=LS_SUMMARY, examples=LS_EXAMPLES, codes=CODES)
-    add_all(parser)
-    finish(parser, run_ls)
-    _add_subcommand(group, "get", "read a register", GET_SUMMARY, PATHS, GET_EXAMPLES, run_get)
+    add_all_namespaces(parser)
+    setup_client_command(parser, run_ls)
+    _add_subcommand(group, "get", "read a register", GET_SUMMARY, PATH_HELP, GET_EXAMPLES, run_get)
     _add_subcommand(group, "put", "write a register", PUT_SUMMARY, PUT_NOTES, PUT_EXAMPLES, run_put)
     _add_subcommand(group, "erase", "delete a register", ERASE_SUMMARY, ERASE_NOTES, ERASE_EXAMPLES, run_erase)
 
@@ -82,27 +91,29 @@ def _add_subcommand(
     parser = group.add_parser(
         name, help=help, usage=usage, summary=summary, notes=notes, examples=examples, codes=CODES
     )
-    add_name(parser, "the name of the register", *([("VALUE", "the new value")] if name == "put" else []))
+    add_name_argument(parser, "the name of the register", *([("VALUE", "the new value")] if name == "put" else []))
     if name != "get":
         required = name == "put"
-        parser.option("--token", metavar="N", read=positive, required=required, help="the token of a lease on the name")
+        parser.option(
+            "--token", metavar="N", parse=positive_int, required=required, help="the token of a lease on the name"
+        )
         parser.option(
             "--version",
             metavar="N",
-            read=whole,
-            shown="any",
+            parse=non_negative_int,
+            default_text="any",
             help="the expected current version; 0 if the register must not exist",
-            variable="",
+            env_var="",
         )
     if name == "erase":
         parser.switch("--force", help="erase without a lease, even if the name is held")
         parser.switch("--below", help="with --force: also erase all registers under the name")
         parser.switch("--yes", help="with --below: do not prompt for confirmation")
-    finish(parser, run)
+    setup_client_command(parser, run)
 
 
 def run_ls(options: argparse.Namespace) -> int:
-    with client(options) as service:
+    with connect_client(options) as service:
         entries = service.registers(all_namespaces=options.all)
     objects = [
         {
@@ -114,14 +125,16 @@ def run_ls(options: argparse.Namespace) -> int:
         }
         for entry in entries
     ]
-    rows = [[entry.namespace, shown(entry.path), entry.version, entry.token] for entry in entries]
-    empty_message = f"no registers {where(options)}"
-    return print_list(options, "registers", objects, HEADER, rows, numbers=HEADER[2:], nothing=empty_message)
+    rows = [[entry.namespace, format_path(entry.path), entry.version, entry.token] for entry in entries]
+    empty_message = f"no registers {describe_scope(options)}"
+    return print_list(
+        options, "registers", objects, HEADER, rows, numeric_columns=HEADER[2:], empty_message=empty_message
+    )
 
 
 def run_get(options: argparse.Namespace) -> int:
-    path = path_of(options)
-    with client(options) as service:
+    path = get_path(options)
+    with connect_client(options) as service:
         entry = service.read_register(path)
     if options.json:
         data = data_fields(entry.data if entry else None)
@@ -131,22 +144,22 @@ def run_get(options: argparse.Namespace) -> int:
         sys.stdout.buffer.write(entry.data)
         sys.stdout.buffer.flush()
     else:
-        complain(command_of(options), f"{called(path)} has no register in namespace {options.namespace!r}")
+        print_error(get_command_name(options), f"{quote_path(path)} has no register in namespace {options.namespace!r}")
     return exit_codes.OK if entry else exit_codes.FAILED
 
 
 def run_put(options: argparse.Namespace) -> int:
-    path = path_of(options)
+    path = get_path(options)
     data = sys.stdin.buffer.read() if options.value == "-" else options.value.encode(errors="surrogateescape")
     try:
-        with client(options) as service:
+        with connect_client(options) as service:
             entry = service.write_register(path, data, options.token, version=options.version)
     except (NotHeldError, VersionConflict) as error:
         return _report_rejection(options, error)
     if options.json:
         print_json({**path_fields(options), "version": entry.version, "token": entry.token})
     else:
-        print(f"written: {called(path)} in namespace {options.namespace!r} has version {entry.version}")
+        print(f"written: {quote_path(path)} in namespace {options.namespace!r} has version {entry.version}")
     return exit_codes.OK
 
 
@@ -157,9 +170,9 @@ def run_erase(options: argparse.Namespace) -> int:
         options.parser.error("--below requires --force and cannot be used with --token")
     if options.token is None:
         options.parser.error("missing --token N, or --force to erase without a lease")
-    path = path_of(options)
+    path = get_path(options)
     try:
-        with client(options) as service:
+        with connect_client(options) as service:
             changed = service.erase_register(path, options.token, version=options.version)
     except (NotHeldError, VersionConflict) as error:
         return _report_rejection(options, error)
@@ -167,34 +180,34 @@ def run_erase(options: argparse.Namespace) -> int:
         print_json({**path_fields(options), "changed": changed})
     else:
         outcome = "erased" if changed else "not found"
-        print(f"{outcome}: register {called(path)} in namespace {options.namespace!r}")
+        print(f"{outcome}: register {quote_path(path)} in namespace {options.namespace!r}")
     return exit_codes.OK
 
 
 def _purge(options: argparse.Namespace) -> int:
-    path = path_of(options)
-    scope = f"{called(path)}{' and below' if options.below else ''} in namespace {options.namespace!r}"
-    if options.below and not confirmed(command_of(options), f"Erase all registers at {scope}?", yes=options.yes):
+    path = get_path(options)
+    scope = f"{quote_path(path)}{' and below' if options.below else ''} in namespace {options.namespace!r}"
+    if options.below and not confirm(get_command_name(options), f"Erase all registers at {scope}?", yes=options.yes):
         return exit_codes.FAILED
     try:
-        with client(options) as service:
+        with connect_client(options) as service:
             count = service.purge_registers(path, below=options.below, version=options.version)
     except VersionConflict as error:
         return _report_rejection(options, error)
     if options.json:
         print_json({**path_fields(options), "changed": count > 0, "erased": count})
     else:
-        print(f"erased: {counted(count, 'register')} at {scope}")
+        print(f"erased: {pluralize(count, 'register')} at {scope}")
     return exit_codes.OK
 
 
 def _report_rejection(options: argparse.Namespace, error: NotHeldError | VersionConflict) -> int:
     if isinstance(error, VersionConflict):
         actual = f"has version {error.version}" if error.version else "does not exist"
-        reason = f"register {called(path_of(options))} {actual}, expected version {options.version}"
+        reason = f"register {quote_path(get_path(options))} {actual}, expected version {options.version}"
         hint = "read it again with `lessor register get`"
     else:
         reason = f"the lease with token {options.token} is not held: it has ended or never existed"
         hint = "run `lessor show` to see who holds the name"
-    complain(command_of(options), f"nothing was written: {reason}; {hint}")
+    print_error(get_command_name(options), f"nothing was written: {reason}; {hint}")
     return exit_codes.FAILED

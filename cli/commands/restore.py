@@ -9,17 +9,17 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
-from ...client.access import KeyRule, key_rule
+from ...client.access import KeyRule, to_key_rule
 from ...core import limits
 from ...core.errors import BadRequest, ForeignDatabase, Malformed
 from ...core.wire.codec import INT_MAX
 from .. import exit_codes
-from ..errors import needs_server
-from ..options import add_json, duration, word
-from ..output import complain, counted, print_json, printable, short
+from ..errors import guard_server_import
+from ..options import add_json, duration, non_empty_str
+from ..output import format_duration, pluralize, print_error, print_json, printable
 from ..parser import Commands, Parser
 from ..tempdir import temporary_directory
-from .backup.archive import STANDARD_STREAM, BadBackup, Contents, read_backup, read_stream
+from .backup.archive import STANDARD_STREAM, BackupHeader, BadBackup, read_backup, read_stream
 from .keys import format_rights
 from .serve import parse_members
 
@@ -53,11 +53,11 @@ def register(commands: "Commands[Parser]") -> None:
         examples=EXAMPLES,
         failure="the backup is unusable, or a directory cannot be written",
     )
-    parser.name("the backup file, or - for stdin", metavar="FILE")
+    parser.positional("the backup file, or - for stdin", metavar="FILE")
     parser.option(
         "--cluster",
         metavar="MEMBERS",
-        read=parse_members,
+        parse=parse_members,
         required=True,
         help="the nodes of the new cluster, as for `lessor serve`; may differ from the old cluster",
     )
@@ -67,15 +67,15 @@ def register(commands: "Commands[Parser]") -> None:
     parser.option(
         "--into",
         metavar="DIR",
-        read=_parse_directory,
+        parse=_parse_directory,
         required=True,
         help="where to create the directories node1, node2, …",
     )
     parser.option(
         "--longest-lease",
         metavar="TIME",
-        read=_parse_longest_lease,
-        shown="none, required",
+        parse=_parse_longest_lease,
+        default_text="none, required",
         help="the longest that a lease from the old cluster can last; 0 if none of its clients remain",
     )
     add_json(parser)
@@ -83,7 +83,7 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def _parse_directory(text: str) -> Path:
-    return Path(word(text))
+    return Path(non_empty_str(text))
 
 
 def _parse_longest_lease(text: str) -> float:
@@ -94,45 +94,47 @@ def _parse_longest_lease(text: str) -> float:
 
 
 def run(options: argparse.Namespace) -> int:
-    with needs_server("lessor restore"):
+    with guard_server_import("lessor restore"):
         from ...storage.failures import StorageFailed
-        from ...storage.new_cluster import make_directories
-    from ...core.state.machine import LeaseState
-    from ...core.state.restore import longest_ms, new_cluster
+        from ...storage.new_cluster import create_directories
+    from ...core.state.machine import StateMachine
+    from ...core.state.restore import build_initial_state, max_lease_lifetime_ms
 
     name = "stdin" if options.file == STANDARD_STREAM else options.file
     try:
         header, snapshot = _load_backup(options.file)
-        state = LeaseState.restore(snapshot)
+        state = StateMachine.restore(snapshot)
         if options.longest_lease is None:
             hint = "The backup contains no leases, but some may have been granted since"
-            if duration_ms := longest_ms(state):
-                hint = f"The longest lease in the backup lasts {short(duration_ms / 1000)}"
+            if duration_ms := max_lease_lifetime_ms(state):
+                hint = f"The longest lease in the backup lasts {format_duration(duration_ms / 1000)}"
             options.parser.error(
                 f"missing --longest-lease: specify how long a lease from the old cluster can last. {hint}"
             )
         now_ms = time.time_ns() // 1_000_000
         if now_ms < 1000 * header.made_at:
-            complain("restore", f"{name} is dated in the future; correct this machine's clock")
+            print_error("restore", f"{name} is dated in the future; correct this machine's clock")
             return exit_codes.FAILED
         closed_ms = round(1000 * options.longest_lease)
-        state = new_cluster(state, 1 + secrets.randbelow(INT_MAX), now_ms, closed_ms)
+        state = build_initial_state(state, 1 + secrets.randbelow(INT_MAX), now_ms, closed_ms)
         options.into.mkdir(parents=True, exist_ok=True)
         with temporary_directory(".restoring-", options.into) as staging:
-            directories = make_directories(options.into, staging.path, options.cluster_name, options.cluster, state)
+            directories = create_directories(options.into, staging.path, options.cluster_name, options.cluster, state)
     except (BadBackup, ForeignDatabase) as error:
-        complain("restore", str(error))
+        print_error("restore", str(error))
         return exit_codes.FAILED
     except Malformed as error:
-        complain("restore", f"cannot read {name}: {error}")
+        print_error("restore", f"cannot read {name}: {error}")
         return exit_codes.FAILED
     except StorageFailed as error:
-        complain("restore", f"{error.cause or error}; nothing was restored. Fix the problem or choose another --into")
+        print_error(
+            "restore", f"{error.cause or error}; nothing was restored. Fix the problem or choose another --into"
+        )
         return exit_codes.FAILED
     except OSError as error:
-        complain("restore", f"cannot use {error.filename or options.into}: {error.strerror}; nothing was restored")
+        print_error("restore", f"cannot use {error.filename or options.into}: {error.strerror}; nothing was restored")
         return exit_codes.FAILED
-    keys = [key_rule(state.access.info(name)) for name in sorted(state.access.rules)]
+    keys = [to_key_rule(state.access.key_info(name)) for name in sorted(state.access.rules)]
     if options.json:
         print_json(
             {
@@ -152,9 +154,13 @@ def run(options: argparse.Namespace) -> int:
         print(f"  {directory} for node {node} at {options.cluster[node]}")
     counts = {kind: len(state.tables[kind]) for kind in ("namespaces", "semaphores", "registers", "pins")}
     counts["registers"] -= len(keys)  # key rules are stored as registers
-    print(f"restored: {', '.join(counted(count, kind[:-1]) for kind, count in counts.items())}")
+    print(f"restored: {', '.join(pluralize(count, kind[:-1]) for kind, count in counts.items())}")
     _print_keys(keys)
-    delay = f"no leases are granted for {short(options.longest_lease)} after startup; " if options.longest_lease else ""
+    delay = (
+        f"no leases are granted for {format_duration(options.longest_lease)} after startup; "
+        if options.longest_lease
+        else ""
+    )
     print(f"{delay}tokens start above {state.header.last_token}")
     return exit_codes.OK
 
@@ -163,10 +169,10 @@ def _print_keys(keys: list[KeyRule]) -> None:
     if keys:
         print("keys and rights were restored; repeat any `lessor keys revoke` issued since the backup:")
     for rule in keys:
-        print(f"  {printable(rule.name)} ({counted(len(rule.keys), 'key')}): {format_rights(rule)}")
+        print(f"  {printable(rule.name)} ({pluralize(len(rule.keys), 'key')}): {format_rights(rule)}")
 
 
-def _load_backup(file: str) -> tuple[Contents, bytes]:
+def _load_backup(file: str) -> tuple[BackupHeader, bytes]:
     if file != STANDARD_STREAM:
         return read_backup(Path(file))
     if sys.stdin is None or sys.stdin.isatty():

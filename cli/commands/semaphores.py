@@ -9,11 +9,19 @@ from ...client.serialization import data_fields
 from .. import exit_codes
 from ..claims import claims_at
 from ..lists import print_list
-from ..names import PATHS, add_name, called, path_fields, path_of, shown
-from ..options import add_all, add_group, client, command_of, finish, positive, where
-from ..output import complain, confirmed, counted, print_json, shown_data
+from ..names import PATH_HELP, add_name_argument, format_path, get_path, path_fields, quote_path
+from ..options import (
+    add_all_namespaces,
+    add_group,
+    connect_client,
+    describe_scope,
+    get_command_name,
+    positive_int,
+    setup_client_command,
+)
+from ..output import confirm, format_data, pluralize, print_error, print_json
 from ..parser import Commands, Parser
-from .show import all_as_json, print_all
+from .show import details_to_json, print_details
 
 SUMMARY = "List explicitly created semaphores with their limits, units held and number of waiters."
 NOTES = """
@@ -62,32 +70,32 @@ def register(commands: "Commands[Parser]") -> None:
     parser = commands.add_parser(
         "semaphores", help="list semaphores", summary=SUMMARY, notes=NOTES, examples=EXAMPLES, codes=CODES
     )
-    add_all(parser)
-    finish(parser, run_list)
+    add_all_namespaces(parser)
+    setup_client_command(parser, run_list)
     group = add_group(
         commands, "semaphore", "create, update, resize, show or delete a semaphore", GROUP_SUMMARY, GROUP_EXAMPLES
     )
 
     parser = _add_subcommand(group, "create", "create a semaphore", CREATE_SUMMARY, CREATE_EXAMPLES)
-    parser.option("--limit", metavar="N", read=positive, required=True, help="the number of units")
-    parser.option("--data", metavar="TEXT", default="", shown="none", help=DATA_HELP, variable="")
-    finish(parser, run_create)
+    parser.option("--limit", metavar="N", parse=positive_int, required=True, help="the number of units")
+    parser.option("--data", metavar="TEXT", default="", default_text="none", help=DATA_HELP, env_var="")
+    setup_client_command(parser, run_create)
 
     parser = _add_subcommand(group, "update", "replace a semaphore's data", UPDATE_SUMMARY, UPDATE_EXAMPLES)
-    parser.option("--data", metavar="TEXT", required=True, help=DATA_HELP, variable="")
-    finish(parser, run_update)
+    parser.option("--data", metavar="TEXT", required=True, help=DATA_HELP, env_var="")
+    setup_client_command(parser, run_update)
 
     parser = _add_subcommand(group, "resize", "change a semaphore's limit", RESIZE_SUMMARY, RESIZE_EXAMPLES)
-    parser.option("--limit", metavar="N", read=positive, required=True, help="the new number of units")
-    finish(parser, run_resize)
+    parser.option("--limit", metavar="N", parse=positive_int, required=True, help="the new number of units")
+    setup_client_command(parser, run_resize)
 
     parser = _add_subcommand(group, "delete", "delete a semaphore", DELETE_SUMMARY, DELETE_EXAMPLES)
     parser.switch("--force", help="delete it even if it is in use")
     parser.switch("--yes", help="with --force: do not prompt for confirmation")
-    finish(parser, run_delete)
+    setup_client_command(parser, run_delete)
 
     parser = _add_subcommand(group, "show", "show a semaphore", SHOW_SUMMARY, SHOW_EXAMPLES)
-    finish(parser, run_show)
+    setup_client_command(parser, run_show)
 
 
 def _add_subcommand(group: "Commands[Parser]", name: str, help: str, summary: str, examples: str) -> Parser:  # noqa: A002
@@ -96,25 +104,27 @@ def _add_subcommand(group: "Commands[Parser]", name: str, help: str, summary: st
         help=help,
         usage=f"lessor semaphore {name} NAME [options]",
         summary=summary,
-        notes=PATHS,
+        notes=PATH_HELP,
         examples=examples,
         codes=CODES,
     )
-    add_name(parser, "the name of the semaphore")
+    add_name_argument(parser, "the name of the semaphore")
     return parser
 
 
 def run_list(options: argparse.Namespace) -> int:
-    with client(options) as service:
+    with connect_client(options) as service:
         semaphores = service.semaphores(all_namespaces=options.all)
     rows = map(_semaphore_to_row, semaphores)
     objects = map(_semaphore_to_json, semaphores)
-    empty_message = f"no semaphores have been created {where(options)}"
-    return print_list(options, "semaphores", objects, HEADER, rows, numbers=NUMERIC_COLUMNS, nothing=empty_message)
+    empty_message = f"no semaphores have been created {describe_scope(options)}"
+    return print_list(
+        options, "semaphores", objects, HEADER, rows, numeric_columns=NUMERIC_COLUMNS, empty_message=empty_message
+    )
 
 
 def _semaphore_to_row(semaphore: Semaphore) -> list[Any]:
-    name, data = shown(semaphore.path), shown_data(semaphore.data)
+    name, data = format_path(semaphore.path), format_data(semaphore.data)
     return [semaphore.namespace, name, semaphore.units, semaphore.limit, semaphore.waiting, data]
 
 
@@ -131,52 +141,52 @@ def _semaphore_to_json(semaphore: Semaphore) -> dict[str, Any]:
 
 
 def run_create(options: argparse.Namespace) -> int:
-    with client(options) as service:
-        service.create_semaphore(path_of(options), options.limit, options.data.encode(errors="surrogateescape"))
+    with connect_client(options) as service:
+        service.create_semaphore(get_path(options), options.limit, options.data.encode(errors="surrogateescape"))
     return _report(options, "created")
 
 
 def run_update(options: argparse.Namespace) -> int:
-    with client(options) as service:
-        changed = service.update_semaphore(path_of(options), options.data.encode(errors="surrogateescape"))
+    with connect_client(options) as service:
+        changed = service.update_semaphore(get_path(options), options.data.encode(errors="surrogateescape"))
     return _report(options, "updated", changed=changed)
 
 
 def run_resize(options: argparse.Namespace) -> int:
-    with client(options) as service:
-        changed = service.resize_semaphore(path_of(options), options.limit)
+    with connect_client(options) as service:
+        changed = service.resize_semaphore(get_path(options), options.limit)
     return _report(options, "resized", changed=changed)
 
 
 def run_delete(options: argparse.Namespace) -> int:
-    path, command = path_of(options), command_of(options)
-    with client(options) as service:
+    path, command = get_path(options), get_command_name(options)
+    with connect_client(options) as service:
         if options.force:
             claims = claims_at(path, service.describe(path))
-            usage = f"{counted(len(claims.holders), 'holder')} and {counted(len(claims.waiting), 'waiter')}"
-            prompt = f"Semaphore {called(path)} has {usage}, who will lose their claims. Delete it?"
-            if not confirmed(command, prompt, yes=options.yes):
+            usage = f"{pluralize(len(claims.holders), 'holder')} and {pluralize(len(claims.waiting), 'waiter')}"
+            prompt = f"Semaphore {quote_path(path)} has {usage}, who will lose their claims. Delete it?"
+            if not confirm(command, prompt, yes=options.yes):
                 return exit_codes.FAILED
         try:
             service.delete_semaphore(path, force=options.force)
         except SemaphoreInUse as error:
-            complain(command, f"{error}; run `lessor semaphore show` for details, or delete it with --force")
+            print_error(command, f"{error}; run `lessor semaphore show` for details, or delete it with --force")
             return exit_codes.FAILED
     return _report(options, "deleted")
 
 
 def run_show(options: argparse.Namespace) -> int:
-    path = path_of(options)
-    with client(options) as service:
+    path = get_path(options)
+    with connect_client(options) as service:
         info = service.about(path)
     claims = claims_at(path, info.leases)
     if options.json:
-        print_json(all_as_json(options.namespace, claims, info, {}, []))
+        print_json(details_to_json(options.namespace, claims, info, {}, []))
     elif info.created:
-        print_all(options.namespace, claims, info, {}, [])
+        print_details(options.namespace, claims, info, {}, [])
     else:
         hint = "; run `lessor show` to see who holds the name" if claims.held else ""
-        complain(command_of(options), f"semaphore {called(path)} was not created{hint}")
+        print_error(get_command_name(options), f"semaphore {quote_path(path)} was not created{hint}")
     return exit_codes.OK if info.created else exit_codes.FAILED
 
 
@@ -185,5 +195,5 @@ def _report(options: argparse.Namespace, action: str, *, changed: bool = True) -
         print_json({**path_fields(options), "changed": changed})
     else:
         outcome = action if changed else "unchanged"
-        print(f"{outcome}: semaphore {called(path_of(options))} in namespace {options.namespace!r}")
+        print(f"{outcome}: semaphore {quote_path(get_path(options))} in namespace {options.namespace!r}")
     return exit_codes.OK

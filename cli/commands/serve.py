@@ -13,17 +13,17 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from ...core.endpoints import parse_cluster
 from ...core.errors import BadRequest, Corrupt, ForeignDatabase, LessorError
-from ...transport.fd_limits import raise_limit
+from ...transport.fd_limits import raise_fd_limit
 from ...transport.ports import AddressInUse, listen
 from ...transport.prctl import exit_with_parent
-from ...transport.resolver import why_unresolved
+from ...transport.resolver import describe_unresolved_hosts
 from .. import exit_codes
 from ..allocator import use_single_arena
-from ..errors import ServerMissing, needs_server
-from ..log import Log, add_log_format
-from ..options import Choice, host, port, positive
+from ..errors import ServerNotInstalled, guard_server_import
+from ..log import CommandLog, add_log_format
+from ..options import Choice, host, port, positive_int
 from ..parser import Commands, Parser
-from ..streams import end_outlets, outlets
+from ..streams import drain_output, non_blocking_output
 
 if TYPE_CHECKING:
     from ...actors.monitoring.monitor import Monitor
@@ -84,26 +84,31 @@ def register(commands: "Commands[Parser]") -> None:
         codes=CODES,
         failure="a port is in use, or a host name cannot be resolved",
     )
-    parser.option("--node-id", metavar="N", read=positive, required=True, help="this node's ID in --cluster")
+    parser.option("--node-id", metavar="N", parse=positive_int, required=True, help="this node's ID in --cluster")
     parser.option(
         "--cluster",
         metavar="MEMBERS",
-        read=parse_members,
+        parse=parse_members,
         required=True,
         help="the ID and client endpoint of each node, such as 1=tcp://h1:7411,2=tcp://h2:7411; "
         "must match on all nodes",
     )
-    parser.option("--data", metavar="DIR", read=_parse_directory, required=True, help="this node's data directory")
+    parser.option("--data", metavar="DIR", parse=_parse_directory, required=True, help="this node's data directory")
     parser.option(
         "--store",
         metavar="URL",
-        read=parse_store_url,
-        shown="files in --data",
-        masked=lambda text: str(parse_store_url(text)),
+        parse=parse_store_url,
+        default_text="files in --data",
+        redact=lambda text: str(parse_store_url(text)),
         help="a dedicated PostgreSQL database for this node's journal and state: postgresql://user@host/database",
     )
     parser.option(
-        "--bind", metavar="HOST", read=host, default="", shown="the host in --cluster", help="the address to listen on"
+        "--bind",
+        metavar="HOST",
+        parse=host,
+        default="",
+        default_text="the host in --cluster",
+        help="the address to listen on",
     )
     parser.option(
         "--cluster-name",
@@ -116,14 +121,14 @@ def register(commands: "Commands[Parser]") -> None:
     parser.option(
         "--keys",
         metavar="DIR",
-        read=_parse_directory,
-        shown="none",
+        parse=_parse_directory,
+        default_text="none",
         help="encrypt all connections and accept only the keys in this directory (see `lessor keys`)",
     )
     parser.option(
         "--log-level",
         metavar="LEVEL",
-        read=Choice("debug", "info", "warning", "error"),
+        parse=Choice("debug", "info", "warning", "error"),
         default="info",
         help="the minimum level to log: debug, info, warning or error",
     )
@@ -131,19 +136,19 @@ def register(commands: "Commands[Parser]") -> None:
     parser.option(
         "--http-port",
         metavar="PORT",
-        read=port,
-        shown="none",
+        parse=port,
+        default_text="none",
         help="serve /livez, /readyz and /metrics over HTTP on this port; 0 picks a free port",
     )
     parser.option(
         "--http-host",
         metavar="HOST",
-        read=host,
+        parse=host,
         default="",
-        shown=LOOPBACK,
+        default_text=LOOPBACK,
         help="the address to serve HTTP on; 0.0.0.0 for all interfaces",
     )
-    parser.option("--parent", metavar="PID", read=positive, help="exit when this parent process exits (for tests)")
+    parser.option("--parent", metavar="PID", parse=positive_int, help="exit when this parent process exits (for tests)")
     parser.set_defaults(run=run, parser=parser)
 
 
@@ -170,25 +175,25 @@ def parse_store_url(text: str) -> Any:
     from ...storage.postgresql_url import PostgresqlUrl
 
     try:
-        return PostgresqlUrl.read(text)
+        return PostgresqlUrl.parse(text)
     except BadRequest as error:
         raise argparse.ArgumentTypeError(str(error)) from None
 
 
 def run(options: argparse.Namespace) -> int:
     use_single_arena()
-    command_log = Log("serve", options.log_format, options.node_id)
-    with outlets(command_log.dropped_line):
+    command_log = CommandLog("serve", options.log_format, options.node_id)
+    with non_blocking_output(command_log.format_drop_notice):
         return _run_node(options, command_log)
 
 
-def _run_node(options: argparse.Namespace, command_log: Log) -> int:
+def _run_node(options: argparse.Namespace, command_log: CommandLog) -> int:
     if options.parent:
         exit_with_parent(options.parent)
     if not __debug__:
-        command_log.say("a node requires assertions to be enabled; run Python without -O and PYTHONOPTIMIZE")
+        command_log.report("a node requires assertions to be enabled; run Python without -O and PYTHONOPTIMIZE")
         return exit_codes.USAGE
-    with needs_server("lessor serve"):
+    with guard_server_import("lessor serve"):
         from ...actors.monitoring.monitor import Monitor
         from ...actors.monitoring.systemd import Notifier
         from ...actors.monitoring.watchdog import Watchdog
@@ -200,10 +205,10 @@ def _run_node(options: argparse.Namespace, command_log: Log) -> int:
         except ModuleNotFoundError as error:
             if error.name != "psycopg":
                 raise
-            raise ServerMissing('psycopg is not installed; run: pip install "lessor[postgresql]"') from None
+            raise ServerNotInstalled('psycopg is not installed; run: pip install "lessor[postgresql]"') from None
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     command_log.start(options.log_level)
-    log.debug("the file descriptor limit is %d", raise_limit())
+    log.debug("the file descriptor limit is %d", raise_fd_limit())
     stop_signal = StopSignal()
     config = NodeConfig(
         options.node_id,
@@ -223,22 +228,22 @@ def _run_node(options: argparse.Namespace, command_log: Log) -> int:
             watchdog.watch(monitor)
             with _serve_http(options, monitor):
                 node.start()
-                watchdog.started()
+                watchdog.notify_started()
                 # Messages contain no reference cycles, and a full collection would pause every role to scan the state.
                 gc.freeze()
                 gc.set_threshold(*GC_THRESHOLDS)
                 signal_name = stop_signal.wait()
-                watchdog.stopping()
+                watchdog.notify_stopping()
     except BadRequest as error:
-        command_log.say(str(error))
+        command_log.report(str(error))
         return exit_codes.USAGE
     except AddressInUse as error:
         endpoint = f"tcp://{options.bind}:1" if options.bind else options.cluster[options.node_id]
-        reason = why_unresolved([endpoint])
-        command_log.say(f"{reason}; set --bind to the address to listen on" if reason else str(error))
+        reason = describe_unresolved_hosts([endpoint])
+        command_log.report(f"{reason}; set --bind to the address to listen on" if reason else str(error))
         return exit_codes.FAILED
     except (Corrupt, ForeignDatabase, StorageFailed) as error:
-        command_log.say(str(error))
+        command_log.report(str(error))
         return _exit_code_for(error)
     log.info("node %d has stopped after %s", options.node_id, signal_name)
     return exit_codes.OK
@@ -275,7 +280,7 @@ class StopSignal:
     def _handle(self, signum: int, _frame: Any) -> None:
         if self._received.is_set():
             # Exit immediately on a second signal. This is safe because every acknowledged write is already on disk.
-            end_outlets(FLUSH_TIMEOUT_S)
+            drain_output(FLUSH_TIMEOUT_S)
             os._exit(exit_codes.SIGNALLED + signum)
         self._name = signal.Signals(signum).name
         self._received.set()
@@ -283,7 +288,7 @@ class StopSignal:
 
 def _abort(_role: str, error: BaseException) -> NoReturn:
     """Exit the process immediately. A node with a dead role would serve some requests but not others."""
-    end_outlets()
+    drain_output()
     os._exit(_exit_code_for(error))
 
 

@@ -4,8 +4,8 @@ import argparse
 from dataclasses import asdict
 
 from ..lists import print_list
-from ..options import add_all, client, finish, where
-from ..output import printable, short
+from ..options import add_all_namespaces, connect_client, describe_scope, setup_client_command
+from ..output import format_duration, printable
 from ..parser import Commands, Parser
 
 SUMMARY = "List client sessions with their timeouts and their numbers of held and waiting claims."
@@ -34,18 +34,18 @@ def register(commands: "Commands[Parser]") -> None:
         examples=EXAMPLES,
         codes="0 2 74 121 128+N",
     )
-    add_all(parser)
-    finish(parser, run)
+    add_all_namespaces(parser)
+    setup_client_command(parser, run)
 
 
 def run(options: argparse.Namespace) -> int:
-    with client(options) as service:
+    with connect_client(options) as service:
         sessions = service.sessions(all_namespaces=options.all)
     rows = [
         [
             session.number,
             session.namespace,
-            short(session.timeout),
+            format_duration(session.timeout),
             session.attach,
             session.held,
             session.waiting,
@@ -54,5 +54,7 @@ def run(options: argparse.Namespace) -> int:
         for session in sessions
     ]
     objects = [asdict(session) for session in sessions]
-    empty_message = f"no sessions {where(options)}"
-    return print_list(options, "sessions", objects, HEADER, rows, numbers=NUMERIC_COLUMNS, nothing=empty_message)
+    empty_message = f"no sessions {describe_scope(options)}"
+    return print_list(
+        options, "sessions", objects, HEADER, rows, numeric_columns=NUMERIC_COLUMNS, empty_message=empty_message
+    )

@@ -20,9 +20,9 @@ from ..claims import (
     overlaps,
     resource_at,
 )
-from ..names import PATHS, Path, add_name, called, path_of, shown
-from ..options import client, finish
-from ..output import complain, counted, print_json, printable, short, shown_data, table
+from ..names import PATH_HELP, Path, add_name_argument, format_path, get_path, quote_path
+from ..options import connect_client, setup_client_command
+from ..output import format_data, format_duration, format_table, pluralize, print_error, print_json, printable
 from ..parser import Commands, Parser
 
 SUMMARY = "Show who holds a name and for how long, who is waiting for it, and what is blocking it."
@@ -59,32 +59,32 @@ def register(commands: "Commands[Parser]") -> None:
         help="show the holders and waiters of a name",
         usage="lessor show NAME [options]",
         summary=SUMMARY,
-        notes=NOTES + PATHS,
+        notes=NOTES + PATH_HELP,
         examples=EXAMPLES,
         codes="0 1 2 74 121 128+N",
         failure="neither the name nor any path above or below it is held",
     )
-    add_name(parser, "the name to show")
-    finish(parser, run)
+    add_name_argument(parser, "the name to show")
+    setup_client_command(parser, run)
 
 
 def run(options: argparse.Namespace) -> int:
-    path = path_of(options)
-    with client(options) as service:
+    path = get_path(options)
+    with connect_client(options) as service:
         info = service.about(path)
         claims = claims_at(path, info.leases)
         closed_ancestors = {} if claims.held else find_closed_ancestors(service, path)
         blockers = _find_blockers(service, claims)
     if options.json:
-        print_json(all_as_json(options.namespace, claims, info, closed_ancestors, blockers))
+        print_json(details_to_json(options.namespace, claims, info, closed_ancestors, blockers))
     else:
-        print_all(options.namespace, claims, info, closed_ancestors, blockers)
+        print_details(options.namespace, claims, info, closed_ancestors, blockers)
     if claims.held:
         return exit_codes.OK
     if not options.json:
         closed = _remaining_lock_delay(info, closed_ancestors)
-        delay = f", but it stays closed for {short(closed)}" if closed else ""
-        complain("show", f"nobody holds {called(path)} in namespace {options.namespace!r}{delay}")
+        delay = f", but it stays closed for {format_duration(closed)}" if closed else ""
+        print_error("show", f"nobody holds {quote_path(path)} in namespace {options.namespace!r}{delay}")
     return exit_codes.FAILED
 
 
@@ -108,7 +108,7 @@ def _find_blockers(service: Client, claims: PathClaims) -> list[tuple[Path, Leas
     return blockers
 
 
-def all_as_json(
+def details_to_json(
     namespace: str,
     claims: PathClaims,
     info: Description,
@@ -151,7 +151,7 @@ def _lapse_to_json(lapse: Lapse) -> dict[str, Any]:
     }
 
 
-def print_all(
+def print_details(
     namespace: str,
     claims: PathClaims,
     info: Description,
@@ -159,7 +159,7 @@ def print_all(
     blockers: list[tuple[Path, LeaseView]],
 ) -> None:
     """Print the state of a path, one field per line."""
-    _print_field("name", shown(claims.path))
+    _print_field("name", format_path(claims.path))
     _print_field("namespace", namespace)
     if info.limit:
         _print_semaphore(claims, info)
@@ -175,21 +175,24 @@ def print_all(
         cause = (
             f"where {holder} is ahead in the queue" if view.waiting else f"which {holder} holds (token {view.token})"
         )
-        _print_field("blocked", f"the first waiter also needs {called(path)}, {cause}")
+        _print_field("blocked", f"the first waiter also needs {quote_path(path)}, {cause}")
     if claims.observing:
         _print_field(
-            "observing", f"{counted(claims.observing, 'client')} waiting for it to become free, outside the queue"
+            "observing", f"{pluralize(claims.observing, 'client')} waiting for it to become free, outside the queue"
         )
     if info.pins:
         _print_field("pinned by", ", ".join(map(printable, info.pins)) + "; its leases do not expire")
     for path, lapse in closed_ancestors.items():
         delay = " (lock delay)" if lapse.token else ""
-        _print_field("closed", f"for {short(lapse.closed_for)} more: {_format_lapse(lapse)}, on {called(path)}{delay}")
+        _print_field(
+            "closed",
+            f"for {format_duration(lapse.closed_for)} more: {_format_lapse(lapse)}, on {quote_path(path)}{delay}",
+        )
     if info.lapse is not None:
         _print_field("last lapse", _format_lapse(info.lapse))
         if info.closed_for:
             delay = " after that lease (lock delay)" if info.lapse.token else ""
-            _print_field("closed", f"for {short(info.closed_for)} more{delay}")
+            _print_field("closed", f"for {format_duration(info.closed_for)} more{delay}")
     if info.version:
         _print_field("register", f"version {info.version}")
 
@@ -199,7 +202,7 @@ def _print_semaphore(claims: PathClaims, info: Description) -> None:
     origin = "created" if info.created else "ephemeral: it exists only while it has holders or waiters"
     _print_field("semaphore", f"{info.limit if exclusive else info.units} of {info.limit} units held; {origin}")
     if info.created and info.data:
-        _print_field("stored data", shown_data(info.data))
+        _print_field("stored data", format_data(info.data))
 
 
 def _print_holders(claims: PathClaims) -> None:
@@ -210,21 +213,21 @@ def _print_holders(claims: PathClaims) -> None:
         _print_field("holder", printable(view.holder))
         _print_field("token", str(view.token))
         _print_field("mode", format_mode(resource_at(view, claims.path)))
-        _print_field("held for", short(view.held_for))
-        _print_field("expires in", f"{short(view.expires_in)}, unless renewed")
-        _print_field("ttl", short(view.ttl) if view.ttl else "none: tied to its session")
+        _print_field("held for", format_duration(view.held_for))
+        _print_field("expires in", f"{format_duration(view.expires_in)}, unless renewed")
+        _print_field("ttl", format_duration(view.ttl) if view.ttl else "none: tied to its session")
         _print_field("session", "none: detached" if view.detached or not view.session else str(view.session))
         others = [resource for resource in view.resources if resource.path != claims.path]
         if others:
             _print_field(
-                "held with", ", ".join(f"{shown(resource.path)} ({format_mode(resource)})" for resource in others)
+                "held with", ", ".join(f"{format_path(resource.path)} ({format_mode(resource)})" for resource in others)
             )
         if view.data:
-            _print_field("data", shown_data(view.data))
+            _print_field("data", format_data(view.data))
     else:
         _print_field("holders", f"{len(claims.holders)}")
         rows = [_build_row(view, claims.path) for view in claims.holders]
-        print("\n".join("  " + text for text in table(HEADER, rows, NUMERIC_COLUMNS).splitlines()))
+        print("\n".join("  " + text for text in format_table(HEADER, rows, NUMERIC_COLUMNS).splitlines()))
 
 
 def _build_row(view: LeaseView, path: Path) -> list[Any]:
@@ -232,11 +235,11 @@ def _build_row(view: LeaseView, path: Path) -> list[Any]:
         printable(view.holder),
         view.token,
         format_mode(resource_at(view, path)),
-        short(view.held_for),
-        f"in {short(view.expires_in)}",
-        short(view.ttl) if view.ttl else "session",
+        format_duration(view.held_for),
+        f"in {format_duration(view.expires_in)}",
+        format_duration(view.ttl) if view.ttl else "session",
         "detached" if view.detached or not view.session else view.session,
-        shown_data(view.data) if view.data else "",
+        format_data(view.data) if view.data else "",
     ]
 
 
@@ -244,22 +247,22 @@ def _print_overlapping(view: LeaseView, path: Path) -> None:
     resource = resource_at(view, path)
     label = "above" if len(resource.path) < len(path) else "below"
     holder = f"{printable(view.holder)} ({format_mode(resource)}, token {view.token})"
-    times = f"for {short(view.held_for)}, expires in {short(view.expires_in)}"
-    _print_field(label, f"{called(resource.path)} is held by {holder} {times}")
+    times = f"for {format_duration(view.held_for)}, expires in {format_duration(view.expires_in)}"
+    _print_field(label, f"{quote_path(resource.path)} is held by {holder} {times}")
 
 
 def _print_waiter(position: int, view: LeaseView, path: Path) -> None:
     resource = resource_at(view, path)
-    suffix = "" if resource.path == path else f" on {called(resource.path)}"
+    suffix = "" if resource.path == path else f" on {quote_path(resource.path)}"
     details = f", {format_mode(resource)}{suffix}" if suffix or resource.mode != Mode.WRITE else ""
-    print(f"{position:>{LABEL_WIDTH - 2}}. {printable(view.holder)}{details}, for {short(view.held_for)}")
+    print(f"{position:>{LABEL_WIDTH - 2}}. {printable(view.holder)}{details}, for {format_duration(view.held_for)}")
 
 
 def _format_lapse(lapse: Lapse) -> str:
     if not lapse.token:  # closed by a restore from backup, not by a lease
         return printable(lapse.why)
     reason = "it expired" if lapse.why == "expired" else printable(lapse.why)
-    return f"token {lapse.token} of {printable(lapse.holder)} ended {short(lapse.ended_ago)} ago: {reason}"
+    return f"token {lapse.token} of {printable(lapse.holder)} ended {format_duration(lapse.ended_ago)} ago: {reason}"
 
 
 def _print_field(label: str, text: str) -> None:

@@ -15,9 +15,9 @@ from typing import Any, Final
 
 from ...core.errors import LessorError
 from .. import exit_codes
-from ..errors import needs_server
-from ..options import add_json, duration, positive, word
-from ..output import print_json, print_json_line, short
+from ..errors import guard_server_import
+from ..options import add_json, duration, non_empty_str, positive_int
+from ..output import format_duration, print_json, print_json_line
 from ..parser import Commands, Parser
 
 SUMMARY = "Simulate clusters and their clients under faults, and check every guarantee."
@@ -63,29 +63,31 @@ def register(commands: "Commands[Parser]") -> None:
         examples=EXAMPLES,
         failure="a guarantee was violated, or too few states were reached",
     )
-    parser.option("--worlds", metavar="N", read=positive, shown=str(DEFAULT_WORLDS), help="the number of worlds")
+    parser.option(
+        "--worlds", metavar="N", parse=positive_int, default_text=str(DEFAULT_WORLDS), help="the number of worlds"
+    )
     parser.option(
         "--seed",
         metavar="N",
-        read=int,
-        shown="random",
+        parse=int,
+        default_text="random",
         help="the seed of a single world, or the first seed with --worlds",
     )
-    parser.option("--for", metavar="TIME", read=duration, help="run for this long instead of a fixed number of worlds")
-    parser.option("--jobs", metavar="N", read=positive, default=1, help="the number of processes")
-    parser.option("--mutant", metavar="NAME", read=word, help="inject a known bug; `list` shows them all")
+    parser.option("--for", metavar="TIME", parse=duration, help="run for this long instead of a fixed number of worlds")
+    parser.option("--jobs", metavar="N", parse=positive_int, default=1, help="the number of processes")
+    parser.option("--mutant", metavar="NAME", parse=non_empty_str, help="inject a known bug; `list` shows them all")
     parser.option(
         "--set",
         metavar="OPTIONS",
-        read=_split_commas,
+        parse=_split_commas,
         default=[],
-        shown="none",
+        default_text="none",
         repeated=True,
         help="override world options, such as clients=1,loss=0",
     )
     parser.switch("--shells", help="use the production actors and real files, not just the cores")
     parser.switch("--exhaustive", help="explore every execution of small worlds (takes minutes)")
-    parser.option("--depth", metavar="N", read=positive, help="with --exhaustive: stop after N steps")
+    parser.option("--depth", metavar="N", parse=positive_int, help="with --exhaustive: stop after N steps")
     parser.switch("--trace", help="with --seed: print every event")
     parser.switch("--shrink", help="after a failure, look for a smaller world that fails in the same way")
     add_json(parser)
@@ -143,7 +145,7 @@ def _load(name: str) -> Any:
 
 
 def _load_swarm(options: argparse.Namespace) -> Any:
-    with needs_server("lessor sim"):
+    with guard_server_import("lessor sim"):
         return _load("actors.swarm" if options.shells else "swarm")
 
 
@@ -241,7 +243,7 @@ def _shrink(verdict: Any, mutant: str) -> None:
 
 
 def _split_commas(text: str) -> list[str]:
-    return word(text).split(",")
+    return non_empty_str(text).split(",")
 
 
 def _parse_overrides(options: argparse.Namespace) -> dict[str, Any]:
@@ -259,7 +261,9 @@ def _show_progress(done: int, worlds: int | None, elapsed: float, seconds: float
     filled = int(width * min(fraction, 1))
     bar = "#" * filled + "-" * (width - filled)
     print(
-        f"\r[{bar}] {done} worlds, {done / max(elapsed, 0.001):.1f}/s, {short(elapsed)}\x1b[K", end="", file=sys.stderr
+        f"\r[{bar}] {done} worlds, {done / max(elapsed, 0.001):.1f}/s, {format_duration(elapsed)}\x1b[K",
+        end="",
+        file=sys.stderr,
     )
 
 

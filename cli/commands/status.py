@@ -4,16 +4,16 @@ import argparse
 from dataclasses import asdict, replace
 from typing import Any
 
-from ...client.status import ClusterStatus, NodeStatus, ask_status
-from ...core.diagnostics.conditions import Kind, first_of, why_unavailable
-from ...core.diagnostics.diagnosis import WAY_OUT
+from ...client.status import ClusterStatus, NodeStatus, query_status
+from ...core.diagnostics.conditions import ConditionKind, find_condition, find_outage
+from ...core.diagnostics.diagnosis import RECOVERY_HINT
 from ...core.wire import versions
-from ...core.wire.requests import StatusAnswer
-from ...transport.ingress.guard import SHORT
-from ...transport.resolver import host_of, unresolved
+from ...core.wire.requests import StatusResponse
+from ...transport.ingress.guard import DESCRIPTOR_SHORTAGE_COUNTER
+from ...transport.resolver import find_unresolved_hosts, parse_host
 from .. import exit_codes
 from ..options import add_endpoints, add_json, add_request_timeout
-from ..output import complain, counted, print_json, printable, short, table
+from ..output import format_duration, format_table, pluralize, print_error, print_json, printable
 from ..parser import Commands, Parser
 
 SUMMARY = "Show the status of each node, and whether the service is ready."
@@ -56,13 +56,13 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    cluster = _mark_unresolved(ask_status(options.endpoints, options.request_timeout))
+    cluster = _mark_unresolved(query_status(options.endpoints, options.request_timeout))
     if options.json:
         nodes = [node_to_json(node) for node in cluster.nodes]
-        print_json({"nodes": nodes, "conditions": [condition.as_json() for condition in cluster.conditions]})
+        print_json({"nodes": nodes, "conditions": [condition.to_json() for condition in cluster.conditions]})
     else:
         print(_format_nodes(cluster))
-        if cluster.answers:
+        if cluster.responses:
             print(_format_state_summary(cluster))
             for condition in cluster.conditions:
                 print(printable(f"{condition.level}: {condition}"))
@@ -70,25 +70,25 @@ def run(options: argparse.Namespace) -> int:
             _print_counters(cluster)
     if cluster.healthy and not find_cluster_conflict(cluster):
         return exit_codes.OK
-    complain("status", explain_unhealthy(cluster))
+    print_error("status", explain_unhealthy(cluster))
     return exit_codes.FAILED
 
 
 def _mark_unresolved(cluster: ClusterStatus) -> ClusterStatus:
     """Give unresponsive nodes a more specific error if their host name does not resolve."""
-    hosts = set(unresolved(node.endpoint for node in cluster.nodes if node.answer is None))
+    hosts = set(find_unresolved_hosts(node.endpoint for node in cluster.nodes if node.response is None))
 
     def mark(node: NodeStatus) -> NodeStatus:
-        if node.answer is not None or host_of(node.endpoint) not in hosts:
+        if node.response is not None or parse_host(node.endpoint) not in hosts:
             return node
-        return replace(node, error=f"the host name {host_of(node.endpoint)!r} cannot be resolved")
+        return replace(node, error=f"the host name {parse_host(node.endpoint)!r} cannot be resolved")
 
     return ClusterStatus(tuple(mark(node) for node in cluster.nodes))
 
 
 def node_to_json(node: NodeStatus) -> dict[str, Any]:
     """Serialize a node's status. All keys are always present, but most are null if the node did not respond."""
-    status = node.answer
+    status = node.response
     return {
         "id": status and status.node,
         "endpoint": node.endpoint,
@@ -110,25 +110,25 @@ def node_to_json(node: NodeStatus) -> dict[str, Any]:
         "version": status and status.version,
         "state_version": status and status.state_version,
         "cluster_id": status and status.identity,
-        "short_of_descriptors": status and bool(status.counter(SHORT)),
+        "short_of_descriptors": status and bool(status.counter(DESCRIPTOR_SHORTAGE_COUNTER)),
         "members": status and [asdict(member) for member in status.members],
         "counters": status and {counter.name: counter.value for counter in status.counters},
-        "conditions": status and [condition.as_json() for condition in status.conditions],
+        "conditions": status and [condition.to_json() for condition in status.conditions],
     }
 
 
 def _format_nodes(cluster: ClusterStatus) -> str:
     """Format the node table. Errors are added afterwards so that they do not widen the columns."""
-    header, *lines = table(HEADER, [_node_to_row(node) for node in cluster.nodes], NUMERIC_COLUMNS).splitlines()
+    header, *lines = format_table(HEADER, [_node_to_row(node) for node in cluster.nodes], NUMERIC_COLUMNS).splitlines()
     error_column = header.index("ROLE")
     for index, node in enumerate(cluster.nodes):
-        if node.answer is None:
+        if node.response is None:
             lines[index] = f"{lines[index]:{error_column}}({node.error})"
     return "\n".join([header, *lines])
 
 
 def _node_to_row(node: NodeStatus) -> list[Any]:
-    status = node.answer
+    status = node.response
     if status is None:
         return ["?", node.endpoint, *[""] * (len(HEADER) - 2)]
     return [
@@ -139,7 +139,7 @@ def _node_to_row(node: NodeStatus) -> list[Any]:
         status.leader or "none",
         status.chosen_upto,
         status.applied_upto,
-        short(status.clock_ms / 1000),
+        format_duration(status.clock_ms / 1000),
         status.held,
         status.waiting,
         status.sessions,
@@ -149,40 +149,41 @@ def _node_to_row(node: NodeStatus) -> list[Any]:
 
 def _format_state_summary(cluster: ClusterStatus) -> str:
     """Format the object counts and state version reported by the most up-to-date node."""
-    latest = max(cluster.answers, key=lambda status: status.applied_upto)
-    counts = ", ".join(counted(getattr(latest, name), name.removesuffix("s")) for name in OBJECT_COUNTS)
+    latest = max(cluster.responses, key=lambda status: status.applied_upto)
+    counts = ", ".join(pluralize(getattr(latest, name), name.removesuffix("s")) for name in OBJECT_COUNTS)
     version = f"state version {latest.state_version}"
     if latest.state_version < versions.LATEST:
         version += f", will upgrade to {versions.LATEST} once every node supports it"
-    return f"also stored: {counts}; {counted(latest.lapsed, 'lease')} lapsed recently\n{version}"
+    return f"also stored: {counts}; {pluralize(latest.lapsed, 'lease')} lapsed recently\n{version}"
 
 
 def _print_counters(cluster: ClusterStatus) -> None:
-    columns = [{counter.name: counter.value for counter in status.counters} for status in cluster.answers]
+    columns = [{counter.name: counter.value for counter in status.counters} for status in cluster.responses]
     names = sorted({name for column in columns for name in column})
-    header = ["COUNTER", *[f"NODE {status.node}" for status in cluster.answers]]
+    header = ["COUNTER", *[f"NODE {status.node}" for status in cluster.responses]]
     print()
-    print(table(header, [[name, *[column.get(name, 0) for column in columns]] for name in names], header[1:]))
+    print(format_table(header, [[name, *[column.get(name, 0) for column in columns]] for name in names], header[1:]))
 
 
-def format_members(status: StatusAnswer) -> str:
+def format_members(status: StatusResponse) -> str:
     """Format the membership that a node reports as a table."""
-    return table(["NODE", "ENDPOINT"], [[member.node, member.endpoint] for member in status.members], ["NODE"])
+    return format_table(["NODE", "ENDPOINT"], [[member.node, member.endpoint] for member in status.members], ["NODE"])
 
 
 def describe_non_members(cluster: ClusterStatus) -> list[str]:
     """Return a message, including the remedy, for each node that is not a member."""
-    kinds = (Kind.WAITING_FOR_ADMISSION, Kind.REMOVED)
+    kinds = (ConditionKind.WAITING_FOR_ADMISSION, ConditionKind.REMOVED)
     return [str(condition) for condition in cluster.conditions if condition.name in kinds]
 
 
 def find_cluster_conflict(cluster: ClusterStatus) -> str:
     """Return an error message if the endpoints belong to more than one cluster, or "" if they do not."""
-    return str(first_of(cluster.conditions, Kind.TWO_CLUSTERS) or "")
+    return str(find_condition(cluster.conditions, ConditionKind.TWO_CLUSTERS) or "")
 
 
 def explain_unhealthy(cluster: ClusterStatus) -> str:
     """Explain why an unhealthy cluster cannot serve requests."""
-    if outage := why_unavailable(cluster.conditions, leader=cluster.leader):
+    if outage := find_outage(cluster.conditions, leader=cluster.leader):
         return printable(str(outage))
-    return f"only {len(cluster.answers)} of {len(cluster.nodes)} endpoints responded; a majority is required. {WAY_OUT}"
+    responded = f"only {len(cluster.responses)} of {len(cluster.nodes)} endpoints responded"
+    return f"{responded}; a majority is required. {RECOVERY_HINT}"

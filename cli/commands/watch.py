@@ -11,16 +11,16 @@ from typing import Final
 from ...client.errors import ServiceBusy, Unavailable
 from ...client.sansio.watch import Missed
 from ...client.serialization import serialize_event
-from ...client.status import ClusterStatus, ask_status
+from ...client.status import ClusterStatus, query_status
 from ...client.sync.client import Client
 from ...client.sync.watch import Watch
 from ...core.wire.events import Event
-from ...core.wire.reasons import in_words
-from ...transport.resolver import why_unresolved
+from ...core.wire.reasons import format_reason
+from ...transport.resolver import describe_unresolved_hosts
 from .. import exit_codes
-from ..names import PATHS, Path, add_name, path_of, shown
-from ..options import add_endpoints, add_json, add_request_timeout, client, whole, word
-from ..output import colourful, complain, paint, print_json_line, printable, short
+from ..names import PATH_HELP, Path, add_name_argument, format_path, get_path
+from ..options import add_endpoints, add_json, add_request_timeout, connect_client, non_empty_str, non_negative_int
+from ..output import colourize, format_duration, print_error, print_json_line, printable, supports_colour
 from ..parser import Commands, Parser
 
 SUMMARY = "Print events as they happen: a lease is queued, granted, renewed, released, expired or broken."
@@ -66,17 +66,23 @@ def register(commands: "Commands[Parser]") -> None:
         "watch",
         help="print events as they happen",
         summary=SUMMARY,
-        notes=NOTES + PATHS,
+        notes=NOTES + PATH_HELP,
         examples=EXAMPLES,
         codes="2 74 121 128+N",
     )
-    add_name(parser, "print only events for this name", required=False)
+    add_name_argument(parser, "print only events for this name", required=False)
     parser.switch("--below", help="include events for all paths below NAME")
-    parser.option("--since", metavar="REVISION", read=whole, shown="now", help="start after this revision")
+    parser.option(
+        "--since", metavar="REVISION", parse=non_negative_int, default_text="now", help="start after this revision"
+    )
     add_endpoints(parser)
     add_request_timeout(parser, 10.0)
     parser.option(
-        "--namespace", metavar="NAME", read=word, default="default", help="print only events in this namespace"
+        "--namespace",
+        metavar="NAME",
+        parse=non_empty_str,
+        default="default",
+        help="print only events in this namespace",
     )
     parser.switch("--all", help="print events in all namespaces, including session events")
     add_json(parser)
@@ -88,9 +94,9 @@ def run(options: argparse.Namespace) -> int:
         options.parser.error("NAME cannot be used with --all")
     if options.below and options.name is None:
         options.parser.error("--below requires a NAME")
-    path = () if options.name is None else path_of(options)
+    path = () if options.name is None else get_path(options)
     try:
-        with client(options) as service:
+        with connect_client(options) as service:
             monitor = OutageMonitor(service, options.endpoints)
             since: int | None = options.since
             while since is None:
@@ -103,7 +109,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _follow(watch: Watch, monitor: "OutageMonitor", path: Path, options: argparse.Namespace) -> None:
-    estimator = LeaseClock(options.endpoints)
+    estimator = EventTimeEstimator(options.endpoints)
     last_revision = 0
     while True:
         event = watch.next(timeout=IDLE_TIMEOUT_S if monitor.available else RETRY_INTERVAL_S)
@@ -118,14 +124,16 @@ def _follow(watch: Watch, monitor: "OutageMonitor", path: Path, options: argpars
         if isinstance(event, Missed):
             _print_missed(event, options)
         elif options.all or _matches_filter(event, path, options):
-            _print_event(event, options, None if event.wall_ms else estimator.time_of(event))
+            _print_event(event, options, None if event.wall_ms else estimator.estimate(event))
 
 
 def _detect_reset(revision: int | None, last_revision: int) -> bool:
     """Print a warning and return True if the revision has gone backwards."""
     if revision is None or revision >= last_revision:
         return False
-    complain("watch", "revisions have been reset: this is a different cluster, or its data directories were replaced")
+    print_error(
+        "watch", "revisions have been reset: this is a different cluster, or its data directories were replaced"
+    )
     return True
 
 
@@ -140,7 +148,7 @@ class OutageMonitor:
 
     def poll_revision(self) -> int | None:
         """Return the current revision. During an outage, report the cause, sleep briefly and return None."""
-        outage = _describe_outage(ask_status(self._endpoints, STATUS_TIMEOUT_S), self._endpoints)
+        outage = _describe_outage(query_status(self._endpoints, STATUS_TIMEOUT_S), self._endpoints)
         if not outage:
             try:
                 revision = self._service.revision()
@@ -151,27 +159,27 @@ class OutageMonitor:
                 return revision
         self.available = False
         if outage != self._last_message:
-            dns_error = why_unresolved(self._endpoints)
-            complain("watch", f"{outage}; {dns_error}" if dns_error else outage)
+            dns_error = describe_unresolved_hosts(self._endpoints)
+            print_error("watch", f"{outage}; {dns_error}" if dns_error else outage)
             self._last_message = outage
         time.sleep(RETRY_INTERVAL_S)
         return None
 
     def mark_available(self) -> None:
         if not self.available:
-            complain("watch", "watching")
+            print_error("watch", "watching")
         self.available, self._last_message = True, ""
 
 
 def _describe_outage(cluster: ClusterStatus, endpoints: list[str]) -> str:
-    if not cluster.answers:
+    if not cluster.responses:
         return f"no response from {', '.join(endpoints)}"
     if not cluster.leader:
         return "no leader is known, so no events can occur"
     return ""
 
 
-class LeaseClock:
+class EventTimeEstimator:
     """Estimates the wall-clock time of events from release 0.1 nodes, which carry only the lease clock."""
 
     def __init__(self, endpoints: Sequence[str]) -> None:
@@ -179,10 +187,10 @@ class LeaseClock:
         self._clock_origin: dt.datetime | None = None
         self._synced_at = -math.inf
 
-    def time_of(self, event: Event) -> dt.datetime | None:
+    def estimate(self, event: Event) -> dt.datetime | None:
         """Estimate the event's time, assuming that the lease clock never paused. Return None if no node responds."""
         if time.monotonic() >= self._synced_at + IDLE_TIMEOUT_S:
-            clocks = [response.clock_ms for response in ask_status(self._endpoints).answers]
+            clocks = [response.clock_ms for response in query_status(self._endpoints).responses]
             self._clock_origin = dt.datetime.now(dt.UTC) - dt.timedelta(milliseconds=max(clocks)) if clocks else None
             self._synced_at = time.monotonic()
         return self._clock_origin and self._clock_origin + dt.timedelta(milliseconds=event.clock_ms)
@@ -196,7 +204,7 @@ def _matches_filter(event: Event, path: Path, options: argparse.Namespace) -> bo
 def _print_missed(missed: Missed, options: argparse.Namespace) -> None:
     if options.json:
         print_json_line({"kind": "missed", "first": missed.first, "last": missed.last, "count": missed.count})
-    complain("watch", f"missed {missed.count} events, revisions {missed.first} to {missed.last}")
+    print_error("watch", f"missed {missed.count} events, revisions {missed.first} to {missed.last}")
 
 
 def _print_event(event: Event, options: argparse.Namespace, estimated_time: dt.datetime | None) -> None:
@@ -204,12 +212,12 @@ def _print_event(event: Event, options: argparse.Namespace, estimated_time: dt.d
         print_json_line(serialize_event(event, estimated_time))
         return
     kind = f"{event.kind:15}"
-    if colourful(sys.stdout) and event.kind in COLOURS:
-        kind = paint(kind, COLOURS[event.kind])
-    name = ", ".join(shown(path) for path in (event.path, *event.others)) if event.path or event.claim else ""
+    if supports_colour(sys.stdout) and event.kind in COLOURS:
+        kind = colourize(kind, COLOURS[event.kind])
+    name = ", ".join(format_path(path) for path in (event.path, *event.others)) if event.path or event.claim else ""
     if options.all and event.namespace:
         name = f"{event.namespace}: {name}"
-    parts = [f"{_time_of(event, estimated_time):>12}  {event.revision:>8}  {kind}"]
+    parts = [f"{_format_time(event, estimated_time):>12}  {event.revision:>8}  {kind}"]
     if name:
         parts.append(name)
     if event.token:
@@ -217,15 +225,15 @@ def _print_event(event: Event, options: argparse.Namespace, estimated_time: dt.d
     if event.holder:
         parts.append(printable(event.holder))
     if event.expires_at_ms:
-        parts.append(f"for {short((event.expires_at_ms - event.clock_ms) / 1000)}")
+        parts.append(f"for {format_duration((event.expires_at_ms - event.clock_ms) / 1000)}")
     if event.session and not name:
         parts.append(f"session {event.session}")
-    if reason := in_words(event):
+    if reason := format_reason(event):
         parts.append(f"({printable(reason)})")
     print("  ".join(parts), flush=True)
 
 
-def _time_of(event: Event, estimated_time: dt.datetime | None) -> str:
+def _format_time(event: Event, estimated_time: dt.datetime | None) -> str:
     """Format the event's local time, including the date unless it is today."""
     if not event.wall_ms and estimated_time is None:
         return "unknown"

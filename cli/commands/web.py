@@ -9,13 +9,13 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from ...core import limits
-from ...transport.fd_limits import raise_limit
-from ...transport.ports import listen, url_of
+from ...transport.fd_limits import raise_fd_limit
+from ...transport.ports import format_listener_url, listen
 from .. import exit_codes
-from ..errors import ServerMissing
-from ..log import Log, add_log_format
-from ..options import add_endpoints, host, port, whole, word
-from ..parser import Commands, Parser, variable_of
+from ..errors import ServerNotInstalled
+from ..log import CommandLog, add_log_format
+from ..options import add_endpoints, host, non_empty_str, non_negative_int, port
+from ..parser import Commands, Parser, env_var_for
 
 SUMMARY = "Serve a dashboard, an HTTP lease API for scripts, and a lock API for Locktopus clients."
 NOTES = """
@@ -56,31 +56,37 @@ def register(commands: "Commands[Parser]") -> None:
     parser.option(
         "--origin",
         metavar="LIST",
-        read=_parse_origins,
+        parse=_parse_origins,
         default=[],
-        shown="none",
+        default_text="none",
         repeated=True,
         help="additional origins to allow",
     )
     parser.option(
         "--access-token-file",
         metavar="FILE",
-        read=word,
-        shown="none",
+        parse=non_empty_str,
+        default_text="none",
         help="require the access token in this file",
     )
     parser.option(
         "--path-prefix",
         metavar="PATH",
-        read=word,
-        shown="none",
+        parse=non_empty_str,
+        default_text="none",
         help="serve everything under this path, for proxies that do not strip the prefix",
     )
     add_log_format(parser)
     for flags, metavar, convert, default, text in LOCKTOPUS_OPTIONS:
-        variable = variable_of(flags[-1], ENV_PREFIX)
+        variable = env_var_for(flags[-1], ENV_PREFIX)
         parser.option(
-            *flags, metavar=metavar, read=convert, default=convert(default), shown=default, help=text, variable=variable
+            *flags,
+            metavar=metavar,
+            parse=convert,
+            default=convert(default),
+            default_text=default,
+            help=text,
+            env_var=variable,
         )
     parser.set_defaults(run=run, parser=parser)
 
@@ -96,7 +102,7 @@ def run(options: argparse.Namespace) -> int:
         missing = str(error.name).partition(".")[0]
         if missing not in WEB_PACKAGES:
             raise
-        raise ServerMissing(f'{missing} is not installed; run: pip install "lessor[web]"') from None
+        raise ServerNotInstalled(f'{missing} is not installed; run: pip install "lessor[web]"') from None
     token = read_token(options.access_token_file)
     app = make_app(
         options.endpoints,
@@ -106,12 +112,12 @@ def run(options: argparse.Namespace) -> int:
         access_token=token,
         path_prefix=options.path_prefix or "",
     )
-    log = Log("web", options.log_format)
+    log = CommandLog("web", options.log_format)
     log.start("info")
     logging.getLogger("uvicorn").setLevel(logging.CRITICAL)  # it logs unclosed connections as errors
     logging.getLogger("lessor.web.clients").setLevel(logging.INFO if options.log_clients else logging.WARNING)
     logging.getLogger("lessor.web.locks").setLevel(logging.INFO if options.log_locks else logging.WARNING)
-    raise_limit()
+    raise_fd_limit()
     config = uvicorn.Config(
         app,
         log_config=None,
@@ -135,14 +141,14 @@ def run(options: argparse.Namespace) -> int:
     # uvicorn installs its own handlers while it runs, and re-raises the signal when it exits.
     for signum in (signal.SIGTERM, signal.SIGINT):
         signal.signal(signum, stop)
-    if warning := exposure(listener.getsockname()[0], token):
-        log.say(warning, logging.WARNING)
-    log.say(f"listening at {url_of(listener)}", logging.INFO)
+    if warning := check_exposure(listener.getsockname()[0], token):
+        log.report(warning, logging.WARNING)
+    log.report(f"listening at {format_listener_url(listener)}", logging.INFO)
     server.run([listener])
     return exit_codes.OK
 
 
-def exposure(address: str, token: str | None) -> str:
+def check_exposure(address: str, token: str | None) -> str:
     """Return a warning if `address` is reachable from other machines without a token, or "" if it is not."""
     if token is not None or ipaddress.ip_address(address).is_loopback:
         return ""
@@ -165,7 +171,7 @@ def _parse_yes_no(text: str) -> bool:
 
 
 def _parse_abandon_timeout(text: str) -> int:
-    number = whole(text)
+    number = non_negative_int(text)
     if number > limits.ABANDON_TIMEOUT_MS_MAX:
         raise argparse.ArgumentTypeError(f"must be between 0 and {limits.ABANDON_TIMEOUT_MS_MAX}, got {text!r}")
     return number
@@ -176,7 +182,7 @@ LOCKTOPUS_OPTIONS: Final[tuple[tuple[tuple[str, ...], str, Callable[[str], Any],
     (("-p", "--port"), "PORT", port, "9009", "the port to listen on; 0 picks a free port"),
     (("--log-clients",), "YES|NO", _parse_yes_no, "no", "log each connection"),
     (("--log-locks",), "YES|NO", _parse_yes_no, "no", "log each lock"),
-    (("--stats-interval",), "SECONDS", whole, "0", "log lock statistics at this interval; 0 to disable"),
+    (("--stats-interval",), "SECONDS", non_negative_int, "0", "log lock statistics at this interval; 0 to disable"),
     (
         ("--default-abandon-timeout",),
         "MS",

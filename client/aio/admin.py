@@ -4,10 +4,10 @@ from functools import partial
 
 from ...core.wire.commands import KEEP, Operation
 from ...core.wire.results import NamespaceInfo, PinInfo, RegisterInfo, Result, SemaphoreInfo, SessionInfo
-from ...core.wire.validation import check
+from ...core.wire.validation import check_operation
 from .. import access, holders, operations
 from ..access import KeyRule
-from ..durations import Duration, ttl_milliseconds
+from ..durations import Duration, ttl_to_milliseconds
 from ..operations import (
     Events,
     Namespace,
@@ -21,8 +21,8 @@ from ..operations import (
     T,
     Transaction,
 )
-from ..plain import plain
-from ..resources import Name, path_of
+from ..plain import normalize
+from ..resources import Name, to_path
 from .connection import AsyncConnection
 
 
@@ -137,7 +137,7 @@ class AdminClient:
         True
         """
         lease = await self._run_steps(
-            holders.claim(self.namespace, path_of(name), plain(holder), ttl_milliseconds(duration), data)
+            holders.claim(self.namespace, to_path(name), normalize(holder), ttl_to_milliseconds(duration), data)
         )
         return lease.token
 
@@ -150,7 +150,7 @@ class AdminClient:
             NotHeldError: `holder` does not hold the lease.
         """
         lease = await self._run_steps(
-            holders.extend(self.namespace, path_of(name), plain(holder), ttl_milliseconds(duration))
+            holders.extend(self.namespace, to_path(name), normalize(holder), ttl_to_milliseconds(duration))
         )
         return lease.token
 
@@ -160,7 +160,7 @@ class AdminClient:
         Raises:
             NotHeldError: the name has another holder.
         """
-        return await self._run_steps(holders.revoke(self.namespace, path_of(name), plain(holder)))
+        return await self._run_steps(holders.revoke(self.namespace, to_path(name), normalize(holder)))
 
     async def check_holder(self, name: Name, holder: str) -> int:
         """Return the token of `holder`'s lease, like Juju's Token.Check.
@@ -168,7 +168,7 @@ class AdminClient:
         Raises:
             NotHeldError: `holder` does not hold the lease.
         """
-        lease = await self._run_steps(holders.check(self.namespace, path_of(name), plain(holder)))
+        lease = await self._run_steps(holders.check(self.namespace, to_path(name), normalize(holder)))
         return lease.token
 
     async def create_namespace(
@@ -301,7 +301,7 @@ class AdminClient:
         1
         """
         return await self._run_steps(
-            operations.purge_registers(self.namespace, path_of(name), below=below, version=version)
+            operations.purge_registers(self.namespace, to_path(name), below=below, version=version)
         )
 
     async def transact(self, transaction: Transaction) -> None:
@@ -367,15 +367,15 @@ class AdminClient:
 
     async def semaphores(self, *, all_namespaces: bool = False) -> list[Semaphore]:
         """Return the explicitly created semaphores in this namespace, or in all namespaces."""
-        namespace = operations.everywhere(self.namespace, all_namespaces=all_namespaces)
+        namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
         return await self._run_steps(
-            operations.list_records("semaphores", namespace, SemaphoreInfo, view=operations.semaphore)
+            operations.list_records("semaphores", namespace, SemaphoreInfo, view=operations.to_semaphore)
         )
 
     async def pins(self, *, all_namespaces: bool = False) -> list[Pinned]:
         """Return the pinned names and the entities that pin them, in this namespace or in all namespaces."""
-        namespace = operations.everywhere(self.namespace, all_namespaces=all_namespaces)
-        return await self._run_steps(operations.list_records("pins", namespace, PinInfo, view=operations.pinned))
+        namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
+        return await self._run_steps(operations.list_records("pins", namespace, PinInfo, view=operations.to_pinned))
 
     async def registers(self, *, all_namespaces: bool = False) -> list[RegisterView]:
         """Return the registers in this namespace, or in all namespaces, without their data.
@@ -387,15 +387,15 @@ class AdminClient:
         >>> run(example)
         True
         """
-        namespace = operations.everywhere(self.namespace, all_namespaces=all_namespaces)
+        namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
         return await self._run_steps(
-            operations.list_records("registers", namespace, RegisterInfo, view=operations.register)
+            operations.list_records("registers", namespace, RegisterInfo, view=operations.to_register_view)
         )
 
     async def namespaces(self) -> list[Namespace]:
         """Return all namespaces, including those that are in use but were never explicitly created."""
         return await self._run_steps(
-            operations.list_records("namespaces", "", NamespaceInfo, view=operations.namespace)
+            operations.list_records("namespaces", "", NamespaceInfo, view=operations.to_namespace)
         )
 
     async def sessions(self, *, all_namespaces: bool = False) -> list[Session]:
@@ -407,9 +407,9 @@ class AdminClient:
         >>> run(example)
         [1]
         """
-        namespace = operations.everywhere(self.namespace, all_namespaces=all_namespaces)
+        namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
         return await self._run_steps(
-            operations.list_records("sessions", namespace, SessionInfo, view=operations.session)
+            operations.list_records("sessions", namespace, SessionInfo, view=operations.to_session)
         )
 
     async def allow_key(
@@ -452,7 +452,9 @@ class AdminClient:
         [('ann', (KeyRight(right='hold', namespace='reports', path=('nightly',)),))]
         True []
         """
-        return await self._run(access.allow(name, key, right, namespace, under, (sessions, claims, requests, bytes)))
+        return await self._run(
+            access.allow_key(name, key, right, namespace, under, (sessions, claims, requests, bytes))
+        )
 
     async def revoke_key(
         self,
@@ -467,16 +469,16 @@ class AdminClient:
 
         The arguments are the same as for `allow_key`. Return False if there was no such key or right.
         """
-        return await self._run(access.revoke(name, key, right, namespace, under))
+        return await self._run(access.revoke_key(name, key, right, namespace, under))
 
     async def keys(self) -> list[KeyRule]:
         """Return the keys stored in the cluster, with their rights. Keys in the nodes' key files have all rights."""
-        return await self._run_steps(access.rules())
+        return await self._run_steps(access.list_rules())
 
     async def _execute(self, operation: Operation) -> Result:
         """Validate and send an operation, and return its raw result."""
-        operation = plain(operation)
-        check(operation)
+        operation = normalize(operation)
+        check_operation(operation)
         result: Result = await self._connection.request(partial(self._connection.protocol.dispatch, operation))
         return result
 

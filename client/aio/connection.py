@@ -14,10 +14,10 @@ from ..clock import now_ms
 from ..errors import ClientClosed, LessorError
 from ..sansio.protocol import Protocol
 from ..sansio.records import AcquireResult, LeaseRecord, Terms
-from ..shared.callbacks import Callbacks, call
+from ..shared.callbacks import Callbacks, call_safely
 from ..shared.connection import CLOSE_TIMEOUT_MS, BaseConnection, Starter
 from ..shared.process import check_fork, finalize, leave_to_parent
-from ..shared.process_exit import END_TIMEOUT_MS, end_at_exit
+from ..shared.process_exit import SHUTDOWN_TIMEOUT_MS, register_worker_finalizer
 from ..shared.waiting import Wait
 from .engine import LoopEngine
 from .loop import call_soon, check_not_trio, is_current_loop, running_loop
@@ -48,7 +48,7 @@ class AsyncConnection(BaseConnection):
 
     async def request(self, start: Starter[R, object]) -> R:
         """Start a request, and return its result or raise its error."""
-        engine = self._running()
+        engine = self._ensure_engine()
         future: asyncio.Future[R | LessorError] = engine.loop.create_future()
         self._protocol.now_ms = now_ms()
         start(on_done=partial(_resolve, future), deadline_ms=self.request_deadline_ms())
@@ -65,7 +65,7 @@ class AsyncConnection(BaseConnection):
             convert: turns the result into the return value.
             on_abandon: called with the handle from `start` if this call or `convert` raises, such as on cancellation.
         """
-        engine = self._running()
+        engine = self._ensure_engine()
         future: asyncio.Future[R | LessorError] = engine.loop.create_future()
         self._protocol.now_ms = now_ms()
         handle = start(on_done=partial(_resolve, future), deadline_ms=self.request_deadline_ms())
@@ -85,22 +85,22 @@ class AsyncConnection(BaseConnection):
         start = partial(self._start_acquire, claim, terms, wait or Wait())
         return await self.request_leases(start, convert=convert, on_abandon=Wait.abandon)
 
-    def do(self, step: Callable[[], object]) -> None:
-        super().do(step)
+    def run_step(self, step: Callable[[], object]) -> None:
+        super().run_step(step)
         if self._engine is not None:
             self._engine.wake()
 
-    def tell(self, step: Callable[[], object]) -> None:
+    def run_soon(self, step: Callable[[], object]) -> None:
         """Run a protocol step in the event loop without waiting for it. Thread-safe."""
         if self._engine is None or is_current_loop(self._engine.loop):
-            self.do(step)
+            self.run_step(step)
         else:
-            call_soon(self._engine.loop, lambda: self.do(step))
+            call_soon(self._engine.loop, lambda: self.run_step(step))
 
     def release_in_background(self, record: LeaseRecord) -> None:
         """Release a lease in the background, unless it has already ended. Thread-safe."""
         protocol = self.protocol
-        self.tell(lambda: protocol.give_back(record))
+        self.run_soon(lambda: protocol.release_in_background(record))
 
     def release_on_collect(self, owner: object, record: LeaseRecord) -> None:
         """Do nothing. Only threads can be interrupted in a way that skips `__exit__`."""
@@ -114,7 +114,7 @@ class AsyncConnection(BaseConnection):
 
     def _run_callbacks(self, callbacks: Iterator[Callable[[], object]]) -> None:
         for callback in callbacks:
-            result = call(callback)
+            result = call_safely(callback)
             # A future is already running, and a plain callback that returns one does not expect it to be awaited.
             if inspect.isawaitable(result) and not asyncio.isfuture(result):
                 task = asyncio.ensure_future(result)
@@ -125,7 +125,7 @@ class AsyncConnection(BaseConnection):
     def _callback_done(self, remaining: Iterator[Callable[[], object]], task: "asyncio.Future[object]") -> None:
         self._callback_tasks.discard(task)
         if not task.cancelled():
-            call(task.result)  # logs the exception, if any
+            call_safely(task.result)  # logs the exception, if any
         self._run_callbacks(remaining)
 
     def make_event(self) -> asyncio.Event:
@@ -161,23 +161,23 @@ class AsyncConnection(BaseConnection):
         engine.retire(CLOSE_TIMEOUT_MS)
         await running_loop().run_in_executor(None, engine.join, CLOSE_TIMEOUT_MS / 1000)
 
-    def begin_end(self) -> None:
+    def begin_shutdown(self) -> None:
         """Start shutting down because the interpreter is exiting."""
         if self._engine is not None:
-            self._engine.retire(END_TIMEOUT_MS)
+            self._engine.retire(SHUTDOWN_TIMEOUT_MS)
 
-    def wait_end(self, timeout_ms: int) -> None:
+    def wait_shutdown(self, timeout_ms: int) -> None:
         """Wait up to `timeout_ms` for the shutdown to finish."""
         if self._engine is not None and not is_current_loop(self._engine.loop):
             self._engine.join(timeout_ms / 1000)
 
-    def _running(self) -> LoopEngine:
+    def _ensure_engine(self) -> LoopEngine:
         self.check_open()
         if self._current_engine is None:
             self.protocol.now_ms = now_ms()
             self._current_engine = LoopEngine(self.protocol)
-            self._finalizer = finalize(self, partial(self._current_engine.retire, END_TIMEOUT_MS))
-            end_at_exit()
+            self._finalizer = finalize(self, partial(self._current_engine.retire, SHUTDOWN_TIMEOUT_MS))
+            register_worker_finalizer()
         elif self._current_engine.loop is not running_loop():
             raise ClientClosed("this client belongs to another event loop; create a new client in this one")
         return self._current_engine
@@ -221,7 +221,7 @@ async def _stop_after(ended: "asyncio.Future[None]", engine: LoopEngine) -> None
             await asyncio.shield(ended)
     if not engine.ended:  # otherwise a shutdown thread has taken over the protocol
         engine.stop()
-        engine.protocol.end_calls()
+        engine.protocol.fail_pending_calls()
 
 
 def _resolve(future: "asyncio.Future[T]", result: T) -> None:

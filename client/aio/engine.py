@@ -16,8 +16,8 @@ from .. import clock
 from ..errors import Unavailable
 from ..sansio.protocol import Protocol
 from ..shared import green
-from ..shared.process_exit import has_ended, wait_at_exit
-from ..shared.sockets import FAIL_AGAIN_S, Pump
+from ..shared.process_exit import forget_engine, wait_at_exit
+from ..shared.sockets import FAILURE_RETRY_S, Pump
 from .loop import ReaderSet, call_soon, is_current_loop, running_loop
 
 log = logging.getLogger(__name__)
@@ -127,14 +127,14 @@ class LoopEngine:
         try:
             self.end_session(timeout_ms)
             self._pump.run(lambda: self._session_ended, timeout_ms)
-            self.protocol.end_calls()
+            self.protocol.fail_pending_calls()
         except Exception:
             log.exception("client shutdown failed")
         finally:
             if (context := self._pump.close()) is not None:
                 sockets.end_context(context)
             self._stopped.set()
-            has_ended(self)
+            forget_engine(self)
 
     def _run_scheduled_turn(self) -> None:
         self._turn_scheduled = False
@@ -149,7 +149,7 @@ class LoopEngine:
             return
         self._in_turn = True
         try:
-            self._take_turn()
+            self._process_io()
         except (KeyboardInterrupt, SystemExit):
             self._pump.signal(self._pump.descriptors)  # the turn may have consumed their signals
             self.wake()
@@ -171,12 +171,12 @@ class LoopEngine:
             self.stop()
             self.protocol.fail_all(unavailable)
         except MemoryError:
-            self.loop.call_later(FAIL_AGAIN_S, self._fail, error)
+            self.loop.call_later(FAILURE_RETRY_S, self._fail, error)
 
-    def _take_turn(self) -> None:
+    def _process_io(self) -> None:
         unsent = self._pump.send(self._pump.step(self._pump.receive()))
         for packet in unsent:
-            self.protocol.not_sent(packet)
+            self.protocol.handle_send_failure(packet)
         if self.ended:
             return
         if unsent or self._pump.signalled:

@@ -14,11 +14,11 @@ from ..durations import Duration
 from ..errors import AcquireTimeout, BadRequest, ClientClosed, LockMisused, ServiceBusy, Unavailable
 from ..resources import format_resources
 from ..shared.acquire_options import AcquireOptions
-from ..shared.functions import check_decorated, finished
-from ..shared.lease import gone
+from ..shared.functions import check_decorated, ensure_finished
+from ..shared.lease import was_released
 from ..shared.process import pickling_error
 from ..shared.waiting import Wait
-from ..shared.with_statement import Place, With, entering, for_each_with
+from ..shared.with_statement import CallSite, WithStatement, current_statement, pass_statement
 from .connection import AsyncConnection
 from .lease import Lease
 from .scope import CancelScope
@@ -38,13 +38,13 @@ class AcquireFunction(Protocol):
     ) -> Lease: ...
 
 
-class Entered:
+class Acquisition:
     """One acquisition of a lock, by `acquire` or by an `async with` statement at `place`.
 
     In the latter case, the lease is released when this object is garbage collected.
     """
 
-    def __init__(self, place: Place | None = None, *, by_hand: bool = False) -> None:
+    def __init__(self, place: CallSite | None = None, *, by_hand: bool = False) -> None:
         self.task_id = current_task_id()
         self.place = place
         self.by_hand = by_hand  # `__aenter__` was called directly
@@ -72,7 +72,7 @@ class Entered:
     @property
     def is_releasable(self) -> bool:
         """Whether the lease still has to be released. It may have been lost."""
-        return self.is_active and bool(self._release_ticket) and not gone(self.lease)
+        return self.is_active and bool(self._release_ticket) and not was_released(self.lease)
 
     def claim_release(self) -> bool:
         """Atomically claim the right to release the lease. Only one caller gets True."""
@@ -82,11 +82,11 @@ class Entered:
             return False
         return True
 
-    def can_exit(self, this: With) -> bool:
+    def can_exit(self, this: WithStatement) -> bool:
         """Return whether no other `__aexit__` call has claimed this acquisition."""
         return not self._exit_claims or self._exit_claims[0] == id(this)
 
-    def take_end(self, this: With) -> bool:
+    def claim_exit(self, this: WithStatement) -> bool:
         """Atomically claim this acquisition for an `__aexit__` call. Only one caller gets True."""
         self._exit_claims.append(id(this))
         return self.can_exit(this)
@@ -135,7 +135,7 @@ class Lock:
         self._options = options
         self._wait_for_release = wait_for_release
         self._cancel_on_loss = cancel_on_loss  # asyncio only
-        self._acquisitions: list[Entered] = []
+        self._acquisitions: list[Acquisition] = []
         self._waits: list[Wait] = []
 
     def __repr__(self) -> str:
@@ -163,7 +163,7 @@ class Lock:
         @functools.wraps(function)
         async def wrapper(*args: P.args, **kwargs: P.kwargs) -> R:
             async with self:
-                return finished(function, await function(*args, **kwargs))
+                return ensure_finished(function, await function(*args, **kwargs))
 
         return wrapper
 
@@ -203,7 +203,7 @@ class Lock:
             raise BadRequest("cancel_on_loss needs `async with`: there is no block to cancel otherwise")
         options = self._options.with_timeout(blocking=blocking, timeout=timeout)
         self._check_self_deadlock(forever=options.wait_ms == FOREVER)
-        acquisition, wait = Entered(), Wait()
+        acquisition, wait = Acquisition(), Wait()
         try:
             await self._acquire_lease(acquisition, wait, options)
         except BaseException as error:
@@ -228,7 +228,7 @@ class Lock:
         """
         if wait is not None:
             check_flag("wait", wait)
-        acquisition: Entered | None = None
+        acquisition: Acquisition | None = None
         try:
             acquisition = self._find_for_release()
             while not acquisition.claim_release():  # lost the race to another thread
@@ -237,7 +237,7 @@ class Lock:
                 log.warning(
                     "%r was released while another caller is inside its `with` block, which now runs unlocked", self
                 )
-            lost = acquisition.lease._lost_before("it was released")  # noqa: SLF001 - package-private
+            lost = acquisition.lease._error_if_lost_before("it was released")  # noqa: SLF001 - package-private
             with suppress(Unavailable, ServiceBusy, ClientClosed):
                 await acquisition.lease.release(wait=self._wait_for_release if wait is None else wait)
         except BaseException:  # a signal handler may have raised before the release was sent
@@ -245,7 +245,7 @@ class Lock:
                 acquisition.lease._release_in_background()  # noqa: SLF001 - package-private
             raise
         finally:
-            self._forget()
+            self._prune()
         if lost is not None:
             raise lost
 
@@ -273,9 +273,9 @@ class Lock:
         >>> run(example)
         False
         """
-        waits = [wait for wait in list(self._waits) if not wait.over]
+        waits = [wait for wait in list(self._waits) if not wait.done]
         for wait in waits:
-            self._connection.tell(wait.cancel)
+            self._connection.run_soon(wait.cancel)
         return bool(waits)
 
     async def __aenter__(self) -> Lease:
@@ -286,12 +286,12 @@ class Lock:
             AcquireTimeout, Unavailable, ServiceBusy, BadRequest: see `Client.acquire`. The block does not run.
             AcquireCancelled: `cancel` was called while waiting.
         """
-        return await self._begin(*entering())
+        return await self._begin(*current_statement())
 
-    async def _begin(self, this: With, place: Place) -> Lease:
+    async def _begin(self, this: WithStatement, place: CallSite) -> Lease:
         self._check_self_deadlock(forever=self._options.wait_ms == FOREVER, scoped=True)
-        acquisition, wait = Entered(place, by_hand=this.by_hand), Wait()
-        this.begun = acquisition
+        acquisition, wait = Acquisition(place, by_hand=this.manual), Wait()
+        this.entry = acquisition
         try:
             lease = await self._acquire_lease(acquisition, wait, self._options)
             if self._cancel_on_loss:  # asyncio only
@@ -308,7 +308,7 @@ class Lock:
         _exc_type: type[BaseException] | None,
         error: BaseException | None,
         _traceback: TracebackType | None,
-        this: With,
+        this: WithStatement,
     ) -> None:
         """Release the lease.
 
@@ -322,30 +322,30 @@ class Lock:
                 acquisition.scope.exit(error)
             await acquisition.lease._exit_block(error, wait=self._wait_for_release)  # noqa: SLF001 - package-private
         except BaseException as failure:  # a signal handler may have raised before the release was sent
-            if this.begun is not None or not isinstance(failure, LockMisused):
+            if this.entry is not None or not isinstance(failure, LockMisused):
                 self._find_for_exit(this).abort()
-                self._forget()
+                self._prune()
             raise
         finally:
-            this.begun = None  # a direct caller may reuse the bound `__aexit__`
+            this.entry = None  # a direct caller may reuse the bound `__aexit__`
         acquisition.exited = True
-        self._forget()
+        self._prune()
 
-    __aexit__ = for_each_with(_end)
+    __aexit__ = pass_statement(_end)
 
-    async def _acquire_lease(self, acquisition: Entered, wait: Wait, options: AcquireOptions[Lease]) -> Lease:
+    async def _acquire_lease(self, acquisition: Acquisition, wait: Wait, options: AcquireOptions[Lease]) -> Lease:
         self._waits.append(wait)
         self._acquisitions.append(acquisition)
         lease = await self._acquire(options, on_acquired=acquisition.set_lease, wait=wait)
-        self._forget()
+        self._prune()
         return lease
 
-    def _abort(self, acquisition: Entered, wait: Wait) -> None:
-        wait.over = True
+    def _abort(self, acquisition: Acquisition, wait: Wait) -> None:
+        wait.done = True
         acquisition.abort()
-        self._forget()
+        self._prune()
 
-    def _find_for_exit(self, this: With) -> Entered:
+    def _find_for_exit(self, this: WithStatement) -> Acquisition:
         """Return the acquisition that belongs to this `async with` statement.
 
         If `__aexit__` was called directly, match it to the current task's latest direct call of `__aenter__`, or
@@ -354,7 +354,7 @@ class Lock:
         Raises:
             LockMisused: there is no match, or the match is ambiguous.
         """
-        while this.begun is None:
+        while this.entry is None:
             candidates = [
                 entry
                 for entry in list(self._acquisitions)
@@ -368,12 +368,12 @@ class Lock:
                     "so nothing was released; use a separate lock object for each acquisition"
                 )
             match = (own or candidates)[-1]
-            if match.take_end(this):
-                this.begun = match
-        acquisition: Entered = this.begun
+            if match.claim_exit(this):
+                this.entry = match
+        acquisition: Acquisition = this.entry
         return acquisition
 
-    def _find_for_release(self) -> Entered:
+    def _find_for_release(self) -> Acquisition:
         """Return the acquisition that `release` applies to, or raise LockMisused."""
         acquisition = self._latest()
         if acquisition is None:
@@ -381,7 +381,7 @@ class Lock:
             raise LockMisused(f"{name} was not acquired through this lock, or has already been released")
         return acquisition
 
-    def _latest(self) -> Entered | None:
+    def _latest(self) -> Acquisition | None:
         """Return the latest releasable acquisition. Prefer the current task's, then those made by `acquire`."""
         candidates = [entry for entry in list(self._acquisitions) if entry.is_releasable]
         own = [entry for entry in candidates if entry.task_id == current_task_id()]
@@ -401,22 +401,22 @@ class Lock:
             if not acquisition.lease.held:
                 if not acquisition.scoped and not scoped:
                     acquisition.abort()  # the lease was lost, and this task is starting over
-            elif exclusive and forever and not (scoped and acquisition.place and not acquisition.place.is_around()):
+            elif exclusive and forever and not (scoped and acquisition.place and not acquisition.place.is_on_stack()):
                 name = format_resources(self._options.resources)
                 raise LockMisused(
                     f"{name} is already held by the caller, which would wait forever; "
                     "release it first, or use client.reentrant_lock"
                 )
 
-    def _forget(self) -> None:
+    def _prune(self) -> None:
         # Remove items in place, because other threads may be appending concurrently.
         for acquisition in [entry for entry in self._acquisitions if entry.exited or _is_released(entry)]:
             with suppress(ValueError):
                 self._acquisitions.remove(acquisition)
-        for wait in [wait for wait in self._waits if wait.over]:
+        for wait in [wait for wait in self._waits if wait.done]:
             with suppress(ValueError):
                 self._waits.remove(wait)
 
 
-def _is_released(acquisition: Entered) -> bool:
+def _is_released(acquisition: Acquisition) -> bool:
     return not acquisition.scoped and acquisition.is_active and not acquisition.is_releasable

@@ -102,11 +102,11 @@ class _PollingThread:
 
     def add(self, descriptor: int) -> None:
         self._descriptors.append(descriptor)
-        self._waker.ring()
+        self._waker.wake()
 
     def stop(self) -> None:
         self._stopped = True
-        self._waker.ring()
+        self._waker.wake()
 
     def _run(self) -> None:
         waker = self._waker.fileno()
@@ -128,4 +128,4 @@ class _PollingThread:
                 self._on_readable(*descriptors)
         finally:
             self._pending = False
-            self._waker.ring()
+            self._waker.wake()

@@ -22,7 +22,7 @@ class CancelScope:
         self._initial_cancelling = task.cancelling()
         self._cancelled = False
         self._exited = False
-        lease._tell_first(self._on_change)  # noqa: SLF001 - package-private
+        lease._add_hook(self._on_change)  # noqa: SLF001 - package-private
 
     def exit(self, error: BaseException | None) -> None:
         """Exit the scope, given the exception that ended the block, if any.

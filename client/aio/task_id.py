@@ -3,7 +3,7 @@
 import asyncio
 import weakref
 
-from ..shared.task_ids import numbers
+from ..shared.task_ids import task_id_counter
 from .loop import running_loop
 
 _task_ids: "weakref.WeakKeyDictionary[asyncio.Task[object], int]" = weakref.WeakKeyDictionary()
@@ -16,5 +16,5 @@ def current_task_id() -> int:
         return 0
     task_id = _task_ids.get(task)
     if task_id is None:
-        task_id = _task_ids[task] = next(numbers)
+        task_id = _task_ids[task] = next(task_id_counter)
     return task_id

@@ -6,13 +6,13 @@ import weakref
 from types import TracebackType
 from typing import Any, Self
 
-from ...core.wire.validation import check
+from ...core.wire.validation import check_operation
 from ...transport import sockets
 from ..clock import now_ms
-from ..durations import Duration, milliseconds
+from ..durations import Duration, to_milliseconds
 from ..errors import ClientClosed, LessorError, ServiceBusy, Unavailable
 from ..sansio.requests import ResultCallback
-from ..sansio.watch import READ_S, RETRY_S, WatchEvent, WatchState
+from ..sansio.watch import MIN_REQUEST_TIMEOUT_S, RETRY_S, WatchEvent, WatchState
 from ..shared.feed import Feed
 from ..shared.process import check_fork, finalize, leave_to_parent, register_fork_reset
 from .connection import AsyncConnection
@@ -41,7 +41,7 @@ class Watch:
         self._wakeup = asyncio.Event()
         self._read_lock = asyncio.Lock()
         self._finalizer: weakref.finalize[..., Any] | None = None
-        self._look_at = 0.0
+        self._next_poll_at = 0.0
         register_fork_reset(self, reset=Watch._reset_after_fork)
 
     def __repr__(self) -> str:
@@ -68,7 +68,7 @@ class Watch:
         """
         check_fork()
         now = running_loop().time()
-        deadline = None if timeout is None else now + milliseconds(timeout) / 1000
+        deadline = None if timeout is None else now + to_milliseconds(timeout) / 1000
         async with self._read_lock:
             try:
                 return await self._next(deadline)
@@ -125,7 +125,7 @@ class Watch:
         async with self._read_lock:
             try:
                 self._open()
-                if not self._state.begun:
+                if not self._state.has_started:
                     await self._poll()
             except _Closed:
                 pass  # closed concurrently
@@ -140,12 +140,12 @@ class Watch:
         feed = self._open()
         loop = asyncio.get_running_loop()
         while True:
-            event = self._state.next()
+            event = self._state.pop_event()
             if event is not None:
                 return event
             if self._closed:
                 raise self._close_error or _Closed
-            if self._state.due:
+            if self._state.is_poll_due:
                 try:
                     await self._poll(deadline)
                 except (Unavailable, ServiceBusy):
@@ -155,30 +155,30 @@ class Watch:
                 continue
             if deadline is not None and loop.time() >= deadline:
                 return None
-            await self._wait_for_feed(feed, min(self._look_at, deadline or self._look_at))
+            await self._wait_for_feed(feed, min(self._next_poll_at, deadline or self._next_poll_at))
             if not self._closed:
                 feed.read(self._state)
-            if loop.time() >= self._look_at:
-                self._state.look()
+            if loop.time() >= self._next_poll_at:
+                self._state.request_poll()
 
     async def _poll(self, deadline: float | None = None) -> None:
         request = self._state.next_request()
-        check(request.operation)
+        check_operation(request.operation)
 
         def start(*, on_done: ResultCallback, deadline_ms: int) -> None:
             self._interrupt = on_done
             if deadline is not None:
-                remaining_s = max(READ_S, deadline - asyncio.get_running_loop().time())
+                remaining_s = max(MIN_REQUEST_TIMEOUT_S, deadline - asyncio.get_running_loop().time())
                 deadline_ms = min(deadline_ms, now_ms() + int(1000 * remaining_s))
             self._connection.protocol.call(request.operation, on_done=on_done, deadline_ms=deadline_ms)
 
         try:
-            self._state.take(request.parse(await self._connection.request(start)))
+            self._state.handle_page(request.parse(await self._connection.request(start)))
         except _Closed:
             raise (self._close_error or _Closed()) from None
         finally:
             self._interrupt = None
-        self._look_at = asyncio.get_running_loop().time() + self._state.look_after()
+        self._next_poll_at = asyncio.get_running_loop().time() + self._state.next_poll_interval()
 
     async def _wait_for_feed(self, feed: Feed, deadline: float) -> None:
         """Wait until the feed is readable or the deadline passes. No other method polls its descriptor."""

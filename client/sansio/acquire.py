@@ -12,12 +12,12 @@ from dataclasses import replace
 from ...core import limits
 from ...core.errors import LessorError
 from ...core.wire.commands import FOREVER, Cancel, Claim, Ping
-from ...core.wire.reasons import in_words
+from ...core.wire.reasons import format_reason
 from ...core.wire.resources import OBSERVE
-from ...core.wire.results import FREE, GONE, HELD, Cancelled, ClaimStatus, Pong
+from ...core.wire.results import FREE_REASON, GONE, HELD, Cancelled, ClaimStatus, Pong
 from ..errors import AcquireTimeout, ClientClosed, Unavailable, to_error
 from ..states import LeaseState, Loss
-from .held_leases import Leases
+from .held_leases import HeldLeases
 from .records import Acquire, AcquireCallback, AcquireResult, Terms, Waiting, record_from_grant
 from .requests import Callback, RequestTable, ResultOrError, ignore_result
 from .session import CLOSED, SessionManager
@@ -26,11 +26,11 @@ WITHDRAW_GRACE_MS = 500
 """How long a timed-out acquire waits for its withdrawal to be confirmed, so that its error can be definite."""
 
 
-class Acquires:
+class AcquireTable:
     """The pending acquires of one client."""
 
     def __init__(
-        self, requests: RequestTable, session: SessionManager, leases: Leases, *, on_doubt: Callable[[int], None]
+        self, requests: RequestTable, session: SessionManager, leases: HeldLeases, *, on_doubt: Callable[[int], None]
     ) -> None:
         """`on_doubt` is called with each waiting claim whose state may be stale, and should be polled soon."""
         self.waiting: dict[int, Acquire] = {}  # queued acquires, by claim number
@@ -41,7 +41,7 @@ class Acquires:
         self._pending: dict[int, Acquire] = {}
         self._max_unknown_claim = 0  # the highest claim number reported while it was not in `waiting`
 
-    def every(self) -> list[Acquire]:
+    def list_pending(self) -> list[Acquire]:
         """Return all pending acquires."""
         return list(self._pending.values())
 
@@ -92,7 +92,7 @@ class Acquires:
 
     def tick(self) -> None:
         """Time out the acquires that have reached their deadline."""
-        for acquire in self.every():
+        for acquire in self.list_pending():
             if acquire.deadline_ms is not None and self._requests.now_ms >= acquire.deadline_ms:
                 self._time_out(acquire)
 
@@ -104,7 +104,7 @@ class Acquires:
 
     def close(self, deadline_ms: int) -> None:
         """Fail every acquire because the client is closing. Closing the session withdraws their claims."""
-        for acquire in self.every():
+        for acquire in self.list_pending():
             if acquire.call is not None and not (acquire.call.number and acquire.call.indefinite):
                 self._session.forget(acquire.call)
             if acquire.claim and acquire.operation.detached:
@@ -116,7 +116,7 @@ class Acquires:
             self._finish(acquire, ClientClosed(CLOSED, indefinite=indefinite))
 
     def fail(self, error: LessorError) -> None:
-        for acquire in self.every():
+        for acquire in self.list_pending():
             self._finish(acquire, error)
 
     def on_session_ended(self) -> None:
@@ -126,7 +126,9 @@ class Acquires:
             if acquire.claim or maybe_executed:
                 acquire.may_have_orphan = True  # a ttl (its own or the namespace's) or a pin keeps a grant alive
             if acquire.token:
-                self._session.give_back(acquire.token)  # it outlived the session and would block the new claim
+                self._session.release_in_background(
+                    acquire.token
+                )  # it outlived the session and would block the new claim
                 acquire.token = 0
 
     def on_cluster_replaced(self) -> None:
@@ -160,7 +162,7 @@ class Acquires:
         if isinstance(result, ClaimStatus):
             if result.phase == GONE:
                 # Only observers get here: either the name is free, or the claim was not allowed to wait.
-                self._finish(acquire, replace(result, why=in_words(result)))
+                self._finish(acquire, replace(result, reason=format_reason(result)))
             elif acquire.finished or acquire.withdrawing:
                 self._withdraw_claim(acquire, result.claim)
             elif result.phase == HELD:
@@ -169,7 +171,9 @@ class Acquires:
                 acquire.claim = result.claim
                 acquire.waiters_ahead = result.waiters_ahead
                 self.waiting[result.claim] = acquire
-                if result.claim <= self._max_unknown_claim or (acquire.call is not None and acquire.call.left > 1):
+                if result.claim <= self._max_unknown_claim or (
+                    acquire.call is not None and acquire.call.copies_sent > 1
+                ):
                     # The claim may have been granted since this response was produced: the notice overtook it, or was
                     # lost with the old leader while a retry got the cached response.
                     self._on_doubt(result.claim)
@@ -194,7 +198,7 @@ class Acquires:
             if acquire.is_observer and not acquire.withdrawing:
                 # The session is alive and the claim has no timeout, so the name must have become free, even if the
                 # notice that said so was lost.
-                self._finish(acquire, replace(status, why=FREE))
+                self._finish(acquire, replace(status, reason=FREE_REASON))
             elif acquire.withdrawing or (
                 acquire.deadline_ms is not None and self._requests.now_ms >= acquire.deadline_ms
             ):
@@ -235,7 +239,7 @@ class Acquires:
             # The grant arrived too late to be used: release it and queue again.
             self._leases.end(lease, LeaseState.LOST, "it expired before the client learned of the grant", Loss.EXPIRED)
             acquire.may_have_orphan = True
-            self._session.give_back(lease.token)
+            self._session.release_in_background(lease.token)
             self._enqueue(acquire)
 
     def _time_out(self, acquire: Acquire) -> None:
@@ -251,7 +255,7 @@ class Acquires:
             indefinite = call.indefinite or acquire.may_have_orphan
             self._finish(
                 acquire,
-                Unavailable(f"{_format_name(acquire)}: {self._session.delay_reason(call)}", indefinite=indefinite),
+                Unavailable(f"{_format_name(acquire)}: {self._session.explain_delay(call)}", indefinite=indefinite),
             )
         self._withdraw(acquire)
 

@@ -20,7 +20,7 @@ from ...core.wire.requests import Announce
 UNKNOWN_KIND: Final = "unknown kind of message"
 """The reason with which a node of the first release rejects an `Announce`. No other client message causes it."""
 
-UNNAMED_MAX: Final = 30
+UNIDENTIFIED_MAX: Final = 30
 """The number of consecutive unidentified responses that shows that the cluster has no identity.
 
 A node remembers a limited number of clients, and may forget this one before it responds. A whole burst of responses
@@ -40,7 +40,7 @@ class Verdict(enum.Enum):
 OURS: Final = Verdict.OURS
 
 
-class Origin:
+class ClusterTracker:
     """Tracks the identity of the cluster, and which nodes have received the announcement."""
 
     def __init__(self) -> None:
@@ -49,11 +49,11 @@ class Origin:
         self._counted_at_ms = -1  # when the last of them arrived
         self._announced: set[str] = set()
 
-    def greeting(self, endpoint: str) -> list[Announce]:
+    def get_announcements(self, endpoint: str) -> list[Announce]:
         """Return the messages to prepend to the next packet for this endpoint."""
         return [] if endpoint in self._announced else [Announce(versions.LATEST)]
 
-    def told(self, endpoint: str) -> None:
+    def mark_announced(self, endpoint: str) -> None:
         """Record that a node has received the announcement, or does not support it."""
         self._announced.add(endpoint)
 
@@ -61,7 +61,7 @@ class Origin:
         """Repeat the announcement: the connection may be new, or the node may have forgotten this client."""
         self._announced.discard(endpoint)
 
-    def judge(
+    def classify(
         self, cluster: int, clock_ms: int, *, min_clock_ms: int, sent_ms: int, now_ms: int, announced: bool, leapt: bool
     ) -> Verdict:
         """Decide whether a response comes from the known cluster, and adopt the new identity if it has changed.
@@ -85,7 +85,7 @@ class Origin:
         elif self.cluster and not cluster:
             if announced and sent_ms > self._counted_at_ms:
                 self._unidentified, self._counted_at_ms = self._unidentified + 1, now_ms
-            verdict = Verdict.REPLACED if self._unidentified >= UNNAMED_MAX else Verdict.UNSURE
+            verdict = Verdict.REPLACED if self._unidentified >= UNIDENTIFIED_MAX else Verdict.UNSURE
         elif not self.cluster and leapt:
             verdict = Verdict.REPLACED  # without the leap, it could be the same cluster with a new identity
         else:
@@ -113,14 +113,14 @@ class LeaderLocator:
         """Return whether the user configured this endpoint."""
         return endpoint in self._configured
 
-    def of_leader(
+    def locate(
         self,
         leader: int,
         advertised: str,
         source: str,
         *,
         is_broken: Callable[[str], bool],
-        is_silent: Callable[[str], bool] = lambda _: False,
+        is_unresponsive: Callable[[str], bool] = lambda _: False,
     ) -> str:
         """Return the endpoint to try next, after the node at `source` redirected to `leader` at `advertised`.
 
@@ -144,14 +144,14 @@ class LeaderLocator:
         if not candidates:
             self._excluded.clear()  # if this fails too, start over with the configured endpoints
             candidates = [advertised]
-        self._candidate = min(candidates, key=is_silent)  # ties go to the first
+        self._candidate = min(candidates, key=is_unresponsive)  # ties go to the first
         return self._candidate
 
-    def silent(self, endpoint: str) -> None:
+    def exclude(self, endpoint: str) -> None:
         """Skip `endpoint` in the current search for the leader until the others have been tried."""
         self._excluded.add(endpoint)
 
-    def answered(self, endpoint: str) -> None:
+    def confirm(self, endpoint: str) -> None:
         """Record that the node at `endpoint` is the leader.
 
         If the search was trying a different endpoint, this is another node that was elected in the meantime.

@@ -19,13 +19,13 @@ from ...core.wire.commands import (
 from ...core.wire.results import Declined, Done, NotHeld, Released, Transacted
 from ..errors import Unavailable
 from ..states import Loss
-from .held_leases import Leases
+from .held_leases import HeldLeases
 from .requests import RequestTable, ResultCallback, ResultOrError
 from .session import SessionManager
 
 
 class Dispatcher:
-    def __init__(self, requests: RequestTable, session: SessionManager, leases: Leases) -> None:
+    def __init__(self, requests: RequestTable, session: SessionManager, leases: HeldLeases) -> None:
         self._requests = requests
         self._session = session
         self._leases = leases
@@ -59,7 +59,11 @@ class Dispatcher:
             on_done(result)
 
         lease = self._leases.find(operation.token)
-        if lease is None and not isinstance(operation, Validate) and (conflict := self._requests.probes.conflict()):
+        if (
+            lease is None
+            and not isinstance(operation, Validate)
+            and (conflict := self._requests.probes.find_conflict())
+        ):
             on_done(Unavailable(conflict, indefinite=False))  # the token may be from either cluster
         elif lease is not None and isinstance(operation, Release):
             self._leases.release(lease, on_done=on_done, deadline_ms=deadline_ms)
@@ -79,7 +83,7 @@ class Dispatcher:
             if not no_effect and not isinstance(result, Transacted | Released | Done):
                 for lease in leases:
                     if lease.loss is not Loss.REPLACED:
-                        self._session.give_back(lease.token)
+                        self._session.release_in_background(lease.token)
             if isinstance(operation, Transact) and isinstance(result, Transacted):
                 for step, step_result in zip(operation.steps, result.results, strict=False):
                     if isinstance(step, Renew):

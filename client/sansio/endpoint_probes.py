@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from ...core.wire import versions
-from ...core.wire.requests import Announce, StatusAnswer, StatusRequest
+from ...core.wire.requests import Announce, StatusRequest, StatusResponse
 from ...transport.packets import encode_packet
-from ...transport.resolver import literal
+from ...transport.resolver import is_ip_literal
 
 CONNECT_WAIT_MS: Final = 200
 """How long requests wait for an unconnected endpoint. It is measured from the first response of another endpoint, so it
@@ -61,7 +61,7 @@ class EndpointProbes:
 
     # --- results -----------------------------------------------------------------------------------------------------
 
-    def conflict(self) -> str:
+    def find_conflict(self) -> str:
         """Return the error message if two endpoints belong to different clusters, otherwise ""."""
         if len(self._identities) < 2 or len(set(self._identities.values())) < 2:
             return ""
@@ -72,12 +72,12 @@ class EndpointProbes:
             "only the endpoints of one cluster, or stop the other cluster's nodes (`lessor doctor` lists them)"
         )
 
-    def agree(self, now_ms: int) -> bool:
+    def can_send(self, now_ms: int) -> bool:
         """Return whether new requests may be sent: there is no conflict, and no probe is worth waiting for."""
-        return self.idle or (now_ms >= self._wait_until_ms() and not self.conflict())
+        return self.is_idle or (now_ms >= self._wait_until_ms() and not self.find_conflict())
 
     @property
-    def idle(self) -> bool:
+    def is_idle(self) -> bool:
         """Whether there is nothing to probe or compare, which is the usual case."""
         return self._round_at_ms is None and not self._probes and len(self._identities) < 2
 
@@ -107,14 +107,14 @@ class EndpointProbes:
         if self._enabled and not self._last_number:
             self._begin_round(now_ms)
 
-    def connected(self, endpoint: str, now_ms: int) -> None:
+    def handle_connect(self, endpoint: str, now_ms: int) -> None:
         """Probe a new connection."""
         self._identities.pop(endpoint, None)
         if self._enabled and endpoint in self._configured:
             self._connected.add(endpoint)
             self._probe(endpoint, now_ms)
 
-    def disconnected(self, endpoint: str) -> None:
+    def handle_disconnect(self, endpoint: str) -> None:
         """Forget the identity of an endpoint, since the next connection may reach a different cluster."""
         self._identities.pop(endpoint, None)
         self._connected.discard(endpoint)
@@ -122,9 +122,9 @@ class EndpointProbes:
             self._probes.pop(endpoint, None)
         elif (probe := self._probes.get(endpoint)) is not None:
             probe.connected_at_ms = None
-            probe.refused = literal(endpoint)  # a host name may have other addresses
+            probe.refused = is_ip_literal(endpoint)  # a host name may have other addresses
 
-    def not_sent(self, endpoint: str, now_ms: int) -> None:
+    def handle_send_failure(self, endpoint: str, now_ms: int) -> None:
         """Retry a probe that could not be sent, since a host's other addresses are tried only when the client sends."""
         self._identities.pop(endpoint, None)
         if self._round_at_ms is None and endpoint not in self._connected:
@@ -137,7 +137,7 @@ class EndpointProbes:
         self._used.add(endpoint)
         self._probe_only.pop(endpoint, None)
 
-    def status(self, endpoint: str, status: StatusAnswer, cluster: int, now_ms: int) -> None:
+    def handle_status(self, endpoint: str, status: StatusResponse, cluster: int, now_ms: int) -> None:
         """Handle the response to a probe. `cluster` is the one that has served the client's requests so far."""
         probe = self._probes.get(endpoint)
         if probe is not None and probe.number == status.number:  # otherwise it is from an earlier connection
@@ -150,7 +150,7 @@ class EndpointProbes:
             return
         if identity and identity != self._identities.get(endpoint):
             unexpected = {cluster, *self._identities.values()} - {0, identity}
-            if unexpected and self._round_at_ms is None and not self.conflict():
+            if unexpected and self._round_at_ms is None and not self.find_conflict():
                 self._begin_round(now_ms)
             self._identities[endpoint] = identity
         if self._round_at_ms is not None and self._responded_at_ms is None:
@@ -174,7 +174,7 @@ class EndpointProbes:
         if self._responded_at_ms is not None and (not self._probes or now_ms >= self._responded_at_ms + ROUND_MS):
             self._round_at_ms = self._responded_at_ms = None
             self._probes.clear()
-        if self._round_at_ms is None and self.conflict():  # sending is the fastest way to detect a dead connection
+        if self._round_at_ms is None and self.find_conflict():  # sending is the fastest way to detect a dead connection
             for endpoint in self._identities:
                 if endpoint not in self._probes:
                     self._probe(endpoint, now_ms + REPEAT_MS)
@@ -192,12 +192,12 @@ class EndpointProbes:
 
         Unless they are closed, every follower keeps a connection for each of the leader's clients.
         """
-        if not self._probe_only or self._round_at_ms is not None or self.conflict():
+        if not self._probe_only or self._round_at_ms is not None or self.find_conflict():
             return []
         unused = [endpoint for endpoint in self._probe_only if endpoint != target]
         for endpoint in unused:
             del self._probe_only[endpoint]
-            self.disconnected(endpoint)
+            self.handle_disconnect(endpoint)
         return unused
 
     def wake_at_ms(self, now_ms: int) -> int | None:

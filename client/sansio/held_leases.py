@@ -13,8 +13,17 @@ from typing import Final
 from ...core.wire import causes
 from ...core.wire.commands import Cancel, Release, Renew
 from ...core.wire.events import KINDS
-from ...core.wire.reasons import in_words
-from ...core.wire.results import HELD_LONG, OVERDUE, TAKEN_OVER, Cancelled, ClaimPhase, ClaimStatus, NotHeld, Renewed
+from ...core.wire.reasons import format_reason
+from ...core.wire.results import (
+    MAX_HOLD_REASON,
+    TAKEN_OVER_REASON,
+    UNPINNED_REASON,
+    Cancelled,
+    ClaimPhase,
+    ClaimStatus,
+    NotHeld,
+    Renewed,
+)
 from ..states import LeaseState, Loss
 from .records import LeaseRecord
 from .requests import RequestTable, ResultCallback, ResultOrError, ignore_result
@@ -45,28 +54,28 @@ RENEWAL_STEPS = 100
 """Renewals are aligned to multiples of the ttl divided by this, so that many leases share packets and log entries."""
 
 
-def why_gone(status: ClaimStatus | NotHeld) -> tuple[Loss, str]:
+def classify_loss(status: ClaimStatus | NotHeld) -> tuple[Loss, str]:
     """Return the kind of loss and the reason for a grant that the service has ended."""
     if not isinstance(status, ClaimStatus):
         return Loss.ENDED, NOT_HELD
     if not status.cause:
-        return _classify_v1_loss(status.why)
+        return _classify_v1_loss(status.reason)
     if status.cause not in LOSSES:
         return Loss.ENDED, NOT_HELD
-    overrides = {causes.EXPIRED: "it expired", causes.BROKEN: status.why or "no reason was given"}
-    return LOSSES[status.cause], overrides.get(status.cause) or in_words(status)
+    overrides = {causes.EXPIRED: "it expired", causes.BROKEN: status.reason or "no reason was given"}
+    return LOSSES[status.cause], overrides.get(status.cause) or format_reason(status)
 
 
 def _classify_v1_loss(reason: str) -> tuple[Loss, str]:
     """Classify a loss reported by a node of the first release, which sends text instead of a cause code."""
     if not reason or reason in KINDS:
         return (Loss.EXPIRED, "it expired") if reason == "expired" else (Loss.ENDED, NOT_HELD)
-    if reason in (HELD_LONG, OVERDUE):
-        return (Loss.MAX_HOLD if reason == HELD_LONG else Loss.EXPIRED), reason
-    return (Loss.TAKEN_OVER if reason.startswith(TAKEN_OVER) else Loss.BROKEN), reason
+    if reason in (MAX_HOLD_REASON, UNPINNED_REASON):
+        return (Loss.MAX_HOLD if reason == MAX_HOLD_REASON else Loss.EXPIRED), reason
+    return (Loss.TAKEN_OVER if reason.startswith(TAKEN_OVER_REASON) else Loss.BROKEN), reason
 
 
-class Leases:
+class HeldLeases:
     """The leases of one client, by token."""
 
     def __init__(self, requests: RequestTable, session: SessionManager, *, random: Callable[[], float]) -> None:
@@ -77,7 +86,7 @@ class Leases:
         self._in_doubt: dict[int, LeaseRecord] = {}
         self._suspended_at_ms = -1
 
-    def every(self) -> list[LeaseRecord]:
+    def list_all(self) -> list[LeaseRecord]:
         """Return all leases, including those in doubt."""
         return [*self.held.values(), *self._in_doubt.values()]
 
@@ -89,7 +98,7 @@ class Leases:
         """Return the tokens of the leases in a namespace, optionally only those on one path."""
         return [
             lease.token
-            for lease in self.every()
+            for lease in self.list_all()
             if lease.namespace == namespace
             and (path is None or any(resource.path == path for resource in lease.resources))
         ]
@@ -112,7 +121,7 @@ class Leases:
 
     def _granted_until_ms(self, lease: LeaseRecord) -> int:
         until_ms = self._requests.anchor.safe_until_ms(self.expires_at_ms(lease))
-        return until_ms if lease.kept_until is None else lease.kept_until(until_ms)
+        return until_ms if lease.keeper_deadline is None else lease.keeper_deadline(until_ms)
 
     def expires_at_ms(self, lease: LeaseRecord) -> int:
         """Return when a lease expires on the lease clock unless it is renewed."""
@@ -138,7 +147,7 @@ class Leases:
         # Compute the deadline only once: this runs for every lease on every tick.
         granted_ms = self._granted_until_ms(lease)
         wake_ms = _safe_until_ms(lease, granted_ms)
-        if lease.laid_down:
+        if lease.in_doubt:
             self._requests.wake_by(wake_ms)
             return
         if lease.state is LeaseState.HELD:
@@ -151,27 +160,27 @@ class Leases:
 
     def tick(self) -> None:
         """Report the leases that are past their deadline as lost, and update the jeopardy state of the others."""
-        for lease in self.every():
+        for lease in self.list_all():
             granted_ms = self._granted_until_ms(lease)
             if self._requests.now_ms >= _safe_until_ms(lease, granted_ms):
-                self._lose(lease)
-            elif not lease.laid_down:
+                self._expire(lease)
+            elif not lease.in_doubt:
                 self._update_jeopardy(lease, granted_ms)
 
-    def suspended(self) -> None:
+    def handle_suspend(self) -> None:
         """Handle the machine waking from suspend: renew the surviving leases immediately."""
         self._suspended_at_ms = self._requests.now_ms
         for lease in self.held.values():
             lease.renew_at_ms = min(lease.renew_at_ms, self._requests.now_ms)
         self._requests.wake_by(self._requests.now_ms)
 
-    def progress(self, lease: LeaseRecord) -> None:
+    def record_progress(self, lease: LeaseRecord) -> None:
         """Record progress in the work under a lease, which allows renewals to continue."""
         lease.progress_at_ms = self._requests.now_ms
-        if not lease.over:
+        if not lease.has_ended:
             self.schedule_wake(lease)
 
-    def gone(self, status: ClaimStatus) -> None:
+    def on_gone(self, status: ClaimStatus) -> None:
         """Handle a grant that the service has ended."""
         lease = self.find(status.token)
         if lease is not None:
@@ -182,7 +191,7 @@ class Leases:
         by_claim = {status.claim: status for status in statuses}
         for lease in polled:
             status = by_claim.get(lease.claim)
-            if status is None or lease.over:
+            if status is None or lease.has_ended:
                 continue
             if status.phase == ClaimPhase.GONE:
                 self._handle_gone(lease, status)
@@ -201,30 +210,30 @@ class Leases:
         self.schedule_wake(lease)
 
     def _handle_gone(self, lease: LeaseRecord, status: ClaimStatus | NotHeld) -> None:
-        if lease.laid_down and not (isinstance(status, ClaimStatus) and in_words(status)):
+        if lease.in_doubt and not (isinstance(status, ClaimStatus) and format_reason(status)):
             lease.reported_gone = True  # the response will show whether the pending request ended it
             return
         # Past the deadline, the local reason is more informative than the service's.
         expired = self._requests.now_ms >= self.safe_until_ms(lease)
-        loss, reason = self.why_over(lease, self._requests.now_ms) if expired else why_gone(status)
+        loss, reason = self.explain_expiry(lease, self._requests.now_ms) if expired else classify_loss(status)
         self.end(lease, LeaseState.LOST, reason, loss)
 
     def end(self, lease: LeaseRecord, state: LeaseState, reason: str, loss: Loss | None = None) -> None:
         """End a lease and notify its listener, unless it has already ended."""
-        if lease.over:
+        if lease.has_ended:
             return
         lease.reason, lease.loss = reason, loss
         for table in (self.held, self._in_doubt):
             if table.get(lease.token) is lease:
                 del table[lease.token]
-        _move(lease, state)
+        _set_state(lease, state)
 
-    def let_go(self, lease: LeaseRecord, reason: str) -> None:
+    def mark_released(self, lease: LeaseRecord, reason: str) -> None:
         """Mark a lease as released, or as lost if its deadline has already passed."""
         if self._requests.now_ms < self.safe_until_ms(lease):
             self.end(lease, LeaseState.RELEASED, reason)
         else:
-            loss, loss_reason = self.why_over(lease, self._requests.now_ms)
+            loss, loss_reason = self.explain_expiry(lease, self._requests.now_ms)
             self.end(lease, LeaseState.LOST, loss_reason, loss)
 
     def mark_in_doubt(self, tokens: Iterable[int]) -> list[LeaseRecord]:
@@ -233,7 +242,7 @@ class Leases:
         for token in dict.fromkeys(tokens):
             lease = self.held.pop(token, None) or self._in_doubt.get(token)
             if lease is not None:
-                lease.laid_down += 1
+                lease.in_doubt += 1
                 self._in_doubt[token] = lease
                 leases.append(lease)
                 self.schedule_wake(lease)
@@ -251,13 +260,13 @@ class Leases:
             break_reason: why they ended, if they were broken rather than released.
         """
         for lease in leases:
-            lease.laid_down -= 1
+            lease.in_doubt -= 1
             lease.reported_gone = lease.reported_gone or lease.token == missing_token
             if released and break_reason:
                 self.end(lease, LeaseState.LOST, break_reason, Loss.BROKEN)
             elif released:
                 self.end(lease, LeaseState.RELEASED, "released")
-            elif not lease.over and not lease.laid_down:  # another pending request may keep it in doubt
+            elif not lease.has_ended and not lease.in_doubt:  # another pending request may keep it in doubt
                 del self._in_doubt[lease.token]
                 self.held[lease.token] = lease
                 if lease.reported_gone:
@@ -266,8 +275,8 @@ class Leases:
                     self.schedule_wake(lease)
         self.tick()
 
-    def _lose(self, lease: LeaseRecord) -> None:
-        loss, reason = self.why_over(lease, self._requests.now_ms)
+    def _expire(self, lease: LeaseRecord) -> None:
+        loss, reason = self.explain_expiry(lease, self._requests.now_ms)
         self.end(lease, LeaseState.LOST, reason, loss)
         if lease.pinned and lease.ttl_ms:
             return  # the pin reserves the name, and the lease expires by itself once unpinned
@@ -275,7 +284,7 @@ class Leases:
             # If the lease clock was paused, the service still considers the lease held: indefinitely, if it has no ttl.
             self._release_lost(lease)
 
-    def why_over(self, lease: LeaseRecord, now_ms: int) -> tuple[Loss, str]:
+    def explain_expiry(self, lease: LeaseRecord, now_ms: int) -> tuple[Loss, str]:
         """Explain why a lease that is past its deadline at `now_ms` was not renewed in time."""
         at_hold_limit = lease.hold_limit_ms and now_ms >= self._requests.anchor.safe_until_ms(lease.hold_limit_ms)
         if at_hold_limit or (lease.hold_until_ms and now_ms >= lease.hold_until_ms):
@@ -294,27 +303,27 @@ class Leases:
     def _update_jeopardy(self, lease: LeaseRecord, granted_ms: int) -> None:
         """Move a lease into or out of jeopardy."""
         in_jeopardy = self._requests.now_ms >= self._jeopardy_from_ms(lease, granted_ms)
-        _move(lease, LeaseState.JEOPARDY if in_jeopardy else LeaseState.HELD)
+        _set_state(lease, LeaseState.JEOPARDY if in_jeopardy else LeaseState.HELD)
 
     # --- release -----------------------------------------------------------------------------------------------------
 
     def release(self, lease: LeaseRecord, *, on_done: ResultCallback, deadline_ms: int | None) -> None:
         """Release a lease. It counts as released at once; a failed request is retried in the background."""
-        if lease.over:
+        if lease.has_ended:
             self._release_ended(lease, on_done=on_done, deadline_ms=deadline_ms)
             return
 
         def done(result: ResultOrError) -> None:
             if isinstance(result, RETRYABLE):
                 result.indefinite = True  # because of the retry
-                self._session.give_back(lease.token)
+                self._session.release_in_background(lease.token)
             else:
                 self._session.confirm_release(lease.token)
             on_done(result)
 
         if lease.detached:
             self._session.expect_release(lease.token)
-        self.let_go(lease, "released")
+        self.mark_released(lease, "released")
         self._session.call(Release(lease.token), on_done=done, deadline_ms=deadline_ms)
 
     def _release_ended(self, lease: LeaseRecord, *, on_done: ResultCallback, deadline_ms: int | None) -> None:
@@ -333,13 +342,13 @@ class Leases:
         if self._session.owns(lease):
             self._session.cancel_claim(lease.claim)
         elif lease.loss is Loss.MAX_HOLD:
-            self._session.give_back(lease.token)
+            self._session.release_in_background(lease.token)
 
     def close(self, deadline_ms: int) -> None:
         """Release all but the detached leases. Only those from an earlier session need a request of their own."""
-        for lease in self.every():
+        for lease in self.list_all():
             if not lease.detached:
-                self.let_go(lease, "the client was closed")
+                self.mark_released(lease, "the client was closed")
                 if not self._session.owns(lease):
                     self._session.call(Release(lease.token), on_done=ignore_result, deadline_ms=deadline_ms)
 
@@ -354,7 +363,7 @@ class Leases:
     def _extend(self, lease: LeaseRecord, expires_at_ms: int) -> None:
         lease.expires_at_ms = max(lease.expires_at_ms, expires_at_ms)
         lease.renewed_ms = self._requests.now_ms
-        if not lease.over and not lease.laid_down and self._requests.now_ms < self.safe_until_ms(lease):
+        if not lease.has_ended and not lease.in_doubt and self._requests.now_ms < self.safe_until_ms(lease):
             self._update_jeopardy(lease, self._granted_until_ms(lease))
 
     def renew_due(self) -> None:
@@ -378,7 +387,7 @@ class Leases:
                 retry_ms = self._requests.now_ms + max(1, lease.ttl_ms // RENEWAL_RETRY_DIVISOR)
                 lease.renew_at_ms = min(lease.renew_at_ms, retry_ms)
             self.on_renew_result(lease, result)
-            if not lease.over:
+            if not lease.has_ended:
                 self.schedule_wake(lease)
 
         lease.renewing = True
@@ -395,7 +404,7 @@ def _safe_until_ms(lease: LeaseRecord, granted_ms: int) -> int:
     return min(granted_ms, lease.hold_until_ms) if lease.hold_until_ms else granted_ms
 
 
-def _move(lease: LeaseRecord, state: LeaseState) -> None:
+def _set_state(lease: LeaseRecord, state: LeaseState) -> None:
     if lease.state is not state:
         lease.state = state
         if lease.on_change is not None:

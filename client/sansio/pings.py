@@ -14,8 +14,8 @@ from ...core import limits
 from ...core.wire.causes import TAKEN_OVER
 from ...core.wire.commands import Ping, Validate
 from ...core.wire.results import ClaimPhase, ClaimStatus, Pong, Valid
-from .acquire import Acquires
-from .held_leases import Leases
+from .acquire import AcquireTable
+from .held_leases import HeldLeases
 from .records import LeaseRecord
 from .requests import Call, RequestTable, ResultCallback, ResultOrError
 from .session import SessionManager
@@ -26,11 +26,11 @@ FULL_PING_INTERVAL: Final = 10
 """An empty ping is batched with those of other clients and costs almost nothing; one that polls claims is not."""
 
 
-class Pings:
+class PingScheduler:
     """Decides when the next ping is due, and which claims it polls."""
 
     def __init__(
-        self, requests: RequestTable, session: SessionManager, acquires: Acquires, leases: Leases, *, auto: bool
+        self, requests: RequestTable, session: SessionManager, acquires: AcquireTable, leases: HeldLeases, *, auto: bool
     ) -> None:
         self.due_at_ms = 0
         self.in_flight = False
@@ -58,7 +58,7 @@ class Pings:
         self._stale = dict.fromkeys(self._acquires.waiting)
         self._expedite()
 
-    def doubt(self, claim: int) -> None:
+    def poll_soon(self, claim: int) -> None:
         """Poll a waiting claim soon, since its state may be stale."""
         self._stale[claim] = None
         self._expedite()
@@ -80,8 +80,8 @@ class Pings:
         self._count += 1
         is_full = self._count % FULL_PING_INTERVAL == 0
         held: list[LeaseRecord] = []
-        if is_full and self._requests.origin.cluster:
-            self._requests.origin.reannounce(self._requests.target)  # a node remembers a limited number of clients
+        if is_full and self._requests.tracker.cluster:
+            self._requests.tracker.reannounce(self._requests.target)  # a node remembers a limited number of clients
         if self._poll_held or is_full:
             held = self._next_held()
             self._poll_held = False
@@ -117,22 +117,24 @@ class Pings:
         self._leases.apply_polled(held, pong.claims)
 
     def _session_leases(self) -> list[LeaseRecord]:
-        return [lease for lease in self._leases.every() if lease.session == self._requests.session]
+        return [lease for lease in self._leases.list_all() if lease.session == self._requests.session]
 
     def _next_held(self) -> list[LeaseRecord]:
         return self._round_robin("held", self._session_leases(), limits.CLAIMS_PER_PING_MAX // 2)
 
     def _validate_outlived(self) -> None:
         """Validate the leases that outlived their session: the service sends no notices about them."""
-        outlived = [lease for lease in self._leases.every() if lease.session not in (0, self._requests.session)]
+        outlived = [lease for lease in self._leases.list_all() if lease.session not in (0, self._requests.session)]
         for lease in outlived[: limits.CLAIMS_PER_PING_MAX // 2]:
             self._requests.begin(Call(Validate(lease.token), on_done=self._on_validated))
 
     def _on_validated(self, result: ResultOrError) -> None:
         if isinstance(result, Valid) and result.claim.session not in (0, self._requests.session):
             info = result.claim
-            status = ClaimStatus(info.claim, ClaimPhase.GONE, info.token, 0, 0, cause=TAKEN_OVER, by=info.session)
-            self._leases.gone(status)
+            status = ClaimStatus(
+                info.claim, ClaimPhase.GONE, info.token, 0, 0, cause=TAKEN_OVER, taken_over_by=info.session
+            )
+            self._leases.on_gone(status)
 
     def _round_robin(self, cursor: str, items: Sequence[T], limit: int) -> list[T]:
         start = self._cursors[cursor] % len(items) if items else 0

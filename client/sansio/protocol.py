@@ -21,11 +21,11 @@ from ...transport.security.keys import Credentials
 from ..clock import Anchor
 from ..errors import SessionStolen, to_error
 from ..states import LeaseState, Loss
-from .acquire import Acquires
+from .acquire import AcquireTable
 from .cluster import Verdict
 from .dispatch import Dispatcher
-from .held_leases import Leases
-from .pings import Pings
+from .held_leases import HeldLeases
+from .pings import PingScheduler
 from .records import DEFAULT_TERMS, Acquire, AcquireCallback, LeaseRecord, Terms, Waiting
 from .requests import Call, Callback, Packet, RequestHooks, RequestTable, ResultCallback, ResultOrError, ignore_result
 from .session import CLOSED, Session, SessionManager, SessionTicket
@@ -86,9 +86,9 @@ class Protocol:
             on_opened=lambda: self._pings.schedule_next(),  # noqa: PLW0108 - created below
             on_attached=self._on_attached,
         )
-        self._leases = leases = Leases(requests, session, random=random)
-        self._acquires = Acquires(requests, session, leases, on_doubt=lambda claim: self._pings.doubt(claim))  # noqa: PLW0108 - created below
-        self._pings: Pings = Pings(requests, session, self._acquires, leases, auto=auto_ping)
+        self._leases = leases = HeldLeases(requests, session, random=random)
+        self._acquires = AcquireTable(requests, session, leases, on_doubt=lambda claim: self._pings.poll_soon(claim))  # noqa: PLW0108 - created below
+        self._pings: PingScheduler = PingScheduler(requests, session, self._acquires, leases, auto=auto_ping)
         self._dispatcher = Dispatcher(requests, session, leases)
         self._inherited: list[LeaseRecord] = []  # came with an attached session, and not yet recovered
         self.deferred_callbacks: list[Callable[[], None]] = []  # no thread was available; the engine retries them
@@ -159,7 +159,7 @@ class Protocol:
         else:
             self._acquires.withdraw(acquire)
 
-    def waiting(self, *, on_done: Callback[list[Waiting]], deadline_ms: int | None = None) -> None:
+    def list_waiting(self, *, on_done: Callback[list[Waiting]], deadline_ms: int | None = None) -> None:
         """List the waiting claims in order, with their current queue positions."""
         self._acquires.poll_positions(on_done=on_done, deadline_ms=deadline_ms)
 
@@ -169,9 +169,9 @@ class Protocol:
         """Release a lease. It counts as released at once; a failed request is retried in the background."""
         self._leases.release(lease, on_done=on_done, deadline_ms=deadline_ms)
 
-    def give_back(self, lease: LeaseRecord) -> None:
+    def release_in_background(self, lease: LeaseRecord) -> None:
         """Release a lease in the background, unless it has already ended."""
-        if not lease.over:
+        if not lease.has_ended:
             self.release(lease)
 
     def renew(
@@ -209,19 +209,19 @@ class Protocol:
         lease.auto_renew = terms.auto_renew
         self._leases.add(lease, terms.max_hold_ms, terms.progress_ms)
         if self.closed:
-            self._leases.let_go(lease, CLOSED)
+            self._leases.mark_released(lease, CLOSED)
 
-    def progress(self, lease: LeaseRecord) -> None:
+    def record_progress(self, lease: LeaseRecord) -> None:
         """Record that the work under a lease is progressing, so that the lease keeps being renewed."""
-        self._leases.progress(lease)
+        self._leases.record_progress(lease)
 
     def safe_until_ms(self, lease: LeaseRecord) -> int:
         """Return the deadline of a lease on the client's clock."""
         return self._leases.safe_until_ms(lease)
 
-    def why_over(self, lease: LeaseRecord, now_ms: int) -> tuple[Loss, str]:
+    def explain_expiry(self, lease: LeaseRecord, now_ms: int) -> tuple[Loss, str]:
         """Explain why a lease that is past its deadline at `now_ms` was not renewed in time."""
-        return self._leases.why_over(lease, now_ms)
+        return self._leases.explain_expiry(lease, now_ms)
 
     # --- the session -------------------------------------------------------------------------------------------------
 
@@ -248,7 +248,7 @@ class Protocol:
                 return
             if not recovery.abandoned:
                 recovery.leases, self._inherited = self._inherited, []
-            on_done([lease for lease in recovery.leases if not lease.over])
+            on_done([lease for lease in recovery.leases if not lease.has_ended])
 
         self.call(Ping(()), on_done=done, deadline_ms=deadline_ms)
         return recovery
@@ -276,10 +276,10 @@ class Protocol:
         self._session.fail_calls(error)
 
     def lose_all(self, reason: str, loss: Loss) -> None:
-        for lease in self._leases.every():
+        for lease in self._leases.list_all():
             self._leases.end(lease, LeaseState.LOST, reason, loss)
 
-    def end_calls(self) -> None:
+    def fail_pending_calls(self) -> None:
         """Fail every pending request with ClientClosed."""
         self._session.fail_calls()
 
@@ -290,24 +290,24 @@ class Protocol:
         self.now_ms = now_ms
         self._requests.receive(endpoint, frame)
 
-    def connected(self, endpoint: str, now_ms: int) -> None:
+    def handle_connect(self, endpoint: str, now_ms: int) -> None:
         """Handle a new connection: requests that could not be sent before are sent now."""
         self.now_ms = now_ms
-        self._requests.connected(endpoint)
+        self._requests.handle_connect(endpoint)
 
-    def disconnected(self, endpoint: str, now_ms: int, refusal: str = "") -> None:
+    def handle_disconnect(self, endpoint: str, now_ms: int, refusal: str = "") -> None:
         """Handle a broken or failed connection. `refusal` is why the node rejected it, if known."""
         self.now_ms = now_ms
-        self._requests.disconnected(endpoint, refusal)
+        self._requests.handle_disconnect(endpoint, refusal)
 
-    def not_sent(self, packet: Packet) -> None:
+    def handle_send_failure(self, packet: Packet) -> None:
         """Handle a packet that could not be sent: its requests definitely had no effect."""
-        self._requests.not_sent(packet)
+        self._requests.handle_send_failure(packet)
 
-    def suspended(self, now_ms: int) -> None:
+    def handle_suspend(self, now_ms: int) -> None:
         """Handle the machine waking from suspend."""
         self.now_ms = self._pings.due_at_ms = now_ms
-        self._leases.suspended()
+        self._leases.handle_suspend()
 
     def tick(self, now_ms: int) -> None:
         """Process the deadlines, retries, pings and renewals that are due."""
@@ -315,7 +315,7 @@ class Protocol:
         self._leases.tick()
         self._acquires.tick()
         self._session.fail_overdue_calls()
-        self._requests.send_what_is_due()
+        self._requests.retry_due()
         if not self.closed:
             self._pings.send_if_due()
             self._leases.renew_due()
@@ -323,7 +323,7 @@ class Protocol:
         self._session.schedule_wake()
         self._acquires.schedule_wake()
         self._pings.schedule_wake()
-        for lease in self._leases.every():
+        for lease in self._leases.list_all():
             self._leases.schedule_wake(lease)
 
     def take_output(self) -> list[Packet]:
@@ -344,7 +344,7 @@ class Protocol:
     def _on_notice(self, notice: Notice) -> None:
         self._acquires.update(notice.status)
         if notice.status.phase == ClaimPhase.GONE:
-            self._leases.gone(notice.status)
+            self._leases.on_gone(notice.status)
         elif notice.status.phase == ClaimPhase.HELD:
             self._leases.on_held(notice.status)
 
@@ -358,7 +358,7 @@ class Protocol:
         self._notify_session_end("the service ended the session: it timed out, or an operator ended it")
         expired, self._pings.in_flight = self.session, False
         calls = [call, *self._session.expire()]
-        for lease in self._leases.every():
+        for lease in self._leases.list_all():
             if not lease.ttl_ms and expired is not None and lease.session == expired.number:
                 self._leases.end(lease, LeaseState.LOST, "the session ended", Loss.SESSION_ENDED)
         self._acquires.on_session_ended()
@@ -373,7 +373,7 @@ class Protocol:
         calls = self._session.reset()
         waiting = self._acquires.take_waiting()
         self._acquires.on_cluster_replaced()
-        for lease in self._leases.every():
+        for lease in self._leases.list_all():
             lease.session = 0  # the new session may get the same number
         self.lose_all(verdict.value, Loss.REPLACED)
         self._session.restart_after_reset(calls, verdict.value)

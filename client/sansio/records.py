@@ -59,15 +59,15 @@ class LeaseRecord:
     hold_limit_ms: int = 0  # when the service ends it regardless of renewals, on the lease clock; 0 for never
     progress_ms: int = 0
     progress_at_ms: int = 0
-    kept_until: Callable[[int], int] | None = None  # extends a deadline to the keeper process's, if that is later
+    keeper_deadline: Callable[[int], int] | None = None  # extends a deadline to the keeper process's, if that is later
     on_change: Callable[["LeaseRecord"], None] | None = None
 
     resources: tuple[Resource, ...] = ()
-    laid_down: int = 0  # the number of this client's pending requests that may end it
+    in_doubt: int = 0  # the number of this client's pending requests that may end it
     reported_gone: bool = False  # the service reported it as not held while it was in doubt
 
     @property
-    def over(self) -> bool:
+    def has_ended(self) -> bool:
         """Whether the lease has been lost or released."""
         return self.state in _ENDED_STATES
 

@@ -71,7 +71,7 @@ class SessionTicket:
         return pack(SESSION_VERSION, [self.session, self.key, self.attach, self.namespace, self.timeout_ms])
 
 
-def read_session(text: str) -> SessionTicket:
+def parse_session_ticket(text: str) -> SessionTicket:
     """Decode a session ticket.
 
     Raises:
@@ -151,7 +151,7 @@ class SessionManager:
         else:
             self._requests.begin(call)
 
-    def give_back(self, token: int) -> None:
+    def release_in_background(self, token: int) -> None:
         """Release an unwanted grant in the background, retrying while the service is busy or unavailable."""
 
         def done(result: ResultOrError) -> None:
@@ -186,19 +186,19 @@ class SessionManager:
             return True
         return self._requests.forget(call)
 
-    def delay_reason(self, call: Call) -> str:
+    def explain_delay(self, call: Call) -> str:
         """Explain why a request has no response; for a blocked request, why the session has not opened."""
-        return self._open_call.why if self._open_call is not None and not call.number else call.why
+        return self._open_call.delay_reason if self._open_call is not None and not call.number else call.delay_reason
 
     def fail_overdue_calls(self) -> None:
         now_ms = self._requests.now_ms
-        for call in [*self._requests.under_way(), *self._blocked]:
+        for call in [*self._requests.list_pending(), *self._blocked]:
             if call.deadline_ms is not None and now_ms >= call.deadline_ms and self.forget(call):
-                call.on_done(Unavailable(self.delay_reason(call), indefinite=call.indefinite))
+                call.on_done(Unavailable(self.explain_delay(call), indefinite=call.indefinite))
 
     def fail_blocked_calls_on_conflict(self) -> None:
         """Fail the blocked requests that cannot be sent while the endpoints belong to different clusters."""
-        if self._blocked and (conflict := self._requests.probes.conflict()):
+        if self._blocked and (conflict := self._requests.probes.find_conflict()):
             for call in [call for call in self._blocked if call.needs_one_cluster]:
                 if self.forget(call):
                     call.on_done(Unavailable(conflict, indefinite=call.indefinite))
@@ -254,7 +254,7 @@ class SessionManager:
             return
         ticket = SessionTicket(result.session, key, result.attach, self._namespace, self.timeout_ms)
         self.current = Session(result.session, result.expires_at_ms, ticket)
-        self._requests.enter(result.session, result.attach, key)
+        self._requests.use_session(result.session, result.attach, key)
         self._on_opened()
         for call in blocked:
             self._requests.begin(call)
@@ -295,7 +295,7 @@ class SessionManager:
             self._submit(self._close_call)
 
     def _must_defer_close(self) -> bool:
-        claims = (call.operation for call in self._requests.under_way() if isinstance(call.operation, Claim))
+        claims = (call.operation for call in self._requests.list_pending() if isinstance(call.operation, Claim))
         return bool(self._unconfirmed_releases) or any(claim.detached for claim in claims)
 
     # --- expiry ------------------------------------------------------------------------------------------------------
@@ -303,7 +303,7 @@ class SessionManager:
     def expire(self) -> list[Call]:
         """Drop the session, which the service has ended, and return the requests that were pending in it."""
         self.current, self._requests.session = None, 0
-        return [call for call in self._requests.under_way() if not isinstance(call.operation, SESSIONLESS)]
+        return [call for call in self._requests.list_pending() if not isinstance(call.operation, SESSIONLESS)]
 
     def restart_after_expiry(self, calls: list[Call]) -> None:
         """Complete each request of an expired session, or block it until the next session is open.

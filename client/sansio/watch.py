@@ -11,11 +11,11 @@ from typing import Final
 from ...core import limits
 from ...core.value import value
 from ...core.wire.events import Event
-from ...core.wire.validation import check, check_flag
+from ...core.wire.validation import check_flag, check_operation
 from .. import operations
 from ..operations import Events, PreparedRequest
-from ..plain import plain
-from ..resources import Name, path_of
+from ..plain import normalize
+from ..resources import Name, to_path
 
 
 @value
@@ -34,18 +34,18 @@ class Missed:
 WatchEvent = Event | Missed
 """An item that a watch yields."""
 
-LOOK_AGAIN_S: Final = 5.0
+POLL_INTERVAL_MAX_S: Final = 5.0
 """The longest interval between polls. A quiet feed proves nothing: the feed port of the only running node may be
 unreachable."""
 
-LOOK_FIRST_S: Final = 0.1
+POLL_INTERVAL_MIN_S: Final = 0.1
 """The initial poll interval, which doubles each time. It is short because the feed may connect just too late for the
 first event."""
 
 RETRY_S: Final = 0.5
 """How long to wait before retrying a failed request."""
 
-READ_S: Final = 0.5
+MIN_REQUEST_TIMEOUT_S: Final = 0.5
 """The minimum timeout of a request, however short the caller's timeout is. Without it, repeated calls with a timeout of
 0 would never return an event."""
 
@@ -55,76 +55,76 @@ class WatchState:
 
     def __init__(self, namespace: str, name: Name | None, since: int | None, *, below: bool) -> None:
         """Start after revision `since`, or at the current revision if it is None."""
-        since = plain(since)
+        since = normalize(since)
         self.namespace = "" if name is None else namespace
-        self.path = () if name is None else path_of(name)
+        self.path = () if name is None else to_path(name)
         check_flag("below", below)
         self.below = below or name is None
         self._name = name
-        self._read = since  # the last revision read; None until the current one is known
+        self._cursor = since  # the last revision read; None until the current one is known
         self._pending: deque[WatchEvent] = deque()
         self._hinted_revision = 0
         self._catching_up = True
-        self._look_after = LOOK_FIRST_S
+        self._poll_interval_s = POLL_INTERVAL_MIN_S
         self.revision = since or 0
-        check(self._request_since(0 if since is None else since).operation)  # reject invalid arguments early
+        check_operation(self._request_since(0 if since is None else since).operation)  # reject invalid arguments early
 
     def __str__(self) -> str:
         name = "everything" if self._name is None else repr("/".join(self.path))
         return f"{name} and below" if self.below and self._name is not None else name
 
     @property
-    def due(self) -> bool:
+    def is_poll_due(self) -> bool:
         """Whether the service may have events that have not been read yet."""
-        return self._catching_up or self._read is None or self._hinted_revision > self._read
+        return self._catching_up or self._cursor is None or self._hinted_revision > self._cursor
 
     @property
-    def begun(self) -> bool:
+    def has_started(self) -> bool:
         """Whether the starting revision is known."""
-        return self._read is not None
+        return self._cursor is not None
 
     def next_request(self) -> PreparedRequest[Events]:
-        return operations.latest_revision() if self._read is None else self._request_since(self._read)
+        return operations.latest_revision() if self._cursor is None else self._request_since(self._cursor)
 
     def _request_since(self, revision: int) -> PreparedRequest[Events]:
         return operations.events_since(self.namespace, self._name, revision, below=self.below)
 
-    def take(self, page: Events) -> None:
+    def handle_page(self, page: Events) -> None:
         """Handle the response to `next_request`."""
-        if self._read is None:
-            self._read = self.revision = page.revision
+        if self._cursor is None:
+            self._cursor = self.revision = page.revision
             self._catching_up = self._hinted_revision > page.revision
             return
-        if page.revision < self._read:
+        if page.revision < self._cursor:
             # The revisions went backwards: the cluster was recreated, or restored from a backup.
-            self._read, self._hinted_revision, self._catching_up = 0, 0, True
+            self._cursor, self._hinted_revision, self._catching_up = 0, 0, True
             return
-        if page.missed > self._read:
-            self._pending.append(Missed(self._read + 1, page.missed))
+        if page.missed > self._cursor:
+            self._pending.append(Missed(self._cursor + 1, page.missed))
         self._pending += page.events
-        is_full = len(page.events) >= limits.EVENT_PAGE_MAX or page.revision - self._read >= limits.LIST_SEARCH_MAX
+        is_full = len(page.events) >= limits.EVENT_PAGE_MAX or page.revision - self._cursor >= limits.LIST_SEARCH_MAX
         self._catching_up = is_full or (self._catching_up and bool(page.events))
-        self._read = page.revision
+        self._cursor = page.revision
 
     def hint(self, events: Sequence[Event]) -> None:
         """Note the latest matching revision on the feed, so that the watch reads up to it."""
         matching = [event for event in events if event.concerns(self.namespace, self.path, below=self.below)]
         self._hinted_revision = max([self._hinted_revision, *[event.revision for event in matching]])
 
-    def look(self) -> None:
+    def request_poll(self) -> None:
         """Force a poll even though the feed has announced no event."""
         self._catching_up = True
 
-    def look_after(self) -> float:
+    def next_poll_interval(self) -> float:
         """Return the seconds until the next poll. The interval grows with each call."""
-        interval = self._look_after
-        self._look_after = min(2 * interval, LOOK_AGAIN_S)
+        interval = self._poll_interval_s
+        self._poll_interval_s = min(2 * interval, POLL_INTERVAL_MAX_S)
         return interval
 
-    def next(self) -> WatchEvent | None:
+    def pop_event(self) -> WatchEvent | None:
         """Return the next item to report, or None if there is none."""
         if not self._pending:
-            self.revision = self.revision if self._read is None else self._read
+            self.revision = self.revision if self._cursor is None else self._cursor
             return None
         event = self._pending.popleft()
         self.revision = event.last if isinstance(event, Missed) else event.revision

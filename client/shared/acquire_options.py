@@ -9,10 +9,10 @@ from ...core.value import value
 from ...core.wire.commands import FOREVER
 from ...core.wire.resources import Resource
 from ...core.wire.validation import check_flag
-from ..durations import Duration, milliseconds, ttl_milliseconds
+from ..durations import Duration, to_milliseconds, ttl_to_milliseconds
 from ..errors import BadRequest
-from ..plain import plain
-from ..resources import Want, resources_of
+from ..plain import normalize
+from ..resources import ResourceSpec, to_resources
 from ..sansio.records import DEFAULT_TERMS, Terms
 from .notify import LossAction, check_on_lost
 
@@ -48,7 +48,7 @@ class AcquireOptions(Generic[L]):
 
 
 def acquire_options(
-    name: Want,
+    name: ResourceSpec,
     ttl: Duration | None,
     timeout: Duration | None,
     *,
@@ -67,17 +67,25 @@ def acquire_options(
     Raises:
         BadRequest: an argument is invalid. Wire format limits are checked later, when the claim is built.
     """
-    ttl_ms = 0 if ttl is None else ttl_milliseconds(ttl)
+    ttl_ms = 0 if ttl is None else ttl_to_milliseconds(ttl)
     wait_ms = _wait_ms(timeout)
     if on_lost is not None:
         check_on_lost(on_lost, awaited=awaited)
     if keeper is not None:
-        _check_keeper(plain(keeper), renews=bool(ttl_ms and auto_renew))
+        _check_keeper(normalize(keeper), renews=bool(ttl_ms and auto_renew))
     terms = DEFAULT_TERMS
     if auto_renew is not True or max_hold is not None or progress_timeout is not None:
         terms = lease_terms(ttl_ms, auto_renew=auto_renew, max_hold=max_hold, progress_timeout=progress_timeout)
     return AcquireOptions(
-        resources_of(name), ttl_ms, wait_ms, plain(data), plain(holder), detached, terms, on_lost, keeper is not None
+        to_resources(name),
+        ttl_ms,
+        wait_ms,
+        normalize(data),
+        normalize(holder),
+        detached,
+        terms,
+        on_lost,
+        keeper is not None,
     )
 
 
@@ -92,16 +100,16 @@ def lease_terms(
     check_flag("auto_renew", auto_renew)
     max_hold_ms = progress_ms = 0
     if max_hold is not None:
-        max_hold_ms = milliseconds(max_hold, "max_hold", limits.TTL_MS_MIN, limits.MAX_HOLD_MS_MAX)
+        max_hold_ms = to_milliseconds(max_hold, "max_hold", limits.TTL_MS_MIN, limits.MAX_HOLD_MS_MAX)
     if progress_timeout is not None:
-        progress_ms = milliseconds(progress_timeout, "progress_timeout", 1)
+        progress_ms = to_milliseconds(progress_timeout, "progress_timeout", 1)
     if progress_ms and not (auto_renew and ttl_ms):
         raise BadRequest("progress_timeout requires a ttl and auto_renew, because it works by stopping renewal")
     return Terms(auto_renew, max_hold_ms, progress_ms)
 
 
 def _wait_ms(timeout: Duration | None) -> int:
-    return FOREVER if timeout is None else milliseconds(timeout, "timeout", 0, limits.WAIT_MS_MAX)
+    return FOREVER if timeout is None else to_milliseconds(timeout, "timeout", 0, limits.WAIT_MS_MAX)
 
 
 def _check_keeper(keeper: str, *, renews: bool) -> None:

@@ -10,7 +10,7 @@ Callbacks = Iterable[Callable[[], object]]
 """Callbacks with their arguments bound. The iterator is advanced only after the previous callback has finished."""
 
 
-def call(callback: Callable[[], object]) -> object:
+def call_safely(callback: Callable[[], object]) -> object:
     """Return the result of a callback, or None if it raises."""
     try:
         return callback()
@@ -22,7 +22,7 @@ def call(callback: Callable[[], object]) -> object:
 def run_callbacks(callbacks: Callbacks) -> None:
     """Run callbacks without an event loop."""
     for callback in callbacks:
-        result = call(callback)
+        result = call_safely(callback)
         if inspect.iscoroutine(result):  # a lambda or wrapper hid it from `check_callback`
             result.close()
             log.error(

@@ -11,18 +11,18 @@ from ...core import limits
 from ...core.endpoints import parse_list
 from ...core.wire.commands import Claim, OpenSession
 from ...core.wire.resources import Resource
-from ...core.wire.validation import check, check_flag
-from ..durations import Duration, milliseconds
+from ...core.wire.validation import check_flag, check_operation
+from ..durations import Duration, to_milliseconds
 from ..errors import BadRequest
-from ..plain import plain
+from ..plain import normalize
 from ..sansio.protocol import Protocol
-from ..sansio.session import read_session
+from ..sansio.session import parse_session_ticket
 from .acquire_options import AcquireOptions
-from .credentials import KeyFile, credentials_of
+from .credentials import KeyFile, load_credentials
 
 L = TypeVar("L")
 
-ENDPOINTS: Final = "LESSOR_ENDPOINTS"
+ENDPOINTS_VARIABLE: Final = "LESSOR_ENDPOINTS"
 """The environment variable that lists the nodes' endpoints."""
 
 
@@ -63,21 +63,23 @@ class ClientConfig:
         auto_ping: bool,
         key: KeyFile,
     ) -> None:
-        self.namespace, self._holder, self._description, session = plain((namespace, holder, description, session))
+        self.namespace, self._holder, self._description, session = normalize((namespace, holder, description, session))
         check_flag("detect_deadlocks", detect_deadlocks)
         check_flag("auto_ping", auto_ping)
         self.detect_deadlocks = detect_deadlocks
         self._auto_ping = auto_ping
-        self._session_timeout_ms = milliseconds(
+        self._session_timeout_ms = to_milliseconds(
             session_timeout, "session timeout", limits.SESSION_TIMEOUT_MS_MIN, limits.SESSION_TIMEOUT_MS_MAX
         )
-        check(OpenSession(bytes(limits.SESSION_KEY_BYTES), self._session_timeout_ms, self._description, self.namespace))
-        check(Claim(self.namespace, (Resource(("x",)),), self.holder, b"", 0, 0, detached=False))
+        check_operation(
+            OpenSession(bytes(limits.SESSION_KEY_BYTES), self._session_timeout_ms, self._description, self.namespace)
+        )
+        check_operation(Claim(self.namespace, (Resource(("x",)),), self.holder, b"", 0, 0, detached=False))
         self.endpoints = parse_list(_join_endpoints(endpoints))
-        self.request_timeout_ms = milliseconds(request_timeout, "request timeout", 1)
-        self._credentials = credentials_of(key)
+        self.request_timeout_ms = to_milliseconds(request_timeout, "request timeout", 1)
+        self._credentials = load_credentials(key)
         self.on_session_end: list[Callable[[str], None]] = []
-        self._ticket = ticket = None if session is None else read_session(session)
+        self._ticket = ticket = None if session is None else parse_session_ticket(session)
         if ticket is not None:
             if ticket.namespace != self.namespace:
                 raise BadRequest(f"the session belongs to namespace {ticket.namespace!r}, not {self.namespace!r}")
@@ -122,7 +124,7 @@ class ClientConfig:
             options.terms.max_hold_ms,
             task_id,
         )
-        check(claim)
+        check_operation(claim)
         return claim
 
 
@@ -137,15 +139,15 @@ def _generate_key() -> bytes:
 
 def _join_endpoints(endpoints: object) -> str:
     if endpoints is None:
-        endpoints = os.environ.get(ENDPOINTS, "")
+        endpoints = os.environ.get(ENDPOINTS_VARIABLE, "")
         if not endpoints.strip():
             raise BadRequest(
-                f"no endpoints: pass them to connect() or set {ENDPOINTS}, for example to tcp://127.0.0.1:7411"
+                f"no endpoints: pass them to connect() or set {ENDPOINTS_VARIABLE}, for example to tcp://127.0.0.1:7411"
             )
     if isinstance(endpoints, str):
-        return plain(endpoints)
+        return normalize(endpoints)
     if not isinstance(endpoints, Sequence) or not all(isinstance(endpoint, str) for endpoint in endpoints):
         raise BadRequest(
             f"endpoints must be a string or a list of strings such as 'tcp://127.0.0.1:7411', got {endpoints!r:.80}"
         )
-    return ",".join(plain(tuple(endpoints)))
+    return ",".join(normalize(tuple(endpoints)))

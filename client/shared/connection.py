@@ -16,7 +16,7 @@ from ..sansio.records import AcquireCallback, Terms
 from ..sansio.requests import Callback
 from .callbacks import Callbacks, run_callbacks
 from .process import check_fork, lose_leases, register_fork_reset
-from .process_exit import end_with_process
+from .process_exit import shutdown_at_exit
 from .waiting import Wait
 
 CLOSE_TIMEOUT_MS = 2_000
@@ -49,7 +49,7 @@ class BaseConnection:
         self.request_timeout_ms = request_timeout_ms
         self._make_protocol = make_protocol
         self._closed = False
-        end_with_process(self)
+        shutdown_at_exit(self)
         # register now: a fork can happen while another thread is creating the engine
         register_fork_reset(self, reset=lambda connection: connection.reset_after_fork())
 
@@ -84,7 +84,7 @@ class BaseConnection:
         )
         return wait
 
-    def do(self, step: Callable[[], object]) -> None:
+    def run_step(self, step: Callable[[], object]) -> None:
         """Run a step that uses the protocol but needs no response."""
         self.protocol.now_ms = now_ms()
         step()
@@ -98,10 +98,10 @@ class BaseConnection:
         """Create a threading or asyncio event, whichever suits this client."""
         raise NotImplementedError
 
-    def begin_end(self) -> None:
+    def begin_shutdown(self) -> None:
         """Start shutting down at interpreter exit, without waiting."""
 
-    def wait_end(self, timeout_ms: int) -> None:
+    def wait_shutdown(self, timeout_ms: int) -> None:
         """Wait up to `timeout_ms` for the shutdown to finish."""
 
     def reset_after_fork(self) -> None:

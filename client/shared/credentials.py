@@ -6,15 +6,15 @@ from typing import Final, TypeAlias
 
 from ...transport.security.keys import Credentials, read_client
 from ..errors import BadRequest
-from ..plain import plain
+from ..plain import normalize
 
-KEY: Final = "LESSOR_KEY"
+KEY_VARIABLE: Final = "LESSOR_KEY"
 """The environment variable that holds the path of the client's private key file."""
 
 KeyFile: TypeAlias = str | os.PathLike[str] | None
 
 
-def credentials_of(key: KeyFile = None) -> Credentials | None:
+def load_credentials(key: KeyFile = None) -> Credentials | None:
     """Load the client's credentials. Return None if it has no key.
 
     Args:
@@ -23,8 +23,8 @@ def credentials_of(key: KeyFile = None) -> Credentials | None:
     Raises:
         BadRequest: the file is unusable. The message gives the reason.
     """
-    source: object = os.environ.get(KEY, "") if key is None else key
-    path = os.fspath(source) if isinstance(source, os.PathLike) else plain(source)
+    source: object = os.environ.get(KEY_VARIABLE, "") if key is None else key
+    path = os.fspath(source) if isinstance(source, os.PathLike) else normalize(source)
     if not isinstance(path, str) or "\0" in path:  # do not echo the value: it may be the secret key itself
         raise BadRequest("key must be the path of a private key file, as created by `lessor keys new`")
     return read_client(Path(path).absolute()) if path else None

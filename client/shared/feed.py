@@ -3,14 +3,14 @@
 import weakref
 
 from ...core.effects import Role
-from ...core.endpoints import of_role
+from ...core.endpoints import for_role
 from ...transport import native, sockets
 from ...transport.feed import FeedSubscriber
 from ...transport.security.keys import Credentials
 from ..sansio.protocol import Protocol
 from ..sansio.watch import WatchState
 from .connection import BaseConnection
-from .process import replace_after_fork
+from .process import register_fork_hook
 
 
 class _SharedContext:
@@ -30,7 +30,7 @@ def _replace_lock() -> None:
     _lock = native.allocate_rlock()
 
 
-replace_after_fork(_replace_lock)
+register_fork_hook(_replace_lock)
 
 
 class Feed:
@@ -39,7 +39,7 @@ class Feed:
     def __init__(self, connection: BaseConnection, state: WatchState) -> None:
         self._protocol = connection.protocol  # replaced on fork, so a child never shares a context with its parent
         endpoints = self._protocol.endpoints
-        feeds = [of_role(endpoint, Role.FEED) for endpoint in endpoints]
+        feeds = [for_role(endpoint, Role.FEED) for endpoint in endpoints]
         with _lock:
             shared = _contexts.get(self._protocol)
             if shared is None:
@@ -55,14 +55,14 @@ class Feed:
     @property
     def readable(self) -> bool:
         """Whether events are pending. The descriptor is edge-triggered, so it may not report them again."""
-        return self._subscriber.readable
+        return self._subscriber.is_readable
 
     def read(self, state: WatchState) -> None:
         """Pass pending events to the watch."""
-        events, garbled = self._subscriber.arrived()
+        events, garbled = self._subscriber.drain()
         state.hint(events)
         if garbled:  # sent by a node of another version, and possibly relevant to this watch
-            state.look()
+            state.request_poll()
 
     def close(self) -> sockets.Context | None:
         """Unsubscribe. If this was the context's last user, return it for the caller to terminate, which can block."""

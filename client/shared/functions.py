@@ -57,7 +57,7 @@ def check_decorated(function: Callable[..., object], *, awaited: bool) -> None:
         raise BadRequest(f"{name} is not a plain function; for coroutine functions use lessor.aio")
 
 
-def finished(function: Callable[..., object], result: T) -> T:
+def ensure_finished(function: Callable[..., object], result: T) -> T:
     """Return the result of a function that ran under a lease, unless the result is deferred work.
 
     This catches the functions that `check_decorated` missed because another decorator wrapped them.

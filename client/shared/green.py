@@ -37,7 +37,7 @@ def check_threads() -> None:
         LessorError: a library other than gevent has monkey-patched threading. Patched locks, such as those in
             `logging`, would deadlock between a native thread and greenlets.
     """
-    if isinstance(native.original("_thread", "start_new_thread"), types.BuiltinFunctionType):
+    if isinstance(native.get_original("_thread", "start_new_thread"), types.BuiltinFunctionType):
         return
     culprit, remedy = "a library", "unpatched threads"
     if "eventlet" in sys.modules:
@@ -55,7 +55,7 @@ def _get_scheduler() -> Any:
         return None
     current = sys.modules["greenlet"].getcurrent()
     # signal handlers and callbacks run in the hub itself, which cannot yield
-    if (hub := native.gevent_hub()) is not None:
+    if (hub := native.get_gevent_hub()) is not None:
         return None if current is hub else sys.modules["gevent"]
     hubs = sys.modules.get("eventlet.hubs")
     if (hub := getattr(getattr(hubs, "_threadlocal", None), "hub", None)) is not None:
@@ -73,7 +73,7 @@ def spawned_greenlet() -> Any:
 
 def main_hub() -> Any:
     """Return gevent's main hub if this is the main thread and gevent has patched threading, or else None."""
-    if not native.gevent_patched_threads():
+    if not native.is_threading_patched():
         return None
     hub = sys.modules["gevent"].get_hub()
     return hub if hub.main_hub else None
@@ -158,7 +158,7 @@ class Latch:
 if TYPE_CHECKING:
     _ThreadingEvent = threading.Event
 else:
-    _ThreadingEvent = native.original("threading", "Event")
+    _ThreadingEvent = native.get_original("threading", "Event")
 
 
 class Event(_ThreadingEvent):

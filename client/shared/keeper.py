@@ -21,7 +21,7 @@ from typing import IO, Final
 from ...transport import native
 from ..clock import now_ms
 from ..errors import Unavailable
-from ..interpreter import environment, python
+from ..interpreter import build_command, build_environment
 from ..sansio.protocol import Protocol
 from ..sansio.records import LeaseRecord
 
@@ -70,8 +70,8 @@ class Keeper:
             try:
                 # a new session keeps Ctrl-C in a terminal from reaching the keeper
                 self._process = subprocess.Popen(  # noqa: S603 - runs our own module
-                    python(KEEPER_MODULE, str(file.fileno())),
-                    env=environment(),
+                    build_command(KEEPER_MODULE, str(file.fileno())),
+                    env=build_environment(),
                     stdin=read_end,
                     pass_fds=(file.fileno(),),
                     start_new_session=True,
@@ -124,7 +124,7 @@ class Keeper:
     def _poll_process(self) -> None:
         """Warn once if the keeper has exited prematurely, leaving the parent to renew on its own."""
         self._polled_ms = now_ms()
-        if self._exit_reported or self._record.over or not self._process.poll():
+        if self._exit_reported or self._record.has_ended or not self._process.poll():
             return  # the keeper exits with status 0 only when the lease has ended
         self._exit_reported = True
         log.warning(
@@ -140,7 +140,7 @@ class Keeper:
 
     def handle_change(self, record: LeaseRecord) -> None:
         """Tell the keeper to exit once the lease has ended."""
-        if record.over and not self._shared[ENDED]:
+        if record.has_ended and not self._shared[ENDED]:
             self._shared[ENDED] = 1
             self._stdin.close()
             with suppress(RuntimeError):  # the interpreter is shutting down, and the keeper will follow

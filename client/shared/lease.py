@@ -11,9 +11,9 @@ from ...core.errors import BadRequest, LessorError
 from ...core.wire.resources import Mode, Resource
 from ...core.wire.results import ClaimPhase, ClaimStatus, NotHeld
 from .. import clock
-from ..durations import checked_gap
+from ..durations import validate_gap
 from ..errors import LeaseLost
-from ..plain import plain
+from ..plain import normalize
 from ..sansio.records import LeaseRecord
 from ..sansio.requests import ResultCallback, ignore_result
 from ..states import LeaseState, Loss
@@ -47,16 +47,16 @@ class BaseLease:
         """Wrap a granted lease. Leases are created by the client, not by user code."""
         self._connection = connection
         self._protocol = connection.protocol
-        self._own_record = record
+        self._raw_record = record
         self._lost: SettableEvent | None = None
         self._ended: SettableEvent | None = None
-        self._given_back = False
-        self._let_go = False  # released while held; the protocol may not have seen that yet
+        self._release_called = False
+        self._released_while_held = False  # released while held; the protocol may not have seen that yet
         self._keeper: Keeper | None = None
         if on_lost is not None:
-            self._tell_first(make_loss_hook(connection, on_lost=on_lost, make_lease=type(self)))
+            self._add_hook(make_loss_hook(connection, on_lost=on_lost, make_lease=type(self)))
         if keeper:
-            self._start_keeper(SIGNALS[plain(on_lost)] if isinstance(on_lost, str) else 0)
+            self._start_keeper(SIGNALS[normalize(on_lost)] if isinstance(on_lost, str) else 0)
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.name!r} token={self.token} {self.state.value}>"
@@ -65,7 +65,7 @@ class BaseLease:
     def _record(self) -> LeaseRecord:
         """The lease's record in this process. In a forked child it is marked as lost."""
         check_fork()
-        return self._own_record
+        return self._raw_record
 
     @property
     def name(self) -> str:
@@ -115,9 +115,9 @@ class BaseLease:
         transaction. If that request is declined, the lease is held again.
         """
         state = self._record.state
-        if (self._record.laid_down or self._let_go) and not self._record.over:
+        if (self._record.in_doubt or self._released_while_held) and not self._record.has_ended:
             return LeaseState.RELEASED
-        return LeaseState.LOST if not self._record.over and not self.held else state
+        return LeaseState.LOST if not self._record.has_ended and not self.held else state
 
     @property
     def lost_reason(self) -> str:
@@ -140,7 +140,7 @@ class BaseLease:
         if self.state is not LeaseState.LOST:
             return None, ""
         # the deadline has passed, but the client's thread has not noticed yet
-        loss, reason = self._protocol.why_over(self._record, clock.now_ms())
+        loss, reason = self._protocol.explain_expiry(self._record, clock.now_ms())
         if loss is Loss.UNREACHABLE and not self._record.renewing:  # no renewal was sent, so do not blame the service
             return Loss.EXPIRED, "it expired"
         return loss, reason
@@ -165,7 +165,7 @@ class BaseLease:
         renewal extends it.
         """
         record = self._record
-        if record.over or record.laid_down or self._let_go:
+        if record.has_ended or record.in_doubt or self._released_while_held:
             return 0.0
         return max(0, self._protocol.safe_until_ms(record) - clock.now_ms()) / 1000
 
@@ -183,7 +183,7 @@ class BaseLease:
         lessor.client.errors.LeaseLost: 'x' is not held any more: it was released
         """
         if not self.held:
-            raise self._is_lost()
+            raise self._make_lost_error()
 
     def progress(self) -> None:
         """Report progress. With `progress_timeout`, the lease is renewed only while progress is being reported.
@@ -194,7 +194,7 @@ class BaseLease:
         """
         if self._is_inherited():
             return
-        self._connection.do(lambda: self._protocol.progress(self._record))
+        self._connection.run_step(lambda: self._protocol.record_progress(self._record))
         if self._keeper is not None:
             self._keeper.report_progress()
 
@@ -207,7 +207,7 @@ class BaseLease:
             )
         )
 
-    def _take_status(self, status: ClaimStatus) -> None:
+    def _apply_status(self, status: ClaimStatus) -> None:
         """Update the record from the response to an amendment."""
         if status.phase == ClaimPhase.HELD:
             self._record.expires_at_ms = max(self._record.expires_at_ms, status.expires_at_ms)
@@ -215,7 +215,7 @@ class BaseLease:
     @contextmanager
     def _shrinking(self, count: int | None, *, to_read: bool) -> Iterator[None]:
         """Shrink the local record before the request is sent, and roll back only if the request definitely failed."""
-        record, original, count = self._record, self._record.resources, plain(count)
+        record, original, count = self._record, self._record.resources, normalize(count)
         if count is not None:
             record.resources = tuple(
                 [
@@ -246,11 +246,11 @@ class BaseLease:
             if_ended=lambda: post(self._connection, [partial(callback, self, self.state)]),
         )
 
-    def _tell_first(self, hook: Callable[[LeaseRecord], None]) -> None:
+    def _add_hook(self, hook: Callable[[LeaseRecord], None]) -> None:
         """Call `hook` inline on every change. It must not block or raise."""
         self._subscribe(register=lambda notifier: notifier.add_hook(hook), if_ended=lambda: hook(self._record))
 
-    def _event(self) -> SettableEvent:
+    def _get_lost_event(self) -> SettableEvent:
         """Return the event that is set when the lease is lost, creating it on first use."""
         check_fork()
         if self._lost is None:
@@ -260,7 +260,7 @@ class BaseLease:
             )
         return self._lost
 
-    def _end_event(self) -> SettableEvent:
+    def _get_ended_event(self) -> SettableEvent:
         """Return the event that is set when the lease is lost or released, creating it on first use."""
         check_fork()
         if self._ended is None:
@@ -270,12 +270,12 @@ class BaseLease:
 
     def _begin_release(self, *, on_done: ResultCallback) -> None:
         """Start releasing the lease without waiting. `on_done` is called once, with the result or an error."""
-        self._given_back = True
-        if self._record.over or self._is_not_ours():
+        self._release_called = True
+        if self._record.has_ended or self._has_nothing_to_release():
             on_done(NotHeld())
             return
         connection, protocol = self._connection, self._protocol
-        connection.do(
+        connection.run_step(
             lambda: protocol.release(self._record, on_done=on_done, deadline_ms=connection.request_deadline_ms())
         )
 
@@ -288,8 +288,8 @@ class BaseLease:
         except BaseException:  # for example, spawning failed; the caller never gets the lease, so release it here
             self._begin_release(on_done=ignore_result)
             raise
-        self._tell_first(keeper.handle_change)
-        self._record.kept_until = keeper.merge_deadline
+        self._add_hook(keeper.handle_change)
+        self._record.keeper_deadline = keeper.merge_deadline
 
     def _set_if_lost(self, event: SettableEvent) -> None:
         if self._record.state is LeaseState.LOST:
@@ -297,33 +297,33 @@ class BaseLease:
 
     def _subscribe(self, *, register: "Callable[[LeaseNotifier[Self]], None]", if_ended: Callable[[], None]) -> None:
         def subscribe() -> None:
-            if self._record.over:
+            if self._record.has_ended:
                 if_ended()
             else:
                 register(LeaseNotifier.for_record(self._connection, self._record, make_lease=type(self)))
 
-        self._connection.do(subscribe)
+        self._connection.run_step(subscribe)
 
-    def _is_not_ours(self) -> bool:
+    def _has_nothing_to_release(self) -> bool:
         """Return whether there is nothing to release, because the lease was already released or has another owner."""
-        record = self._own_record
+        record = self._raw_record
         return self._is_inherited() or record.loss in _OWNERSHIP_LOSSES or record.state is LeaseState.RELEASED
 
     def _is_inherited(self) -> bool:
         """Return whether the lease was inherited through a fork, in which case its protocol runs in the parent."""
         return self._protocol is not self._connection.protocol
 
-    def _check_ours(self) -> None:
+    def _check_not_inherited(self) -> None:
         """Raise LeaseLost if the lease belongs to the parent process."""
         if self._is_inherited():
-            raise self._is_lost()
+            raise self._make_lost_error()
 
-    def _lost_before(self, action: str) -> LeaseLost | None:
+    def _error_if_lost_before(self, action: str) -> LeaseLost | None:
         loss, reason = self._get_loss()
         text = f"{self.name!r} was lost before {action}: {_format_loss(loss, reason)}"
         return LeaseLost(text, loss) if reason else None
 
-    def _is_lost(self) -> LeaseLost:
+    def _make_lost_error(self) -> LeaseLost:
         loss, reason = self._get_loss()
         return LeaseLost(f"{self.name!r} is not held any more: {_format_loss(loss, reason) or 'it was released'}", loss)
 
@@ -346,13 +346,13 @@ class BaseLease:
         ...     dt.datetime.now(dt.UTC) < lease.expire_time_with_safety_gap(dt.timedelta(seconds=5))
         True
         """
-        return clock.as_datetime(self.expire_time_unsafe()) - checked_gap(gap)
+        return clock.to_datetime(self.expire_time_unsafe()) - validate_gap(gap)
 
 
 L = TypeVar("L", bound=BaseLease)
 
 
-def leases_of(connection: BaseConnection, leases: Iterable[L]) -> list[L]:
+def validate_leases(connection: BaseConnection, leases: Iterable[L]) -> list[L]:
     """Convert an iterable of leases to a list.
 
     Raises:
@@ -370,16 +370,16 @@ def leases_of(connection: BaseConnection, leases: Iterable[L]) -> list[L]:
 
 def records_to_renew(leases: Iterable[BaseLease]) -> list[LeaseRecord]:
     """Return the leases' records, skipping those that have ended or belong to a parent process."""
-    return [lease._record for lease in leases if not (lease._is_inherited() or lease._record.over)]  # noqa: SLF001 - internal
+    return [lease._record for lease in leases if not (lease._is_inherited() or lease._record.has_ended)]  # noqa: SLF001 - internal
 
 
-def gone(lease: BaseLease) -> bool:
+def was_released(lease: BaseLease) -> bool:
     """Return whether the lease has been released, even if it was lost first."""
-    return lease._given_back or lease._record.state is LeaseState.RELEASED  # noqa: SLF001 - internal
+    return lease._release_called or lease._record.state is LeaseState.RELEASED  # noqa: SLF001 - internal
 
 
 def ends_by_max_hold(lease: BaseLease) -> bool:
     """Return whether the lease's deadline is set by `max_hold`, so that no renewal can extend it."""
     record, protocol = lease._record, lease._protocol  # noqa: SLF001 - internal
-    loss, _ = protocol.why_over(record, protocol.safe_until_ms(record))
+    loss, _ = protocol.explain_expiry(record, protocol.safe_until_ms(record))
     return loss is Loss.MAX_HOLD

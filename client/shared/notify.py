@@ -12,7 +12,7 @@ from typing import Final, Generic, Literal, TypeAlias, TypeVar
 
 from ...transport import native
 from ..errors import BadRequest
-from ..plain import plain
+from ..plain import normalize
 from ..sansio.records import LeaseRecord
 from ..states import LeaseState, Loss
 from .callbacks import Callbacks
@@ -81,7 +81,7 @@ class LeaseNotifier(Generic[L]):
         if record.state is LeaseState.LOST:
             for event in self._loss_events:
                 _run_inline(event.set)
-        if record.over:
+        if record.has_ended:
             for event in self._end_events:
                 _run_inline(event.set)
         for hook in self._hooks:
@@ -136,7 +136,7 @@ def make_loss_hook(
             return
         if isinstance(on_lost, str):
             log.critical("%r was lost (%s): terminating this process", "/".join(record.path), record.reason)
-            _signal_this_process(plain(on_lost))
+            _signal_this_process(normalize(on_lost))
             return
         live_connection = connection_ref()
         if live_connection is not None:
@@ -153,7 +153,7 @@ def _signal_this_process(action: str) -> None:
         os.kill(os.getpid(), SIGNALS[action])
 
 
-def teller(connection: BaseConnection, callback: Callable[[str], object]) -> Callable[[str], None]:
+def wrap_callback(connection: BaseConnection, callback: Callable[[str], object]) -> Callable[[str], None]:
     """Wrap a callback so that calling it with a message schedules it. The wrapper does not keep the client alive.
 
     Raises:
@@ -180,5 +180,5 @@ def check_on_lost(on_lost: object, *, awaited: bool) -> None:
     """
     if callable(on_lost):
         check_callback(on_lost, awaited=awaited)
-    elif on_lost is not None and plain(on_lost) not in list(SIGNALS):  # the value may not be hashable
+    elif on_lost is not None and normalize(on_lost) not in list(SIGNALS):  # the value may not be hashable
         raise BadRequest(f"on_lost must be a callable, 'terminate' or 'kill', got {on_lost!r:.80}")

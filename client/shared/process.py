@@ -81,7 +81,7 @@ def register_fork_reset(owner: W, *, reset: Callable[[W], None]) -> None:
     _fork_resets[owner] = reset
 
 
-def replace_after_fork(hook: Callable[[], None]) -> None:
+def register_fork_hook(hook: Callable[[], None]) -> None:
     """Call `hook` in the child after every fork, before any client is reset."""
     _fork_hooks.append(hook)
 

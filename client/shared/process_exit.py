@@ -10,9 +10,9 @@ from importlib import import_module
 from typing import Protocol
 
 from ..clock import now_ms
-from .process import check_fork, leave_to_parent, replace_after_fork
+from .process import check_fork, leave_to_parent, register_fork_hook
 
-END_TIMEOUT_MS = 1_000
+SHUTDOWN_TIMEOUT_MS = 1_000
 """How long to wait for the service at interpreter exit, or after a client has been garbage collected."""
 
 FINALIZER_PRIORITY = -1_000
@@ -24,10 +24,10 @@ log = logging.getLogger(__name__)
 class Client(Protocol):
     """The part of a connection that is needed to shut it down."""
 
-    def begin_end(self) -> None:
+    def begin_shutdown(self) -> None:
         """Start shutting down, without waiting."""
 
-    def wait_end(self, timeout_ms: int) -> None:
+    def wait_shutdown(self, timeout_ms: int) -> None:
         """Wait up to `timeout_ms` for the shutdown to finish."""
 
 
@@ -39,29 +39,29 @@ class Engine(Protocol):
 
 
 _clients: "weakref.WeakSet[Client]" = weakref.WeakSet()
-_ending: set[Engine] = set()
+_stopping_engines: set[Engine] = set()
 """The engines of garbage-collected clients that are still shutting down."""
 
 _registered_pids: set[int] = set()
 """The PIDs, of this process or its ancestors, that have registered a `multiprocessing` finalizer."""
 
 
-def end_with_process(client: Client) -> None:
+def shutdown_at_exit(client: Client) -> None:
     """Shut down the client at interpreter exit if it is still alive."""
     _clients.add(client)
 
 
 def wait_at_exit(engine: Engine) -> None:
     """Make interpreter exit wait for the engine to stop."""
-    _ending.add(engine)
+    _stopping_engines.add(engine)
 
 
-def has_ended(engine: Engine) -> None:
+def forget_engine(engine: Engine) -> None:
     """Undo `wait_at_exit` for an engine that has stopped."""
-    _ending.discard(engine)
+    _stopping_engines.discard(engine)
 
 
-def end_at_exit() -> None:
+def register_worker_finalizer() -> None:
     """Make sure that open clients are also shut down when a `multiprocessing` worker exits.
 
     The package registers `shutdown_all` with `atexit`, but up to Python 3.14 `multiprocessing` workers skip those
@@ -82,30 +82,30 @@ def _shutdown_after_threads() -> None:
         thread for thread in threading.enumerate() if thread is not threading.current_thread() and not thread.daemon
     ]
     if not others:
-        end_all()
+        shutdown_all()
         return
 
     def wait() -> None:
         for thread in others:
             thread.join()
-        end_all()
+        shutdown_all()
 
     threading.Thread(target=wait, name="lessor-end").start()
 
 
-def end_all() -> None:
+def shutdown_all() -> None:
     """Shut down all clients, waiting at most SHUTDOWN_TIMEOUT_MS in total."""
     check_fork()
     clients = list(_clients)
-    deadline_ms = now_ms() + END_TIMEOUT_MS
+    deadline_ms = now_ms() + SHUTDOWN_TIMEOUT_MS
     for client in clients:
         try:
-            client.begin_end()
+            client.begin_shutdown()
         except Exception:  # still shut down the others
             log.exception("failed to shut down a client")
     for client in clients:
-        client.wait_end(max(0, deadline_ms - now_ms()))
-    for engine in list(_ending):
+        client.wait_shutdown(max(0, deadline_ms - now_ms()))
+    for engine in list(_stopping_engines):
         engine.join(max(0, deadline_ms - now_ms()) / 1000)
     _restore_exit_status()
 
@@ -124,9 +124,9 @@ def _restore_exit_status() -> None:
 
 
 def _leave_engines_to_parent() -> None:
-    for engine in _ending:
+    for engine in _stopping_engines:
         leave_to_parent(engine)
-    _ending.clear()
+    _stopping_engines.clear()
 
 
-replace_after_fork(_leave_engines_to_parent)
+register_fork_hook(_leave_engines_to_parent)

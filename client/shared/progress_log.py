@@ -19,7 +19,7 @@ INTERVAL_MS_MAX: Final = 300_000
 log = logging.getLogger(__name__)
 
 
-class Patience:
+class ProgressLog:
     """Warns about slow user requests. Background requests such as renewals are ignored, since no caller awaits them."""
 
     def __init__(self) -> None:
@@ -27,7 +27,7 @@ class Patience:
         self._warn_after_ms = FIRST_WARNING_MS
         self._next_poll_ms = 0
 
-    def look(self, protocol: Protocol, now_ms: int) -> None:
+    def poll(self, protocol: Protocol, now_ms: int) -> None:
         """Log a warning if one is due."""
         if now_ms < self._next_poll_ms:
             return
@@ -46,7 +46,7 @@ class Patience:
                 "waiting for the lock service at %s for %d s: %s; still trying",
                 ", ".join(protocol.endpoints),
                 waited_ms // 1000,
-                oldest.why,
+                oldest.delay_reason,
             )
 
 
@@ -54,7 +54,7 @@ def _find_oldest_call(protocol: Protocol) -> Call | None:
     """Return the user request that has been pending longest, or None if there is none."""
     pending = [
         call
-        for call in protocol._requests.under_way()  # noqa: SLF001 - internal to the client
+        for call in protocol._requests.list_pending()  # noqa: SLF001 - internal to the client
         if call.first_sent_ms is not None and not isinstance(call.operation, Ping | Renew)
     ]
     return min(pending, key=lambda call: call.first_sent_ms or 0, default=None)

@@ -12,10 +12,10 @@ from ...core.errors import BadRequest, LessorError
 from ...core.value import frozen
 from ...core.wire.events import DELETED, OWNERS_CHANGED, Event
 from ...core.wire.validation import check_path
-from ..durations import Duration, milliseconds, ttl_milliseconds
+from ..durations import Duration, to_milliseconds, ttl_to_milliseconds
 from ..errors import LockMisused
-from ..plain import plain
-from ..resources import Name, path_of, several
+from ..plain import normalize
+from ..resources import Name, to_list, to_path
 from ..sansio.watch import WatchEvent
 from ..views import LeaseView
 from .lease import BaseLease
@@ -23,15 +23,15 @@ from .notify import check_on_lost
 
 L = TypeVar("L", bound=BaseLease)
 
-LOOK_S: Final = 1.0
+LEASE_CHECK_INTERVAL_S: Final = 1.0
 """How often a party that is waiting for an event checks that it still holds its own lease."""
 
-LEAVE_S: Final = 1.0
+LEAVE_TIMEOUT_S: Final = 1.0
 """How long a party that gives up on a barrier waits for the gate in order to leave cleanly. The gate is held only
 briefly, unless its holder has died or someone holds the barrier's name.
 """
 
-TRY_AGAIN_S: Final = 10.0
+TASK_RETRY_INTERVAL_S: Final = 10.0
 """How often workers retry tasks unprompted. A name can become free without an event, as when a lock delay ends."""
 
 GROUP_SIZE_MAX: Final = limits.SEMAPHORE_LIMIT_MAX
@@ -95,37 +95,37 @@ class Member:
     token: int
 
 
-def checked(name: Name, ttl: Duration | None) -> None:
+def check_recipe(name: Name, ttl: Duration | None) -> None:
     """Validate a recipe's name and ttl on construction, raising BadRequest if either is invalid."""
-    check_path(path_of(name))
+    check_path(to_path(name))
     check_ttl(ttl)
 
 
 def check_ttl(ttl: Duration | None) -> None:
     """Raise BadRequest if the ttl is invalid."""
     if ttl is not None:
-        ttl_milliseconds(ttl)
+        ttl_to_milliseconds(ttl)
 
 
 def check_job(
     name: Name, ttl: Duration | None, timeout: Duration | None, min_hold: Duration, on_lost: object, *, awaited: bool
 ) -> None:
     """Validate a job when it is defined rather than when it first runs, raising BadRequest for an invalid argument."""
-    checked(name, ttl)
-    check_path(started(name))
+    check_recipe(name, ttl)
+    check_path(cooldown_path(name))
     check_on_lost(on_lost, awaited=awaited)
     if timeout is not None:
-        milliseconds(timeout, "timeout", 0, limits.WAIT_MS_MAX)
-    if milliseconds(min_hold, "min_hold"):
-        milliseconds(min_hold, "a nonzero min_hold", limits.TTL_MS_MIN)
+        to_milliseconds(timeout, "timeout", 0, limits.WAIT_MS_MAX)
+    if to_milliseconds(min_hold, "min_hold"):
+        to_milliseconds(min_hold, "a nonzero min_hold", limits.TTL_MS_MIN)
 
 
-def under(name: Name, *parts: str) -> tuple[str, ...]:
+def subpath(name: Name, *parts: str) -> tuple[str, ...]:
     """Return the path of `name` with `parts` appended."""
-    return (*path_of(name), *parts)
+    return (*to_path(name), *parts)
 
 
-def started(name: Name) -> tuple[str, ...]:
+def cooldown_path(name: Name) -> tuple[str, ...]:
     """Return the path that is held to keep a job from restarting too soon.
 
     It is a sibling of the job's path, so it overlaps neither that path nor anything below it.
@@ -133,72 +133,72 @@ def started(name: Name) -> tuple[str, ...]:
     Raises:
         BadRequest: the name is invalid or empty.
     """
-    path = path_of(name)
+    path = to_path(name)
     if not path:
         raise BadRequest("the name of a job must not be empty")
     return (*path[:-1], f"{path[-1]}.started")
 
 
-def leader_of(views: Iterable[LeaseView], name: Name) -> Leader | None:
+def find_leader(views: Iterable[LeaseView], name: Name) -> Leader | None:
     """Return the current leader, given the claims on an election."""
-    for view in _filter_holders(views, path_of(name)):
+    for view in _filter_holders(views, to_path(name)):
         return Leader(view.holder, view.data, view.token)
     return None
 
 
-def candidates_of(views: Iterable[LeaseView], name: Name) -> list[Leader]:
+def list_candidates(views: Iterable[LeaseView], name: Name) -> list[Leader]:
     """Return the leader followed by the waiting candidates in order, given the claims on an election."""
-    path = path_of(name)
+    path = to_path(name)
     return [Leader(view.holder, view.data, view.token) for view in views if view.path == path]
 
 
-def same_leader(first: Leader | None, second: Leader | None) -> bool:
+def is_same_leader(first: Leader | None, second: Leader | None) -> bool:
     """Return whether both are the same leadership or both are None, ignoring the proclaimed value."""
     return (first.token if first else 0) == (second.token if second else 0)
 
 
-def changed(previous: Leader | None) -> LeadershipChanged:
+def leader_changed_error(previous: Leader | None) -> LeadershipChanged:
     """Build the error for a change of leader."""
     return LeadershipChanged(
         f"{previous.holder!r} is no longer the leader" if previous else "a leader has been elected"
     )
 
 
-def untold(error: Exception) -> LeadershipChanged:
+def leader_unknown_error(error: Exception) -> LeadershipChanged:
     """Build the error for a scope that can no longer detect a change of leader."""
     wrapped = LeadershipChanged(f"the leader can no longer be observed: {error!r}")
     wrapped.__cause__ = error
     return wrapped
 
 
-def members_of(views: Iterable[LeaseView], name: Name) -> list[Member]:
+def list_members(views: Iterable[LeaseView], name: Name) -> list[Member]:
     """Return the members in the order in which they joined, given the claims on a name."""
-    return [Member(view.holder, view.data, view.token) for view in _filter_holders(views, path_of(name))]
+    return [Member(view.holder, view.data, view.token) for view in _filter_holders(views, to_path(name))]
 
 
 def _filter_holders(views: Iterable[LeaseView], path: tuple[str, ...]) -> list[LeaseView]:
     return [view for view in views if not view.waiting and view.path == path]
 
 
-def owners_may_differ(event: WatchEvent) -> bool:
+def may_change_holders(event: WatchEvent) -> bool:
     """Return whether the holders may have changed and must be read again."""
     return not isinstance(event, Event) or event.kind in OWNERS_CHANGED
 
 
-def may_open(event: WatchEvent | None) -> bool:
+def may_open_gate(event: WatchEvent | None) -> bool:
     """Return whether a barrier's gate may have opened and must be read again."""
     return event is not None and (not isinstance(event, Event) or event.kind in DELETED)
 
 
-def arrived(views: Iterable[LeaseView], name: Name, round_: bytes) -> int:
+def count_arrivals(views: Iterable[LeaseView], name: Name, round_: bytes) -> int:
     """Count the parties that have arrived in this round of a barrier."""
-    return sum(member.data == round_ for member in members_of(views, name))
+    return sum(member.data == round_ for member in list_members(views, name))
 
 
 def check_count(name: str, number: object) -> int:
     if not isinstance(number, int) or isinstance(number, bool) or number < 1:
         raise BadRequest(f"{name} must be a positive integer, got {number!r}")
-    return plain(number)
+    return normalize(number)
 
 
 class Deadline:
@@ -206,20 +206,20 @@ class Deadline:
 
     def __init__(self, now: Callable[[], float], timeout: Duration | None) -> None:
         self._now = now
-        self._expires_at = None if timeout is None else now() + milliseconds(timeout) / 1000
+        self._expires_at = None if timeout is None else now() + to_milliseconds(timeout) / 1000
 
-    def left(self) -> float | None:
+    def remaining(self) -> float | None:
         """Return the remaining seconds, or None if there is no timeout."""
         return None if self._expires_at is None else max(0.0, self._expires_at - self._now())
 
     @property
-    def over(self) -> bool:
+    def expired(self) -> bool:
         """Whether the deadline has passed."""
-        return self.left() == 0.0
+        return self.remaining() == 0.0
 
-    def left_at_most(self, seconds: float) -> float:
+    def remaining_at_most(self, seconds: float) -> float:
         """Return the remaining seconds, capped at `seconds`."""
-        remaining = self.left()
+        remaining = self.remaining()
         return seconds if remaining is None else min(seconds, remaining)
 
 
@@ -232,10 +232,10 @@ class Entry(Generic[L]):
         self.task_id = task_id
         self.lease = lease
         self.scoped = scoped
-        self.left = False
+        self.exited = False
         self.releasers: list[object] = []
 
-    def take_release(self, releaser: object) -> bool:
+    def claim_release(self, releaser: object) -> bool:
         """Claim the right to release the lease. Exactly one caller gets True, even if several threads race."""
         self.releasers.append(releaser)
         return self.releasers[0] is releaser
@@ -263,11 +263,11 @@ class LeaseStack(Generic[L]):
 
     def top(self, task_id: int) -> L | None:
         """Return the task's most recent unreleased lease, if any."""
-        entries = [entry for entry in self._entries if entry.task_id == task_id and not entry.left]
+        entries = [entry for entry in self._entries if entry.task_id == task_id and not entry.exited]
         leases = [entry.lease for entry in entries if not self._is_released(entry.lease)]
         return leases[-1] if leases else None
 
-    def acquired(self, task_id: int) -> Entry[L]:
+    def last_unscoped(self, task_id: int) -> Entry[L]:
         """Return the task's most recent unscoped entry. Scoped entries are released by their `with` block.
 
         Raises:
@@ -276,24 +276,24 @@ class LeaseStack(Generic[L]):
         self._prune()
         return _last_entry([entry for entry in self._entries if entry.task_id == task_id and not entry.scoped])
 
-    def releasable(self) -> list[Entry[L]]:
+    def list_releasable(self) -> list[Entry[L]]:
         """Return the unscoped entries of all tasks, except those that are already being released."""
         self._prune()
         return [entry for entry in list(self._entries) if not entry.scoped and not entry.releasers]
 
     def leave(self, entry: Entry[L]) -> bool:
         """Mark an entry as exited. Return whether to release its lease, because its task has no other entry for it."""
-        entry.left = True
+        entry.exited = True
         return self.top(entry.task_id) is not entry.lease
 
-    def entered(self, task_id: int) -> Entry[L]:
+    def last_scoped(self, task_id: int) -> Entry[L]:
         """Return the task's innermost scoped entry, or another task's if it has none."""
-        scoped = [entry for entry in list(self._entries) if entry.scoped and not entry.left]
+        scoped = [entry for entry in list(self._entries) if entry.scoped and not entry.exited]
         return _last_entry([entry for entry in scoped if entry.task_id == task_id] or scoped)
 
     def _prune(self) -> None:
         stale = [
-            entry for entry in self._entries if entry.left or (self._is_released(entry.lease) and not entry.scoped)
+            entry for entry in self._entries if entry.exited or (self._is_released(entry.lease) and not entry.scoped)
         ]
         for entry in stale:
             with suppress(ValueError):  # remove in place, because other threads modify the list concurrently
@@ -306,7 +306,7 @@ def _last_entry(entries: list[Entry[L]]) -> Entry[L]:
     return entries[-1]
 
 
-class Share(Generic[L]):
+class TaskAllocator(Generic[L]):
     """Decides which tasks a worker tries to acquire, and which grants exceed its `capacity`.
 
     Tasks are tried in random order, so that different workers tend to get different ones.
@@ -314,7 +314,7 @@ class Share(Generic[L]):
 
     def __init__(self, names: Iterable[Name], capacity: int, rng: random.Random | None = None) -> None:
         self.capacity = check_count("capacity", capacity)
-        self._names = {path_of(name): name for name in several(names)}
+        self._names = {to_path(name): name for name in to_list(names)}
         if not self._names:
             raise BadRequest("at least one task is required")
         for path in self._names:
@@ -333,7 +333,7 @@ class Share(Generic[L]):
                 self.won.remove(lease)
             self._add_candidate(lease.path)
 
-    def to_try(self) -> list[Name]:
+    def pop_candidates(self) -> list[Name]:
         """Remove and return the tasks to try now, all concurrently. Return no tasks while at capacity."""
         if len(self.held) >= self.capacity:
             return []
@@ -342,7 +342,7 @@ class Share(Generic[L]):
         self._candidates.clear()
         return [self._names[path] for path in paths]
 
-    def take(self, leases: Sequence[L]) -> list[L]:
+    def accept(self, leases: Sequence[L]) -> list[L]:
         """Keep as many leases as the capacity allows, and return the surplus."""
         surplus = []
         for lease in leases:
@@ -354,7 +354,7 @@ class Share(Generic[L]):
                 self._add_candidate(lease.path)
         return surplus
 
-    def told(self, event: WatchEvent | None) -> None:
+    def handle_event(self, event: WatchEvent | None) -> None:
         """Note which tasks may be free after a watch event. None means that any of them may be."""
         if not isinstance(event, Event):
             for path in self._names:

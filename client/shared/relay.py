@@ -15,7 +15,7 @@ WAKE_TIMEOUT_MS: Final = 25
 have been interrupted or starved.
 """
 
-CHECK_MS: Final = 10
+BATCH_DELAY_MS: Final = 10
 """How long new requests from woken threads are held back, so that they can share a packet with those of the rest."""
 
 

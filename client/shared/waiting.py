@@ -20,7 +20,7 @@ class Wait:
         self._acquire: Acquire | None = None
         self._on_done: AcquireCallback | None = None
         self.cancelled = False
-        self.over = False
+        self.done = False
 
     def begin(
         self, protocol: Protocol, claim: Claim, terms: Terms, *, on_done: AcquireCallback, deadline_ms: int | None
@@ -38,7 +38,7 @@ class Wait:
 
     def abandon(self) -> None:
         """Withdraw the claim because the caller has stopped waiting, and release anything granted in the meantime."""
-        self.over = True
+        self.done = True
         if self._protocol is not None and self._acquire is not None:
             self._protocol.abandon(self._acquire)
 
@@ -58,7 +58,7 @@ class Wait:
         return self._acquire is not None and self._acquire.finished
 
     def _complete(self, result: AcquireResult | LessorError) -> None:
-        self.over = True
+        self.done = True
         if self.cancelled and isinstance(result, AcquireTimeout | Unavailable) and self._acquire is not None:
             name = format_resources(self._acquire.operation.resources)
             result = AcquireCancelled(f"the wait for {name} was cancelled", indefinite=result.indefinite)

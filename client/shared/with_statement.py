@@ -20,7 +20,7 @@ ExcValue: TypeAlias = BaseException | None
 ExcTraceback: TypeAlias = TracebackType | None
 
 
-class With:
+class WithStatement:
     """One execution of a `with` statement.
 
     Attributes:
@@ -33,11 +33,11 @@ class With:
 
     def __init__(self, code: CodeType | None = None) -> None:
         self.code = code
-        self.by_hand = True
-        self.begun: Any = None
+        self.manual = True
+        self.entry: Any = None
 
 
-class Place:
+class CallSite:
     """The point at which a function called `__enter__`. It does not keep the function's locals alive."""
 
     __slots__ = ("_code", "_frame_id", "_instruction")
@@ -47,7 +47,7 @@ class Place:
         self._code = frame and frame.f_code
         self._instruction = frame and frame.f_lasti
 
-    def is_around(self) -> bool:
+    def is_on_stack(self) -> bool:
         """Return whether that function has moved past this point and is on the current call stack."""
         frame: FrameType | None = sys._getframe(1)  # noqa: SLF001 - documented despite the underscore
         while frame is not None:
@@ -58,25 +58,25 @@ class Place:
 
 
 class _ExitLookups(threading.local):
-    last: "weakref.ref[With] | None" = None
+    last: "weakref.ref[WithStatement] | None" = None
 
 
 _exit_lookups = _ExitLookups()
 
 
-def entering() -> tuple[With, Place]:
+def current_statement() -> tuple[WithStatement, CallSite]:
     """Return the `with` statement that invoked the calling `__enter__`, and its call site."""
     frame = sys._getframe(1).f_back  # noqa: SLF001
     statement = None if _exit_lookups.last is None else _exit_lookups.last()
     _exit_lookups.last = None
     if statement is None or frame is None or statement.code is not frame.f_code:
-        return With(), Place(frame)
-    statement.by_hand = False
-    return statement, Place(frame)
+        return WithStatement(), CallSite(frame)
+    statement.manual = False
+    return statement, CallSite(frame)
 
 
-def for_each_with(
-    method: Callable[[S, ExcType, ExcValue, ExcTraceback, With], R],
+def pass_statement(
+    method: Callable[[S, ExcType, ExcValue, ExcTraceback, WithStatement], R],
 ) -> Callable[[S, ExcType, ExcValue, ExcTraceback], R]:
     """Wrap an `__exit__` method so that it receives the statement being exited as the extra argument `this`."""
     return cast(Callable[[S, ExcType, ExcValue, ExcTraceback], R], _ExitDescriptor(method))
@@ -88,7 +88,7 @@ class _ExitDescriptor:
         self._method = method
 
     def __get__(self, instance: object, owner: type | None = None) -> Callable[..., object]:
-        statement = With(sys._getframe(1).f_code)  # noqa: SLF001
+        statement = WithStatement(sys._getframe(1).f_code)  # noqa: SLF001
         _exit_lookups.last = weakref.ref(statement)
         bound_exit = partial(self._method, this=statement)
         return bound_exit if instance is None else MethodType(bound_exit, instance)

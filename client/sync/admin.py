@@ -5,10 +5,10 @@ from functools import partial
 
 from ...core.wire.commands import KEEP, Operation
 from ...core.wire.results import NamespaceInfo, PinInfo, RegisterInfo, Result, SemaphoreInfo, SessionInfo
-from ...core.wire.validation import check
+from ...core.wire.validation import check_operation
 from .. import access, holders, operations
 from ..access import KeyRule
-from ..durations import Duration, ttl_milliseconds
+from ..durations import Duration, ttl_to_milliseconds
 from ..operations import (
     Events,
     Namespace,
@@ -22,8 +22,8 @@ from ..operations import (
     T,
     Transaction,
 )
-from ..plain import plain
-from ..resources import Name, path_of
+from ..plain import normalize
+from ..resources import Name, to_path
 from .connection import BlockingConnection
 
 
@@ -130,7 +130,7 @@ class AdminClient:
         True
         """
         lease = self._run_steps(
-            holders.claim(self.namespace, path_of(name), plain(holder), ttl_milliseconds(duration), data)
+            holders.claim(self.namespace, to_path(name), normalize(holder), ttl_to_milliseconds(duration), data)
         )
         return lease.token
 
@@ -143,7 +143,7 @@ class AdminClient:
             NotHeldError: `holder` does not hold the lease.
         """
         lease = self._run_steps(
-            holders.extend(self.namespace, path_of(name), plain(holder), ttl_milliseconds(duration))
+            holders.extend(self.namespace, to_path(name), normalize(holder), ttl_to_milliseconds(duration))
         )
         return lease.token
 
@@ -153,7 +153,7 @@ class AdminClient:
         Raises:
             NotHeldError: the name has another holder.
         """
-        return self._run_steps(holders.revoke(self.namespace, path_of(name), plain(holder)))
+        return self._run_steps(holders.revoke(self.namespace, to_path(name), normalize(holder)))
 
     def check_holder(self, name: Name, holder: str) -> int:
         """Return the token of `holder`'s lease, like Juju's Token.Check.
@@ -161,7 +161,7 @@ class AdminClient:
         Raises:
             NotHeldError: `holder` does not hold the lease.
         """
-        lease = self._run_steps(holders.check(self.namespace, path_of(name), plain(holder)))
+        lease = self._run_steps(holders.check(self.namespace, to_path(name), normalize(holder)))
         return lease.token
 
     def create_namespace(
@@ -287,7 +287,7 @@ class AdminClient:
         >>> print(client.purge_registers("jobs", below=True))
         1
         """
-        return self._run_steps(operations.purge_registers(self.namespace, path_of(name), below=below, version=version))
+        return self._run_steps(operations.purge_registers(self.namespace, to_path(name), below=below, version=version))
 
     def transact(self, transaction: Transaction) -> None:
         """Execute a transaction atomically.
@@ -344,15 +344,15 @@ class AdminClient:
 
     def semaphores(self, *, all_namespaces: bool = False) -> list[Semaphore]:
         """Return the explicitly created semaphores in this namespace, or in all namespaces."""
-        namespace = operations.everywhere(self.namespace, all_namespaces=all_namespaces)
+        namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
         return self._run_steps(
-            operations.list_records("semaphores", namespace, SemaphoreInfo, view=operations.semaphore)
+            operations.list_records("semaphores", namespace, SemaphoreInfo, view=operations.to_semaphore)
         )
 
     def pins(self, *, all_namespaces: bool = False) -> list[Pinned]:
         """Return the pinned names and the entities that pin them, in this namespace or in all namespaces."""
-        namespace = operations.everywhere(self.namespace, all_namespaces=all_namespaces)
-        return self._run_steps(operations.list_records("pins", namespace, PinInfo, view=operations.pinned))
+        namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
+        return self._run_steps(operations.list_records("pins", namespace, PinInfo, view=operations.to_pinned))
 
     def registers(self, *, all_namespaces: bool = False) -> list[RegisterView]:
         """Return the registers in this namespace, or in all namespaces, without their data.
@@ -362,12 +362,14 @@ class AdminClient:
         >>> print("x" in [register.name for register in client.registers()])
         True
         """
-        namespace = operations.everywhere(self.namespace, all_namespaces=all_namespaces)
-        return self._run_steps(operations.list_records("registers", namespace, RegisterInfo, view=operations.register))
+        namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
+        return self._run_steps(
+            operations.list_records("registers", namespace, RegisterInfo, view=operations.to_register_view)
+        )
 
     def namespaces(self) -> list[Namespace]:
         """Return all namespaces, including those that are in use but were never explicitly created."""
-        return self._run_steps(operations.list_records("namespaces", "", NamespaceInfo, view=operations.namespace))
+        return self._run_steps(operations.list_records("namespaces", "", NamespaceInfo, view=operations.to_namespace))
 
     def sessions(self, *, all_namespaces: bool = False) -> list[Session]:
         """Return the sessions in this namespace, or in all namespaces.
@@ -376,8 +378,8 @@ class AdminClient:
         ...     print([session.held for session in client.sessions()])
         [1]
         """
-        namespace = operations.everywhere(self.namespace, all_namespaces=all_namespaces)
-        return self._run_steps(operations.list_records("sessions", namespace, SessionInfo, view=operations.session))
+        namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
+        return self._run_steps(operations.list_records("sessions", namespace, SessionInfo, view=operations.to_session))
 
     def allow_key(
         self,
@@ -417,7 +419,7 @@ class AdminClient:
         >>> print(client.revoke_key("ann"), client.keys())
         True []
         """
-        return self._run(access.allow(name, key, right, namespace, under, (sessions, claims, requests, bytes)))
+        return self._run(access.allow_key(name, key, right, namespace, under, (sessions, claims, requests, bytes)))
 
     def revoke_key(
         self,
@@ -432,16 +434,16 @@ class AdminClient:
 
         The arguments are the same as for `allow_key`. Return False if there was no such key or right.
         """
-        return self._run(access.revoke(name, key, right, namespace, under))
+        return self._run(access.revoke_key(name, key, right, namespace, under))
 
     def keys(self) -> list[KeyRule]:
         """Return the keys stored in the cluster, with their rights. Keys in the nodes' key files have all rights."""
-        return self._run_steps(access.rules())
+        return self._run_steps(access.list_rules())
 
     def _execute(self, operation: Operation) -> Result:
         """Validate and send an operation, and return its raw result."""
-        operation = plain(operation)
-        check(operation)
+        operation = normalize(operation)
+        check_operation(operation)
         result: Result = self._connection.request(partial(self._connection.protocol.dispatch, operation))
         return result
 

@@ -9,7 +9,7 @@ from typing import Generic, TypeVar
 
 from ...core.wire.commands import Claim
 from ...transport import native
-from ...transport.internal_threads import in_own_thread
+from ...transport.internal_threads import is_internal_thread
 from ..errors import ClientClosed, LessorError, Unavailable
 from ..sansio.protocol import Protocol
 from ..sansio.records import AcquireResult, LeaseRecord, Terms
@@ -17,7 +17,7 @@ from ..shared import green
 from ..shared.callbacks import Callbacks, run_callbacks
 from ..shared.connection import CLOSE_TIMEOUT_MS, BaseConnection, Starter
 from ..shared.process import check_fork, finalize, leave_to_parent
-from ..shared.process_exit import END_TIMEOUT_MS, end_at_exit
+from ..shared.process_exit import SHUTDOWN_TIMEOUT_MS, register_worker_finalizer
 from ..shared.relay import Waiter
 from ..shared.waiting import Wait
 from .engine import Engine
@@ -29,7 +29,7 @@ T = TypeVar("T")
 JOIN_TIMEOUT_S = 5.0
 """How long `close` waits for the engine thread, in addition to the time allowed for ending the session."""
 
-LOOK_S = 0.25 if sys.platform == "win32" else 5.0
+ENGINE_CHECK_INTERVAL_S = 0.25 if sys.platform == "win32" else 5.0
 """How often a waiter checks that the engine thread is alive. If it runs out of memory, it may die without notice.
 
 The interval is short on Windows, where Ctrl-C cannot interrupt a wait for a lock."""
@@ -49,7 +49,7 @@ class PendingResult(Waiter, Generic[R]):
 
     def wait(self, engine: Engine) -> R:
         """Return the result, or raise it if it is an error."""
-        while not self.wait_open(LOOK_S):
+        while not self.wait_open(ENGINE_CHECK_INTERVAL_S):
             if engine.is_dead:
                 self.value = Unavailable("the client's thread has failed", indefinite=True)
                 break
@@ -130,7 +130,7 @@ class BlockingConnection(BaseConnection):
     ) -> T:
         """Send all claims concurrently, and pass the result or error of each to `convert`."""
         jobs = [self._acquire_job(claim, terms, Wait()) for claim in claims]
-        engine = self._running()
+        engine = self._ensure_engine()
         try:
             for job in jobs:
                 engine.submit(job)
@@ -151,7 +151,7 @@ class BlockingConnection(BaseConnection):
             return error
 
     def _run(self, job: RequestJob[R, H], *, convert: Callable[[R], T]) -> T:
-        engine = self._running()
+        engine = self._ensure_engine()
         job.wake = engine.wake_waiter
         try:
             engine.submit(job)
@@ -164,27 +164,27 @@ class BlockingConnection(BaseConnection):
 
     def can_wait(self) -> bool:
         """Return whether the current thread may block. Internal threads may not: see `internal_threads`."""
-        return not in_own_thread()
+        return not is_internal_thread()
 
-    def do(self, step: Callable[[], object]) -> None:
+    def run_step(self, step: Callable[[], object]) -> None:
         """Run a step in the engine thread, and wait for it if this thread may block."""
         engine = self._engine
         if not engine.started:
-            super().do(step)
+            super().run_step(step)
             return
         job: RequestJob[object, None] = RequestJob(self, lambda on_done, **_: on_done(step()))
         engine.submit(job)
         if self.can_wait():
             self.wait(job)
 
-    def tell(self, step: Callable[[], object]) -> None:
+    def run_soon(self, step: Callable[[], object]) -> None:
         """Run a protocol step in the engine thread without waiting for it. The step must not raise."""
         self._engine.submit(step)
 
     def release_in_background(self, record: LeaseRecord) -> None:
         """Release a lease in the background, unless it has already ended."""
         protocol = self.protocol
-        self._engine.submit(lambda: protocol.give_back(record))
+        self._engine.submit(lambda: protocol.release_in_background(record))
 
     def release_on_collect(self, owner: object, record: LeaseRecord) -> None:
         """Release a lease when `owner` is garbage collected, unless it has ended by then."""
@@ -215,12 +215,12 @@ class BlockingConnection(BaseConnection):
         self._engine.retire(CLOSE_TIMEOUT_MS)
         self._engine.join(CLOSE_TIMEOUT_MS / 1000 + JOIN_TIMEOUT_S)
 
-    def begin_end(self) -> None:
+    def begin_shutdown(self) -> None:
         """Start shutting down because the interpreter is exiting."""
         self._ending = True
-        self._engine.retire(END_TIMEOUT_MS)
+        self._engine.retire(SHUTDOWN_TIMEOUT_MS)
 
-    def wait_end(self, timeout_ms: int) -> None:
+    def wait_shutdown(self, timeout_ms: int) -> None:
         """Wait up to `timeout_ms` for the shutdown to finish."""
         self._engine.join(timeout_ms / 1000)
 
@@ -234,7 +234,7 @@ class BlockingConnection(BaseConnection):
                 green.Event().wait()
             raise
 
-    def _running(self) -> Engine:
+    def _ensure_engine(self) -> Engine:
         self.check_open()
         if not self.can_wait():
             raise Unavailable("cannot block: called by the garbage collector in an internal thread", indefinite=False)
@@ -242,14 +242,14 @@ class BlockingConnection(BaseConnection):
         if not engine.started:
             green.check_threads()
             self._hub = green.main_hub()
-            end_at_exit()
+            register_worker_finalizer()
             engine.start()
         return engine
 
     def _make_engine(self) -> None:
         self._hub = None
         self._current_engine = Engine(self.protocol)
-        self._finalizer = finalize(self, partial(self._current_engine.retire, END_TIMEOUT_MS))
+        self._finalizer = finalize(self, partial(self._current_engine.retire, SHUTDOWN_TIMEOUT_MS))
 
     @property
     def _engine(self) -> Engine:

@@ -4,12 +4,12 @@ import threading
 import weakref
 
 from ..shared.green import spawned_greenlet
-from ..shared.task_ids import numbers
+from ..shared.task_ids import task_id_counter
 
 
 class _ThreadLocal(threading.local):
     def __init__(self) -> None:
-        self.task_id = next(numbers)
+        self.task_id = next(task_id_counter)
 
 
 _local = _ThreadLocal()
@@ -19,4 +19,4 @@ _greenlet_ids: "weakref.WeakKeyDictionary[object, int]" = weakref.WeakKeyDiction
 def current_task_id() -> int:
     """Return the ID of the current thread or greenlet. IDs are never reused within a process."""
     greenlet = spawned_greenlet()
-    return _local.task_id if greenlet is None else _greenlet_ids.setdefault(greenlet, next(numbers))
+    return _local.task_id if greenlet is None else _greenlet_ids.setdefault(greenlet, next(task_id_counter))

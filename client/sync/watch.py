@@ -6,17 +6,17 @@ import weakref
 from types import TracebackType
 from typing import Any, Self
 
-from ...core.wire.validation import check
+from ...core.wire.validation import check_operation
 from ...transport import native, sockets
 from ...transport.waker import make_waker
 from ..clock import now_ms
-from ..durations import Duration, milliseconds
+from ..durations import Duration, to_milliseconds
 from ..errors import ClientClosed, LessorError, ServiceBusy, Unavailable
 from ..sansio.requests import ResultCallback
-from ..sansio.watch import READ_S, RETRY_S, WatchEvent, WatchState
+from ..sansio.watch import MIN_REQUEST_TIMEOUT_S, RETRY_S, WatchEvent, WatchState
 from ..shared import green
 from ..shared.feed import Feed
-from ..shared.process import check_fork, finalize, leave_to_parent, register_fork_reset, replace_after_fork
+from ..shared.process import check_fork, finalize, leave_to_parent, register_fork_hook, register_fork_reset
 from .connection import BlockingConnection
 
 
@@ -34,14 +34,14 @@ class Watch:
     def __init__(self, connection: BlockingConnection, state: WatchState) -> None:
         self._connection = connection
         self._state = state
-        self._line: _WakeableFeed | None = None
+        self._source: _WakeableFeed | None = None
         self._closed = False
         self._close_error: BaseException | None = None
         self._interrupt: ResultCallback | None = None
         self._read_lock = native.allocate_lock()
         self._lock = native.allocate_rlock()
         self._finalizer: weakref.finalize[..., Any] | None = None
-        self._look_at = 0.0
+        self._next_poll_at = 0.0
         register_fork_reset(self, reset=Watch._reset_after_fork)
 
     def __repr__(self) -> str:
@@ -66,7 +66,7 @@ class Watch:
             BadRequest: the name is invalid.
             ClientClosed: the client was closed.
         """
-        deadline = None if timeout is None else time.monotonic() + milliseconds(timeout) / 1000
+        deadline = None if timeout is None else time.monotonic() + to_milliseconds(timeout) / 1000
         with self._reader_lock():
             try:
                 return self._next(deadline)
@@ -88,8 +88,8 @@ class Watch:
                 return
             self._closed, self._close_error = True, error
             interrupt = self._interrupt
-            if self._line is not None:
-                self._line.waker.ring()
+            if self._source is not None:
+                self._source.waker.wake()
         if interrupt is not None:
             interrupt(_Closed())
         if self._read_lock.acquire(blocking=False):  # otherwise the reader cleans up
@@ -106,11 +106,11 @@ class Watch:
 
     def _reset_after_fork(self) -> None:
         """Drop the parent's resources, so that the child resumes independently from the same revision."""
-        if self._line is not None:
-            leave_to_parent(self._line)
+        if self._source is not None:
+            leave_to_parent(self._source)
         if self._finalizer is not None:
             self._finalizer.detach()
-        self._line = self._interrupt = self._finalizer = None
+        self._source = self._interrupt = self._finalizer = None
         self._read_lock, self._lock = native.allocate_lock(), native.allocate_rlock()
 
     def __iter__(self) -> Self:
@@ -132,7 +132,7 @@ class Watch:
         with self._reader_lock():
             try:
                 self._open()
-                if not self._state.begun:
+                if not self._state.has_started:
                     self._poll()
             except _Closed:
                 pass  # closed concurrently
@@ -146,12 +146,12 @@ class Watch:
     def _next(self, deadline: float | None) -> WatchEvent | None:
         source = self._open()
         while True:
-            event = self._state.next()
+            event = self._state.pop_event()
             if event is not None:
                 return event
             if self._closed:
                 raise self._close_error or _Closed
-            if self._state.due:
+            if self._state.is_poll_due:
                 try:
                     self._poll(deadline)
                 except (Unavailable, ServiceBusy):
@@ -160,46 +160,48 @@ class Watch:
                 continue
             if deadline is not None and time.monotonic() >= deadline:
                 return None
-            source.wait(min(self._look_at, deadline or self._look_at))
+            source.wait(min(self._next_poll_at, deadline or self._next_poll_at))
             source.feed.read(self._state)
-            if time.monotonic() >= self._look_at:
-                self._state.look()
+            if time.monotonic() >= self._next_poll_at:
+                self._state.request_poll()
 
     def _poll(self, deadline: float | None = None) -> None:
         request = self._state.next_request()
-        check(request.operation)
+        check_operation(request.operation)
 
         def start(*, on_done: ResultCallback, deadline_ms: int) -> None:
             with self._lock:
                 self._interrupt, closed = on_done, self._closed
             if deadline is not None:
-                deadline_ms = min(deadline_ms, now_ms() + int(1000 * max(READ_S, deadline - time.monotonic())))
+                deadline_ms = min(
+                    deadline_ms, now_ms() + int(1000 * max(MIN_REQUEST_TIMEOUT_S, deadline - time.monotonic()))
+                )
             if closed:
                 on_done(_Closed())
             else:
                 self._connection.protocol.call(request.operation, on_done=on_done, deadline_ms=deadline_ms)
 
         try:
-            self._state.take(request.parse(self._connection.request(start)))
+            self._state.handle_page(request.parse(self._connection.request(start)))
         except _Closed:
             raise (self._close_error or _Closed()) from None
         finally:
             self._interrupt = None
-        self._look_at = time.monotonic() + self._state.look_after()
+        self._next_poll_at = time.monotonic() + self._state.next_poll_interval()
 
     def _open(self) -> "_WakeableFeed":
         with self._lock:
             if self._closed:
                 raise self._close_error or _Closed
-            if self._line is None:
-                self._line = _WakeableFeed(Feed(self._connection, self._state))
+            if self._source is None:
+                self._source = _WakeableFeed(Feed(self._connection, self._state))
                 # This does not run at interpreter exit, when a daemon thread may still be reading.
-                self._finalizer = finalize(self, self._line.close)
-            return self._line
+                self._finalizer = finalize(self, self._source.close)
+            return self._source
 
     def _close_feed(self) -> None:
         with self._lock:
-            source, self._line = self._line, None
+            source, self._source = self._source, None
         if source is not None:
             source.close()
 
@@ -212,7 +214,7 @@ def _replace_lock() -> None:
     _watches_lock = native.allocate_rlock()
 
 
-replace_after_fork(_replace_lock)
+register_fork_hook(_replace_lock)
 
 
 class WatchSet:

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from ..wire.requests import Condition
-from ..wire.results import shortened
+from ..wire.results import truncate_detail
 
 FAULT: Final = "fault"
 """Something is broken, such as a node, an address, a disk or a clock."""
@@ -14,7 +14,7 @@ WARNING: Final = "warning"
 """Everything works, but something is likely to fail later or could not be checked."""
 
 
-class Kind(enum.StrEnum):
+class ConditionKind(enum.StrEnum):
     """Condition names in display order: faults before warnings, and causes before their effects."""
 
     NO_RESPONSE = enum.auto()
@@ -48,25 +48,25 @@ class Kind(enum.StrEnum):
     @property
     def level(self) -> str:
         """`FAULT` or `WARNING`."""
-        return FAULT if _RANK[self] < _RANK[Kind.STARTING] else WARNING
+        return FAULT if _RANK[self] < _RANK[ConditionKind.STARTING] else WARNING
 
-    def of(self, node: int, cause: str, remedy: str) -> Condition:
+    def create(self, node: int, cause: str, remedy: str) -> Condition:
         """Create a condition of this kind for `node`, or for the whole cluster if `node` is 0."""
-        return Condition(self.value, self.level, node, shortened(cause), shortened(remedy))
+        return Condition(self.value, self.level, node, truncate_detail(cause), truncate_detail(remedy))
 
 
-_RANK: Final[dict[str, int]] = {kind: rank for rank, kind in enumerate(Kind)}
+_RANK: Final[dict[str, int]] = {kind: rank for rank, kind in enumerate(ConditionKind)}
 
 _NOT_READY: Final = (
-    Kind.STARTING,
-    Kind.ROLE_UNRESPONSIVE,
-    Kind.WAITING_FOR_INIT,
-    Kind.WAITING_FOR_ADMISSION,
-    Kind.REMOVED,
-    Kind.NO_MAJORITY,
-    Kind.NO_LEADER,
-    Kind.NEW_LEADER,
-    Kind.CATCHING_UP,
+    ConditionKind.STARTING,
+    ConditionKind.ROLE_UNRESPONSIVE,
+    ConditionKind.WAITING_FOR_INIT,
+    ConditionKind.WAITING_FOR_ADMISSION,
+    ConditionKind.REMOVED,
+    ConditionKind.NO_MAJORITY,
+    ConditionKind.NO_LEADER,
+    ConditionKind.NEW_LEADER,
+    ConditionKind.CATCHING_UP,
 )
 
 
@@ -87,14 +87,22 @@ def _sort_key(condition: Condition) -> tuple[bool, int]:
     return condition.level != FAULT, _RANK.get(condition.name, len(_RANK))
 
 
-def first_of(conditions: Iterable[Condition], *kinds: Kind) -> Condition | None:
+def find_condition(conditions: Iterable[Condition], *kinds: ConditionKind) -> Condition | None:
     """Return the first condition that has one of these kinds."""
     return next((condition for condition in conditions if condition.name in kinds), None)
 
 
-def why_unavailable(conditions: Sequence[Condition], *, leader: int) -> Condition | None:
+def find_outage(conditions: Sequence[Condition], *, leader: int) -> Condition | None:
     """Return the condition that explains why the cluster cannot serve requests, or None if it can."""
-    outage = first_of(conditions, Kind.NO_RESPONSE, Kind.TWO_CLUSTERS, Kind.NO_MAJORITY, Kind.NO_LEADER)
+    outage = find_condition(
+        conditions,
+        ConditionKind.NO_RESPONSE,
+        ConditionKind.TWO_CLUSTERS,
+        ConditionKind.NO_MAJORITY,
+        ConditionKind.NO_LEADER,
+    )
     if outage is None and not leader:  # none of the responding nodes is a member
-        return first_of(conditions, Kind.WAITING_FOR_INIT, Kind.WAITING_FOR_ADMISSION, Kind.REMOVED)
+        return find_condition(
+            conditions, ConditionKind.WAITING_FOR_INIT, ConditionKind.WAITING_FOR_ADMISSION, ConditionKind.REMOVED
+        )
     return outage

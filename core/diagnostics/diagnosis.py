@@ -11,29 +11,29 @@ from typing import Final
 from ..ballot import quorum
 from ..effects import Role
 from ..value import value
-from ..wire.requests import Condition, StatusAnswer
+from ..wire.requests import Condition, StatusResponse
 from .capacity import diagnose_capacity
-from .conditions import Kind, first_of, sort_by_severity
+from .conditions import ConditionKind, find_condition, sort_by_severity
 
-END_AFTER: Final = 120
+EXIT_TIMEOUT_S: Final = 120
 """How long a role may be unresponsive before the node exits, whether or not a supervisor checks its health. Peers
 retain their journals this long for a node that is installing a snapshot, the longest task of any role."""
 
 PEER_DISCOVERY_US: Final = 3_000_000
 """After this much uptime, a node has heard from every running peer, since peers greet each other every second."""
 
-WAY_OUT: Final = (
+RECOVERY_HINT: Final = (
     "If the majority is lost for good, `lessor backup FILE --from-data DIR` saves the state of a stopped node"
 )
 
 _RECOMPUTED_KINDS: Final = (
-    Kind.WAITING_FOR_INIT,
-    Kind.WAITING_FOR_ADMISSION,
-    Kind.REMOVED,
-    Kind.NO_MAJORITY,
-    Kind.NO_LEADER,
-    Kind.MEMBER_DOWN,
-    Kind.NO_SPARE,
+    ConditionKind.WAITING_FOR_INIT,
+    ConditionKind.WAITING_FOR_ADMISSION,
+    ConditionKind.REMOVED,
+    ConditionKind.NO_MAJORITY,
+    ConditionKind.NO_LEADER,
+    ConditionKind.MEMBER_DOWN,
+    ConditionKind.NO_SPARE,
 )
 _STORES: Final = {Role.ACCEPTOR: "journal", Role.LEARNER: "lease tables"}
 
@@ -62,12 +62,12 @@ class Observations:
 # --- one node --------------------------------------------------------------------------------------------------------
 
 
-def diagnose_node(status: StatusAnswer, observations: Observations) -> tuple[Condition, ...]:
+def diagnose_node(status: StatusResponse, observations: Observations) -> tuple[Condition, ...]:
     """Return the conditions of a node and of its cluster as that node sees it, most severe first."""
     node, vitals = status.node, observations.vitals
-    conditions = [*unresponsive(node, vitals.unresponsive), *diagnose_capacity(status)]
+    conditions = [*diagnose_unresponsive(node, vitals.unresponsive), *diagnose_capacity(status)]
     if vitals.starting:
-        conditions.append(starting(node))
+        conditions.append(diagnose_starting(node))
     elif not _is_member(status, status):
         conditions.append(_diagnose_non_voter(status, contacted=observations.contacted))
     else:
@@ -78,12 +78,14 @@ def diagnose_node(status: StatusAnswer, observations: Observations) -> tuple[Con
     return sort_by_severity(conditions)
 
 
-def starting(node: int) -> Condition:
+def diagnose_starting(node: int) -> Condition:
     """Return the condition of a node whose roles are not all running yet."""
-    return Kind.STARTING.of(node, f"node {node} is starting", "wait: it reads and verifies all its data first")
+    return ConditionKind.STARTING.create(
+        node, f"node {node} is starting", "wait: it reads and verifies all its data first"
+    )
 
 
-def unresponsive(node: int, roles: Iterable[tuple[Role, int]]) -> Iterator[Condition]:
+def diagnose_unresponsive(node: int, roles: Iterable[tuple[Role, int]]) -> Iterator[Condition]:
     """Yield a condition for each pair of a role and the seconds that it has been unresponsive."""
     for role, seconds in roles:
         cause = f"the {role.name.lower().replace('_', ' ')} of node {node} has not responded for {seconds} s"
@@ -91,51 +93,51 @@ def unresponsive(node: int, roles: Iterable[tuple[Role, int]]) -> Iterator[Condi
         if role in _STORES:
             cause += f": the disk or database holding its {_STORES[role]} is hung or overloaded"
             remedy = "repair the disk or database"
-        remedy += f"; the node exits after {END_AFTER} s without a response"
-        yield Kind.ROLE_UNRESPONSIVE.of(node, cause, remedy)
+        remedy += f"; the node exits after {EXIT_TIMEOUT_S} s without a response"
+        yield ConditionKind.ROLE_UNRESPONSIVE.create(node, cause, remedy)
 
 
-def _diagnose_non_voter(status: StatusAnswer, *, contacted: bool) -> Condition:
+def _diagnose_non_voter(status: StatusResponse, *, contacted: bool) -> Condition:
     if not _is_empty(status):
         return _diagnose_non_member(status, status)
     node = status.node
     if contacted:  # a cluster contacts only its members' addresses, unless it is currently adding one
         return _admission_condition(node, f"lessor member replace {node}")
     remedy = f"run it once all nodes are up; to join an existing cluster, run `lessor member add {node} ENDPOINT` there"
-    return Kind.WAITING_FOR_INIT.of(node, f"node {node} is empty and waiting for `lessor init`", remedy)
+    return ConditionKind.WAITING_FOR_INIT.create(node, f"node {node} is empty and waiting for `lessor init`", remedy)
 
 
-def _check_progress(status: StatusAnswer, observations: Observations) -> Iterator[Condition]:
+def _check_progress(status: StatusResponse, observations: Observations) -> Iterator[Condition]:
     node = status.node
     if observations.vitals.new_leader and status.leader:
         remedy = f"wait a second; if this persists, check the ports between it and node {node}"
-        yield Kind.NEW_LEADER.of(node, f"node {status.leader} has only just become the leader", remedy)
+        yield ConditionKind.NEW_LEADER.create(node, f"node {status.leader} has only just become the leader", remedy)
     if observations.vitals.behind:
         applied = f"has applied {status.applied_upto} of {status.chosen_upto} slots of the log"
         remedy = "wait; if it falls further behind, its disk or network is too slow"
-        yield Kind.CATCHING_UP.of(node, f"node {node} is catching up and {applied}", remedy)
+        yield ConditionKind.CATCHING_UP.create(node, f"node {node} is catching up and {applied}", remedy)
     if observations.closed_until_ms:
         # An upper bound: the lease clock advances only with the log, which does not grow in an idle cluster.
         seconds = -((status.clock_ms - observations.closed_until_ms) // 1_000)
-        yield Kind.CLOSED_AFTER_RESTORE.of(
+        yield ConditionKind.CLOSED_AFTER_RESTORE.create(
             0,
             f"the cluster was restored from a backup, and all names stay closed for at most {seconds} s more",
             "wait: leases of the old cluster may still be held until then",
         )
 
 
-def _check_configuration(status: StatusAnswer, observations: Observations) -> Iterator[Condition]:
+def _check_configuration(status: StatusResponse, observations: Observations) -> Iterator[Condition]:
     node, configured = status.node, dict(observations.configured)
     if observations.disowned_by:
         remedy = "two clusters use its address: stop the nodes of the obsolete one, or correct their --cluster"
         if not status.leader:  # a replaced node is ignored by all its peers
             remedy = f"if node {node} was replaced, stop it; otherwise {remedy}"
         cause = f"node {observations.disowned_by} has a different data directory on record for node {node}"
-        yield Kind.DISOWNED.of(node, cause, remedy)
+        yield ConditionKind.DISOWNED.create(node, cause, remedy)
     for member in status.members:
         address = configured.get(member.node, member.endpoint)
         if address != member.endpoint:
-            yield Kind.ADDRESS_DIFFERS.of(
+            yield ConditionKind.ADDRESS_DIFFERS.create(
                 node,
                 f"the cluster has stored {member.endpoint} for node {member.node}, and --cluster of node {node} says "
                 f"{address}",
@@ -146,24 +148,24 @@ def _check_configuration(status: StatusAnswer, observations: Observations) -> It
 # --- several nodes ---------------------------------------------------------------------------------------------------
 
 
-def diagnose_cluster(responses: Mapping[str, StatusAnswer | None]) -> tuple[Condition, ...]:
+def diagnose_cluster(responses: Mapping[str, StatusResponse | None]) -> tuple[Condition, ...]:
     """Return the conditions of a cluster and its nodes, most severe first, given each endpoint's status."""
     statuses = [status for status in responses.values() if status is not None]
     if not statuses:
-        return (Kind.NO_RESPONSE.of(0, "no node answers", "start the nodes, or correct --endpoints"),)
+        return (ConditionKind.NO_RESPONSE.create(0, "no node answers", "start the nodes, or correct --endpoints"),)
     clusters = {status.identity: endpoint for endpoint, status in responses.items() if status and status.identity}
     if len(clusters) > 1:  # any further diagnosis would confuse nodes with the same ID
         cause = f"{' and '.join(clusters.values())} belong to different clusters"
-        return (Kind.TWO_CLUSTERS.of(0, cause, "correct --endpoints, or stop the wrong node"),)
-    newest = newest_of(statuses)
-    members = members_among(statuses)
+        return (ConditionKind.TWO_CLUSTERS.create(0, cause, "correct --endpoints, or stop the wrong node"),)
+    newest = newest_status(statuses)
+    members = filter_members(statuses)
     conditions = _collect_reported(statuses, members)
     if all(map(_is_empty, statuses)):
         conditions += _diagnose_unfounded(statuses)
     else:
         conditions += [_diagnose_non_member(status, newest) for status in statuses if status not in members]
         reported = [condition for status in members for condition in status.conditions]
-        hung = [condition.node for condition in reported if condition.name == Kind.ROLE_UNRESPONSIVE]
+        hung = [condition.node for condition in reported if condition.name == ConditionKind.ROLE_UNRESPONSIVE]
         unreachable = [endpoint for endpoint, status in responses.items() if status is None]
         if members:
             waiting = [status.node for status in statuses if _is_empty(status) and status not in members]
@@ -174,20 +176,20 @@ def diagnose_cluster(responses: Mapping[str, StatusAnswer | None]) -> tuple[Cond
     return sort_by_severity(dict.fromkeys(conditions))
 
 
-def newest_of(statuses: Iterable[StatusAnswer]) -> StatusAnswer:
+def newest_status(statuses: Iterable[StatusResponse]) -> StatusResponse:
     """Return the status with the most recent view of the membership."""
     return max(statuses, key=lambda status: (status.epoch, bool(status.members), status.applied_upto))
 
 
-def members_among(statuses: Sequence[StatusAnswer]) -> list[StatusAnswer]:
+def filter_members(statuses: Sequence[StatusResponse]) -> list[StatusResponse]:
     """Return the statuses of voting members, or all statuses if no cluster has been founded yet."""
     if all(map(_is_empty, statuses)):
         return list(statuses)
-    newest = newest_of(statuses)
+    newest = newest_status(statuses)
     return [status for status in statuses if _is_member(status, newest)]
 
 
-def _collect_reported(statuses: Sequence[StatusAnswer], members: Sequence[StatusAnswer]) -> list[Condition]:
+def _collect_reported(statuses: Sequence[StatusResponse], members: Sequence[StatusResponse]) -> list[Condition]:
     """Collect each node's own conditions, and the cluster-wide ones of the most up-to-date member."""
     most_advanced = max(members, key=lambda status: status.applied_upto, default=None)
     return [
@@ -199,39 +201,41 @@ def _collect_reported(statuses: Sequence[StatusAnswer], members: Sequence[Status
     ]
 
 
-def _diagnose_unfounded(statuses: Sequence[StatusAnswer]) -> list[Condition]:
-    contacted = [first_of(status.conditions, Kind.WAITING_FOR_ADMISSION) for status in statuses]
+def _diagnose_unfounded(statuses: Sequence[StatusResponse]) -> list[Condition]:
+    contacted = [find_condition(status.conditions, ConditionKind.WAITING_FOR_ADMISSION) for status in statuses]
     remedy = "found a new cluster with `lessor init`, or start the existing one"
-    return list(filter(None, contacted)) or [Kind.WAITING_FOR_INIT.of(0, "the responding nodes are empty", remedy)]
+    return list(filter(None, contacted)) or [
+        ConditionKind.WAITING_FOR_INIT.create(0, "the responding nodes are empty", remedy)
+    ]
 
 
-def _check_leader_agreement(members: Sequence[StatusAnswer]) -> Iterator[Condition]:
+def _check_leader_agreement(members: Sequence[StatusResponse]) -> Iterator[Condition]:
     leader = _latest_leader(members)
     for status in members:
         if status.leader != leader:
             view = f"follows node {status.leader}" if status.leader else "knows of no leader"
             remedy = "check again, as it may be lagging briefly; then check the ports between the nodes"
             cause = f"node {leader} is the leader, but node {status.node} {view}"
-            yield Kind.LEADER_DIFFERS.of(status.node, cause, remedy)
+            yield ConditionKind.LEADER_DIFFERS.create(status.node, cause, remedy)
 
 
 # --- shared rules ----------------------------------------------------------------------------------------------------
 
 
-def _is_empty(status: StatusAnswer) -> bool:
+def _is_empty(status: StatusResponse) -> bool:
     return bool(status.joined_as) and not status.applied_upto
 
 
-def _is_member(status: StatusAnswer, reference: StatusAnswer) -> bool:
+def _is_member(status: StatusResponse, reference: StatusResponse) -> bool:
     return not reference.members or reference.includes(status)  # release 0.1.0 lists no members
 
 
-def _latest_leader(statuses: Iterable[StatusAnswer]) -> int:
+def _latest_leader(statuses: Iterable[StatusResponse]) -> int:
     known = [(status.ballot, status.leader) for status in statuses if status.leader]
     return max(known)[1] if known else 0
 
 
-def _diagnose_non_member(status: StatusAnswer, newest: StatusAnswer) -> Condition:
+def _diagnose_non_member(status: StatusResponse, newest: StatusResponse) -> Condition:
     node = status.node
     is_listed = any(member.node == node for member in newest.members)
     admit = f"lessor member replace {node}" if is_listed else f"lessor member add {node} ENDPOINT"
@@ -241,16 +245,16 @@ def _diagnose_non_member(status: StatusAnswer, newest: StatusAnswer) -> Conditio
         remedy = f"stop it; or, if it is new and its admission has failed, run `{admit}` again"
     else:
         remedy = f"stop it; to bring it back, start it with --join on an empty directory, and run `{admit}`"
-    return Kind.REMOVED.of(node, f"node {node} is no longer a member, and can be stopped", remedy)
+    return ConditionKind.REMOVED.create(node, f"node {node} is no longer a member, and can be stopped", remedy)
 
 
 def _admission_condition(node: int, command: str) -> Condition:
     cause = f"node {node} is waiting for `{command}`: its directory is new, so it has no vote"
-    return Kind.WAITING_FOR_ADMISSION.of(node, cause, "run that command")
+    return ConditionKind.WAITING_FOR_ADMISSION.create(node, cause, "run that command")
 
 
 def _check_availability(
-    statuses: Sequence[StatusAnswer], hung: Sequence[int], unreachable: Sequence[str] = (), *, size: int
+    statuses: Sequence[StatusResponse], hung: Sequence[int], unreachable: Sequence[str] = (), *, size: int
 ) -> Iterator[Condition]:
     """Yield conditions for a missing leader and for members that are down.
 
@@ -260,7 +264,7 @@ def _check_availability(
         unreachable: the endpoints that did not respond.
         size: the number of members.
     """
-    members, leader, needed = newest_of(statuses).members, _latest_leader(statuses), quorum(size)
+    members, leader, needed = newest_status(statuses).members, _latest_leader(statuses), quorum(size)
     running = {status.node for status in statuses}
     running |= {member.node for status in statuses for member in status.members if member.heard}
     if leader and all(status.counter("uptime_us") < PEER_DISCOVERY_US for status in statuses):
@@ -271,15 +275,15 @@ def _check_availability(
         verb = "are" if needed > 1 else "is"
         cause = f"no leader is known: {count} of {size} nodes respond, and {needed} {verb} needed"
         remedy = "bring the others back; until then leases cannot be renewed, and holders stop when their leases expire"
-        yield Kind.NO_MAJORITY.of(0, cause, f"{remedy}. {WAY_OUT}")
+        yield ConditionKind.NO_MAJORITY.create(0, cause, f"{remedy}. {RECOVERY_HINT}")
     elif not leader:
         remedy = "check again, as an election takes about a second; then check the ports between the nodes"
-        yield Kind.NO_LEADER.of(0, f"no leader is known, though {count} of {size} nodes respond", remedy)
+        yield ConditionKind.NO_LEADER.create(0, f"no leader is known, though {count} of {size} nodes respond", remedy)
     elif count == needed < size:
         cause = f"only {count} of {size} nodes are running: if one more fails, nothing can be acquired"
-        yield Kind.NO_SPARE.of(0, cause, "bring the others back")
+        yield ConditionKind.NO_SPARE.create(0, cause, "bring the others back")
     for member in down:
-        yield Kind.MEMBER_DOWN.of(
+        yield ConditionKind.MEMBER_DOWN.create(
             member.node,
             f"member node {member.node} is unreachable at {member.endpoint}",
             "start it, or check the network; if its data is lost, start it with --join on an empty directory, and run "

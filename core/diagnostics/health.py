@@ -10,19 +10,19 @@ from .diagnosis import Vitals
 
 ROLES: Final = (Role.GATEWAY, Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER, Role.EXPIRY_TIMER)
 
-DEAD_AFTER: Final = 30
+LIVENESS_TIMEOUT_S: Final = 30
 """How long a role may be unresponsive before the node is considered dead. Waiting is cheaper than restarting: the role
 may be writing a lot to a slow disk, or installing a large snapshot."""
 
-BUSY_AFTER: Final = 5
+READINESS_TIMEOUT_S: Final = 5
 """How long a role may be unresponsive before the node is considered not ready."""
 
-START_WITHIN: Final = 900
+STARTUP_TIMEOUT_S: Final = 900
 """How long a node may take to open its data. This is much longer, because it reads and verifies all of it."""
 
 
 @value
-class Standing:
+class ReplicationProgress:
     """A node's view of the cluster's leadership, and how far it has applied the log."""
 
     leader: Ballot  # the current leader's ballot, if known
@@ -31,7 +31,7 @@ class Standing:
     applied_upto: int
 
 
-class Health:
+class HealthTracker:
     """Tracks one node's health. It counts ticks rather than elapsed time, so a stall causes no false alarm."""
 
     def __init__(self, node: int) -> None:
@@ -46,12 +46,12 @@ class Health:
         """Whether all roles have started."""
         return None not in self._unresponsive_s.values()
 
-    def answered(self, role: Role) -> None:
+    def record_response(self, role: Role) -> None:
         """Record that a role is alive. Safe to call from any thread."""
         self._unresponsive_s[role] = 0
         self._probe_pending[role] = False
 
-    def second(self, progress: Standing | None) -> list[Role]:
+    def tick(self, progress: ReplicationProgress | None) -> list[Role]:
         """Advance by one second, and return the roles to probe: those without an outstanding probe."""
         for role, seconds in self._unresponsive_s.items():
             if seconds is not None and self._probe_pending[role]:
@@ -65,13 +65,13 @@ class Health:
             self._probe_pending[role] = True
         return to_probe
 
-    def unresponsive(self, limit: int) -> tuple[tuple[Role, int], ...]:
+    def unresponsive_roles(self, limit: int) -> tuple[tuple[Role, int], ...]:
         """Return the roles that have been unresponsive for at least `limit` seconds, and for how long."""
         durations = self._unresponsive_s.items()
         return tuple([(role, seconds) for role, seconds in durations if seconds is not None and seconds >= limit])
 
-    def vitals(self, progress: Standing | None) -> Vitals:
-        unresponsive = self.unresponsive(BUSY_AFTER)
+    def vitals(self, progress: ReplicationProgress | None) -> Vitals:
+        unresponsive = self.unresponsive_roles(READINESS_TIMEOUT_S)
         if progress is None or not self.started:
             return Vitals(starting=True, unresponsive=unresponsive)
         if progress.leader == NO_BALLOT:
@@ -83,5 +83,5 @@ class Health:
         new_leader = not behind and (progress.term < progress.leader or not in_touch)
         return Vitals(unresponsive=unresponsive, new_leader=new_leader, behind=behind)
 
-    def _is_in_touch_with_leader(self, progress: Standing) -> bool:
+    def _is_in_touch_with_leader(self, progress: ReplicationProgress) -> bool:
         return progress.leader.node == self.node or progress.watermark[0] >= progress.leader

@@ -22,11 +22,11 @@ from ..wire.messages import (
     Installed,
     Learn,
     Membership,
+    Nack,
     Prepare,
     Probe,
     Progress,
     Promise,
-    Refuse,
     SnapshotNeeded,
     Tick,
     Truncate,
@@ -59,7 +59,7 @@ class Acceptor:
         self.members = members
         self.epoch = 0  # of these members
         self.voters: tuple[Voter, ...] = ()  # the members as recorded in the log
-        self.votes_here = True  # whether this node is one of them
+        self.is_voter = True  # whether this node is one of them
         self.promised = promised
         self.truncated_upto = truncated_upto
         self.watermark = watermark
@@ -117,7 +117,7 @@ class Acceptor:
             return
         proposer = Address(ballot.node, Role.PROPOSER)
         if ballot < self.promised:
-            effects.send(proposer, Refuse(ballot, self.node, self.promised))
+            effects.send(proposer, Nack(ballot, self.node, self.promised))
             return
         if not self._may_vote(ballot):
             return
@@ -132,7 +132,7 @@ class Acceptor:
         if ballot.node not in self.members or accept.slot > self.applied_upto + limits.SLOTS_AHEAD_MAX:
             return
         if ballot < self.promised:
-            effects.send(Address(ballot.node, Role.PROPOSER), Refuse(ballot, self.node, self.promised))
+            effects.send(Address(ballot.node, Role.PROPOSER), Nack(ballot, self.node, self.promised))
             return
         if not self._may_vote(ballot):
             return
@@ -159,12 +159,12 @@ class Acceptor:
         A ballot of a later epoch must wait until this node's saved lease state has reached that epoch. So once the new
         members have a leader, a majority of them has the change on disk, and the old members are no longer needed.
         """
-        return self.votes_here and ballot.epoch == self.epoch
+        return self.is_voter and ballot.epoch == self.epoch
 
     def _change_members(self, membership: Membership, effects: Effects) -> None:
         """Adopt a membership, and promise not to vote in earlier epochs."""
         if membership.epoch >= self.epoch:
-            self.epoch, self.members, self.votes_here = membership.epoch, membership.nodes, membership.votes
+            self.epoch, self.members, self.is_voter = membership.epoch, membership.nodes, membership.is_voter
             self.voters = membership.voters
             self._promise(first_ballot(membership.epoch), effects)
 

@@ -16,7 +16,7 @@ from ..wire import versions
 from ..wire.codec import INT_MAX
 from ..wire.entries import Members
 from ..wire.messages import ChangeCheck, ChangeReport, Fetch, Fetched, FetchSnapshot, Membership, Probe, SnapshotChunk
-from .membership import voters_of
+from .membership import resolve_voters
 
 ESTABLISHED: Final = INT_MAX
 """The age of a cluster that never yields."""
@@ -30,7 +30,7 @@ _BINDING: Final = (ChangeCheck, Fetched, SnapshotChunk)
 
 
 @value
-class NodeFacts:
+class NodeSettings:
     """A node's settings, from its configuration and its data directory."""
 
     node: int
@@ -50,10 +50,10 @@ class Origin:
     incarnation: int
     cluster: int = 0
     joined: bool = False
-    alike: bool = True
+    same_config: bool = True
 
 
-class Verdict(enum.Enum):
+class SenderKind(enum.Enum):
     """The classification of a packet's sender."""
 
     MEMBER = enum.auto()
@@ -66,16 +66,16 @@ class Verdict(enum.Enum):
 
     def allows(self, message: object) -> bool:
         """Return whether to deliver a message from such a sender. Only messages of members can count as votes."""
-        if self is Verdict.SOURCE:
+        if self is SenderKind.SOURCE:
             return not isinstance(message, _COPY_REQUESTS)
-        return self is Verdict.MEMBER or (self is Verdict.CANDIDATE and isinstance(message, _FROM_CANDIDATES))
+        return self is SenderKind.MEMBER or (self is SenderKind.CANDIDATE and isinstance(message, _FROM_CANDIDATES))
 
     def binds(self, message: object) -> bool:
         """Return whether a non-voting node must store the sender's cluster before it handles this message.
 
         Otherwise it could continue with the log of another cluster after a restart.
         """
-        return self is Verdict.SOURCE and isinstance(message, _BINDING)
+        return self is SenderKind.SOURCE and isinstance(message, _BINDING)
 
 
 class Admission:
@@ -85,9 +85,9 @@ class Admission:
     which its own directory is a member, and votes count only within their epoch.
     """
 
-    def __init__(self, facts: NodeFacts, roster: Mapping[int, int] | None = None) -> None:
+    def __init__(self, facts: NodeSettings, roster: Mapping[int, int] | None = None) -> None:
         """Start with the members in `--cluster`. `roster` has the incarnations of the founders seen so far."""
-        self.facts = facts
+        self.settings = facts
         self.roster = roster if roster is not None else {}
         self.cluster = 0
         """The cluster's identity in the lease state, 0 until it has one."""
@@ -97,20 +97,20 @@ class Admission:
         self._binding = {JOINING: self.roster[JOINING]} if JOINING in self.roster else {}
         self._planned = Members()
         self._former_incarnations: dict[int, int] = {}  # the incarnations of the members before the last change
-        self._view: tuple[Membership, dict[int, int]] = (Membership(0, (), votes=False), {})
+        self._view: tuple[Membership, dict[int, int]] = (Membership(0, (), is_voter=False), {})
         self._routes: tuple[object, object, dict[int, tuple[str, ...]]] = (None, None, {})
-        self.change_members(Membership(0, tuple(sorted(facts.endpoints)), votes=not facts.joined))
+        self.change_members(Membership(0, tuple(sorted(facts.endpoints)), is_voter=not facts.joined))
 
-    def follow(self, header: StateHeader) -> None:
+    def update_cluster(self, header: StateHeader) -> None:
         """Update the cluster's identity and age from the lease state."""
         self.cluster, self.clock_ms = header.cluster, header.clock_ms
-        restored = header.last_session >= limits.NUMBERS_SKIPPED
+        restored = header.last_session >= limits.RESTORE_COUNTER_GAP
         self._inherited |= restored or versions.FIRST < header.version < versions.INCARNATIONS
 
     def change_members(self, new: Membership) -> None:
         """Adopt the membership in the saved lease state."""
         self._former_incarnations = {node: self.incarnation_of(node) for node in self.membership.nodes}
-        self._view = new, {voter.node: voter.incarnation for voter in voters_of(new, {})}
+        self._view = new, {voter.node: voter.incarnation for voter in resolve_voters(new, {})}
 
     def plan(self, members: Members) -> None:
         """Allow the node that a planned change adds to copy the log. `Members()` revokes that."""
@@ -123,12 +123,12 @@ class Admission:
         return self._view[0]
 
     @property
-    def waits(self) -> bool:
+    def is_joining(self) -> bool:
         """Whether this node has no vote and waits to be admitted."""
-        return self.facts.joined and not self.membership.votes
+        return self.settings.joined and not self.membership.is_voter
 
     @property
-    def called_by(self) -> int:
+    def bound_cluster(self) -> int:
         """The identity of the only cluster that this node accepts packets from, or 0 if none has contacted it."""
         return self.cluster or self._binding.get(JOINING, 0)
 
@@ -143,35 +143,37 @@ class Admission:
 
     # --- receiving ---------------------------------------------------------------------------------------------------
 
-    def judge(self, origin: Origin) -> Verdict:
+    def classify(self, origin: Origin) -> SenderKind:
         """Classify the sender of a packet."""
         membership, recorded = self._view
         node, own = origin.node, self.cluster
-        if node == self.facts.node or (own and origin.cluster not in (0, own)):
-            return Verdict.FOREIGN
-        if self.facts.joined and not membership.votes:
+        if node == self.settings.node or (own and origin.cluster not in (0, own)):
+            return SenderKind.FOREIGN
+        if self.settings.joined and not membership.is_voter:
             # The log that it replays names outdated members, so it cannot rely on them.
             if not origin.cluster:
-                return Verdict.UNFOUNDED if origin.alike else Verdict.FOREIGN
-            return Verdict.SOURCE if self.bind(origin.cluster) else Verdict.FOREIGN
+                return SenderKind.UNFOUNDED if origin.same_config else SenderKind.FOREIGN
+            return SenderKind.SOURCE if self.bind(origin.cluster) else SenderKind.FOREIGN
         if origin.incarnation and recorded.get(node) == origin.incarnation:
-            return Verdict.MEMBER
+            return SenderKind.MEMBER
         planned = self._planned
         if origin.joined and planned.epoch > membership.epoch:
             for voter in planned.voters:
                 if (voter.node, voter.incarnation, voter.since) == (node, origin.incarnation, planned.epoch):
-                    return Verdict.CANDIDATE
+                    return SenderKind.CANDIDATE
         if node not in recorded and origin.cluster and self._former_incarnations.get(node) == origin.incarnation != 0:
-            return Verdict.CANDIDATE
+            return SenderKind.CANDIDATE
         # A founder that has missed the start of its cluster must accept a peer whose --cluster is newer.
         first_seen = self.roster.get(node)
-        if node not in recorded or not (origin.alike or (origin.cluster and (own or first_seen == origin.incarnation))):
-            return Verdict.FOREIGN
+        if node not in recorded or not (
+            origin.same_config or (origin.cluster and (own or first_seen == origin.incarnation))
+        ):
+            return SenderKind.FOREIGN
         if recorded[node] or origin.joined or not origin.incarnation:
-            return Verdict.STRANGER
+            return SenderKind.STRANGER
         if first_seen is None:
-            return Verdict.FIRST_CONTACT
-        return Verdict.MEMBER if first_seen == origin.incarnation else Verdict.STRANGER
+            return SenderKind.FIRST_CONTACT
+        return SenderKind.MEMBER if first_seen == origin.incarnation else SenderKind.STRANGER
 
     @property
     def age_ms(self) -> int:
@@ -184,15 +186,15 @@ class Admission:
         """
         membership = self.membership
         changed = membership.epoch > 1 or any(voter.since != membership.epoch for voter in membership.voters)
-        deliberate = self.waits or self._inherited or changed or len(membership.voters) >= 3
+        deliberate = self.is_joining or self._inherited or changed or len(membership.voters) >= 3
         return ESTABLISHED if deliberate or self.clock_ms >= limits.PROVISIONAL_MS else self.clock_ms
 
     def is_disowned(self, cluster_name: str, node: int, incarnation: int) -> bool:
         """Return whether a peer's record of a member has this node's ID but a different data directory."""
-        facts = self.facts
+        facts = self.settings
         return (cluster_name, node) == (facts.cluster, facts.node) and incarnation not in (0, facts.incarnation)
 
-    def gives_way(self, age_ms: int) -> bool:
+    def must_yield(self, age_ms: int) -> bool:
         """Return whether this node must stop permanently when a cluster of this age disowns it."""
         own = self.age_ms
         return own != ESTABLISHED and own <= age_ms
@@ -214,26 +216,26 @@ class Admission:
 
     def _find_routes(self, membership: Membership, planned: Members) -> dict[int, tuple[str, ...]]:
         candidates: dict[int, dict[str, None]] = {}
-        for voter in (*voters_of(membership, {}), *planned.voters):
+        for voter in (*resolve_voters(membership, {}), *planned.voters):
             candidates.setdefault(voter.node, {})[voter.endpoint] = None
-        for node, endpoint in self.facts.endpoints.items():
-            if node in candidates or (self.facts.joined and not membership.votes):
+        for node, endpoint in self.settings.endpoints.items():
+            if node in candidates or (self.settings.joined and not membership.is_voter):
                 candidates.setdefault(node, {})[endpoint] = None
-        candidates.pop(self.facts.node, None)
-        own = self.facts.endpoints[self.facts.node]
+        candidates.pop(self.settings.node, None)
+        own = self.settings.endpoints[self.settings.node]
         # An earlier release may have stored an invalid address.
         return {
             node: tuple([to for to in addresses if to != own and endpoints.is_valid(to)])
             for node, addresses in candidates.items()
         }
 
-    def differences(self) -> list[str]:
+    def address_mismatches(self) -> list[str]:
         """Return a warning for each member whose address in `--cluster` differs from the stored one."""
-        membership, configured = self.membership, self.facts.endpoints
+        membership, configured = self.membership, self.settings.endpoints
         return [
             f"the cluster has stored {voter.endpoint} for node {voter.node}, and --cluster says "
             f"{configured[voter.node]}; both are tried. Correct --cluster, or run `lessor member update {voter.node} "
             f"{configured[voter.node]}`"
-            for voter in (membership.voters if membership.votes else ())
+            for voter in (membership.voters if membership.is_voter else ())
             if voter.endpoint and configured.get(voter.node, voter.endpoint) != voter.endpoint
         ]

@@ -9,23 +9,23 @@ from collections.abc import Mapping
 
 from .. import limits
 from ..errors import BadRequest
-from ..state.machine import LeaseState
+from ..state.machine import StateMachine
 from ..state.records import StateHeader
 from ..wire import versions
 from ..wire.entries import Members, Voter
-from ..wire.messages import Found, Greeting
-from ..wire.results import shortened
+from ..wire.messages import FoundCluster, Greeting
+from ..wire.results import truncate_detail
 from .admission import Admission
 
 
-def founders(endpoints: Mapping[int, str], incarnations: Mapping[int, int]) -> Members:
+def initial_members(endpoints: Mapping[int, str], incarnations: Mapping[int, int]) -> Members:
     """Return the initial members of a cluster that an operator founds or restores."""
     return Members(1, tuple([Voter(node, endpoints[node], incarnations[node], 1) for node in sorted(endpoints)]))
 
 
-def first_state(found: Found) -> LeaseState:
+def initial_state(found: FoundCluster) -> StateMachine:
     """Return the initial state of a new cluster. It counts as slot 1, so that empty nodes are behind it."""
-    return LeaseState(
+    return StateMachine(
         StateHeader(
             applied_upto=1,
             last_token=found.tokens_above,
@@ -41,32 +41,32 @@ class Founding:
 
     def __init__(self, admission: Admission) -> None:
         self._admission = admission
-        self._facts = facts = admission.facts
+        self._facts = facts = admission.settings
         members = ",".join(f"{node}={endpoint}" for node, endpoint in sorted(facts.endpoints.items()))
         self._settings = f"--cluster-name {facts.cluster} --cluster {members}" + " --strict-namespaces" * facts.strict
         self._peers = [node for node in sorted(facts.endpoints) if node != facts.node]
         self._greetings: dict[int, tuple[Greeting, int]] = {}  # by peer: the latest one, and when it arrived
 
     @property
-    def waits(self) -> bool:
+    def can_found(self) -> bool:
         """Whether this node can still become a founder."""
-        return self._admission.waits and not self._admission.called_by
+        return self._admission.is_joining and not self._admission.bound_cluster
 
     def greeting(self, peer: int, now_ms: int) -> Greeting:
         """Return the greeting for a peer."""
         facts, admission = self._facts, self._admission
-        if self.waits:
-            obstacle = shortened(self._describe_missing_peer(now_ms) or self._describe_conflict(now_ms))
+        if self.can_found:
+            obstacle = truncate_detail(self._describe_missing_peer(now_ms) or self._describe_conflict(now_ms))
             return Greeting(facts.cluster, peer, 0, 0, facts.incarnation, self._settings, obstacle)
-        incarnation = admission.incarnation_of(peer) if admission.membership.votes else 0
+        incarnation = admission.incarnation_of(peer) if admission.membership.is_voter else 0
         return Greeting(facts.cluster, peer, incarnation, admission.age_ms)
 
-    def hear(self, peer: int, greeting: Greeting, now_ms: int) -> None:
+    def receive(self, peer: int, greeting: Greeting, now_ms: int) -> None:
         """Record a peer's greeting."""
-        if peer in self._peers and self.waits:
+        if peer in self._peers and self.can_found:
             self._greetings[peer] = greeting, now_ms
 
-    def found(self, tokens_above: int, now_ms: int, uptime_ms: int) -> Found | str:
+    def found(self, tokens_above: int, now_ms: int, uptime_ms: int) -> FoundCluster | str:
         """Return the message that founds the cluster, or a description of what it is still waiting for.
 
         Raises:
@@ -79,7 +79,7 @@ class Founding:
             raise BadRequest(_not_waiting_message(facts.node))
         if facts.node != min(facts.endpoints):
             raise BadRequest(f"only node {min(facts.endpoints)}, which has the lowest number, founds the cluster")
-        if not self.waits:
+        if not self.can_found:
             raise BadRequest(self._already_bound_message())
         if conflict := self._describe_conflict(now_ms):
             raise BadRequest(conflict)
@@ -90,13 +90,13 @@ class Founding:
         if any(obstacles):
             return next(filter(None, obstacles))
         incarnations = {node: greeting.incarnation for node, greeting in greetings.items()}
-        members = founders(facts.endpoints, incarnations | {facts.node: facts.incarnation})
+        members = initial_members(facts.endpoints, incarnations | {facts.node: facts.incarnation})
         # As random as the incarnations. At most 53 bits, so that a JSON number represents it exactly.
         digest = hashlib.sha256(str([voter.incarnation for voter in members.voters]).encode()).digest()
         cluster = 1 + int.from_bytes(digest[:7], "big") % (2**53 - 1)
         if not self._admission.bind(cluster):
             raise BadRequest(self._already_bound_message())
-        return Found(cluster, members, tokens_above)
+        return FoundCluster(cluster, members, tokens_above)
 
     def _already_bound_message(self) -> str:
         node = self._facts.node

@@ -12,8 +12,8 @@ from .. import limits
 from ..ballot import NO_BALLOT, Ballot, quorum
 from ..effects import Address, Effects, Role
 from ..errors import Corrupt, Malformed
-from ..state.machine import LeaseState
-from ..state.snapshots import BACKUP, BackupAsked, SnapshotSender
+from ..state.machine import StateMachine
+from ..state.snapshots import BACKUP_READER, BackupRequest, SnapshotSender
 from ..value import value
 from ..wire import versions
 from ..wire.codec import decode
@@ -24,7 +24,7 @@ from ..wire.messages import (
     CatchUpFrom,
     Chosen,
     FetchSnapshot,
-    Found,
+    FoundCluster,
     Installed,
     Leadership,
     Learn,
@@ -33,7 +33,7 @@ from ..wire.messages import (
     Probe,
     Progress,
     ReplaceState,
-    SaveSome,
+    SaveSlice,
     SaveState,
     SnapshotChunk,
     SnapshotNeeded,
@@ -44,7 +44,7 @@ from ..wire.messages import (
 from ..wire.requests import Notice
 from ..wire.results import Result
 from .catch_up import CatchUp
-from .founding import first_state
+from .founding import initial_state
 from .membership import resolve_membership
 
 T = TypeVar("T")
@@ -59,9 +59,9 @@ Message = (
     | CatchUpFrom
     | SnapshotNeeded
     | FetchSnapshot
-    | BackupAsked
+    | BackupRequest
     | SnapshotChunk
-    | Found
+    | FoundCluster
     | Probe
 )
 
@@ -72,7 +72,7 @@ class Applied:
 
     ballot: Ballot
     clock_ms: int
-    answers: tuple[tuple[int, Result], ...]
+    responses: tuple[tuple[int, Result], ...]
     notices: tuple[Notice, ...]
     cluster: int = 0  # the cluster's identity
 
@@ -99,7 +99,7 @@ class Summary:
     semaphores: int = 0  # created
     pins: int = 0
     registers: int = 0
-    lapsed: int = 0
+    tombstones: int = 0
     version: int = versions.FIRST  # of the state
     cluster: int = 0  # the cluster's identity
     last_token: int = 0
@@ -110,7 +110,7 @@ class Learner:
     """The pure core of a node's learner, which owns the lease state."""
 
     def __init__(
-        self, node: int, members: tuple[int, ...], state: LeaseState, incarnation: int = 0, *, joined: bool = False
+        self, node: int, members: tuple[int, ...], state: StateMachine, incarnation: int = 0, *, joined: bool = False
     ) -> None:
         """Start from a saved lease state.
 
@@ -143,7 +143,7 @@ class Learner:
         self._reported_progress = state.applied_upto
         self._reported_saved = state.applied_upto
         self._reported_summary = Summary(0, 0, 0, 0, 0, 0, 0)
-        self._reported_summary_at_ms = -limits.SUMMARY_EVERY_MS
+        self._reported_summary_at_ms = -limits.SUMMARY_INTERVAL_MS
         self._snapshot_sender: SnapshotSender | None = None  # only while peers fetch snapshots
         self._log_retained_after = 0
         self._log_retained_bytes = 0
@@ -189,15 +189,15 @@ class Learner:
             case SnapshotNeeded(node):
                 self._catch_up.start_download(node, self.applied_upto, effects)
             case FetchSnapshot(node):
-                if node not in (BACKUP, self.node):  # `admission.py` lets only members and new nodes ask
-                    self._sender().ask(message, self.state, effects)
-            case BackupAsked():
-                self._sender().ask_for_backup(message, self.state, effects)
+                if node not in (BACKUP_READER, self.node):  # `admission.py` lets only members and new nodes ask
+                    self._sender().handle_fetch(message, self.state, effects)
+            case BackupRequest():
+                self._sender().handle_backup(message, self.state, effects)
             case SnapshotChunk():
                 self._on_chunk(message, effects)
-            case Found():
+            case FoundCluster():
                 if not self.applied_upto:
-                    self._replace_state(first_state(message), effects)
+                    self._replace_state(initial_state(message), effects)
             case Probe():
                 effects.send(self._gateway, message)
         return effects
@@ -264,13 +264,13 @@ class Learner:
         if self._log_retained_after:
             self._log_retained_bytes += len(vote.entry)
         is_own = isinstance(entry, Batch) and entry.term == self.leading != NO_BALLOT
-        outcome = self.state.apply(vote.slot, entry, answering=is_own)
+        outcome = self.state.apply(vote.slot, entry, responding=is_own)
         if self.state.header.members is not self._recorded_members:
             self._change_members()
         if isinstance(entry, Batch) and is_own:
             header = self.state.header
             applied = Applied(
-                entry.term, header.clock_ms, tuple(outcome.answers), tuple(outcome.notices), header.cluster
+                entry.term, header.clock_ms, tuple(outcome.responses), tuple(outcome.notices), header.cluster
             )
             effects.send(self._gateway, applied)
         self._events += outcome.events
@@ -283,7 +283,7 @@ class Learner:
         self._save(effects, force=changed is not None)  # a change must be durable before other roles act on it
         self._report(changed, effects)
         if self._events and self._now_ms >= self._publish_at_ms:
-            self._publish_at_ms = self._now_ms + limits.EVENTS_COLLECTED_MS
+            self._publish_at_ms = self._now_ms + limits.EVENT_BATCH_MS
             effects.send(self._feed, Events(tuple(self._events)))
             self._events = []
         self._catch_up.tick(self._now_ms, self.state.header.applied_upto, self.watermark, self.membership, effects)
@@ -316,7 +316,7 @@ class Learner:
             )
         if changed is not None:
             effects.send(self._gateway, changed)
-        if self._now_ms - self._reported_summary_at_ms >= limits.SUMMARY_EVERY_MS and self._is_summary_due():
+        if self._now_ms - self._reported_summary_at_ms >= limits.SUMMARY_INTERVAL_MS and self._is_summary_due():
             self._reported_summary = self.summary()
             self._reported_summary_at_ms = self._now_ms
             effects.send(self._gateway, self._reported_summary)
@@ -336,7 +336,7 @@ class Learner:
         needed_after = self._snapshot_sender.log_needed_after if self._snapshot_sender is not None else 0
         if needed_after != self._log_retained_after:
             self._log_retained_after, self._log_retained_bytes = needed_after, 0
-        if not needed_after or self._log_retained_bytes > limits.JOURNAL_HELD_BYTES_MAX:
+        if not needed_after or self._log_retained_bytes > limits.JOURNAL_HOLD_BYTES_MAX:
             return self.saved_upto
         return min(self.saved_upto, needed_after)
 
@@ -353,7 +353,7 @@ class Learner:
         if self.state.header.applied_upto > self.saved_upto:
             due.append(max(self._saved_at_ms + limits.SAVE_EVERY_MS, self._save_slice_at_ms))
         if self._is_summary_due():
-            due.append(self._reported_summary_at_ms + limits.SUMMARY_EVERY_MS)
+            due.append(self._reported_summary_at_ms + limits.SUMMARY_INTERVAL_MS)
         if (retry_at_ms := self._catch_up.wake_at_ms) is not None:
             due.append(retry_at_ms)
         if self._snapshot_sender is not None:
@@ -382,11 +382,11 @@ class Learner:
             len(state.semaphores.table),
             len(state.pins.table),
             len(state.registers.table) - len(state.access.rules),
-            len(state.ended_leases),
+            len(state.tombstones),
             state.header.version,
             state.header.cluster,
             state.header.last_token,
-            state.ended_leases.all_closed_until_ms,
+            state.tombstones.all_closed_until_ms,
         )
 
     def _save(self, effects: Effects, *, force: bool) -> None:
@@ -396,10 +396,10 @@ class Learner:
         if not due and behind < 1:
             return
         in_slices = self.state.count_changes() > limits.SAVE_SLICE_RECORDS and not force
-        if in_slices and behind < limits.SAVE_SLICED_TIMES:
+        if in_slices and behind < limits.SAVE_LAG_FACTOR:
             if self._now_ms >= self._save_slice_at_ms:
-                self._save_slice_at_ms = self._now_ms + limits.SAVE_SLICE_EVERY_MS
-                effects.write(SaveSome(limits.SAVE_SLICE_RECORDS))
+                self._save_slice_at_ms = self._now_ms + limits.SAVE_SLICE_INTERVAL_MS
+                effects.write(SaveSlice(limits.SAVE_SLICE_RECORDS))
             return
         self._saved_at_ms = self._now_ms
         self.saved_upto, self._unsaved_bytes = self.applied_upto, 0
@@ -415,16 +415,16 @@ class Learner:
     def _on_chunk(self, chunk: SnapshotChunk, effects: Effects) -> None:
         try:
             snapshot = self._catch_up.receive_chunk(chunk, self.applied_upto, effects)
-            state = None if snapshot is None else LeaseState.restore(snapshot)
+            state = None if snapshot is None else StateMachine.restore(snapshot)
         except Malformed as error:
             self.warning = f"the snapshot of node {chunk.node} at slot {chunk.slot} cannot be read: {error}"
             return  # it is fetched again later
         if state is not None and state.applied_upto == chunk.slot:
             self._replace_state(state, effects)
 
-    def _replace_state(self, state: LeaseState, effects: Effects) -> None:
+    def _replace_state(self, state: StateMachine, effects: Effects) -> None:
         slot = state.applied_upto
-        state.context.tally = self.state.context.tally  # counters must not reset
+        state.context.stats = self.state.context.stats  # counters must not reset
         self.state.discard()
         self.state = state
         self.saved_upto, self._unsaved_bytes = slot, 0

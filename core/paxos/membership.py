@@ -11,9 +11,9 @@ from .. import endpoints, limits
 from ..ballot import NO_BALLOT
 from ..errors import BadRequest
 from ..wire.codec import encode
-from ..wire.entries import Members, NoOp, Voter, changes_members
+from ..wire.entries import Members, NoOp, Voter, is_membership_change
 from ..wire.messages import Membership, Vote
-from ..wire.requests import Change, ChangeMember
+from ..wire.requests import ChangeKind, ChangeMember
 
 
 def resolve_membership(
@@ -25,17 +25,17 @@ def resolve_membership(
     cluster implicitly, so it votes only if the log names it.
     """
     if not members.voters:
-        return Membership(0, founders, votes=not joined)
-    votes = any(names(voter, node, incarnation, joined=joined) for voter in members.voters)
+        return Membership(0, founders, is_voter=not joined)
+    votes = any(is_same_node(voter, node, incarnation, joined=joined) for voter in members.voters)
     return Membership(members.epoch, tuple([voter.node for voter in members.voters]), votes, members.voters)
 
 
-def names(voter: Voter, node: int, incarnation: int, *, joined: bool) -> bool:
+def is_same_node(voter: Voter, node: int, incarnation: int, *, joined: bool) -> bool:
     """Return whether `voter` is this node with this directory. A founder's directory may not be recorded yet."""
     return voter.node == node and (voter.incarnation == incarnation if voter.incarnation else not joined)
 
 
-def voters_of(membership: Membership, configured: Mapping[int, str]) -> tuple[Voter, ...]:
+def resolve_voters(membership: Membership, configured: Mapping[int, str]) -> tuple[Voter, ...]:
     """Return the members, with the endpoints in `--cluster` where the log has none."""
     voters = membership.voters or tuple([Voter(node, "") for node in membership.nodes])
     return tuple([replace(voter, endpoint=voter.endpoint or configured.get(voter.node, "")) for voter in voters])
@@ -55,7 +55,7 @@ def recover_entries(votes: Mapping[int, Vote], from_slot: int) -> tuple[list[byt
     ends_with_change = False
     for slot in sorted(votes, reverse=True):
         vote = votes[slot]
-        if changes_members(vote.entry):
+        if is_membership_change(vote.entry):
             if vote.ballot > highest_after:
                 last, ends_with_change = slot, True
             else:
@@ -66,7 +66,7 @@ def recover_entries(votes: Mapping[int, Vote], from_slot: int) -> tuple[list[byt
     return [votes[slot].entry if slot in votes and slot not in abandoned else no_op for slot in slots], ends_with_change
 
 
-def planned(epoch: int, current: tuple[Voter, ...], request: ChangeMember, leader: int) -> Members | None:
+def plan_change(epoch: int, current: tuple[Voter, ...], request: ChangeMember, leader: int) -> Members | None:
     """Return the members after a change, or None if the change is already in effect.
 
     Only checks that need no other node are made here; see `reconfiguration.py` for the rest.
@@ -74,9 +74,9 @@ def planned(epoch: int, current: tuple[Voter, ...], request: ChangeMember, leade
     Raises:
         BadRequest: the change is invalid, or is based on an outdated membership.
     """
-    if request.kind not in list(Change):
+    if request.kind not in list(ChangeKind):
         raise BadRequest(f"there is no change of kind {request.kind}")
-    node, kind = request.node, Change(request.kind)
+    node, kind = request.node, ChangeKind(request.kind)
     if not node:
         raise BadRequest("the number of a node must be at least 1")
     voters = {voter.node: voter for voter in current}
@@ -87,21 +87,25 @@ def planned(epoch: int, current: tuple[Voter, ...], request: ChangeMember, leade
         raise BadRequest("the members have changed meanwhile: see `lessor member list`, and try again")
     if epoch >= limits.EPOCHS_MAX:
         raise BadRequest(f"the members have changed {epoch} times, which is the limit: restore a backup of the cluster")
-    if kind is not Change.ADD and former is None:
-        raise BadRequest(f"node {node} is not a member: the members are {listed(voters)}")
-    if kind in (Change.ADD, Change.REPLACE) and former is not None and former.incarnation == request.incarnation != 0:
+    if kind is not ChangeKind.ADD and former is None:
+        raise BadRequest(f"node {node} is not a member: the members are {format_nodes(voters)}")
+    if (
+        kind in (ChangeKind.ADD, ChangeKind.REPLACE)
+        and former is not None
+        and former.incarnation == request.incarnation != 0
+    ):
         raise BadRequest(
             f"node {node} is a member with this data directory already, at {former.endpoint}: "
             f"`lessor member update {node} ENDPOINT` changes its address"
         )
-    if kind is Change.ADD and former is not None:
+    if kind is ChangeKind.ADD and former is not None:
         raise BadRequest(f"node {node} is a member already; replace it if its disk was lost")
-    if kind in (Change.REMOVE, Change.REPLACE) and node == leader:
+    if kind in (ChangeKind.REMOVE, ChangeKind.REPLACE) and node == leader:
         raise BadRequest(f"node {node} leads: let another node lead first (`lessor leader transfer`)")
-    if kind is Change.UPDATE:
+    if kind is ChangeKind.UPDATE:
         assert former is not None
         voters[node] = replace(former, endpoint=request.endpoint.strip())
-    elif kind is not Change.REMOVE:
+    elif kind is not ChangeKind.REMOVE:
         endpoint = request.endpoint.strip() or (former.endpoint if former is not None else "")
         if not endpoint or not request.incarnation:
             raise BadRequest(f"node {node} cannot join without an endpoint and a data directory made with --join")
@@ -111,24 +115,24 @@ def planned(epoch: int, current: tuple[Voter, ...], request: ChangeMember, leade
     if node in voters:
         # Check only the changed node: the others may have stale addresses, which are corrected one at a time.
         endpoints.parse(voters[node].endpoint)
-        for other in current if kind is not Change.UPDATE else ():
+        for other in current if kind is not ChangeKind.UPDATE else ():
             if other.node != node and endpoints.is_valid(other.endpoint):
                 endpoints.check_overlap({node: voters[node].endpoint, other.node: other.endpoint})
     return Members(epoch + 1, tuple([voters[member] for member in sorted(voters)]))
 
 
 def _is_in_effect(epoch: int, current: tuple[Voter, ...], existing: Voter | None, request: ChangeMember) -> bool:
-    if request.kind == Change.REMOVE:
+    if request.kind == ChangeKind.REMOVE:
         # The log keeps no list of former members. But if every change so far added a current member, none was
         # ever removed, and the request has a typo.
         return existing is None and epoch > len({voter.since for voter in current if voter.since})
     if existing is None:
         return False
-    if request.kind == Change.UPDATE:
+    if request.kind == ChangeKind.UPDATE:
         return existing.endpoint == request.endpoint.strip() and epoch > 0
     return existing.incarnation == request.incarnation != 0 and request.endpoint.strip() in ("", existing.endpoint)
 
 
-def listed(nodes: Iterable[int]) -> str:
+def format_nodes(nodes: Iterable[int]) -> str:
     """Format node IDs for a message."""
     return ", ".join(map(str, sorted(nodes)))

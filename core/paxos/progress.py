@@ -9,7 +9,7 @@ from ..wire import versions
 from ..wire.codec import encode
 from ..wire.commands import Command, Upgrade
 from ..wire.entries import Voter
-from ..wire.messages import HeartbeatAnswer, KnownVersion, VersionQuery, VersionReport
+from ..wire.messages import HeartbeatResponse, SupportedVersion, VersionQuery, VersionReport
 
 
 class FollowerTracker:
@@ -34,7 +34,7 @@ class FollowerTracker:
 
     def active(self, now_ms: int) -> list[int]:
         """Return the followers that responded within an election timeout. The others may follow another leader."""
-        timeout_ms = limits.ELECTION_TIMEOUT_MIN_MS + limits.ELECTION_TIMEOUT_SPREAD_MS
+        timeout_ms = limits.ELECTION_TIMEOUT_MIN_MS + limits.ELECTION_TIMEOUT_JITTER_MS
         return [node for node, at_ms in self._seen_at_ms.items() if now_ms - at_ms < timeout_ms]
 
     def most_advanced(self) -> int:
@@ -53,16 +53,16 @@ class FollowerReports:
 
     def take_due(
         self, ballot: Ballot, now_ms: int, applied_upto: int, version: int
-    ) -> list[HeartbeatAnswer | KnownVersion]:
+    ) -> list[HeartbeatResponse | SupportedVersion]:
         """Return the reports to send now. An idle follower responds to only some heartbeats."""
-        reports: list[HeartbeatAnswer | KnownVersion] = []
+        reports: list[HeartbeatResponse | SupportedVersion] = []
         if applied_upto != self._applied_upto or now_ms >= self._respond_at_ms:
             self._applied_upto = applied_upto
-            self._respond_at_ms = now_ms + limits.HEARTBEAT_ANSWERED_EVERY_MS
-            reports.append(HeartbeatAnswer(ballot, self.node, applied_upto))
+            self._respond_at_ms = now_ms + limits.HEARTBEAT_RESPONSE_INTERVAL_MS
+            reports.append(HeartbeatResponse(ballot, self.node, applied_upto))
         if version < versions.LATEST and now_ms >= self._announce_version_at_ms:
-            self._announce_version_at_ms = now_ms + limits.TELL_VERSION_EVERY_MS
-            reports.append(KnownVersion(self.node, versions.LATEST))
+            self._announce_version_at_ms = now_ms + limits.VERSION_ANNOUNCE_INTERVAL_MS
+            reports.append(SupportedVersion(self.node, versions.LATEST))
         return reports
 
 
@@ -96,18 +96,18 @@ class VersionUpgrade:
     def tick(self, now_ms: int, version: int, members: tuple[int, ...], random: float, effects: Effects) -> list[bytes]:
         """Query the peers when due. Once all have responded, return the command that raises `version`."""
         node = self._ballot.node
-        leaving = self.leaving if version < versions.MEMBERS_CHANGE else 0
-        target = versions.MEMBERS_CHANGE if leaving else versions.LATEST
+        leaving = self.leaving if version < versions.MEMBERSHIP_CHANGES else 0
+        target = versions.MEMBERSHIP_CHANGES if leaving else versions.LATEST
         peers = [member for member in members if member not in (node, leaving)]
         if self._proposed > version or any(self._announced.get(peer, 0) < versions.LATEST for peer in peers):
             return []
         self._queries = {
             sent_ms: reports
             for sent_ms, reports in self._queries.items()
-            if now_ms - sent_ms < limits.VERSION_QUERY_VALID_MS
+            if now_ms - sent_ms < limits.VERSION_QUERY_TIMEOUT_MS
         }
         if now_ms >= self._query_at_ms:
-            self._query_at_ms = now_ms + limits.VERSION_QUERY_EVERY_MS
+            self._query_at_ms = now_ms + limits.VERSION_QUERY_INTERVAL_MS
             self._queries[now_ms] = {
                 node: VersionReport(self._ballot, node, now_ms, versions.LATEST, self._incarnation)
             }

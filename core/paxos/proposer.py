@@ -24,25 +24,25 @@ from ..wire.messages import (
     CatchUpFrom,
     ChangeCheck,
     ChangeReport,
+    ExpiryDue,
     HandOver,
     Heartbeat,
-    HeartbeatAnswer,
+    HeartbeatResponse,
     Installed,
-    KnownVersion,
     Leadership,
     LivenessCheck,
     Membership,
-    Nudge,
+    Nack,
     PeerLost,
     Prepare,
     PreVote,
-    PreVoteAnswer,
+    PreVoteResponse,
     Probe,
     Progress,
     Promise,
     RaiseVersion,
-    Refuse,
     Submit,
+    SupportedVersion,
     Tick,
     VersionQuery,
     VersionReport,
@@ -59,15 +59,15 @@ Message = (
     | Progress
     | Installed
     | Tick
-    | Nudge
+    | ExpiryDue
     | PeerLost
     | Promise
-    | Refuse
+    | Nack
     | PreVote
-    | PreVoteAnswer
+    | PreVoteResponse
     | Heartbeat
-    | HeartbeatAnswer
-    | KnownVersion
+    | HeartbeatResponse
+    | SupportedVersion
     | Alive
     | HandOver
     | Membership
@@ -137,7 +137,7 @@ class Proposer:
         assert node in members
         self.node = node
         self.incarnation = incarnation
-        self._set_members(Membership(0, members, votes=True))
+        self._set_members(Membership(0, members, is_voter=True))
         self._learner = Address(node, Role.LEARNER)
         self.candidacy: Candidacy | None = None
         self.term: LeaderTerm | None = None
@@ -211,11 +211,11 @@ class Proposer:
                 effects.send(Address(self.node, Role.GATEWAY), message)  # the gateway has no port for peers
             case Promise():
                 self._on_promise(message, effects)
-            case Refuse():
+            case Nack():
                 self._on_refuse(message, effects)
             case PreVote():
                 self._on_pre_vote(message, effects)
-            case PreVoteAnswer():
+            case PreVoteResponse():
                 self._on_pre_vote_response(message, effects)
             case PeerLost(node):
                 self._on_peer_lost(node)
@@ -271,13 +271,13 @@ class Proposer:
     # --- membership --------------------------------------------------------------------------------------------------
 
     def _set_members(self, membership: Membership) -> None:
-        self.epoch, self.members, self._is_voter = membership.epoch, membership.nodes, membership.votes
+        self.epoch, self.members, self._is_voter = membership.epoch, membership.nodes, membership.is_voter
         self.peers = tuple([member for member in self.members if member != self.node])
         self.quorum = quorum(len(self.members))
 
     def _change_members(self, new: Membership | None, effects: Effects) -> None:
         """Adopt a new membership. Promises of the old members say nothing about the new ones, so any term ends."""
-        if new is None or new.epoch < self.epoch or (new.epoch, new.votes) == (self.epoch, self._is_voter):
+        if new is None or new.epoch < self.epoch or (new.epoch, new.is_voter) == (self.epoch, self._is_voter):
             return
         if self.term is not None:
             self._send_heartbeat(self.term, effects)  # tells the old members that the change is chosen
@@ -314,7 +314,7 @@ class Proposer:
             return
         sender = Address(ballot.node, Role.PROPOSER)
         if ballot < max(self.leader, self.ballot if self._has_prepared else first_ballot(self.epoch)):
-            effects.send(sender, Refuse(ballot, self.node, self.highest))
+            effects.send(sender, Nack(ballot, self.node, self.highest))
             return
         self._observe_ballot(ballot)
         if is_new := self.stage is not Stage.FOLLOWER or self.leader != ballot:
@@ -350,7 +350,7 @@ class Proposer:
                 self._become_follower(NO_BALLOT, effects)
             self._backoff = 1.0
         self._highest_pre_vote = max(self._highest_pre_vote, request.ballot)
-        response = PreVoteAnswer(request.ballot, self.node, granted, self.highest)
+        response = PreVoteResponse(request.ballot, self.node, granted, self.highest)
         effects.send(Address(request.node, Role.PROPOSER), response)
 
     def _has_live_leader(self, *, other_than: int) -> bool:
@@ -367,7 +367,7 @@ class Proposer:
             if not self._is_voter and self.leader != NO_BALLOT:
                 self._become_follower(NO_BALLOT, effects)  # do not redirect clients to a stale leader
         elif self._abstention.yield_if_behind(self.applied_upto):
-            self._election_at_ms = self.now_ms + limits.ELECTION_TIMEOUT_SPREAD_MS
+            self._election_at_ms = self.now_ms + limits.ELECTION_TIMEOUT_JITTER_MS
         else:
             self._campaign(effects)
 
@@ -395,7 +395,7 @@ class Proposer:
         else:
             candidacy.give_up_at_ms = self.now_ms + limits.CANDIDACY_MS  # a new ballot would wait for the same disk
 
-    def _on_pre_vote_response(self, response: PreVoteAnswer, effects: Effects) -> None:
+    def _on_pre_vote_response(self, response: PreVoteResponse, effects: Effects) -> None:
         self._observe_ballot(response.highest)
         self._catch_up_to_epoch(response.highest, response.node, effects)
         candidacy = self.candidacy
@@ -450,7 +450,7 @@ class Proposer:
         if len(phase_one.promised) >= self.quorum:
             self._become_leader(candidacy.ballot, phase_one, effects)
 
-    def _on_refuse(self, refuse: Refuse, effects: Effects) -> None:
+    def _on_refuse(self, refuse: Nack, effects: Effects) -> None:
         self._observe_ballot(refuse.promised)
         self._catch_up_to_epoch(refuse.promised, refuse.node, effects)
         if refuse.ballot == self.ballot and self._has_prepared:
@@ -487,11 +487,11 @@ class Proposer:
     def _step_leader(self, term: LeaderTerm, message: Message, effects: Effects) -> None:
         """Handle a message that only a leader acts on."""
         match message:
-            case HeartbeatAnswer() if message.ballot == term.ballot:
+            case HeartbeatResponse() if message.ballot == term.ballot:
                 term.followers.record_response(message.node, message.applied_upto)
-            case Nudge():
+            case ExpiryDue():
                 term.batch_due = True
-            case KnownVersion(node, version) if node in self.peers:
+            case SupportedVersion(node, version) if node in self.peers:
                 term.version_upgrade.record_announcement(node, version)
             case VersionReport() if message.node in self.peers:
                 term.version_upgrade.receive(message)
@@ -499,7 +499,7 @@ class Proposer:
                 term.version_upgrade.leaving = 0 if without in term.followers.active(self.now_ms) else without
             case HandOver(successor) if self.peers:
                 self._step_down(term, effects, successor or term.followers.most_advanced())
-            case Members(epoch) if epoch == self.epoch + 1 and self.version >= versions.MEMBERS_CHANGE:
+            case Members(epoch) if epoch == self.epoch + 1 and self.version >= versions.MEMBERSHIP_CHANGES:
                 term.change = term.change or message
 
     def _tick_leader(self, term: LeaderTerm, gap_ms: int, wall_ms: int, effects: Effects) -> None:
@@ -580,7 +580,7 @@ class Proposer:
         if self._leader_seen_at_ms is None:
             self._leader_seen_at_ms = self.now_ms
             # Give a running leader time to send a heartbeat. A single node need not wait.
-            delay_ms = limits.ELECTION_FIRST_MIN_MS + int(self.random * limits.ELECTION_FIRST_SPREAD_MS)
+            delay_ms = limits.ELECTION_FIRST_MIN_MS + int(self.random * limits.ELECTION_FIRST_JITTER_MS)
             self._election_at_ms = self.now_ms + (delay_ms if self.peers else 0)
             self._ping_roles(effects)  # a hung role is detected only after its first response
         if self._heartbeat_received:
@@ -590,13 +590,13 @@ class Proposer:
         if self._leader_just_lost:
             self._leader_just_lost = False
             if self._leader_lost:
-                self._election_at_ms = self.now_ms + int(self.random * limits.ELECTION_HINT_SPREAD_MS)
+                self._election_at_ms = self.now_ms + int(self.random * limits.ELECTION_HINT_JITTER_MS)
         self._apply_backoff()
 
     def _apply_backoff(self) -> None:
         if self._backoff:
             # Elections take longer with slow disks, and a candidate that starts too soon would abort the current one.
-            spread_ms = max(limits.ELECTION_RETRY_SPREAD_MS * self._backoff_factor(), 2 * self._promise_ms)
+            spread_ms = max(limits.ELECTION_RETRY_JITTER_MS * self._backoff_factor(), 2 * self._promise_ms)
             until_ms = self.now_ms + int((self._backoff + self.random) * spread_ms)
             self._election_at_ms = max(self._election_at_ms, until_ms)
             self._backoff = 0.0
@@ -615,4 +615,4 @@ class Proposer:
         return min(limits.CANDIDACY_MS_MAX, limits.CANDIDACY_MS * self._backoff_factor())
 
     def _next_election_ms(self) -> int:
-        return self.now_ms + limits.ELECTION_TIMEOUT_MIN_MS + int(self.random * limits.ELECTION_TIMEOUT_SPREAD_MS)
+        return self.now_ms + limits.ELECTION_TIMEOUT_MIN_MS + int(self.random * limits.ELECTION_TIMEOUT_JITTER_MS)

@@ -13,15 +13,15 @@ from typing import Final
 
 from .. import endpoints, limits
 from ..ballot import quorum
-from ..effects import Address, Connection, Direct, Effects, Role
+from ..effects import Address, ClientConnection, DirectAddress, Effects, Role
 from ..errors import BadRequest
 from ..wire import versions
-from ..wire.entries import NO_CHANGE, Members, Voter
+from ..wire.entries import INITIAL_MEMBERS, Members, Voter
 from ..wire.messages import CatchUpFrom, ChangeCheck, ChangeReport, Probe, RaiseVersion
-from ..wire.requests import Change, ChangeMember
+from ..wire.requests import ChangeKind, ChangeMember
 from .admission import Admission
 from .learner import Summary
-from .membership import listed, names, planned, voters_of
+from .membership import format_nodes, is_same_node, plan_change, resolve_voters
 
 PEER_ROLES: Final = (Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER)
 
@@ -39,10 +39,10 @@ class Participant:
 
     def check(self, check: ChangeCheck, applied_upto: int, effects: Effects) -> None:
         """Probe the other side, catch up if this node is new, and report."""
-        facts, membership = self._admission.facts, self._admission.membership
+        facts, membership = self._admission.settings, self._admission.membership
         subject = next((voter for voter in check.members.voters if voter.node == check.subject), None)
-        is_subject = subject is not None and names(subject, facts.node, facts.incarnation, joined=facts.joined)
-        if check.members.epoch <= membership.epoch or not (is_subject or membership.votes):
+        is_subject = subject is not None and is_same_node(subject, facts.node, facts.incarnation, joined=facts.joined)
+        if check.members.epoch <= membership.epoch or not (is_subject or membership.is_voter):
             return
         if check.attempt != self._attempt:
             self._attempt, self._probes = check.attempt, {}
@@ -51,7 +51,7 @@ class Participant:
         for voter in check.members.voters:
             if voter.node != facts.node and (is_subject or voter is subject) and endpoints.is_valid(voter.endpoint):
                 for role in PEER_ROLES:
-                    effects.send(Direct(voter.endpoint, role), Probe(facts.node, check.attempt, int(role)))
+                    effects.send(DirectAddress(voter.endpoint, role), Probe(facts.node, check.attempt, int(role)))
         is_new = is_subject and subject is not None and subject.since == check.members.epoch
         if is_new and applied_upto < check.applied_upto:
             effects.send(Address(facts.node, Role.LEARNER), CatchUpFrom(check.node, check.applied_upto))
@@ -61,7 +61,7 @@ class Participant:
         report = ChangeReport(facts.node, check.attempt, *state, tuple(self._probes), configured)
         effects.send(Address(check.node, Role.PROPOSER), report)
 
-    def probed(self, probe: Probe) -> None:
+    def receive_probe(self, probe: Probe) -> None:
         """Record a probe."""
         has_room = len(self._probes) < limits.NODES_MAX * len(PEER_ROLES)
         if probe.attempt == self._attempt and probe.role in PEER_ROLES and has_room:
@@ -70,10 +70,10 @@ class Participant:
     def tick(self, now_ms: int) -> None:
         """Drop a plan that the leader no longer repeats, because it was abandoned or has taken effect."""
         if self._received:
-            self._received, self.until_ms = False, now_ms + limits.CHANGE_SILENT_MS
+            self._received, self.until_ms = False, now_ms + limits.CHANGE_REPORT_TIMEOUT_MS
         elif self.until_ms is not None and now_ms >= self.until_ms:
             self.until_ms = None
-            self._admission.plan(NO_CHANGE)
+            self._admission.plan(INITIAL_MEMBERS)
 
 
 @dataclass(slots=True)
@@ -102,11 +102,11 @@ class Coordinator:
 
     def __init__(self, admission: Admission) -> None:
         self._admission = admission
-        self._node = admission.facts.node
+        self._node = admission.settings.node
         self._attempt: _Attempt | None = None
         self._now_ms = 0
 
-    def request(self, request: ChangeMember, client: Connection, *, key_missing: bool = False) -> str:
+    def request(self, request: ChangeMember, client: ClientConnection, *, key_missing: bool = False) -> str:
         """Start or continue a change. Return what it is waiting for, or "" once it is in effect.
 
         `key_missing` says that this node uses keys but has none for the changed node.
@@ -115,10 +115,12 @@ class Coordinator:
             BadRequest: the change is refused, and nothing has changed.
         """
         request, membership, attempt = replace(request, number=0), self._admission.membership, self._attempt
-        members = planned(membership.epoch, voters_of(membership, self._admission.facts.endpoints), request, self._node)
+        members = plan_change(
+            membership.epoch, resolve_voters(membership, self._admission.settings.endpoints), request, self._node
+        )
         if members is None:
             return ""
-        if key_missing and request.kind != Change.REMOVE:
+        if key_missing and request.kind != ChangeKind.REMOVE:
             node = request.node
             raise BadRequest(f"there is no public key of node {node}: first give every node the file node-{node}.pub")
         if attempt is not None and attempt.request == request:
@@ -129,7 +131,7 @@ class Coordinator:
             return attempt.progress
         if attempt is not None and not attempt.refusal and not self._is_abandoned(attempt):
             return f"a change of node {attempt.request.node} is in progress"
-        self._attempt = _Attempt(request, replace(members, who=client.who, address=client.address))
+        self._attempt = _Attempt(request, replace(members, key_name=client.key_name, address=client.address))
         return self._attempt.progress
 
     def _is_abandoned(self, attempt: _Attempt) -> bool:
@@ -180,7 +182,7 @@ class Coordinator:
         ):
             attempt.refusal = attempt.progress
         elif now_ms >= attempt.check_at_ms:
-            attempt.check_at_ms = now_ms + limits.CHANGE_CHECK_EVERY_MS
+            attempt.check_at_ms = now_ms + limits.CHANGE_CHECK_INTERVAL_MS
             members = Members(attempt.members.epoch, attempt.members.voters)
             check = ChangeCheck(self._node, attempt.number, members, attempt.request.node, summary.applied_upto)
             # A new node must not be bound to a cluster without an identity, so it waits for the upgrade.
@@ -193,10 +195,10 @@ class Coordinator:
         voters = {voter.node: voter for voter in attempt.members.voters}
         for report in attempt.arrived:
             voter = voters.get(report.node)
-            if voter is None or names(voter, report.node, report.incarnation, joined=report.joined):
+            if voter is None or is_same_node(voter, report.node, report.incarnation, joined=report.joined):
                 attempt.reports[report.node] = report, self._now_ms
         attempt.arrived.clear()
-        oldest_ms = self._now_ms - limits.CHANGE_SILENT_MS
+        oldest_ms = self._now_ms - limits.CHANGE_REPORT_TIMEOUT_MS
         return {node: report for node, (report, at_ms) in attempt.reports.items() if at_ms > oldest_ms}
 
     def _describe_blocker(
@@ -206,11 +208,11 @@ class Coordinator:
         membership, request = self._admission.membership, attempt.request
         others = [voter for voter in attempt.members.voters if voter.node != request.node]
         present = [voter for voter in others if voter.node in reports]
-        absent = listed(voter.node for voter in others if voter.node not in reports)
-        settled = self._now_ms - attempt.started_ms >= limits.CHANGE_SILENT_MS
-        if summary.version < versions.MEMBERS_CHANGE:
-            if settled and not absent and request.kind in (Change.REMOVE, Change.REPLACE):
-                effects.send(Address(self._node, Role.PROPOSER), RaiseVersion(without=request.node))
+        absent = format_nodes(voter.node for voter in others if voter.node not in reports)
+        settled = self._now_ms - attempt.started_ms >= limits.CHANGE_REPORT_TIMEOUT_MS
+        if summary.version < versions.MEMBERSHIP_CHANGES:
+            if settled and not absent and request.kind in (ChangeKind.REMOVE, ChangeKind.REPLACE):
+                effects.send(Address(self._node, Role.PROPOSER), RaiseVersion(excluded_node=request.node))
             return (
                 f"node {absent or request.node} is down or runs an older release: start it with this one"
                 if absent or request.node in membership.nodes
@@ -219,15 +221,15 @@ class Coordinator:
         if absent and not settled:
             return f"node {absent} has not responded yet"
         # A new node does not count: it might fail before it learns that it is a member.
-        count = len(present) + (request.kind == Change.UPDATE and request.node in reports)
+        count = len(present) + (request.kind == ChangeKind.UPDATE and request.node in reports)
         needed = quorum(len(attempt.members.voters))
-        if count < needed and count < len(membership.nodes) and (absent or request.kind != Change.UPDATE):
+        if count < needed and count < len(membership.nodes) and (absent or request.kind != ChangeKind.UPDATE):
             remedy = (
                 f"start node {absent} first (with this release), or remove it" if absent else "add another node first"
             )
             return (
                 f"{needed} of {len(attempt.members.voters)} members would have to answer, and only node "
-                f"{listed(voter.node for voter in present) or request.node} would: {remedy}"
+                f"{format_nodes(voter.node for voter in present) or request.node} would: {remedy}"
             )
         for voter in present:
             if reports[voter.node].epoch < membership.epoch:  # after several changes, it might know none of the members
@@ -236,14 +238,14 @@ class Coordinator:
         return (
             ""
             if subject is None
-            else self._describe_unreachable(subject, present, reports, new=request.kind != Change.UPDATE)
+            else self._describe_unreachable(subject, present, reports, new=request.kind != ChangeKind.UPDATE)
         )
 
     def _describe_unreachable(
         self, subject: Voter, others: list[Voter], reports: dict[int, ChangeReport], *, new: bool
     ) -> str:
         """Return why the changed node and another member could not communicate, or "" if all could."""
-        report, name = reports.get(subject.node), self._admission.facts.cluster
+        report, name = reports.get(subject.node), self._admission.settings.cluster
         if report is None:
             options = (
                 "with this release and --join on an empty directory" if new else "with this endpoint in its --cluster"
@@ -270,16 +272,16 @@ class Coordinator:
             # Its state has no addresses yet. After a restart it could not fetch the very entry that admits it.
             expected = ",".join(f"{voter.node}={voter.endpoint}" for voter in (*others, subject))
             return f"node {subject.node} has other addresses in its --cluster: start it with {expected}"
-        if not others and self._admission.facts.endpoints[self._node] != subject.endpoint:  # no peer can probe it
+        if not others and self._admission.settings.endpoints[self._node] != subject.endpoint:  # no peer can probe it
             return f"node {subject.node} is the only member: first start it with {subject.endpoint} in its --cluster"
         return ""
 
     def _describe_lag(self, attempt: _Attempt, reports: dict[int, ChangeReport], applied_upto: int) -> str:
         """Return how far behind the changed node is, or "" if it has caught up."""
         request, report = attempt.request, reports.get(attempt.request.node)
-        if report is None or request.kind == Change.UPDATE:
+        if report is None or request.kind == ChangeKind.UPDATE:
             return ""
-        if request.kind == Change.REMOVE:
+        if request.kind == ChangeKind.REMOVE:
             # Afterwards no node sends it the log, so it would never learn that it can stop.
             done = (
                 report.applied_upto >= attempt.target or self._now_ms - attempt.started_ms >= limits.CHANGE_BLOCKED_MS

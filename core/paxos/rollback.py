@@ -30,47 +30,47 @@ from ..errors import LessorError
 from ..wire import versions
 from ..wire.messages import (
     Accept,
-    Compare,
-    Comparison,
-    JournalMark,
+    InboundPositionQuery,
+    JournalPosition,
     Membership,
+    PositionQuery,
+    PositionReport,
     Prepare,
     Progress,
-    Remembered,
     Tick,
-    WriteHeard,
-    WriteLives,
+    WriteBoots,
+    WritePeerPositions,
 )
 from .acceptor import Acceptor
 
 Peer = tuple[int, int]
 """A node ID and the incarnation of its data directory."""
 
-Heard = tuple[tuple[Peer, JournalMark], ...]
+PeerPositions = tuple[tuple[Peer, JournalPosition], ...]
 
 RANDOM_RANGE: Final = 2**32
 """A boot number is the count of boots times this, plus a random number below this."""
 
-UNKNOWN_MARK: Final = JournalMark(0, 0)
+UNKNOWN_POSITION: Final = JournalPosition(0, 0)
 """The position of a journal that does not count its commits yet, as in older releases."""
 
 
-def next_life(lives: Sequence[JournalMark], random: float) -> int:
+def next_boot(boots: Sequence[JournalPosition], random: float) -> int:
     """Return the number of the next boot. `random` is in [0, 1)."""
-    return (_boot_count(lives[-1].life) + 1 if lives else 1) * RANDOM_RANGE + int(random * RANDOM_RANGE)
+    return (_boot_count(boots[-1].boot) + 1 if boots else 1) * RANDOM_RANGE + int(random * RANDOM_RANGE)
 
 
-def was_rolled_back(lives: Sequence[JournalMark], observed: Iterable[JournalMark]) -> bool:
+def was_rolled_back(boots: Sequence[JournalPosition], observed: Iterable[JournalPosition]) -> bool:
     """Return whether a journal lacks commits that peers have observed.
 
     `boots` are the latest boots in the journal, each with the position at which it began. Earlier ones are not checked.
     """
-    started_at = {boot.life: boot.position for boot in lives}
+    started_at = {boot.boot: boot.commits for boot in boots}
     for observation in observed:
-        if observation.life not in started_at:
-            if _boot_count(observation.life) >= _boot_count(lives[0].life):
+        if observation.boot not in started_at:
+            if _boot_count(observation.boot) >= _boot_count(boots[0].boot):
                 return True
-        elif any(life > observation.life and position < observation.position for life, position in started_at.items()):
+        elif any(life > observation.boot and position < observation.commits for life, position in started_at.items()):
             return True
     return False
 
@@ -89,12 +89,12 @@ class PeerJournals:
         self._positions: dict[Peer, dict[int, int]] = {}
         self._latest_boot: dict[Peer, int] = {}  # the highest known boot count
 
-    def hear(self, peer: Peer, observation: JournalMark) -> bool:
+    def observe(self, peer: Peer, observation: JournalPosition) -> bool:
         """Record a journal position of `peer`. Return False if it is from an earlier boot."""
-        life, position = observation.life, observation.position  # this runs for every packet
+        life, position = observation.boot, observation.commits  # this runs for every packet
         if not life:
             return True
-        if self.is_over(peer, life):
+        if self.is_stale(peer, life):
             return False
         lives = self._positions.setdefault(peer, {})
         previous = lives.get(life, 0)
@@ -102,7 +102,7 @@ class PeerJournals:
             lives[life] = position
         if not previous:
             self._latest_boot[peer] = _boot_count(life)
-            if len(lives) > limits.JOURNAL_MARKS_KEPT:
+            if len(lives) > limits.JOURNAL_POSITIONS_RETAINED:
                 del lives[min(lives)]
         return True
 
@@ -111,25 +111,25 @@ class PeerJournals:
         self._positions.pop(peer, None)
         self._latest_boot.pop(peer, None)
 
-    def is_over(self, peer: Peer, life: int) -> bool:
+    def is_stale(self, peer: Peer, life: int) -> bool:
         """Return whether `peer` is known to have booted again since."""
         return 0 < life // RANDOM_RANGE < self._latest_boot.get(peer, 0)
 
-    def answer(self, peer: Peer, life: int) -> tuple[JournalMark, ...]:
+    def record_boot(self, peer: Peer, life: int) -> tuple[JournalPosition, ...]:
         """Return the positions of a peer that has booted, and ignore its earlier boots from now on.
 
         Otherwise a vote from an earlier boot could arrive late and be counted, although the node has lost it.
         """
         self._latest_boot[peer] = max(_boot_count(life), self._latest_boot.get(peer, 0))
-        return self.of(peer)
+        return self.positions(peer)
 
-    def of(self, peer: Peer) -> tuple[JournalMark, ...]:
+    def positions(self, peer: Peer) -> tuple[JournalPosition, ...]:
         """Return the highest position observed in each of the peer's latest boots."""
-        return tuple([JournalMark(*observation) for observation in sorted(self._positions.get(peer, {}).items())])
+        return tuple([JournalPosition(*observation) for observation in sorted(self._positions.get(peer, {}).items())])
 
-    def all(self) -> Heard:
+    def all_positions(self) -> PeerPositions:
         """Return the positions of all peers."""
-        return tuple([(peer, observation) for peer in sorted(self._positions) for observation in self.of(peer)])
+        return tuple([(peer, observation) for peer in sorted(self._positions) for observation in self.positions(peer)])
 
 
 class JournalRolledBack(LessorError):
@@ -141,8 +141,12 @@ class JournalRolledBack(LessorError):
         self.peer = peer
 
 
-def restore_heard(
-    peers: PeerJournals, stored: Heard, membership: Membership, promised: Ballot, incarnation_of: Callable[[int], int]
+def load_peer_positions(
+    peers: PeerJournals,
+    stored: PeerPositions,
+    membership: Membership,
+    promised: Ballot,
+    incarnation_of: Callable[[int], int],
 ) -> None:
     """Load the positions stored in the journal into `peers`.
 
@@ -151,7 +155,7 @@ def restore_heard(
     replaced = [voter.node for voter in membership.voters if voter.since > promised.epoch]
     for (node, incarnation), observation in stored:
         if incarnation or node not in replaced:
-            peers.hear((node, incarnation or incarnation_of(node)), observation)
+            peers.observe((node, incarnation or incarnation_of(node)), observation)
 
 
 class ComparingAcceptor(Acceptor):
@@ -160,8 +164,8 @@ class ComparingAcceptor(Acceptor):
     def __init__(
         self,
         *args: Any,
-        life: int,
-        lives: tuple[JournalMark, ...],
+        boot: int,
+        boots: tuple[JournalPosition, ...],
         position: int,
         peers: PeerJournals,
         version: int,
@@ -173,8 +177,8 @@ class ComparingAcceptor(Acceptor):
         count. All roles of the node share `peers`.
         """
         super().__init__(*args, **kwargs)
-        self.life = life
-        self.lives = lives
+        self.boot = boot
+        self.boots = boots
         self.position = position
         self.peer_journals = peers
         self.version = version
@@ -183,12 +187,12 @@ class ComparingAcceptor(Acceptor):
         """The connected peers. The shell sets this before each batch while the comparison lasts."""
         self._recovered = False  # until then, membership changes come from the saved state
         self._counts_commits = False
-        self._unanswered = tuple([member for member in self.members if member != self.node])
-        self._deferred: deque[Prepare | Accept] = deque(maxlen=limits.HELD_BACK_MAX)
+        self._pending_peers = tuple([member for member in self.members if member != self.node])
+        self._deferred: deque[Prepare | Accept] = deque(maxlen=limits.DEFERRED_MESSAGES_MAX)
         self._now_ms = 0
         self._request_at_ms = 0
         self._majority_at_ms: int | None = None  # when a majority had responded
-        self._written: Heard = ()
+        self._written: PeerPositions = ()
         self._write_positions_at_ms = 0
         self._wrote = False
 
@@ -196,9 +200,9 @@ class ComparingAcceptor(Acceptor):
         """Record this boot and start the comparison, in addition to `Acceptor.recover`."""
         effects = super().recover()
         self._recovered = True
-        if self.lives or self.version > versions.FIRST:
+        if self.boots or self.version > versions.FIRST:
             self._record_boot(effects)
-            self.comparing = bool(self._unanswered)
+            self.comparing = bool(self._pending_peers)
         return effects
 
     def step(self, message: Any) -> Effects:
@@ -213,14 +217,14 @@ class ComparingAcceptor(Acceptor):
                 effects = Effects()
                 self._now_ms = message.now_ms
                 self._tick(effects)
-            case Remembered() if not self.votes_here:
+            case PositionReport() if not self.is_voter:
                 return Effects()  # it has no votes to lose, and cannot yet tell current members from former ones
-            case Comparison(node, incarnation, life):
+            case InboundPositionQuery(node, incarnation, life):
                 effects = Effects()
-                observations = self.peer_journals.answer((node, incarnation), life) if self.votes_here else ()
-                remembered = Remembered(self.node, life, observations)
+                observations = self.peer_journals.record_boot((node, incarnation), life) if self.is_voter else ()
+                remembered = PositionReport(self.node, life, observations)
                 effects.send(Address(node, Role.ACCEPTOR), remembered)
-            case Remembered():
+            case PositionReport():
                 effects = Effects()
                 self._on_remembered(message, effects)
             case _:
@@ -235,17 +239,17 @@ class ComparingAcceptor(Acceptor):
     @property
     def wake_at_ms(self) -> int | None:
         """When this core needs its next tick, on the node's monotonic clock, unless a message arrives first."""
-        if not self._counts_commits or not self._unanswered:
+        if not self._counts_commits or not self._pending_peers:
             return None
         return self._request_at_ms
 
     @property
-    def is_remembered(self) -> bool:
+    def publishes_position(self) -> bool:
         """Whether packets may carry the journal's position: only those of a voter whose comparison has finished.
 
         Otherwise a node that stops because it runs on an older copy could not restart with its newest disk.
         """
-        return self.votes_here and not self.comparing
+        return self.is_voter and not self.comparing
 
     def _change_members(self, membership: Membership, effects: Effects) -> None:
         """Compare the journal with what the new members have observed as well.
@@ -255,9 +259,9 @@ class ComparingAcceptor(Acceptor):
         joined = [voter.node for voter in membership.voters if voter.since > self.promised.epoch]
         if self.node in joined:  # until now it had no peers to compare with
             joined = [voter.node for voter in membership.voters]
-        peers = [peer for peer in membership.nodes if peer != self.node] if membership.votes else []
+        peers = [peer for peer in membership.nodes if peer != self.node] if membership.is_voter else []
         new = [peer for peer in peers if peer in joined or peer not in self.members]
-        self._unanswered = tuple([peer for peer in peers if peer in new or peer in self._unanswered])
+        self._pending_peers = tuple([peer for peer in peers if peer in new or peer in self._pending_peers])
         if new and self._recovered:
             self.comparing = True
             self._majority_at_ms = None
@@ -266,60 +270,62 @@ class ComparingAcceptor(Acceptor):
                 self.peer_journals.forget((former.node, former.incarnation))
         super()._change_members(membership, effects)
         if joined:
-            effects.write(WriteHeard(self._member_positions()))
+            effects.write(WritePeerPositions(self._member_positions()))
         if self.comparing and not self._counts_commits:
             self._record_boot(effects)
-        elif self.comparing and not self._unanswered:
+        elif self.comparing and not self._pending_peers:
             self._start_voting(effects)
 
-    def _member_positions(self) -> Heard:
+    def _member_positions(self) -> PeerPositions:
         """Return the members' positions for storage. Older releases can read them only without incarnations."""
         recorded = {voter.node: voter.incarnation for voter in self.voters}
         with_incarnations = self.version >= versions.INCARNATIONS
         return tuple(
             ((node, incarnation if with_incarnations else 0), observation)
-            for (node, incarnation), observation in self.peer_journals.all()
+            for (node, incarnation), observation in self.peer_journals.all_positions()
             if node in self.members and recorded.get(node, 0) in (0, incarnation)
         )
 
     def _record_boot(self, effects: Effects) -> None:
         self._counts_commits = True
-        self.lives = (*self.lives, JournalMark(self.life, self.position))[-limits.JOURNAL_LIVES_KEPT :]
-        effects.write(WriteLives(self.lives))
+        self.boots = (*self.boots, JournalPosition(self.boot, self.position))[-limits.JOURNAL_BOOTS_RETAINED :]
+        effects.write(WriteBoots(self.boots))
 
-    def _on_remembered(self, remembered: Remembered, effects: Effects) -> None:
-        if remembered.life != self.life or remembered.node not in self._unanswered:
+    def _on_remembered(self, remembered: PositionReport, effects: Effects) -> None:
+        if remembered.boot != self.boot or remembered.node not in self._pending_peers:
             return
-        if was_rolled_back(self.lives, remembered.marks):
+        if was_rolled_back(self.boots, remembered.positions):
             raise JournalRolledBack(self.node, remembered.node)
-        self._unanswered = tuple([peer for peer in self._unanswered if peer != remembered.node])
-        if self.comparing and not self._unanswered:
+        self._pending_peers = tuple([peer for peer in self._pending_peers if peer != remembered.node])
+        if self.comparing and not self._pending_peers:
             self._start_voting(effects)
 
     def _tick(self, effects: Effects) -> None:
-        if self._counts_commits and self._unanswered:
+        if self._counts_commits and self._pending_peers:
             self._request_positions(effects)
         if self._counts_commits and self._wrote and self._now_ms >= self._write_positions_at_ms:
-            self._write_positions_at_ms = self._now_ms + limits.JOURNAL_HEARD_EVERY_MS
+            self._write_positions_at_ms = self._now_ms + limits.JOURNAL_POSITIONS_SAVE_INTERVAL_MS
             observed = self._member_positions()
             if observed != self._written:
                 self._written = observed
-                effects.write(WriteHeard(observed))
+                effects.write(WritePeerPositions(observed))
         self._wrote = False
 
     def _request_positions(self, effects: Effects) -> None:
-        if self.comparing and len(self.members) - len(self._unanswered) >= quorum(len(self.members)):
+        if self.comparing and len(self.members) - len(self._pending_peers) >= quorum(len(self.members)):
             if self._majority_at_ms is None:
                 self._majority_at_ms = self._now_ms
-            any_connected = any(peer in self.connected for peer in self._unanswered)
-            timeout_ms = limits.COMPARE_CONNECTED_MS if any_connected else limits.COMPARE_MS
+            any_connected = any(peer in self.connected for peer in self._pending_peers)
+            timeout_ms = (
+                limits.POSITION_QUERY_CONNECTED_TIMEOUT_MS if any_connected else limits.POSITION_QUERY_TIMEOUT_MS
+            )
             if self._now_ms - self._majority_at_ms >= timeout_ms:
                 self._start_voting(effects)
         if self._now_ms >= self._request_at_ms:
-            retry_ms = limits.ELECTION_RESEND_MS if self.comparing else limits.COMPARE_AGAIN_MS
+            retry_ms = limits.ELECTION_RESEND_MS if self.comparing else limits.POSITION_QUERY_RETRY_MS
             self._request_at_ms = self._now_ms + retry_ms
-            for peer in self._unanswered:
-                effects.send(Address(peer, Role.ACCEPTOR), Compare(self.node, self.life))
+            for peer in self._pending_peers:
+                effects.send(Address(peer, Role.ACCEPTOR), PositionQuery(self.node, self.boot))
 
     def _start_voting(self, effects: Effects) -> None:
         """Finish the comparison, and handle the deferred requests."""

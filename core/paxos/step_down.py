@@ -28,7 +28,7 @@ class ProgressTimeout:
         """Set the timeout for a new term. `promise_ms` is how long this node's disk took to store its promise."""
         self._progress_at_ms = now_ms
         stepped_down_ms = self._stepped_down_at_ms
-        repeated = stepped_down_ms is not None and now_ms - stepped_down_ms < limits.LEADER_STUCK_AGAIN_MS
+        repeated = stepped_down_ms is not None and now_ms - stepped_down_ms < limits.LEADER_STUCK_WINDOW_MS
         # A slot may wait for the previous commit, its own commit, and one of the learner.
         self.timeout_ms = max(limits.LEADER_STUCK_MS, 4 * promise_ms, 2 * self.timeout_ms if repeated else 0)
 
@@ -70,7 +70,7 @@ class RoleLiveness:
         for role in DISKLESS_ROLES:
             pinged_ms = self._pinged_at_ms.get(role)
             responded = self._responded.get(role, True)
-            if pinged_ms is None or (responded and now_ms - pinged_ms >= limits.ROLE_ASKED_EVERY_MS):
+            if pinged_ms is None or (responded and now_ms - pinged_ms >= limits.ROLE_CHECK_INTERVAL_MS):
                 self._pinged_at_ms[role] = now_ms
                 if role in self._responded:
                     self._responded[role] = False
@@ -80,7 +80,7 @@ class RoleLiveness:
     def hung_role(self, now_ms: int) -> Role | None:
         """Return a role whose ping has timed out, if there is one."""
         for role, responded in self._responded.items():
-            if not responded and now_ms - self._pinged_at_ms[role] >= limits.ROLE_SILENT_MS:
+            if not responded and now_ms - self._pinged_at_ms[role] >= limits.ROLE_TIMEOUT_MS:
                 return role
         return None
 
@@ -100,7 +100,7 @@ class Abstention:
 
     def start(self, now_ms: int) -> None:
         """Abstain for a while."""
-        self._until_ms = now_ms + limits.LEADER_REST_MS
+        self._until_ms = now_ms + limits.LEADER_COOLDOWN_MS
 
     def stop(self) -> None:
         """Stop abstaining, because slots are being chosen again."""
@@ -116,7 +116,7 @@ class Abstention:
 
     def yield_if_behind(self, applied_upto: int) -> bool:
         """Return whether to let the others campaign first. A node yields once per leader, so that one always runs."""
-        if self._leader == self._yielded_after or self._chosen_upto - applied_upto <= limits.ELECTION_BEHIND_SLOTS:
+        if self._leader == self._yielded_after or self._chosen_upto - applied_upto <= limits.ELECTION_LAG_SLOTS:
             return False
         self._yielded_after = self._leader
         return True

@@ -5,11 +5,11 @@ from dataclasses import replace
 from typing import TypeVar
 
 from .. import limits
-from ..permissions import Lookup, Need, allows, missing
+from ..permissions import Lookup, Requirement, find_unmet_requirement, is_satisfied
 from ..wire.access import (
-    AS_BEFORE,
     NO_QUOTA,
-    RULES,
+    RULES_NAMESPACE,
+    UNCHANGED,
     AccessRule,
     Allow,
     Grant,
@@ -41,7 +41,7 @@ def all_visible(_namespace: str, _path: tuple[str, ...]) -> bool:
     return True
 
 
-def refusal_path(requirement: Need) -> tuple[str, ...]:
+def refusal_path(requirement: Requirement) -> tuple[str, ...]:
     """Return the path to report in a refusal, truncated so that nodes can still decode the cached reply."""
     return (requirement.namespace, *requirement.path)[: limits.PATH_SEGMENTS_MAX]
 
@@ -56,7 +56,7 @@ class _StateLookup(Lookup):
         self._key_name = key_name
 
     def lease(self, token: int, /) -> Iterable[ClaimRecord]:
-        return filter(None, (self._claims.granted(token),))
+        return filter(None, (self._claims.find_grant(token),))
 
     def claim(self, number: int, /) -> Iterable[ClaimRecord]:
         return self._records((number,))
@@ -82,11 +82,11 @@ class _StateLookup(Lookup):
         return () if session is None else (session.record.namespace,)
 
     def _records(self, numbers: Iterable[int]) -> Iterable[ClaimRecord]:
-        return filter(None, map(self._claims.all.get, numbers))
+        return filter(None, map(self._claims.by_number.get, numbers))
 
 
 class AccessControl:
-    """Maintains and enforces the access rules, which are stored as registers in the `RULES` namespace."""
+    """Maintains and enforces the access rules, which are stored as registers in the `RULES_NAMESPACE` namespace."""
 
     def __init__(self, context: Context, registers: Registers, claims: Claims, sessions: Sessions) -> None:
         self.rules: dict[str, AccessRule] = {}
@@ -99,7 +99,11 @@ class AccessControl:
     def restore(self) -> None:
         """Load the rules from the restored registers."""
         self._set_rules(
-            {record.path[0]: decode(record.data) for record in self._table.records() if record.namespace == RULES}
+            {
+                record.path[0]: decode(record.data)
+                for record in self._table.records()
+                if record.namespace == RULES_NAMESPACE
+            }
         )
 
     def _set_rules(self, rules: dict[str, AccessRule]) -> None:
@@ -109,10 +113,10 @@ class AccessControl:
 
     # --- enforcement -------------------------------------------------------------------------------------------------
 
-    def refusal(self, key_name: str, operation: object, session: int = 0) -> Failed | None:
+    def authorize(self, key_name: str, operation: object, session: int = 0) -> Failed | None:
         """Return a refusal if the key lacks a right that the operation requires."""
         lookup = _StateLookup(self._claims, self._sessions, key_name, session)
-        requirement = missing(self._grants(key_name), operation, lookup, self._context.header.version)
+        requirement = find_unmet_requirement(self._grants(key_name), operation, lookup, self._context.header.version)
         if requirement is None:
             return None
         return failed(NOT_ALLOWED, f"needs_{Right(requirement.right).name.lower()}", name=refusal_path(requirement))
@@ -120,7 +124,7 @@ class AccessControl:
     def visibility(self, key_name: str) -> Visibility:
         """Return a predicate for the paths that the key may see."""
         grants = self._grants(key_name)
-        return lambda namespace, path: allows(grants, Need(Right.SEE, namespace, path))
+        return lambda namespace, path: is_satisfied(grants, Requirement(Right.SEE, namespace, path))
 
     def _grants(self, key_name: str) -> tuple[Grant, ...]:
         return self.rules.get(key_name, NO_RULE).grants
@@ -152,7 +156,7 @@ class AccessControl:
     def _put(self, name: str, rule: AccessRule, kind: str) -> Result:
         if rule == self.rules.get(name):
             return Done(changed=False)
-        key = (RULES, (name,))
+        key = (RULES_NAMESPACE, (name,))
         if rule == NO_RULE:
             self._table.drop(key)
             self._set_rules({other: other_rule for other, other_rule in self.rules.items() if other != name})
@@ -161,7 +165,7 @@ class AccessControl:
         data = encode(rule)
         if len(data) > limits.DATA_BYTES_MAX:
             return failed(TOO_MANY, "key_rules", limits.KEYS_PER_NAME_MAX, limits.GRANTS_PER_KEY_MAX)
-        record = self._table.of(key) or RegisterRecord(self._context.next_record_number(), *key, 0, 0, b"")
+        record = self._table.lookup(key) or RegisterRecord(self._context.next_record_number(), *key, 0, 0, b"")
         self._context.emit(kind, holder=name)
         record.version, record.data = self._context.header.revision, data
         self._table.put(key, record)
@@ -172,15 +176,17 @@ class AccessControl:
 
     def page(self, query: ListKeys) -> KeyPage:
         """Return a page of rules in creation order."""
-        rows = sorted((record.number, name) for name in self.rules if (record := self._table.of((RULES, (name,)))))
+        rows = sorted(
+            (record.number, name) for name in self.rules if (record := self._table.lookup((RULES_NAMESPACE, (name,))))
+        )
         remaining = [(number, name) for number, name in rows if number > query.after]
         page = remaining[: min(query.limit, limits.KEYS_PAGE_MAX)]
-        infos = tuple([self.info(name, number) for number, name in page])
+        infos = tuple([self.key_info(name, number) for number, name in page])
         return KeyPage(infos, page[-1][0] if len(page) < len(remaining) else 0)
 
-    def info(self, name: str, number: int = 0) -> KeyInfo:
+    def key_info(self, name: str, number: int = 0) -> KeyInfo:
         """Return a rule together with its effective byte quota and current usage."""
-        usage = self._context.size.of_owner.get(name, 0)
+        usage = self._context.size.bytes_by_owner.get(name, 0)
         return KeyInfo(number, name, self.rules[name], self._context.bytes_max(name), usage)
 
 
@@ -190,7 +196,7 @@ def _byte_quota(rule: AccessRule) -> int:
     Any quota implies a default byte quota: quotas exist to protect other clients, so the key must not be able to fill
     the state.
     """
-    return rule.bytes_max or (limits.STATE_BYTES_MAX // limits.KEY_SHARE_OF_STATE if rule.quota != NO_QUOTA else 0)
+    return rule.bytes_max or (limits.STATE_BYTES_MAX // limits.KEY_STATE_DIVISOR if rule.quota != NO_QUOTA else 0)
 
 
 def _merge_quota(old: Quota, update: Quota) -> Quota:
@@ -200,7 +206,7 @@ def _merge_quota(old: Quota, update: Quota) -> Quota:
 
 
 def _merge(old: int, update: int) -> int:
-    return old if update == AS_BEFORE else update
+    return old if update == UNCHANGED else update
 
 
 def _union(first: tuple[T, ...], second: tuple[T, ...]) -> tuple[T, ...]:

@@ -8,7 +8,7 @@ from dataclasses import replace
 from .. import limits
 from ..wire import causes
 from ..wire.commands import FOREVER, KEEP, Amend, Claim, NamespaceConfig
-from ..wire.resources import ALL_FREE, ALL_UNITS, COUNT, OBSERVE, WRITE, Mode, Resource, reduced
+from ..wire.resources import ALL_FREE, ALL_UNITS, COUNT, OBSERVE, WRITE, Mode, Resource, drop_covered
 from ..wire.results import (
     CANNOT_GROW,
     COUNT_TOO_LARGE,
@@ -35,9 +35,9 @@ from .namespaces import Namespaces
 from .paging import numbers_after
 from .pins import Pins
 from .queues import Queues
-from .records import ClaimRecord, LapsedRecord
+from .records import ClaimRecord, TombstoneRecord
 from .sessions import Session, Sessions, count
-from .tombstones import EndedLeases, describe_tombstone
+from .tombstones import Tombstones, describe_tombstone
 
 _INVOLUNTARY_ENDS = ("expired", "broken")
 """Ways for a grant to end while its holder may still be working. They leave a tombstone and start any lock delay."""
@@ -52,15 +52,15 @@ class Claims:
         deadlines: Deadlines,
         sessions: Sessions,
         namespaces: Namespaces,
-        tombstones: EndedLeases,
+        tombstones: Tombstones,
         pins: Pins,
     ) -> None:
         self.changed: dict[int, None] = {}
-        self.all: dict[int, ClaimRecord] = {}
+        self.by_number: dict[int, ClaimRecord] = {}
         self.by_token: dict[int, int] = {}
-        self.chains: dict[tuple[int, int], dict[int, None]] = {}
+        self.by_task: dict[tuple[int, int], dict[int, None]] = {}
         """The claims of each client thread or task, keyed by session and task ID."""
-        self.of_owner: Counter[str] = Counter()
+        self.count_by_owner: Counter[str] = Counter()
         self.queues: dict[str, Queues] = {}
         self.find_deadlock: Callable[[ClaimRecord], DeadlockDetected | None] = lambda _: None
         self.numbers: list[int] = []  # sorted, for pagination; may include ended claims
@@ -69,11 +69,11 @@ class Claims:
         self._deadlines = deadlines
         self._sessions = sessions
         self._namespaces = namespaces
-        self._ended_leases = tombstones
+        self._tombstones = tombstones
         self._pins = pins
 
     def __len__(self) -> int:
-        return len(self.all)
+        return len(self.by_number)
 
     # --- new claims --------------------------------------------------------------------------------------------------
 
@@ -85,11 +85,11 @@ class Claims:
         if refusal is not None:
             self.drop_queues_if_empty(namespace)
             return refusal
-        if self._ended_leases.closed_by_namespace:
+        if self._tombstones.closed_by_namespace:
             self._close_after_restore(namespace)
         if len(resources) > 1:
-            resources = reduced(resources)
-        queues = self.queues.get(namespace) or self.queues_of(namespace)
+            resources = drop_covered(resources)
+        queues = self.queues.get(namespace) or self.ensure_queues(namespace)
         first = resources[0]
         wants_all_free, is_observer = first.count == ALL_FREE, first.mode == OBSERVE
         if wants_all_free:
@@ -97,13 +97,13 @@ class Claims:
         header = context.header
         number = header.last_claim + 1
         if is_observer:
-            ready = queues.free(first.path, header.last_token, self._tokens)
+            ready = queues.is_free(first.path, header.last_token, self._tokens)
             if ready or operation.wait_ms == 0:
                 self.drop_queues_if_empty(namespace)
                 return ClaimStatus(0, ClaimPhase.GONE, 0, 0, 0, cause=causes.FREE if ready else causes.HELD)
         else:
             # The new claim has the highest number, so it yields to every overlapping waiter (P7).
-            ready = queues.ready(number, resources)
+            ready = queues.is_ready(number, resources)
             if not ready and operation.wait_ms == 0:
                 return self._deny(queues, namespace, number, resources)
         claim = ClaimRecord(  # positional arguments are twice as fast as keywords
@@ -142,35 +142,37 @@ class Claims:
         status = self.status(claim)
         if not claim.watermark:
             self._context.emit_claim("queued", claim)
-            self._context.tally.queue_places.observe(status.waiters_ahead)
+            self._context.stats.queue_positions.observe(status.waiters_ahead)
         return status
 
     def _close_after_restore(self, namespace: str) -> None:
         """Close a namespace on first use while leases from before a restore may still be held (P3)."""
-        if self._ended_leases.all_closed and (tombstone := self._ended_leases.close_namespace(namespace)):
+        if self._tombstones.all_closed and (tombstone := self._tombstones.close_namespace(namespace)):
             self.close_paths(tombstone)
             self._deadlines.add(tombstone.closed_until_ms, NAME_OPENS, tombstone.number)
 
     def _check_claim(self, operation: Claim, config: NamespaceConfig, strict: bool) -> Failed | None:  # noqa: FBT001
         """Return a refusal if the claim is invalid or exceeds a limit. Conflicts are not checked here."""
-        namespace, context, tombstones = operation.namespace, self._context, self._ended_leases
+        namespace, context, tombstones = operation.namespace, self._context, self._tombstones
         if strict and not self._namespaces.is_created(namespace):
             return failed(NO_SUCH_NAMESPACE, "no_namespace", name=(namespace,))
         if config.ttl_max_ms and operation.ttl_ms > config.ttl_max_ms:
             return _ttl_too_long(operation.ttl_ms, config.ttl_max_ms)
         # Tombstones with closed paths cannot be evicted, so they count as claims to keep the state bounded (P10).
         closed_count = tombstones.closed_count if tombstones.closed_by_namespace else 0
-        if len(self.all) + closed_count >= limits.CLAIMS_MAX:
+        if len(self.by_number) + closed_count >= limits.CLAIMS_MAX:
             return failed(TOO_MANY, "claims", limits.CLAIMS_MAX)
-        claims_max, claim_counts = config.claims_max, self._namespaces.claims
+        claims_max, claim_counts = config.claims_max, self._namespaces.claim_counts
         if claims_max and claim_counts.get(namespace, 0) + tombstones.count_closed_in(namespace) >= claims_max:
             return failed(TOO_MANY, "claims_in_namespace", claims_max, name=(namespace,))
-        if context.owner and (refusal := context.over_quota("claims_of_key", context.quota.claims, self.of_owner)):
+        if context.owner and (
+            refusal := context.check_count_quota("claims_of_key", context.quota.claims, self.count_by_owner)
+        ):
             return refusal
         for resource in operation.resources:
             if resource.mode != COUNT:
                 continue
-            limit, is_persistent = self.queues_of(namespace).capacity(resource.path)
+            limit, is_persistent = self.ensure_queues(namespace).capacity(resource.path)
             if not resource.limit and not is_persistent:
                 return failed(NO_SUCH_SEMAPHORE, "no_semaphore", name=resource.path)
             if resource.limit and (is_persistent or limit not in (resource.limit, ALL_UNITS)):
@@ -184,21 +186,21 @@ class Claims:
     def _deny(self, queues: Queues, namespace: str, number: int, resources: tuple[Resource, ...]) -> Denied:
         """Build the response for a blocked claim that does not want to wait."""
         blocker_number = queues.first_blocker(number, resources)
-        blocker, tombstone = self.all.get(blocker_number), self._ended_leases.for_claim(blocker_number)
+        blocker, tombstone = self.by_number.get(blocker_number), self._tombstones.for_claim(blocker_number)
         if blocker is not None:
             return Denied(blocker.holder, blocker.token, self.expires_at_ms(blocker))
         if tombstone is not None:
             paths = tuple([resource.path for resource in tombstone.resources])
             info = describe_tombstone(tombstone)
             return Denied("", 0, tombstone.closed_until_ms, "", tombstone.namespace, paths, (info,))
-        busy = next(resource for resource in resources if not queues.ready(number, (resource,)))
+        busy = next(resource for resource in resources if not queues.is_ready(number, (resource,)))
         return Denied("", 0, 0, "", namespace, (busy.path,))
 
     # --- existing claims ---------------------------------------------------------------------------------------------
 
     def cancel(self, number: int, session: Session) -> Cancelled:
         """Withdraw one of the session's claims, whether waiting or granted."""
-        claim = self.all.get(number)
+        claim = self.by_number.get(number)
         if claim is None or claim.session != session.record.session:
             return Cancelled(ClaimPhase.GONE)
         phase = ClaimPhase.HELD if claim.token else ClaimPhase.WAITING
@@ -210,7 +212,7 @@ class Claims:
 
         The holder is notified unless it is `session`, which receives the response. Pass 0 to always notify it.
         """
-        claim = self.granted(token)
+        claim = self.find_grant(token)
         if claim is None:
             return NotHeld()
         refusal = self.check_renewal(claim, ttl_ms)
@@ -227,7 +229,7 @@ class Claims:
             claim.ends_at_ms = ends_at_ms
             self.changed[claim.claim] = None
             self._context.emit_claim("renewed", claim, expires_at_ms=ends_at_ms)
-            self.tell_holder(claim, session)
+            self.notify_holder(claim, session)
         return Renewed(claim.ends_at_ms)
 
     def check_renewal(self, claim: ClaimRecord, ttl_ms: int) -> Failed | None:
@@ -239,14 +241,16 @@ class Claims:
 
     def adopt(self, token: int, session: Session) -> Result:
         """Transfer a grant to this session, and notify the previous one."""
-        claim = self.granted(token)
+        claim = self.find_grant(token)
         if claim is None:
             return NotHeld()
         adopter = session.record.session
         if claim.session != adopter:
-            status = ClaimStatus(claim.claim, ClaimPhase.GONE, token, 0, 0, cause=causes.TAKEN_OVER, by=adopter)
+            status = ClaimStatus(
+                claim.claim, ClaimPhase.GONE, token, 0, 0, cause=causes.TAKEN_OVER, taken_over_by=adopter
+            )
             if claim.session:
-                self._context.tally.losses[causes.TAKEN_OVER] += 1
+                self._context.stats.losses[causes.TAKEN_OVER] += 1
             self._remove_from_session(claim, status)
             claim.session = adopter
             session.claims[claim.claim] = None
@@ -261,13 +265,13 @@ class Claims:
 
     def amend(self, operation: Amend, session: Session) -> Result:
         """Shrink a claim in place, or change its data or wait timeout (like a repeated acquire in YDB)."""
-        claim = self.all.get(operation.claim)
+        claim = self.by_number.get(operation.claim)
         if claim is None or (claim.session != session.record.session and not claim.detached):
             return NotHeld()
-        resources = self._smaller(claim, operation)
+        resources = self._shrink_resources(claim, operation)
         if isinstance(resources, Failed):
             return resources
-        queues = self.queues_of(claim.namespace)
+        queues = self.ensure_queues(claim.namespace)
         old_resources, held = claim.resources, claim.token > 0
         for old, new in zip(old_resources, resources, strict=True):
             if old != new:
@@ -286,13 +290,13 @@ class Claims:
         if old_resources != resources:
             self.grant_ready(claim.namespace, resources)
         requester = session.record.session
-        self.tell_holder(claim, requester)
+        self.notify_holder(claim, requester)
         if operation.wait_ms == 0 and not claim.token:
             self.end(claim, "timed_out", notify=claim.session != requester and self._context.notifies_holders)
             return ClaimStatus(claim.claim, ClaimPhase.GONE, 0, 0, 0)
         return self.status(claim)
 
-    def _smaller(self, claim: ClaimRecord, operation: Amend) -> tuple[Resource, ...] | Failed:
+    def _shrink_resources(self, claim: ClaimRecord, operation: Amend) -> tuple[Resource, ...] | Failed:
         """Return the amended resources. Growth is refused: it could exceed a limit (P3) or overtake a waiter (P7)."""
         resources = claim.resources
         if operation.count != KEEP:
@@ -312,7 +316,7 @@ class Claims:
     def add(self, claim: ClaimRecord) -> None:
         """Add a waiting claim, or a granted claim that is being restored."""
         self._add_record(claim)
-        queues = self.queues_of(claim.namespace)
+        queues = self.ensure_queues(claim.namespace)
         if claim.watermark:
             queues.observe(claim.claim, claim.resources[0].path)
         elif claim.token:
@@ -320,7 +324,7 @@ class Claims:
             self.by_token[claim.token] = claim.claim
             self._tokens[claim.claim] = claim.token
         else:
-            queues.wait(claim.claim, claim.resources)
+            queues.enqueue(claim.claim, claim.resources)
         if claim.ends_at_ms > self._context.clock_ms:
             kind = LEASE_ENDS if claim.token else WAIT_ENDS
             self._deadlines.add(claim.ends_at_ms, kind, claim.claim)
@@ -328,16 +332,16 @@ class Claims:
 
     def _add_record(self, claim: ClaimRecord) -> None:
         number = claim.claim
-        self.all[number] = claim
+        self.by_number[number] = claim
         self._context.size.add(claim)
         self.numbers.append(number)
         self._namespaces.adjust_claim_count(claim.namespace, 1)
         if claim.owner:
-            count(self.of_owner, claim.owner, 1)
+            count(self.count_by_owner, claim.owner, 1)
         if (session := self._sessions.get(claim.session)) is not None:
             session.claims[number] = None
             if claim.chain:
-                self._join_chain(claim)
+                self._index_by_task(claim)
 
     def _grant(self, claim: ClaimRecord, *, waited: bool) -> None:
         context, number = self._context, claim.claim
@@ -346,7 +350,7 @@ class Claims:
         self.queues[claim.namespace].hold(number, claim.resources, waited=waited)
         # The counter is replicated, so tokens keep increasing across leader changes and restarts (P5).
         claim.token = header.last_token = token = header.last_token + 1
-        context.tally.waits_ms.observe(clock_ms - claim.since_ms)
+        context.stats.waits_ms.observe(clock_ms - claim.since_ms)
         claim.since_ms = clock_ms
         ends_at_ms = clock_ms + claim.ttl_ms if claim.ttl_ms else 0  # time spent waiting does not use up the TTL (P4)
         if claim.max_hold_ms:
@@ -358,60 +362,60 @@ class Claims:
         if ends_at_ms:
             self._deadlines.add(ends_at_ms, LEASE_ENDS, number)
         self.changed[number] = None
-        self._ended_leases.forget(claim.namespace, claim.resources)
+        self._tombstones.clear_paths(claim.namespace, claim.resources)
         context.emit_claim("granted", claim, ends_at_ms if claim.ttl_ms else self.expires_at_ms(claim))
 
-    def end(self, claim: ClaimRecord, kind: str, cause: str = "", *, notify: bool = False, why: str = "") -> None:
+    def end(self, claim: ClaimRecord, kind: str, cause: str = "", *, notify: bool = False, reason: str = "") -> None:
         """End a claim and grant the claims that it was blocking. `cause` defaults to the event kind."""
         number, namespace, context = claim.claim, claim.namespace, self._context
         cause = cause or kind
-        status = ClaimStatus(number, ClaimPhase.GONE, claim.token, 0, 0, why=why, cause=cause) if notify else None
+        status = ClaimStatus(number, ClaimPhase.GONE, claim.token, 0, 0, reason=reason, cause=cause) if notify else None
         self._remove_from_session(claim, status)
-        del self.all[number]
+        del self.by_number[number]
         context.size.remove(claim)
         self._namespaces.adjust_claim_count(namespace, -1)
         if claim.owner:
-            count(self.of_owner, claim.owner, -1)
+            count(self.count_by_owner, claim.owner, -1)
         self.changed[number] = None
-        context.emit_claim(kind, claim, 0, cause, why)
+        context.emit_claim(kind, claim, 0, cause, reason)
         if claim.token:
             del self.by_token[claim.token]
-            context.tally.holds_ms.observe(context.header.clock_ms - claim.since_ms)
-            self._end_grant(claim, kind, cause, why)
+            context.stats.holds_ms.observe(context.header.clock_ms - claim.since_ms)
+            self._end_grant(claim, kind, cause, reason)
             return
-        queues = self.queues_of(namespace)
+        queues = self.ensure_queues(namespace)
         if claim.watermark:
             queues.stop_observing(number, claim.resources[0].path)
         else:
-            queues.leave(number, claim.resources)
+            queues.dequeue(number, claim.resources)
             self.grant_ready(namespace, claim.resources)
         self.drop_queues_if_empty(namespace)
 
     def _end_grant(self, claim: ClaimRecord, kind: str, cause: str, reason: str) -> None:
         if kind in _INVOLUNTARY_ENDS:
             delay_ms = self._namespaces.config(claim.namespace).lock_delay_ms
-            self._context.tally.losses[cause] += 1
-            number = self._ended_leases.add(claim, cause, reason, delay_ms)
+            self._context.stats.losses[cause] += 1
+            number = self._tombstones.add(claim, cause, reason, delay_ms)
             if delay_ms:  # the resources stay held in the queues until the lock delay has passed
                 self._deadlines.add(self._context.clock_ms + delay_ms, NAME_OPENS, number)
                 return
-        self.open(claim.claim, claim.namespace, claim.resources)
+        self.release_resources(claim.claim, claim.namespace, claim.resources)
 
-    def open(self, number: int, namespace: str, resources: tuple[Resource, ...]) -> None:
+    def release_resources(self, number: int, namespace: str, resources: tuple[Resource, ...]) -> None:
         """Make the resources of an ended grant available to other claims."""
         del self._tokens[number]
         queues = self.queues[namespace]
         if queues.release(number, resources):
             self.grant_ready(namespace, resources, ended=True)
-            self._free_observers(namespace, resources)
+            self._wake_observers(namespace, resources)
             self.drop_queues_if_empty(namespace)
-        elif queues.empty():
+        elif queues.is_empty():
             del self.queues[namespace]
 
-    def close_paths(self, tombstone: LapsedRecord) -> None:
+    def close_paths(self, tombstone: TombstoneRecord) -> None:
         """Block the paths of a restored tombstone. One without a token blocks its entire namespace."""
         self._tokens[tombstone.claim] = tombstone.token
-        queues = self.queues_of(tombstone.namespace)
+        queues = self.ensure_queues(tombstone.namespace)
         if tombstone.token:
             queues.hold(tombstone.claim, tombstone.resources, waited=False)
         else:
@@ -422,24 +426,24 @@ class Claims:
 
         `ended` indicates that the change was the end of a grant.
         """
-        queues = self.queues_of(namespace)
-        candidates = sorted(queues.may_be_ready(resources, ended=ended))  # a sorted list is a valid heap
+        queues = self.ensure_queues(namespace)
+        candidates = sorted(queues.grant_candidates(resources, ended=ended))  # a sorted list is a valid heap
         while candidates:
-            claim = self.all[heapq.heappop(candidates)]
+            claim = self.by_number[heapq.heappop(candidates)]
             # Check at the last moment, because a grant made earlier in this loop may conflict (P3).
-            if claim.token or not queues.ready(claim.claim, claim.resources):
+            if claim.token or not queues.is_ready(claim.claim, claim.resources):
                 continue
             self._grant(claim, waited=True)
             self._context.notify(claim.session, self.status(claim))  # a waiting claim always has a session
             if any(resource.mode != WRITE for resource in claim.resources):  # the next in line may be able to share
-                for candidate in queues.may_be_ready(claim.resources):
+                for candidate in queues.grant_candidates(claim.resources):
                     heapq.heappush(candidates, candidate)
 
-    def _free_observers(self, namespace: str, resources: tuple[Resource, ...]) -> None:
-        queues = self.queues_of(namespace)
-        for number in sorted(dict.fromkeys(queues.may_be_free(resources))):
-            observer = self.all[number]
-            if queues.free(observer.resources[0].path, observer.watermark, self._tokens):
+    def _wake_observers(self, namespace: str, resources: tuple[Resource, ...]) -> None:
+        queues = self.ensure_queues(namespace)
+        for number in sorted(dict.fromkeys(queues.observer_candidates(resources))):
+            observer = self.by_number[number]
+            if queues.is_free(observer.resources[0].path, observer.watermark, self._tokens):
                 self.end(observer, "cancelled", causes.FREE, notify=True)
 
     def _remove_from_session(self, claim: ClaimRecord, notification: ClaimStatus | None) -> None:
@@ -448,16 +452,16 @@ class Claims:
             del session.claims[claim.claim]
             if notification is not None:
                 self._context.notify(claim.session, notification)
-        task_claims = self.chains.get((claim.session, claim.chain)) if claim.chain else None
+        task_claims = self.by_task.get((claim.session, claim.chain)) if claim.chain else None
         if task_claims is not None:
             task_claims.pop(claim.claim, None)
             if not task_claims:
-                del self.chains[claim.session, claim.chain]
+                del self.by_task[claim.session, claim.chain]
 
-    def _join_chain(self, claim: ClaimRecord) -> None:
-        self.chains.setdefault((claim.session, claim.chain), {})[claim.claim] = None
+    def _index_by_task(self, claim: ClaimRecord) -> None:
+        self.by_task.setdefault((claim.session, claim.chain), {})[claim.claim] = None
 
-    def tell_holder(self, claim: ClaimRecord | None, requester: int = 0) -> None:
+    def notify_holder(self, claim: ClaimRecord | None, requester: int = 0) -> None:
         """Send a grant's status to its session, unless that is the `requester`, which receives a response instead."""
         if claim is None or not claim.token or claim.session in (0, requester) or not self._context.notifies_holders:
             return
@@ -465,9 +469,9 @@ class Claims:
 
     # --- expiry ------------------------------------------------------------------------------------------------------
 
-    def due(self, number: int, kind: int, deadline_ms: int) -> None:
+    def handle_deadline(self, number: int, kind: int, deadline_ms: int) -> None:
         """Expire a lease or time out a waiter, unless the deadline has been superseded."""
-        claim = self.all.get(number)
+        claim = self.by_number.get(number)
         if claim is None or (claim.token == 0) != (kind == WAIT_ENDS) or not claim.ends_at_ms:
             return
         # The record is authoritative: a heap entry that predates a renewal must not end the lease (P4).
@@ -475,37 +479,37 @@ class Claims:
             self._deadlines.add(claim.ends_at_ms, kind, number)
         elif kind == WAIT_ENDS:
             self.end(claim, "timed_out", notify=True)
-        elif not self._pins.pinned(claim):
+        elif not self._pins.is_pinned(claim):
             reached_max_hold = claim.ends_at_ms == claim.hold_until_ms
-            self._context.tally.lateness_ms.observe(self._context.clock_ms - deadline_ms)
+            self._context.stats.lateness_ms.observe(self._context.clock_ms - deadline_ms)
             self.end(claim, "expired", causes.HELD_TOO_LONG if reached_max_hold else "", notify=True)
 
-    def outdated(self, number: int, kind: int) -> bool:
-        claim = self.all.get(number)
+    def is_deadline_stale(self, number: int, kind: int) -> bool:
+        claim = self.by_number.get(number)
         return claim is None or (claim.token == 0) != (kind == WAIT_ENDS) or not claim.ends_at_ms
 
     def on_pinned(self, namespace: str, path: tuple[str, ...]) -> None:
         """Notify the holders of a path that it is now pinned."""
         queues = self.queues.get(namespace)
         for number in queues.claims_on(path) if queues is not None else ():
-            self.tell_holder(self.all.get(number))
+            self.notify_holder(self.by_number.get(number))
 
-    def unpinned(self, namespace: str, path: tuple[str, ...]) -> None:
+    def on_unpinned(self, namespace: str, path: tuple[str, ...]) -> None:
         """Expire the leases on a path that only a pin was keeping alive, and notify the remaining holders.
 
         Immediate expiry is safe because a pin never extends the deadline that the holder relies on (P3).
         """
-        for number in self.queues_of(namespace).claims_on(path):
-            claim = self.all.get(number)
-            if claim is None or not claim.token or self._pins.pinned(claim):
+        for number in self.ensure_queues(namespace).claims_on(path):
+            claim = self.by_number.get(number)
+            if claim is None or not claim.token or self._pins.is_pinned(claim):
                 continue
             if 0 < claim.ends_at_ms <= self._context.clock_ms:
                 self.end(claim, "expired", causes.UNPINNED, notify=True)
             else:
-                self.tell_holder(claim)
+                self.notify_holder(claim)
         self.drop_queues_if_empty(namespace)
 
-    def end_of_session(self, session: Session, kind: str, *, broken: bool = False) -> int:
+    def end_session_claims(self, session: Session, kind: str, *, broken: bool = False) -> int:
         """End or detach the claims of a session that is ending, and return the number of grants ended.
 
         If the session *expired*, a grant with a TTL lives on as a detached lease, because its holder was promised the
@@ -514,7 +518,7 @@ class Claims:
         """
         ended = 0
         expired = kind == "session_expired"
-        claims = [self.all[number] for number in sorted(session.claims)]
+        claims = [self.by_number[number] for number in sorted(session.claims)]
         # Cancel the waiters first, newest to oldest, so that none of them is granted along the way.
         for claim in reversed(claims):
             if claim.token == 0:
@@ -522,7 +526,7 @@ class Claims:
         for claim in claims:
             if claim.token == 0:
                 continue
-            if claim.detached or (expired and (claim.ttl_ms or self._pins.pinned(claim))):
+            if claim.detached or (expired and (claim.ttl_ms or self._pins.is_pinned(claim))):
                 self._remove_from_session(claim, None)
                 if not claim.ttl_ms:  # overdue from now on: only the pin keeps it alive
                     claim.ends_at_ms = min(claim.ends_at_ms or self._context.clock_ms, self._context.clock_ms)
@@ -540,15 +544,15 @@ class Claims:
 
     # --- lookups -----------------------------------------------------------------------------------------------------
 
-    def granted(self, token: int) -> ClaimRecord | None:
+    def find_grant(self, token: int) -> ClaimRecord | None:
         """Return the claim that currently holds this token, if any."""
         number = self.by_token.get(token)
-        return None if number is None else self.all[number]
+        return None if number is None else self.by_number[number]
 
-    def held(self, namespace: str, path: tuple[str, ...]) -> bool:
+    def is_held(self, namespace: str, path: tuple[str, ...]) -> bool:
         """Return whether any overlapping path is held or closed."""
         queues = self.queues.get(namespace)
-        return self._ended_leases.all_closed or (queues is not None and queues.held(path))
+        return self._tombstones.all_closed or (queues is not None and queues.is_held(path))
 
     def expires_at_ms(self, claim: ClaimRecord) -> int:
         """Return when a grant will end unless it is renewed, or 0 for a waiting claim."""
@@ -563,24 +567,24 @@ class Claims:
         """Return a claim's status. If `count_max` or more waiters are ahead of it, report `WAITERS_COUNTED_MAX`."""
         if claim.token:
             expires_at_ms = claim.ends_at_ms if claim.ttl_ms else self.expires_at_ms(claim)
-            pinned = self._pins.pinned(claim)
+            pinned = self._pins.is_pinned(claim)
             return ClaimStatus(
                 claim.claim, HELD, claim.token, expires_at_ms, 0, claim.ttl_ms, claim.hold_until_ms, pinned=pinned
             )
         ahead = 0
         if not claim.watermark:
             limit = limits.WAITERS_COUNTED_MAX if count_max is None else count_max
-            ahead = self.queues_of(claim.namespace).ahead(claim.claim, claim.resources, limit)
+            ahead = self.ensure_queues(claim.namespace).count_ahead(claim.claim, claim.resources, limit)
             ahead = ahead if ahead < limit else limits.WAITERS_COUNTED_MAX
         return ClaimStatus(claim.claim, ClaimPhase.WAITING, 0, 0, ahead, claim.ttl_ms)
 
     def status_for(self, number: int, session: Session, count_max: int) -> ClaimStatus:
         """Return a claim's status as seen by a session. Claims of other sessions are reported as gone."""
-        claim = self.all.get(number)
+        claim = self.by_number.get(number)
         if claim is None or claim.session != session.record.session:
-            tombstone = self._ended_leases.for_claim(number)
+            tombstone = self._tombstones.for_claim(number)
             cause, reason = ("", "") if tombstone is None else (tombstone.cause, tombstone.why)
-            return ClaimStatus(number, ClaimPhase.GONE, 0, 0, 0, why=reason, cause=cause)
+            return ClaimStatus(number, ClaimPhase.GONE, 0, 0, 0, reason=reason, cause=cause)
         return self.status(claim, count_max)
 
     def numbers_after(self, number: int) -> Iterator[int]:
@@ -588,15 +592,15 @@ class Claims:
         return numbers_after(self.numbers, number)
 
     def record(self, number: int) -> ClaimRecord | None:
-        return self.all.get(number)
+        return self.by_number.get(number)
 
     def records(self) -> list[ClaimRecord]:
         """Return all claims, sorted by number."""
-        return [self.all[number] for number in sorted(self.all)]
+        return [self.by_number[number] for number in sorted(self.by_number)]
 
     # --- index maintenance -------------------------------------------------------------------------------------------
 
-    def queues_of(self, namespace: str) -> Queues:
+    def ensure_queues(self, namespace: str) -> Queues:
         """Return a namespace's queues, creating them if necessary."""
         queues = self.queues.get(namespace)
         if queues is None:
@@ -605,20 +609,20 @@ class Claims:
 
     def drop_queues_if_empty(self, namespace: str) -> None:
         queues = self.queues.get(namespace)
-        if queues is not None and queues.empty():
+        if queues is not None and queues.is_empty():
             del self.queues[namespace]
 
     def prune(self) -> None:
         """Compact the pagination index once it consists mostly of ended claims."""
-        if len(self.numbers) > 2 * len(self.all) + 1000:
-            self.numbers = list(self.all)
+        if len(self.numbers) > 2 * len(self.by_number) + 1000:
+            self.numbers = list(self.by_number)
 
-    def restored(self) -> None:
+    def finish_restore(self) -> None:
         """Sort the indexes, so that a restored node iterates in the same order as every other node (P1)."""
-        self.numbers = sorted(self.all)
-        self.all = {number: self.all[number] for number in self.numbers}
+        self.numbers = sorted(self.by_number)
+        self.by_number = {number: self.by_number[number] for number in self.numbers}
         self.by_token = {token: self.by_token[token] for token in sorted(self.by_token)}
-        self.chains = {task: dict.fromkeys(sorted(numbers)) for task, numbers in self.chains.items()}
+        self.by_task = {task: dict.fromkeys(sorted(numbers)) for task, numbers in self.by_task.items()}
 
 
 def _ttl_too_long(ttl_ms: int, ttl_max_ms: int) -> Failed:

@@ -6,14 +6,14 @@ from dataclasses import dataclass, field, replace
 from .. import limits
 from ..wire import versions
 from ..wire.access import NO_QUOTA, Quota
-from ..wire.compat import as_first_release
+from ..wire.compat import downgrade_to_v1
 from ..wire.events import Event
-from ..wire.reasons import in_words
+from ..wire.reasons import format_reason
 from ..wire.requests import Notice
-from ..wire.results import TOO_MANY, ClaimStatus, Facts, Failed, Result
+from ..wire.results import TOO_MANY, ClaimStatus, Details, Failed, Result
 from .records import ClaimRecord, StateHeader
 from .size import StateSize
-from .statistics import Tally
+from .statistics import Statistics
 
 Key = tuple[str, tuple[str, ...]]
 """The namespace and path of a record."""
@@ -23,7 +23,7 @@ Key = tuple[str, tuple[str, ...]]
 class Outcome:
     """The output of applying one entry."""
 
-    answers: list[tuple[int, Result]] = field(default_factory=list)
+    responses: list[tuple[int, Result]] = field(default_factory=list)
     notices: list[Notice] = field(default_factory=list)
     events: list[Event] = field(default_factory=list)
 
@@ -35,7 +35,7 @@ class Context:
     header: StateHeader
     outcome: Outcome = field(default_factory=Outcome)
     size: StateSize = field(default_factory=StateSize)
-    tally: Tally = field(default_factory=Tally)
+    stats: Statistics = field(default_factory=Statistics)
     key_name: str = ""  # name of the key that authenticated the current command
     address: str = ""  # the client's address, if events should include it
     owner: str = ""  # `key_name` if access rules restrict that key; new sessions and claims are charged to it
@@ -60,7 +60,7 @@ class Context:
         """The current client's quota."""
         return self.quotas.get(self.owner, NO_QUOTA)
 
-    def over_quota(self, kind: str, limit: int, usage: Mapping[str, int]) -> Failed | None:
+    def check_count_quota(self, kind: str, limit: int, usage: Mapping[str, int]) -> Failed | None:
         """Return a refusal if the current client's entry in `usage` has reached `limit` (0 means unlimited)."""
         if not limit or usage.get(self.owner, 0) < limit:
             return None
@@ -73,7 +73,7 @@ class Context:
         A byte quota implies a default limit, because the cluster would run out of sessions long before the client
         ran out of bytes.
         """
-        default = limits.SESSIONS_MAX // limits.KEY_SHARE_OF_STATE if self.bytes_max(self.owner) else 0
+        default = limits.SESSIONS_MAX // limits.KEY_STATE_DIVISOR if self.bytes_max(self.owner) else 0
         return self.quota.sessions or default
 
     @property
@@ -87,7 +87,7 @@ class Context:
 
     def check_byte_quota(self, owner: str, extra_bytes: int, *, reserve: bool) -> Failed | None:
         """Return a refusal if `extra_bytes` would exceed an owner's quota, optionally including its reserve."""
-        limit, usage = self.bytes_max(owner), self.size.of_owner.get(owner, 0)
+        limit, usage = self.bytes_max(owner), self.size.bytes_by_owner.get(owner, 0)
         if not limit or usage + extra_bytes <= limit + (limits.KEY_RESERVE_BYTES if reserve else 0):
             return None
         return failed(TOO_MANY, "bytes_of_key", limit, usage, extra_bytes, name=(owner,))
@@ -96,25 +96,25 @@ class Context:
     # The version is part of the replicated state, so every node switches to a new rule at the same slot (P1).
 
     @property
-    def codes(self) -> bool:
+    def uses_codes(self) -> bool:
         """Whether causes and refusals are stored and sent as codes rather than as the first release's English text."""
-        return self.header.version >= versions.CODES
+        return self.header.version >= versions.REASON_CODES
 
     @property
     def supports_all_free(self) -> bool:
         """Whether a claim may request all free units of a semaphore."""
-        return self.header.version >= versions.UNITS_VARY
+        return self.header.version >= versions.RESIZABLE_SEMAPHORES
 
     @property
     def notifies_holders(self) -> bool:
         """Whether a holder is notified when another client modifies its lease."""
-        return self.header.version >= versions.HOLDERS_ARE_TOLD
+        return self.header.version >= versions.HOLDER_NOTIFICATIONS
 
     # --- notices and events ------------------------------------------------------------------------------------------
 
     def notify(self, session: int, status: ClaimStatus) -> None:
         """Notify a session about one of its claims."""
-        payload = status if self.codes else as_first_release(status)
+        payload = status if self.uses_codes else downgrade_to_v1(status)
         self.outcome.notices.append(Notice(session, self.clock_ms, payload))
 
     def emit(
@@ -179,12 +179,12 @@ class Context:
 
     def _append(self, event: Event) -> None:
         self.header.revision = event.revision
-        self.tally.events[event.kind] += 1
-        if event.cause and not self.codes:
-            event = replace(event, cause="", why=in_words(event))
+        self.stats.events[event.kind] += 1
+        if event.cause and not self.uses_codes:
+            event = replace(event, cause="", why=format_reason(event))
         self.outcome.events.append(event)
 
 
 def failed(code: str, kind: str = "", *numbers: int, name: tuple[str, ...] = ()) -> Failed:
     """Build a failure result. `kind` selects the message template, which `name` and `numbers` fill in."""
-    return Failed(code, "", (Facts(kind, name, numbers),) if kind else ())
+    return Failed(code, "", (Details(kind, name, numbers),) if kind else ())

@@ -14,7 +14,7 @@ from .records import ClaimRecord
 _STRING_HEADER_BYTES = 3
 
 
-class Deadlocks:
+class DeadlockDetector:
     def __init__(self, claims: Claims) -> None:
         self._claims = claims
 
@@ -26,8 +26,8 @@ class Deadlocks:
         """
         claims = self._claims
         origin = (claim.session, claim.chain)
-        oldest = itertools.islice(claims.chains.get(origin, ()), limits.DEADLOCK_SEARCH_MAX)
-        if not any(claims.all[number].token for number in oldest):
+        oldest = itertools.islice(claims.by_task.get(origin, ()), limits.DEADLOCK_SEARCH_MAX)
+        if not any(claims.by_number[number].token for number in oldest):
             return None  # nobody waits for a task that holds nothing
         predecessors: dict[int, int] = {}
         visited: dict[tuple[int, int], None] = {}
@@ -35,10 +35,10 @@ class Deadlocks:
         budget = limits.DEADLOCK_SEARCH_MAX
         while stack and budget >= 0:
             waiter = stack.pop()
-            blockers, cost = claims.queues_of(waiter.namespace).blockers(waiter.claim, waiter.resources, budget)
+            blockers, cost = claims.ensure_queues(waiter.namespace).blockers(waiter.claim, waiter.resources, budget)
             budget -= cost
             for number in blockers:
-                blocker = claims.all.get(number)
+                blocker = claims.by_number.get(number)
                 if blocker is None or not blocker.chain:
                     continue
                 task = (blocker.session, blocker.chain)
@@ -48,9 +48,9 @@ class Deadlocks:
                 predecessors[number] = waiter.claim
                 if task == origin:
                     return self._describe_cycle(number, claim.claim, predecessors)
-                newest_first = reversed(claims.chains.get(task, {}))  # a blocked task waits for its newest claim
+                newest_first = reversed(claims.by_task.get(task, {}))  # a blocked task waits for its newest claim
                 for other in itertools.islice(newest_first, max(0, budget)):
-                    other_claim = claims.all[other]
+                    other_claim = claims.by_number[other]
                     budget -= 1 if other_claim.token else len(other_claim.resources)
                     if not other_claim.token:
                         if other != number:
@@ -63,7 +63,7 @@ class Deadlocks:
         links: list[ChainLink] = []
         number, size, omitted = last, 0, 0
         while number != first:
-            claim = self._claims.all[number]
+            claim = self._claims.by_number[number]
             if claim.token or not links:
                 link = ChainLink(claim.holder, claim.namespace, claim.resources[0].path, claim.token)
                 names = (link.holder, link.namespace, *link.path)

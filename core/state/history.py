@@ -20,7 +20,7 @@ class History:
     __slots__ = ("_events",)
 
     def __init__(self) -> None:
-        self._events: deque[Event] = deque(maxlen=limits.EVENTS_KEPT)
+        self._events: deque[Event] = deque(maxlen=limits.EVENTS_RETAINED)
 
     def __len__(self) -> int:
         return len(self._events)
@@ -32,7 +32,7 @@ class History:
         """Replace the history with the longest contiguous suffix of `events` that ends at `revision`."""
         self._events.clear()
         # Slice first, because `appendleft` on a full deque would evict the newest event.
-        for event in reversed(events[-limits.EVENTS_KEPT :]):
+        for event in reversed(events[-limits.EVENTS_RETAINED :]):
             if event.revision != revision - len(self._events):
                 break
             self._events.appendleft(event)

@@ -21,7 +21,7 @@ from ..wire.access import Allow, ListKeys, Revoke
 from ..wire.codec import decode_trusted, dumps, to_list
 from ..wire.commands import (
     DEFAULT_NAMESPACE,
-    PING_NUMBERS,
+    PING_FIELD_COUNT,
     QUERIES,
     SESSIONLESS,
     Adopt,
@@ -54,7 +54,7 @@ from ..wire.commands import (
     UpdateSemaphore,
     Upgrade,
 )
-from ..wire.compat import as_first_release
+from ..wire.compat import downgrade_to_v1
 from ..wire.entries import Batch, Entry, Lead, Members, NoOp, Voter
 from ..wire.results import (
     NAMESPACE_IN_USE,
@@ -63,7 +63,7 @@ from ..wire.results import (
     ClaimPage,
     ClaimStatus,
     Done,
-    KeptAlive,
+    KeepAliveResult,
     NotHeld,
     Pong,
     Released,
@@ -75,7 +75,7 @@ from .access import AccessControl, all_visible
 from .claims import Claims
 from .context import Context, Outcome, failed
 from .deadlines import NAME_OPENS, SESSION_ENDS, Deadline, Deadlines
-from .deadlocks import Deadlocks
+from .deadlocks import DeadlockDetector
 from .namespaces import Namespaces
 from .pins import Pins
 from .queries import Queries
@@ -87,15 +87,15 @@ from .semaphores import Semaphores
 from .sessions import Session, Sessions
 from .snapshot_reader import read_snapshot
 from .space import SpaceChecker
-from .tombstones import ALL_NAMESPACES, EndedLeases
+from .tombstones import ALL_NAMESPACES, Tombstones
 from .transactions import Transactions
 
-__all__ = ["LeaseState", "Outcome", "Session"]
+__all__ = ["Outcome", "Session", "StateMachine"]
 
 _RELEASED: Final = Released()
 
 
-class LeaseState:
+class StateMachine:
     """The state after `applied_upto` slots. Given the same log, `snapshot()` is byte-identical on every node (P1)."""
 
     def __init__(self, header: StateHeader | None = None) -> None:
@@ -103,30 +103,30 @@ class LeaseState:
         self.context = Context(self.header)
         self._deadlines = Deadlines()
         self.namespaces = Namespaces(self.context)
-        self.ended_leases = EndedLeases(self.context)
+        self.tombstones = Tombstones(self.context)
         self.pins = Pins(self.context)
-        self.sessions_open = Sessions(self.context, self._deadlines)
+        self.open_sessions = Sessions(self.context, self._deadlines)
         self.claims = Claims(
-            self.context, self._deadlines, self.sessions_open, self.namespaces, self.ended_leases, self.pins
+            self.context, self._deadlines, self.open_sessions, self.namespaces, self.tombstones, self.pins
         )
         self.semaphores = Semaphores(self.context, self.claims, self.namespaces)
         self.registers = Registers(self.context, self.claims)
-        self.claims.find_deadlock = Deadlocks(self.claims).find
+        self.claims.find_deadlock = DeadlockDetector(self.claims).find
         self._transactions = Transactions(self.claims, self.pins, self.registers, self.semaphores)
         self.queries = Queries(
             self.context,
-            self.sessions_open,
+            self.open_sessions,
             self.claims,
-            self.ended_leases,
+            self.tombstones,
             self.pins,
             self.semaphores,
             self.registers,
             self.namespaces,
         )
         self.history = self.queries.history
-        self.access = AccessControl(self.context, self.registers, self.claims, self.sessions_open)
+        self.access = AccessControl(self.context, self.registers, self.claims, self.open_sessions)
         self._space = SpaceChecker(self.context, self.claims, self.pins, self.registers, self.semaphores, self.access)
-        self._redactor = Redactor(self.claims, self.ended_leases)
+        self._redactor = Redactor(self.claims, self.tombstones)
         self._strict = False  # whether the current command requires its namespace to have been created
         self._handlers: dict[type, Callable[[Any, Session], Result]] = {
             Claim: lambda op, session: self.claims.claim(op, session, strict=self._strict),
@@ -182,7 +182,7 @@ class LeaseState:
     @property
     def sessions(self) -> int:
         """The number of open sessions."""
-        return len(self.sessions_open)
+        return len(self.open_sessions)
 
     @property
     def held(self) -> int:
@@ -192,7 +192,7 @@ class LeaseState:
     @property
     def waiting(self) -> int:
         """The number of waiting claims."""
-        return len(self.claims.all) - self.held
+        return len(self.claims.by_number) - self.held
 
     def next_deadline_ms(self) -> int:
         """Return the next deadline on the lease clock, or 0 if there is none."""
@@ -200,7 +200,7 @@ class LeaseState:
 
     # --- applying entries --------------------------------------------------------------------------------------------
 
-    def apply(self, slot: int, entry: Entry, *, answering: bool = True) -> Outcome:
+    def apply(self, slot: int, entry: Entry, *, responding: bool = True) -> Outcome:
         """Apply the entry in the next slot.
 
         Only the node that responds to clients (`responding`) evaluates queries. The others can skip them because
@@ -223,24 +223,24 @@ class LeaseState:
                 # A batch's timestamp is relative to the start of its own term. Adding a deposed leader's timestamp to
                 # the current base could advance the clock too far and expire leases early (P4).
                 if entry.term == header.term != NO_BALLOT:
-                    self._apply_batch(entry, answering)
+                    self._apply_batch(entry, responding)
             case Lead(ballot):
                 if ballot > header.term:
                     header.term = ballot
                     header.base_ms = header.clock_ms  # time without a leader does not count against any lease (P4)
-                    context.tally.leaders += 1
+                    context.stats.leaders += 1
                     self._add_grace()
             case Members(epoch):
                 if epoch != header.members.epoch + 1:
                     raise InvariantBroken(f"membership epoch {epoch} cannot follow epoch {header.members.epoch}")
                 header.members = Members(epoch, _with_incarnations(entry.voters, header.members.voters))
-                context.key_name, context.address = entry.who, entry.address
+                context.key_name, context.address = entry.key_name, entry.address
                 context.emit("members_changed", path=tuple([str(voter.node) for voter in entry.voters]))
             case NoOp():
                 pass
         # Compact the deadline heap once it consists mostly of stale entries (P10).
         excess = len(self._deadlines) - 1000
-        if excess > 0 and excess > 2 * (len(self.claims.all) + self.sessions + len(self.ended_leases)):
+        if excess > 0 and excess > 2 * (len(self.claims.by_number) + self.sessions + len(self.tombstones)):
             self._deadlines.prune(self._is_stale)
         self.claims.prune()
         self.history.add(outcome.events)
@@ -250,18 +250,18 @@ class LeaseState:
         context, header = self.context, self.header
         context.key_name = context.address = ""
         self._advance_clock(header.base_ms + batch.elapsed_ms)
-        context.tally.batch_commands.observe(len(batch.commands))
-        responses = context.outcome.answers
-        for command in self._read(batch.commands):
-            context.key_name, context.address = command.who, command.address
-            context.owner = command.who if command.limited else ""
+        context.stats.batch_commands.observe(len(batch.commands))
+        responses = context.outcome.responses
+        for command in self._decode_commands(batch.commands):
+            context.key_name, context.address = command.key_name, command.address
+            context.owner = command.key_name if command.limited else ""
             result = self._execute(command, responding)
             if responding:
                 if command.limited:
-                    result = self._redactor.redact(result, command.operation, self.access.visibility(command.who))
-                responses.append((command.tag, result if context.codes else as_first_release(result)))
+                    result = self._redactor.redact(result, command.operation, self.access.visibility(command.key_name))
+                responses.append((command.tag, result if context.uses_codes else downgrade_to_v1(result)))
 
-    def _read(self, encoded: tuple[bytes, ...]) -> list[Command]:
+    def _decode_commands(self, encoded: tuple[bytes, ...]) -> list[Command]:
         """Decode without validating: the leader's gateway has done that, and journal entries are checksummed."""
         try:
             commands = decode_trusted(encoded)
@@ -280,27 +280,27 @@ class LeaseState:
                 return self._upgrade(operation)
             if isinstance(operation, SESSIONLESS):
                 return self._execute_without_session(command, responding)
-        sessions, number = self.sessions_open, command.number
+        sessions, number = self.open_sessions, command.number
         session = sessions.get(command.session)
-        error_code = SESSION_EXPIRED if session is None else session.refuses(number, command.proof)
+        error_code = SESSION_EXPIRED if session is None else session.authenticate(number, command.proof)
         if session is None or error_code:
             return failed(error_code)
         sessions.touch(session, command.acked_below)
         if exactly_once:
             # The reply cache is replicated, so a retry finds the original result even under a new leader (P6).
-            result = sessions.kept(session, number)
+            result = sessions.find_reply(session, number)
             if result is None:
                 self._strict = command.strict
                 context = self.context
-                if command.limited or context.size.full:
+                if command.limited or context.size.is_full:
                     result = self._check_rights_and_space(command)
                 if result is None:
                     result = self._run(operation, session)
-                if not context.codes:
-                    result = as_first_release(result)
+                if not context.uses_codes:
+                    result = downgrade_to_v1(result)
                 sessions.cache_reply(session, number, result)
             return result
-        if command.limited and (refusal := self.access.refusal(command.who, operation, command.session)):
+        if command.limited and (refusal := self.access.authorize(command.key_name, operation, command.session)):
             return refusal
         if isinstance(operation, Ping):
             return self._ping(operation.claims if responding else (), session)
@@ -321,14 +321,14 @@ class LeaseState:
     def _check_rights_and_space(self, command: Command) -> Result | None:
         operation = command.operation
         if command.limited and (
-            refusal := self.access.refusal(command.who, operation, command.session)
+            refusal := self.access.authorize(command.key_name, operation, command.session)
             or self._space.check_quota(operation)
         ):
             return refusal
-        return self._space.check_when_full(operation) if self.context.size.full else None
+        return self._space.check_when_full(operation) if self.context.size.is_full else None
 
     def _execute_without_session(self, command: Command, responding: bool) -> Result:  # noqa: FBT001
-        refusal = self.access.refusal(command.who, command.operation) if command.limited else None
+        refusal = self.access.authorize(command.key_name, command.operation) if command.limited else None
         if refusal is not None:
             return refusal
         match command.operation:
@@ -337,15 +337,15 @@ class LeaseState:
                 namespace = operation.namespace
                 if command.strict and namespace != DEFAULT_NAMESPACE and not self.namespaces.is_created(namespace):
                     return failed(NO_SUCH_NAMESPACE, "no_namespace", name=(namespace,))
-                return self.sessions_open.open(operation)
+                return self.open_sessions.open(operation)
             case AttachSession() as operation:
-                result = self.sessions_open.attach(operation)
+                result = self.open_sessions.attach(operation)
                 return self.queries.with_claims(result) if responding and isinstance(result, SessionOpened) else result
             case KeepAlive(pings):
                 return self._keep_alive(pings)
             case EndSession(number):
-                session = self.sessions_open.get(number)
-                broken = self.header.version >= versions.ENDED_SESSION_BREAKS
+                session = self.open_sessions.get(number)
+                broken = self.header.version >= versions.END_SESSION_BREAKS_LEASES
                 ended = self._end_session(session, "session_closed", broken=broken) if session is not None else 0
                 return SessionClosed(ended)
             case ListKeys() as operation:
@@ -354,8 +354,8 @@ class LeaseState:
                 assert isinstance(query, QUERIES)
                 if not responding:
                     return ClaimPage((), 0, 0)
-                can_see = self.access.visibility(command.who) if command.limited else all_visible
-                return self.queries.answer(query, can_see)
+                can_see = self.access.visibility(command.key_name) if command.limited else all_visible
+                return self.queries.evaluate(query, can_see)
 
     def _run(self, operation: Operation, session: Session) -> Result:
         return self._handlers[type(operation)](operation, session)
@@ -370,45 +370,45 @@ class LeaseState:
             if kind == SESSION_ENDS:
                 self._expire_session_if_due(number, deadline_ms)
             elif kind == NAME_OPENS:
-                tombstone = self.ended_leases.opened(number)
+                tombstone = self.tombstones.reopen(number)
                 if tombstone is not None and tombstone.namespace != ALL_NAMESPACES:
-                    self.claims.open(tombstone.claim, tombstone.namespace, tombstone.resources)
+                    self.claims.release_resources(tombstone.claim, tombstone.namespace, tombstone.resources)
             else:
-                self.claims.due(number, kind, deadline_ms)
-        self.ended_leases.sweep()
+                self.claims.handle_deadline(number, kind, deadline_ms)
+        self.tombstones.sweep()
 
     def _expire_session_if_due(self, number: int, deadline_ms: int) -> None:
-        session = self.sessions_open.get(number)
+        session = self.open_sessions.get(number)
         if session is None:
             return
         if session.record.expires_at_ms > deadline_ms:  # extended since the deadline was scheduled
             self._deadlines.add(session.record.expires_at_ms, SESSION_ENDS, number)
         else:
-            self.context.tally.lateness_ms.observe(self.clock_ms - deadline_ms)
+            self.context.stats.lateness_ms.observe(self.clock_ms - deadline_ms)
             self._end_session(session, "session_expired")
 
     def _is_stale(self, deadline: Deadline) -> bool:
         _, kind, number = deadline
         if kind == SESSION_ENDS:
-            return self.sessions_open.get(number) is None
+            return self.open_sessions.get(number) is None
         if kind == NAME_OPENS:
-            return self.ended_leases.record(number) is None
-        return self.claims.outdated(number, kind)
+            return self.tombstones.record(number) is None
+        return self.claims.is_deadline_stale(number, kind)
 
     def _add_grace(self) -> None:
         records = self.namespaces.table.records()
-        self.sessions_open.add_grace(
+        self.open_sessions.add_grace(
             {record.name: record.config.session_grace_ms for record in records if record.config.session_grace_ms}
         )
 
     # --- sessions ----------------------------------------------------------------------------------------------------
 
     def _keep_alive(self, pings: tuple[int, ...]) -> Result:
-        if len(pings) % PING_NUMBERS:
+        if len(pings) % PING_FIELD_COUNT:
             raise Corrupt(f"the keepalive fields in slot {self.applied_upto} are not in groups of four")
-        keep_alive = self.sessions_open.keep_alive
-        offsets = range(0, len(pings), PING_NUMBERS)
-        return KeptAlive(tuple([keep_alive(*pings[offset : offset + PING_NUMBERS]) for offset in offsets]))
+        keep_alive = self.open_sessions.keep_alive
+        offsets = range(0, len(pings), PING_FIELD_COUNT)
+        return KeepAliveResult(tuple([keep_alive(*pings[offset : offset + PING_FIELD_COUNT]) for offset in offsets]))
 
     def _ping(self, claims: Sequence[int], session: Session) -> Pong:
         budget = limits.WAITERS_COUNTED_MAX  # shared by all claims, to bound the cost of a ping (P10)
@@ -420,8 +420,8 @@ class LeaseState:
 
     def _end_session(self, session: Session, kind: str, *, broken: bool = False) -> int:
         """End a session and its claims, and return the number of grants ended. `broken` means ended by an operator."""
-        ended = self.claims.end_of_session(session, kind, broken=broken)
-        self.sessions_open.remove(session)
+        ended = self.claims.end_session_claims(session, kind, broken=broken)
+        self.open_sessions.remove(session)
         record = session.record
         self.context.emit(
             kind, session=record.session, namespace=record.namespace, cause=causes.SESSION_ENDED if broken else ""
@@ -432,34 +432,34 @@ class LeaseState:
 
     def _release(self, operation: Release, session: Session) -> Result:
         # Tokens are never reused, so a delayed release cannot end a later grant on the same path (P6).
-        claim = self.claims.granted(operation.token)
+        claim = self.claims.find_grant(operation.token)
         if claim is None:
             return NotHeld()
         self.claims.end(claim, "released", notify=claim.session != session.record.session)
         return _RELEASED
 
     def _break(self, operation: Break, _session: Session) -> Result:
-        claim = self.claims.granted(operation.token)
+        claim = self.claims.find_grant(operation.token)
         if claim is None:
             return NotHeld()
-        self.claims.end(claim, "broken", notify=True, why=operation.reason)
+        self.claims.end(claim, "broken", notify=True, reason=operation.reason)
         return _RELEASED
 
     def _pin(self, operation: Pin, _session: Session) -> Result:
-        was_pinned = bool(self.pins.of(operation.namespace, operation.path))
+        was_pinned = bool(self.pins.get_entities(operation.namespace, operation.path))
         result = self.pins.pin(operation)
-        if not was_pinned and self.pins.of(operation.namespace, operation.path):
+        if not was_pinned and self.pins.get_entities(operation.namespace, operation.path):
             self.claims.on_pinned(operation.namespace, operation.path)
         return result
 
     def _unpin(self, operation: Unpin, _session: Session) -> Result:
         result = self.pins.unpin(operation)
-        if result.changed and not self.pins.of(operation.namespace, operation.path):
-            self.claims.unpinned(operation.namespace, operation.path)
+        if result.changed and not self.pins.get_entities(operation.namespace, operation.path):
+            self.claims.on_unpinned(operation.namespace, operation.path)
         return result
 
     def _transact(self, operation: Transact, session: Session) -> Result:
-        refusal = self._transactions.first_refusal(operation)
+        refusal = self._transactions.validate(operation)
         if refusal is not None:
             return refusal
         return self._transactions.run(operation, lambda step: self._run_step(step, session))
@@ -473,14 +473,14 @@ class LeaseState:
         """Remove a namespace and, with `force`, its contents. Sessions survive and see an empty namespace."""
         name = operation.name
         tables = (self.semaphores.table, self.pins.table, self.registers.table)
-        claim_count = self.namespaces.claims.get(name, 0)
+        claim_count = self.namespaces.claim_counts.get(name, 0)
         record_count = sum(record.namespace == name for table in tables for record in table.records())
         has_contents = claim_count or record_count
-        exists_implicitly = has_contents and self.header.version >= versions.SPACE_IS_RECOVERABLE
+        exists_implicitly = has_contents and self.header.version >= versions.SPACE_RECLAMATION
         if not exists_implicitly and not self.namespaces.is_created(name):
             return failed(NO_SUCH_NAMESPACE, "namespace_not_created", name=(name,))
         session_count = sum(
-            other.record.namespace == name and other is not session for other in self.sessions_open.every()
+            other.record.namespace == name and other is not session for other in self.open_sessions.in_order()
         )
         if (has_contents or session_count) and not operation.force:
             return failed(NAMESPACE_IN_USE, "namespace_used", claim_count, record_count, session_count, name=(name,))
@@ -494,7 +494,7 @@ class LeaseState:
                 self.pins.table.drop((name, pin.path))
         # Newest first, so that ending one claim does not grant another.
         for claim in [claim for claim in reversed(self.claims.records()) if claim.namespace == name]:
-            if claim.claim in self.claims.all:
+            if claim.claim in self.claims.by_number:
                 kind = "broken" if claim.token else "cancelled"
                 self.claims.end(claim, kind, causes.NAMESPACE_DROPPED, notify=True)
         for semaphore in self.semaphores.table.records():
@@ -513,9 +513,9 @@ class LeaseState:
         Each provides `record(number)`, `records()` and `changed`.
         """
         return {
-            "sessions": self.sessions_open,
+            "sessions": self.open_sessions,
             "claims": self.claims,
-            "lapses": self.ended_leases,
+            "lapses": self.tombstones,
             "semaphores": self.semaphores.table,
             "pins": self.pins.table,
             "registers": self.registers.table,
@@ -536,16 +536,16 @@ class LeaseState:
                 del table.changed[number]
         return changes
 
-    def forget_changes(self) -> None:
+    def clear_changes(self) -> None:
         """Mark all records as clean."""
         for table in self.tables.values():
             table.changed.clear()
 
     def snapshot(self) -> bytes:
         """Serialize the whole state."""
-        return dumps(self.plain())
+        return dumps(self.to_primitives())
 
-    def plain(self) -> list[Any]:
+    def to_primitives(self) -> list[Any]:
         """Return the contents of a snapshot as nested lists of numbers, strings and bytes."""
         rows = [list(map(to_list, table.records())) for table in self.tables.values()]
         return [to_list(self.header), *rows]
@@ -578,7 +578,7 @@ class LeaseState:
         for record in namespaces:
             state.namespaces.table.put(record.name, record)
         for record in sessions:
-            state.sessions_open.add(Session(record, {reply.number: reply.result for reply in record.replies}))
+            state.open_sessions.add(Session(record, {reply.number: reply.result for reply in record.replies}))
         for record in semaphores:
             state.semaphores.insert(record)
         for record in pins:
@@ -587,7 +587,7 @@ class LeaseState:
             state.registers.table.put((record.namespace, record.path), record)
         state.access.restore()
         state._restore_claims(claims, tombstones)
-        state.forget_changes()
+        state.clear_changes()
         return state
 
     def _restore_claims(self, claims: list[Any], tombstones: list[Any]) -> None:
@@ -596,7 +596,7 @@ class LeaseState:
         This reproduces the queues of a node that applied the log without restarting (P1, P7).
         """
         for record in tombstones:
-            self.ended_leases.insert(record)
+            self.tombstones.insert(record)
             if record.closed_until_ms:
                 self._deadlines.add(record.closed_until_ms, NAME_OPENS, record.number)
         closed = [record for record in tombstones if record.closed_until_ms and record.namespace != ALL_NAMESPACES]
@@ -609,7 +609,7 @@ class LeaseState:
         for claim in claims:
             if not claim.token:
                 self.claims.add(claim)
-        self.claims.restored()
+        self.claims.finish_restore()
 
 
 def _with_incarnations(voters: tuple[Voter, ...], recorded: tuple[Voter, ...]) -> tuple[Voter, ...]:

@@ -18,23 +18,23 @@ class Namespaces:
 
     def __init__(self, context: Context) -> None:
         self.table: Table[NamespaceRecord] = Table(context.size)
-        self.claims: dict[str, int] = {}
+        self.claim_counts: dict[str, int] = {}
         self._context = context
 
     def is_created(self, name: str) -> bool:
         """Return whether a namespace was created explicitly."""
-        return self.table.of(name) is not None
+        return self.table.lookup(name) is not None
 
     def config(self, name: str) -> NamespaceConfig:
         record = self.table.by_key.get(name)
         return record.config if record is not None else _DEFAULT_CONFIG
 
     def adjust_claim_count(self, name: str, delta: int) -> None:
-        count = self.claims.get(name, 0) + delta
+        count = self.claim_counts.get(name, 0) + delta
         if count:
-            self.claims[name] = count
+            self.claim_counts[name] = count
         else:
-            self.claims.pop(name, None)
+            self.claim_counts.pop(name, None)
 
     def create(self, operation: CreateNamespace) -> Result:
         if self.is_created(operation.name):
@@ -48,7 +48,7 @@ class Namespaces:
 
     def alter(self, operation: AlterNamespace) -> Result:
         """Update a namespace's config. Existing leases keep the deadlines that they were promised (P4)."""
-        record = self.table.of(operation.name)
+        record = self.table.lookup(operation.name)
         if record is None:
             return failed(NO_SUCH_NAMESPACE, "namespace_not_created", name=(operation.name,))
         config = _merge_config(record.config, operation.config)

@@ -15,7 +15,7 @@ class Pins:
         self.table: Table[PinRecord] = Table(context.size)
         self._context = context
 
-    def pinned(self, claim: ClaimRecord) -> bool:
+    def is_pinned(self, claim: ClaimRecord) -> bool:
         """Return whether any of a claim's paths is pinned."""
         pins = self.table.by_key
         if pins:
@@ -24,14 +24,14 @@ class Pins:
                     return True
         return False
 
-    def of(self, namespace: str, path: tuple[str, ...]) -> tuple[str, ...]:
+    def get_entities(self, namespace: str, path: tuple[str, ...]) -> tuple[str, ...]:
         """Return the entities that pin a path."""
-        record = self.table.of((namespace, path))
+        record = self.table.lookup((namespace, path))
         return record.entities if record is not None else ()
 
     def check_pin(self, operation: Pin, pending_on_path: int = 0, pending_total: int = 0) -> Result | None:
         """Return a refusal if the pin would exceed a limit. `pending_*` count earlier pins in the same transaction."""
-        entities = self.of(operation.namespace, operation.path)
+        entities = self.get_entities(operation.namespace, operation.path)
         if operation.entity in entities:
             return None
         if len(entities) + pending_on_path >= limits.PINS_PER_NAME_MAX:
@@ -46,7 +46,7 @@ class Pins:
         if refusal is not None:
             return refusal
         key: Key = (operation.namespace, operation.path)
-        record = self.table.of(key)
+        record = self.table.lookup(key)
         if record is None:
             record = PinRecord(self._context.next_record_number(), operation.namespace, operation.path, ())
         if operation.entity in record.entities:
@@ -60,7 +60,7 @@ class Pins:
     def unpin(self, operation: Unpin) -> Done:
         """Remove an entity's pin. The path stays pinned while other entities pin it."""
         key: Key = (operation.namespace, operation.path)
-        record = self.table.of(key)
+        record = self.table.lookup(key)
         if record is None or operation.entity not in record.entities:
             return Done(changed=False)
         record.entities = tuple([entity for entity in record.entities if entity != operation.entity])

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from .. import limits
-from ..wire.access import RULES
+from ..wire.access import RULES_NAMESPACE
 from ..wire.commands import (
     Describe,
     DescribeNamespace,
@@ -19,12 +19,12 @@ from ..wire.commands import (
 )
 from ..wire.resources import ALL_UNITS, Mode
 from ..wire.results import (
-    About,
     ClaimInfo,
     ClaimPage,
     ClaimPhase,
     NamespaceInfo,
     NotHeld,
+    PathInfo,
     PinInfo,
     RecordPage,
     RegisterInfo,
@@ -45,7 +45,7 @@ from .records import ClaimRecord, PinRecord, RegisterRecord, SemaphoreRecord, Se
 from .registers import Registers
 from .semaphores import Semaphores
 from .sessions import Sessions
-from .tombstones import EndedLeases
+from .tombstones import Tombstones
 
 
 class _ListedNamespace(NamedTuple):
@@ -61,7 +61,7 @@ class Queries:
         context: Context,
         sessions: Sessions,
         claims: Claims,
-        tombstones: EndedLeases,
+        tombstones: Tombstones,
         pins: Pins,
         semaphores: Semaphores,
         registers: Registers,
@@ -78,7 +78,7 @@ class Queries:
         self._namespaces = namespaces
         self._can_see: Visibility = all_visible
 
-    def answer(self, query: Query, can_see: Visibility = all_visible) -> Result:
+    def evaluate(self, query: Query, can_see: Visibility = all_visible) -> Result:
         """Return the result of a query, omitting anything that the client may not see.
 
         A claim on several paths is visible in full to anyone who may see one of them.
@@ -89,10 +89,12 @@ class Queries:
                 return self._describe(namespace, path)
             case ListClaims(namespace, after, limit):
                 numbers = self._claims.numbers_after(after)
-                return paginate_claims(numbers, self._find_claim, namespace, limit, self.info)
+                return paginate_claims(numbers, self._find_claim, namespace, limit, self.claim_info)
             case Validate(token):
-                claim = self._claims.granted(token)
-                return Valid(self.info(claim)) if claim is not None and self._is_claim_visible(claim) else NotHeld()
+                claim = self._claims.find_grant(token)
+                return (
+                    Valid(self.claim_info(claim)) if claim is not None and self._is_claim_visible(claim) else NotHeld()
+                )
             case GetRegister(namespace, path):
                 return self._registers.get(namespace, path)
             case DescribeNamespace(name):
@@ -107,7 +109,7 @@ class Queries:
         return any(self._can_see(claim.namespace, resource.path) for resource in claim.resources)
 
     def _find_claim(self, number: int) -> ClaimRecord | None:
-        claim = self._claims.all.get(number)
+        claim = self._claims.by_number.get(number)
         return claim if claim is not None and self._is_claim_visible(claim) else None
 
     # --- claims ------------------------------------------------------------------------------------------------------
@@ -115,30 +117,30 @@ class Queries:
     def _describe(self, namespace: str, path: tuple[str, ...]) -> ClaimPage:
         queues = self._claims.queues.get(namespace)
         overlapping: Iterator[int] = iter(()) if queues is None else _unique(queues.overlapping(path))
-        page = paginate_claims(overlapping, self._find_claim, "", limits.LIST_PAGE_MAX, self.info)
+        page = paginate_claims(overlapping, self._find_claim, "", limits.LIST_PAGE_MAX, self.claim_info)
         waiting = 0 if queues is None else queues.count_waiters(path)
         tombstone = self._tombstones.find(namespace, path)
-        semaphore = self._semaphores.table.of((namespace, path))
+        semaphore = self._semaphores.table.lookup((namespace, path))
         limit, is_persistent = (0, False) if queues is None else queues.capacity(path)
         is_semaphore = semaphore is not None or (queues is not None and limit != ALL_UNITS)
-        path_info = About(
+        path_info = PathInfo(
             limit=limit if is_semaphore else 0,
             ephemeral=is_semaphore and not is_persistent,
             units=0 if queues is None else queues.units_held(path),
             data=semaphore.data if semaphore is not None else b"",
             version=self._registers.version(namespace, path),
-            pins=self._pins.of(namespace, path),
-            lapsed=(tombstone,) if tombstone is not None else (),
+            pins=self._pins.get_entities(namespace, path),
+            tombstones=(tombstone,) if tombstone is not None else (),
         )
         return ClaimPage(page.claims, waiting, page.upto, self._context.header.revision, (path_info,))
 
     def with_claims(self, response: SessionOpened) -> SessionOpened:
         """Add the first page of the session's claims to the response to an attach request."""
         numbers = iter(sorted(self._sessions[response.session].claims))
-        page = paginate_claims(numbers, self._claims.all.get, "", limits.LIST_PAGE_MAX, self.info)
+        page = paginate_claims(numbers, self._claims.by_number.get, "", limits.LIST_PAGE_MAX, self.claim_info)
         return replace(response, claims=page.claims, upto=page.upto)
 
-    def info(self, claim: ClaimRecord) -> ClaimInfo:
+    def claim_info(self, claim: ClaimRecord) -> ClaimInfo:
         """Describe a claim in full, for operators and tools."""
         return ClaimInfo(
             claim=claim.claim,
@@ -186,12 +188,12 @@ class Queries:
 
     def _is_record_visible(self, record: Any) -> bool:
         """Return whether the client may see a record. A session has no path, so the namespace's root is checked."""
-        return record.namespace != RULES and self._can_see(record.namespace, getattr(record, "path", ()))
+        return record.namespace != RULES_NAMESPACE and self._can_see(record.namespace, getattr(record, "path", ()))
 
     def _list_namespaces(self, query: ListRecords) -> RecordPage:
         """List explicit namespaces by number, then implicit ones by name with temporary numbers above all others."""
         table, last = self._namespaces.table, self._context.header.last_item
-        in_use = dict.fromkeys([*self._claims.queues, *self._sessions.in_namespace])
+        in_use = dict.fromkeys([*self._claims.queues, *self._sessions.count_by_namespace])
         implicit = sorted(name for name in in_use if not self._namespaces.is_created(name) and self._can_see(name, ()))
 
         def find(number: int) -> _ListedNamespace | None:
@@ -212,14 +214,14 @@ class Queries:
         return RecordPage(tuple(page), cursor)
 
     def _namespace_info(self, name: str, number: int = 0) -> NamespaceInfo:
-        record = self._namespaces.table.of(name)
+        record = self._namespaces.table.lookup(name)
         return NamespaceInfo(
             number=record.number if record is not None else number,
             name=name,
             created=record is not None,
             config=self._namespaces.config(name),
-            claims=self._namespaces.claims.get(name, 0),
-            sessions=self._sessions.in_namespace[name],
+            claims=self._namespaces.claim_counts.get(name, 0),
+            sessions=self._sessions.count_by_namespace[name],
         )
 
     def _find_session(self, number: int) -> SessionRecord | None:
@@ -228,7 +230,7 @@ class Queries:
 
     def _session_info(self, record: SessionRecord) -> SessionInfo:
         session = self._sessions[record.session]
-        held = sum(self._claims.all[claim].token > 0 for claim in session.claims)
+        held = sum(self._claims.by_number[claim].token > 0 for claim in session.claims)
         return SessionInfo(
             number=record.session,
             namespace=record.namespace,
@@ -241,7 +243,7 @@ class Queries:
         )
 
     def _semaphore_info(self, record: SemaphoreRecord) -> SemaphoreInfo:
-        queues = self._claims.queues_of(record.namespace)
+        queues = self._claims.ensure_queues(record.namespace)
         return SemaphoreInfo(
             number=record.number,
             namespace=record.namespace,
@@ -255,8 +257,8 @@ class Queries:
 
 def _has_writer(claims: Claims, record: SemaphoreRecord) -> bool:
     """Return whether the semaphore is held exclusively, which takes all of its units."""
-    for number in itertools.islice(claims.queues_of(record.namespace).claims_on(record.path), 1):
-        claim = claims.all.get(number)
+    for number in itertools.islice(claims.ensure_queues(record.namespace).claims_on(record.path), 1):
+        claim = claims.by_number.get(number)
         if claim is not None and claim.token:
             return any(r.path == record.path and r.mode == Mode.WRITE for r in claim.resources)
     return False

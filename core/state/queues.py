@@ -20,7 +20,7 @@ ResourceByClaim = OrderedDict[int, Resource]
 NO_BLOCKER = 0
 """Placeholder for an item that was examined but does not block. No claim has this number."""
 
-_UNUSED: Final[Any] = OrderedDict()
+_EMPTY: Final[Any] = OrderedDict()
 """Shared empty dict, replaced before the first insertion. This saves allocations, since most paths are uncontended."""
 
 
@@ -51,10 +51,10 @@ class _Node:
     def __init__(self, segment: str) -> None:
         self.segment = segment
         self.children: dict[str, _Node] = {}
-        self.active: dict[str, _Node] = _UNUSED  # children with waiters or observers in their subtree
+        self.active: dict[str, _Node] = _EMPTY  # children with waiters or observers in their subtree
         self.held: ResourceByClaim = OrderedDict()
-        self.waiting: ResourceByClaim = _UNUSED
-        self.observers: ResourceByClaim = _UNUSED
+        self.waiting: ResourceByClaim = _EMPTY
+        self.observers: ResourceByClaim = _EMPTY
         self.units = 0  # units held by READ and COUNT claims
         self.shared = 0  # number of readers in `held`
         self.claim_limits: dict[int, int] = {}  # the semaphore limit that each claim specified; all are equal
@@ -62,7 +62,7 @@ class _Node:
         self.below_held = 0
         self.below_shared = 0
         self.below_observers = 0
-        self.below_waiting: OrderedDict[int, int] = _UNUSED  # the number of descendants that each claim waits for
+        self.below_waiting: OrderedDict[int, int] = _EMPTY  # the number of descendants that each claim waits for
 
 
 NodePath = list[_Node]
@@ -80,7 +80,7 @@ class Queues:
 
     # --- updates -----------------------------------------------------------------------------------------------------
 
-    def wait(self, claim: int, resources: tuple[Resource, ...]) -> None:
+    def enqueue(self, claim: int, resources: tuple[Resource, ...]) -> None:
         """Append a claim to the queue of each of its resources."""
         for resource in resources:
             *ancestors, node = nodes = self._ensure_nodes(resource.path)
@@ -93,7 +93,7 @@ class Queues:
                 ancestor.below_waiting[claim] = ancestor.below_waiting.get(claim, 0) + 1
             _mark_active(nodes)
 
-    def leave(self, claim: int, resources: tuple[Resource, ...]) -> None:
+    def dequeue(self, claim: int, resources: tuple[Resource, ...]) -> None:
         """Remove a waiting claim from all of its queues."""
         for resource in resources:
             nodes = self._ensure_nodes(resource.path)
@@ -167,18 +167,18 @@ class Queues:
 
     # --- queries -----------------------------------------------------------------------------------------------------
 
-    def empty(self) -> bool:
+    def is_empty(self) -> bool:
         root = self._root
         return not (root.children or root.held or root.waiting or root.observers or self.limits)
 
-    def ready(self, claim: int, resources: tuple[Resource, ...]) -> bool:
+    def is_ready(self, claim: int, resources: tuple[Resource, ...]) -> bool:
         """Return whether a claim can be granted now. The claim does not have to be queued."""
         for resource in resources:  # noqa: SIM110 - `all` with a generator is twice as slow
-            if not self._ready_on(claim, resource):
+            if not self._is_ready_on(claim, resource):
                 return False
         return True
 
-    def free(self, path: tuple[str, ...], watermark: int, tokens: dict[int, int]) -> bool:
+    def is_free(self, path: tuple[str, ...], watermark: int, tokens: dict[int, int]) -> bool:
         """Return whether every grant on or above the path with a token up to `watermark` has ended.
 
         Nothing at all may be held below the path, because the trie does not track the oldest grant in a subtree.
@@ -213,7 +213,7 @@ class Queues:
         node = self._find(path)
         return node is not None and bool(node.held or node.waiting)
 
-    def held(self, path: tuple[str, ...]) -> bool:
+    def is_held(self, path: tuple[str, ...]) -> bool:
         """Return whether any overlapping path is held."""
         node = self._root
         for segment in path:
@@ -266,7 +266,7 @@ class Queues:
         if node is not None:
             yield from _claims_below(node)
 
-    def ahead(self, claim: int, resources: tuple[Resource, ...], count_max: int) -> int:
+    def count_ahead(self, claim: int, resources: tuple[Resource, ...], count_max: int) -> int:
         """Return the number of waiters ahead of a claim, capped at `count_max`."""
         waiters: dict[int, None] = {}
         for resource in resources:
@@ -304,20 +304,20 @@ class Queues:
                 for holder, held_resource in node.held.items():
                     if not (is_reader and held_resource.mode == READ):
                         return holder
-                if _first(node.waiting) < claim:
-                    return _first(node.waiting)
+                if _head(node.waiting) < claim:
+                    return _head(node.waiting)
                 node = node.children.get(segment)
                 if node is None:
                     break
             if node is not None and node.held and not self._can_share(node, resource):
                 return next(iter(node.held))
-            if node is not None and _first(node.waiting) < claim:
-                return _first(node.waiting)
+            if node is not None and _head(node.waiting) < claim:
+                return _head(node.waiting)
         return 0
 
     # --- claims to recheck after a change ----------------------------------------------------------------------------
 
-    def may_be_ready(self, resources: tuple[Resource, ...], *, ended: bool = False) -> Iterator[int]:
+    def grant_candidates(self, resources: tuple[Resource, ...], *, ended: bool = False) -> Iterator[int]:
         """Yield the head of each queue that a change to these resources may have unblocked.
 
         `ended` indicates that the change was the end of a grant. Claims that are certainly still blocked are skipped:
@@ -330,8 +330,8 @@ class Queues:
             node, earliest, ancestor_held = self._root, INT_MAX, False
             for segment in resource.path:
                 ancestor_held = ancestor_held or bool(node.held)
-                if _first(node.waiting) < earliest:
-                    earliest = _first(node.waiting)
+                if _head(node.waiting) < earliest:
+                    earliest = _head(node.waiting)
                     yield earliest
                 child = node.children.get(segment)
                 if child is None or _is_held_exclusively(node):
@@ -341,7 +341,7 @@ class Queues:
                 descend = not (ended and resource.mode == READ and (ancestor_held or node.held))
                 yield from _heads(node, earliest, descend=descend)
 
-    def may_be_free(self, resources: tuple[Resource, ...]) -> Iterator[int]:
+    def observer_candidates(self, resources: tuple[Resource, ...]) -> Iterator[int]:
         """Yield the observers that may be affected when a grant on these resources ends."""
         for resource in resources if self._observer_count else ():
             node: _Node | None = self._root
@@ -356,7 +356,7 @@ class Queues:
 
     # --- internals ---------------------------------------------------------------------------------------------------
 
-    def _ready_on(self, claim: int, resource: Resource) -> bool:
+    def _is_ready_on(self, claim: int, resource: Resource) -> bool:
         is_reader = resource.mode == READ
         node = self._root
         for segment in resource.path:
@@ -364,20 +364,20 @@ class Queues:
             if node.held and (not is_reader or len(node.held) > node.shared):
                 return False
             # Earlier waiters block even compatible claims; otherwise a stream of readers could starve a writer (P7).
-            if node.waiting and _first(node.waiting) < claim:
+            if node.waiting and _head(node.waiting) < claim:
                 return False
             child = node.children.get(segment)
             if child is None:
                 return True
             node = child
         # The same two rules apply to descendants.
-        if node.below_held > (node.below_shared if is_reader else 0) or _first(node.below_waiting) < claim:
+        if node.below_held > (node.below_shared if is_reader else 0) or _head(node.below_waiting) < claim:
             return False
-        if _first(node.waiting) < claim:
+        if _head(node.waiting) < claim:
             return False
         return not node.held or self._can_share(node, resource)
 
-    def _units_for(self, node: _Node, resource: Resource) -> int:
+    def _effective_limit(self, node: _Node, resource: Resource) -> int:
         """Return the number of units that the claims on a path can share.
 
         A limit specified by a claim applies to other claims only once that claim is held, so no claim ever waits
@@ -406,7 +406,7 @@ class Queues:
         first = next(iter(node.held.values()), None)
         if first is not None and WRITE in (resource.mode, first.mode):  # a writer never shares (P3)
             return False
-        return node.units + resource.units <= self._units_for(node, resource)
+        return node.units + resource.units <= self._effective_limit(node, resource)
 
     def _overlapping_queues(
         self, path: tuple[str, ...]
@@ -442,7 +442,7 @@ class Queues:
         return nodes
 
 
-def _first(queue: OrderedDict[int, Resource] | OrderedDict[int, int]) -> int:
+def _head(queue: OrderedDict[int, Resource] | OrderedDict[int, int]) -> int:
     """Return the earliest claim in a queue, or `INT_MAX` if the queue is empty."""
     return next(iter(queue), INT_MAX)
 
@@ -519,11 +519,11 @@ def _is_held_exclusively(node: _Node) -> bool:
 
 def _heads(node: _Node, earliest: int, *, descend: bool = True) -> Iterator[int]:
     """Yield the queue heads in a subtree that precede `earliest`, the first waiter on any ancestor."""
-    head = _first(node.waiting)
+    head = _head(node.waiting)
     if head < earliest:
         yield head
         earliest = head
-    if descend and _first(node.below_waiting) < earliest and not _is_held_exclusively(node):
+    if descend and _head(node.below_waiting) < earliest and not _is_held_exclusively(node):
         for child in node.active.values():
             yield from _heads(child, earliest)
 
@@ -541,10 +541,10 @@ def _conflicts_on(node: _Node, claim: int, *, is_reader: bool) -> Iterator[int]:
 
 
 def _conflicts_below(node: _Node, claim: int, *, is_reader: bool) -> Iterator[int]:
-    if not node.below_held and _first(node.below_waiting) > claim:
+    if not node.below_held and _head(node.below_waiting) > claim:
         return
     for child in node.children.values():
-        if not child.held and _first(child.waiting) > claim:
+        if not child.held and _head(child.waiting) > claim:
             yield NO_BLOCKER
         yield from _conflicts_on(child, claim, is_reader=is_reader)
         yield from _conflicts_below(child, claim, is_reader=is_reader)

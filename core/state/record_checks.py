@@ -7,7 +7,7 @@ from ..errors import Malformed
 from ..wire.causes import RESTORED
 from ..wire.resources import ALL_UNITS, Mode
 from .queues import Queues
-from .records import RECORD_KINDS, ClaimRecord, LapsedRecord, SemaphoreRecord, SessionRecord, StateHeader
+from .records import RECORD_KINDS, ClaimRecord, SemaphoreRecord, SessionRecord, StateHeader, TombstoneRecord
 
 
 def check_records(header: Any, *rows: list[Any]) -> list[list[Any]]:
@@ -55,9 +55,9 @@ def _check_sessions(header: StateHeader, sessions: list[SessionRecord]) -> None:
 
 
 def _check_numbers(
-    header: StateHeader, claims: list[ClaimRecord], tombstones: list[LapsedRecord], record_numbers: list[int]
+    header: StateHeader, claims: list[ClaimRecord], tombstones: list[TombstoneRecord], record_numbers: list[int]
 ) -> None:
-    records: list[ClaimRecord | LapsedRecord] = [*claims, *tombstones]
+    records: list[ClaimRecord | TombstoneRecord] = [*claims, *tombstones]
     claim_numbers = [record.claim for record in records]
     _require(
         _all_unique(claim_numbers) and all(0 < number <= header.last_claim for number in claim_numbers),
@@ -96,7 +96,9 @@ def _check_claim(header: StateHeader, claim: ClaimRecord, sessions: dict[int, No
         )
 
 
-def _check_queues(claims: list[ClaimRecord], tombstones: list[LapsedRecord], semaphores: list[SemaphoreRecord]) -> None:
+def _check_queues(
+    claims: list[ClaimRecord], tombstones: list[TombstoneRecord], semaphores: list[SemaphoreRecord]
+) -> None:
     """Rebuild the queues to verify that no two grants conflict (P3) and that every waiter is really blocked."""
     queues: dict[str, Queues] = {}
     semaphore_limits = {(semaphore.namespace, semaphore.path): semaphore.limit for semaphore in semaphores}
@@ -113,12 +115,12 @@ def _check_queues(claims: list[ClaimRecord], tombstones: list[LapsedRecord], sem
         )
     for namespace, path in semaphore_limits:
         queues.setdefault(namespace, Queues()).limits[path] = ALL_UNITS
-    holders: list[ClaimRecord | LapsedRecord] = [record for record in tombstones if record.closed_until_ms]
+    holders: list[ClaimRecord | TombstoneRecord] = [record for record in tombstones if record.closed_until_ms]
     holders += [claim for claim in claims if claim.token]
     for record in sorted(holders, key=lambda record: record.token):
         queue = queues.setdefault(record.namespace, Queues())
         # After a restore, the tombstones of old leases overlap the one that closes their whole namespace.
-        is_valid = getattr(record, "cause", "") == RESTORED or queue.ready(record.claim, record.resources)
+        is_valid = getattr(record, "cause", "") == RESTORED or queue.is_ready(record.claim, record.resources)
         _require(is_valid, f"claim {record.claim} conflicts with another grant")
         queue.hold(record.claim, record.resources, waited=False)
     for (namespace, path), limit in semaphore_limits.items():
@@ -127,8 +129,8 @@ def _check_queues(claims: list[ClaimRecord], tombstones: list[LapsedRecord], sem
         if claim.token or claim.watermark:
             continue
         queue = queues.setdefault(claim.namespace, Queues())
-        _require(not queue.ready(claim.claim, claim.resources), f"claim {claim.claim} waits for a free resource")
-        queue.wait(claim.claim, claim.resources)
+        _require(not queue.is_ready(claim.claim, claim.resources), f"claim {claim.claim} waits for a free resource")
+        queue.enqueue(claim.claim, claim.resources)
 
 
 def _all_unique(values: list[Any]) -> bool:

@@ -25,7 +25,7 @@ from ..wire.commands import (
     Reason,
     Resources,
 )
-from ..wire.entries import NO_CHANGE, Members
+from ..wire.entries import INITIAL_MEMBERS, Members
 from ..wire.resources import Name, Path
 from ..wire.results import Result
 
@@ -53,12 +53,12 @@ class StateHeader:
     last_item: int = 0
     version: int = versions.FIRST
     cluster: int = 0
-    members: Members = NO_CHANGE
+    members: Members = INITIAL_MEMBERS
 
 
 @wire(121)
 @value
-class KeptReply:
+class CachedReply:
     """A result that is cached for retries until the client acknowledges it (P6)."""
 
     number: int
@@ -81,7 +81,7 @@ class SessionRecord:
     expires_at_ms: int
     acked_below: int
     refused_below: int
-    replies: Annotated[tuple[KeptReply, ...], MaxItems(limits.REPLIES_PER_SESSION_MAX)]
+    replies: Annotated[tuple[CachedReply, ...], MaxItems(limits.REPLIES_PER_SESSION_MAX)]
     namespace: Namespace = DEFAULT_NAMESPACE
     attach: int = 0
     owner: KeyName = ""
@@ -121,7 +121,7 @@ class ClaimRecord:
 
 @wire(124, added=2)
 @dataclass(slots=True)
-class LapsedRecord:
+class TombstoneRecord:
     """A lease that expired or was broken. It remains readable for a while, and may keep its paths closed.
 
     `cause` and `why` are as in `ClaimStatus`. If `cause` is empty, `why` holds the first release's English text. The
@@ -194,7 +194,7 @@ class NamespaceRecord:
 RECORD_KINDS: Final[dict[str, type]] = {
     "sessions": SessionRecord,
     "claims": ClaimRecord,
-    "lapses": LapsedRecord,
+    "lapses": TombstoneRecord,
     "semaphores": SemaphoreRecord,
     "pins": PinRecord,
     "registers": RegisterRecord,

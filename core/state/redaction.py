@@ -10,9 +10,9 @@ from itertools import islice
 from typing import Final
 
 from .. import limits
-from ..permissions import needs
+from ..permissions import list_requirements
 from ..wire import causes
-from ..wire.access import EVERYWHERE
+from ..wire.access import ALL_NAMESPACES
 from ..wire.commands import Claim
 from ..wire.results import (
     NOT_ALLOWED,
@@ -27,14 +27,14 @@ from ..wire.results import (
 )
 from .access import Visibility, refusal_path
 from .claims import Claims
-from .records import ClaimRecord, LapsedRecord
-from .tombstones import EndedLeases
+from .records import ClaimRecord, TombstoneRecord
+from .tombstones import Tombstones
 
 HIDDEN_BLOCKER: Final = Denied("", 0, 0, "it is blocked by a claim that the key of this client may not see")
 
 
 class Redactor:
-    def __init__(self, claims: Claims, tombstones: EndedLeases) -> None:
+    def __init__(self, claims: Claims, tombstones: Tombstones) -> None:
         self._claims = claims
         self._tombstones = tombstones
 
@@ -50,7 +50,7 @@ class Redactor:
                 return replace(result, claims=tuple([self._redact_status(status, can_see) for status in claims]))
             case Failed(code, _, (details,)) if code == NOT_ALLOWED:
                 # If the client sent only a token or a number, the refusal would leak the path that it refers to.
-                client_sent_path = details.name in map(refusal_path, needs(operation))
+                client_sent_path = details.name in map(refusal_path, list_requirements(operation))
                 return result if client_sent_path or can_see(details.name[0], details.name[1:]) else Failed(code, "")
             case _:
                 return result
@@ -58,26 +58,26 @@ class Redactor:
     def _is_blocker_visible(self, denial: Denied, operation: object, can_see: Visibility) -> bool:
         if denial.paths:
             # After a restore the whole namespace is closed. No lease is involved, so there is nothing to hide.
-            after_restore = any(info.cause == causes.RESTORED and not info.token for info in denial.lapsed)
+            after_restore = any(info.cause == causes.RESTORED and not info.token for info in denial.tombstones)
             return after_restore or any(can_see(denial.namespace, path) for path in denial.paths)
         if not isinstance(operation, Claim):  # the client reused the request number of a claim
             return False
         # The operation alone proves nothing about a cached reply: the number may have been reused for another claim.
-        if can_see(EVERYWHERE, ()):
+        if can_see(ALL_NAMESPACES, ()):
             return True
         if denial.token:
-            return _is_visible(self._claims.granted(denial.token), can_see)
+            return _is_visible(self._claims.find_grant(denial.token), can_see)
         queues = self._claims.queues.get(operation.namespace)
         if queues is None:
             return False
         numbers = (number for resource in operation.resources for number in queues.overlapping(resource.path))
-        claims = map(self._claims.all.get, islice(numbers, limits.LIST_PAGE_MAX))
+        claims = map(self._claims.by_number.get, islice(numbers, limits.LIST_PAGE_MAX))
         return any(
             claim is not None and claim.holder == denial.holder and _is_visible(claim, can_see) for claim in claims
         )
 
     def _is_link_visible(self, link: ChainLink, can_see: Visibility) -> bool:
-        return can_see(link.namespace, link.path) or _is_visible(self._claims.granted(link.token), can_see)
+        return can_see(link.namespace, link.path) or _is_visible(self._claims.find_grant(link.token), can_see)
 
     def _redact_status(self, status: ClaimStatus, can_see: Visibility) -> ClaimStatus:
         """Hide how an invisible claim ended.
@@ -89,6 +89,6 @@ class Redactor:
         return ClaimStatus(status.claim, ClaimPhase.GONE, 0, 0, 0)
 
 
-def _is_visible(claim: ClaimRecord | LapsedRecord | None, can_see: Visibility) -> bool:
+def _is_visible(claim: ClaimRecord | TombstoneRecord | None, can_see: Visibility) -> bool:
     """A claim on several paths is visible in full to anyone who may see one of them."""
     return claim is not None and any(can_see(claim.namespace, resource.path) for resource in claim.resources)

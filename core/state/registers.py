@@ -7,7 +7,7 @@ register is erased and recreated, even though erasing it leaves nothing behind (
 from .. import limits
 from ..wire.commands import ANY_VERSION, EraseRegister, PurgeRegisters, PutRegister
 from ..wire.resources import Mode
-from ..wire.results import NOT_COVERED, TOO_MANY, Done, NotHeld, Purged, Register, Result, VersionDiffers
+from ..wire.results import NOT_COVERED, TOO_MANY, Done, NotHeld, Purged, Register, Result, VersionMismatch
 from .claims import Claims
 from .context import Context, Key, failed
 from .records import RegisterRecord
@@ -24,21 +24,21 @@ class Registers:
 
     def get(self, namespace: str, path: tuple[str, ...]) -> Register:
         """Return a register's contents. A missing register is empty and has version 0."""
-        record = self.table.of((namespace, path))
+        record = self.table.lookup((namespace, path))
         return Register(record.version, record.token, record.data) if record is not None else Register(0, 0, b"")
 
     def version(self, namespace: str, path: tuple[str, ...]) -> int:
         """Return a register's version, or 0 if it does not exist."""
-        record = self.table.of((namespace, path))
+        record = self.table.lookup((namespace, path))
         return record.version if record is not None else 0
 
-    def refusal(self, operation: PutRegister | EraseRegister, pending: int = 0) -> Result | None:
+    def check_write(self, operation: PutRegister | EraseRegister, pending: int = 0) -> Result | None:
         """Return a refusal if the write is not allowed. `pending` counts earlier puts in the same transaction.
 
         The token is checked in the same log entry that performs the write, so the lease cannot end in between (P5).
         """
         namespace, path = operation.namespace, operation.path
-        claim = self._claims.granted(operation.token)
+        claim = self._claims.find_grant(operation.token)
         if claim is None:
             return NotHeld()
         if claim.namespace != namespace or not any(
@@ -47,18 +47,18 @@ class Registers:
             return failed(NOT_COVERED, "not_covered", operation.token, name=path)
         version = self.version(namespace, path)
         if operation.version not in (ANY_VERSION, version):
-            return VersionDiffers(version)
+            return VersionMismatch(version)
         if not version and isinstance(operation, PutRegister) and len(self.table) + pending >= limits.REGISTERS_MAX:
             return failed(TOO_MANY, "registers", limits.REGISTERS_MAX)
         return None
 
     def put(self, operation: PutRegister) -> Result:
         """Write a register. Its new version is higher than any previous version at this path."""
-        refusal = self.refusal(operation)
+        refusal = self.check_write(operation)
         if refusal is not None:
             return refusal
         key: Key = (operation.namespace, operation.path)
-        record = self.table.of(key)
+        record = self.table.lookup(key)
         if record is None:
             record = RegisterRecord(self._context.next_record_number(), *key, 0, 0, b"")
         self._emit("written", operation)
@@ -68,11 +68,11 @@ class Registers:
         return Register(record.version, record.token, b"")
 
     def erase(self, operation: EraseRegister) -> Result:
-        refusal = self.refusal(operation)
+        refusal = self.check_write(operation)
         if refusal is not None:
             return refusal
         key: Key = (operation.namespace, operation.path)
-        if self.table.of(key) is None:
+        if self.table.lookup(key) is None:
             return Done(changed=False)
         self.table.drop(key)
         self._emit("erased", operation)
@@ -86,7 +86,7 @@ class Registers:
         else:
             version = self.version(namespace, path)
             if operation.version not in (ANY_VERSION, version):
-                return VersionDiffers(version)
+                return VersionMismatch(version)
             paths, cursor = [path] if version else [], 0
         for register_path in paths:
             self.table.drop((namespace, register_path))
@@ -108,7 +108,7 @@ class Registers:
         return matches, 0
 
     def _emit(self, kind: str, operation: PutRegister | EraseRegister) -> None:
-        claim = self._claims.granted(operation.token)
+        claim = self._claims.find_grant(operation.token)
         holder = claim.holder if claim is not None else ""
         self._context.emit(
             kind, namespace=operation.namespace, path=operation.path, token=operation.token, holder=holder

@@ -14,16 +14,16 @@ from ..ballot import NO_BALLOT
 from ..errors import Malformed
 from ..wire import causes, versions
 from ..wire.codec import INT_MAX
-from ..wire.entries import NO_CHANGE
+from ..wire.entries import INITIAL_MEMBERS
 from ..wire.resources import Mode, Resource
-from .machine import LeaseState
-from .records import ClaimRecord, LapsedRecord
+from .machine import StateMachine
+from .records import ClaimRecord, TombstoneRecord
 from .tombstones import ALL_NAMESPACES
 
 _ENTIRE_NAMESPACE: Final = (Resource((), Mode.WRITE),)
 
 
-def new_cluster(state: LeaseState, cluster: int, wall_ms: int, closed_ms: int) -> LeaseState:
+def build_initial_state(state: StateMachine, cluster: int, wall_ms: int, closed_ms: int) -> StateMachine:
     """Return the initial state of a new cluster.
 
     Semaphores, pins, registers and namespaces are preserved. Sessions, leases and waiting claims are dropped.
@@ -39,7 +39,9 @@ def new_cluster(state: LeaseState, cluster: int, wall_ms: int, closed_ms: int) -
         Malformed: the old cluster's counters are too close to overflowing.
     """
     old, now_ms = state.header, state.clock_ms
-    start = _above(max(old.last_token, old.revision, old.last_claim, old.last_session, old.last_item), wall_ms)
+    start = _safe_counter_start(
+        max(old.last_token, old.revision, old.last_claim, old.last_session, old.last_item), wall_ms
+    )
     header = replace(
         old,
         base_ms=now_ms,
@@ -51,11 +53,11 @@ def new_cluster(state: LeaseState, cluster: int, wall_ms: int, closed_ms: int) -
         last_item=start,
         version=versions.LATEST,
         cluster=cluster,
-        members=NO_CHANGE,  # filled in once their data directories exist
+        members=INITIAL_MEMBERS,  # filled in once their data directories exist
     )
     grants = [claim for claim in state.claims.records() if claim.token]
-    tombstones = [_make_tombstone(claim, now_ms, _lasts_ms(state, claim)) for claim in grants]
-    tombstones += [replace(record, cause=causes.RESTORED, why="") for record in state.ended_leases.records()]
+    tombstones = [_make_tombstone(claim, now_ms, _max_lifetime_ms(state, claim)) for claim in grants]
+    tombstones += [replace(record, cause=causes.RESTORED, why="") for record in state.tombstones.records()]
     tombstones = [record for record in tombstones if record.closed_until_ms > now_ms + closed_ms]
     if closed_ms:
         everything = ClaimRecord(0, ALL_NAMESPACES, _ENTIRE_NAMESPACE, "", b"", 0, True, 0, now_ms, 0, 0)
@@ -68,34 +70,34 @@ def new_cluster(state: LeaseState, cluster: int, wall_ms: int, closed_ms: int) -
             record.claim = header.last_claim
     rows: dict[str, list[Any]] = {name: table.records() for name, table in state.tables.items()}
     rows |= {"sessions": [], "claims": [], "lapses": tombstones}
-    return LeaseState.from_records(header, *rows.values())
+    return StateMachine.from_records(header, *rows.values())
 
 
-def _above(number: int, wall_ms: int) -> int:
+def _safe_counter_start(number: int, wall_ms: int) -> int:
     """Return a counter value that neither the old cluster nor any previously restored one can have reached yet."""
-    start = max(number + limits.NUMBERS_SKIPPED, wall_ms * limits.NUMBERS_PER_MS)
+    start = max(number + limits.RESTORE_COUNTER_GAP, wall_ms * limits.RESTORE_COUNTER_PER_MS)
     if start > INT_MAX // 2:
         raise Malformed(f"its counters (up to {number}) leave no room for new values")
     return start
 
 
-def longest_ms(state: LeaseState) -> int:
+def max_lease_lifetime_ms(state: StateMachine) -> int:
     """Return the longest time that any lease in the backup can outlive the old cluster."""
-    return max((_lasts_ms(state, claim) for claim in state.claims.records() if claim.token), default=0)
+    return max((_max_lifetime_ms(state, claim) for claim in state.claims.records() if claim.token), default=0)
 
 
-def _lasts_ms(state: LeaseState, claim: ClaimRecord) -> int:
+def _max_lifetime_ms(state: StateMachine, claim: ClaimRecord) -> int:
     """Return how long a lease can last if it was renewed just before the old cluster stopped."""
     remaining_ms = state.claims.expires_at_ms(claim) - state.clock_ms
     if claim.ttl_ms or not claim.session:
         return max(remaining_ms, claim.ttl_ms)
-    session = state.sessions_open[claim.session].record
+    session = state.open_sessions[claim.session].record
     return max(remaining_ms, session.timeout_ms + state.namespaces.config(session.namespace).session_grace_ms)
 
 
-def _make_tombstone(claim: ClaimRecord, now_ms: int, closed_ms: int) -> LapsedRecord:
+def _make_tombstone(claim: ClaimRecord, now_ms: int, closed_ms: int) -> TombstoneRecord:
     """Return a tombstone that keeps a lease's paths closed for `closed_ms`."""
-    return LapsedRecord(
+    return TombstoneRecord(
         number=0,
         claim=claim.claim,
         namespace=claim.namespace,

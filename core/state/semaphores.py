@@ -36,7 +36,7 @@ class Semaphores:
         namespace, path = operation.namespace, operation.path
         if strict and not self._namespaces.is_created(namespace):
             return failed(NO_SUCH_NAMESPACE, "no_namespace", name=(namespace,))
-        if self.table.of((namespace, path)) is not None:
+        if self.table.lookup((namespace, path)) is not None:
             return failed(SEMAPHORE_EXISTS, "semaphore_exists", name=path)
         if len(self.table) >= limits.SEMAPHORES_MAX:
             return failed(TOO_MANY, "semaphores", limits.SEMAPHORES_MAX)
@@ -51,18 +51,18 @@ class Semaphores:
 
     def insert(self, record: SemaphoreRecord) -> None:
         self.table.put((record.namespace, record.path), record)
-        self._claims.queues_of(record.namespace).limits[record.path] = record.limit
+        self._claims.ensure_queues(record.namespace).limits[record.path] = record.limit
 
     def check_exists(self, namespace: str, path: tuple[str, ...]) -> Failed | None:
         """Return a refusal if the semaphore does not exist."""
-        if self.table.of((namespace, path)) is None:
+        if self.table.lookup((namespace, path)) is None:
             return failed(NO_SUCH_SEMAPHORE, "no_semaphore", name=path)
         return None
 
     def update(self, operation: UpdateSemaphore) -> Result:
         """Replace a semaphore's data."""
         key: Key = (operation.namespace, operation.path)
-        record = self.table.of(key)
+        record = self.table.lookup(key)
         if record is None:
             return failed(NO_SUCH_SEMAPHORE, "no_semaphore", name=operation.path)
         if record.data == operation.data:
@@ -78,12 +78,12 @@ class Semaphores:
         The new limit is refused if a waiter needs more units than that, since the waiter would block the queue forever.
         """
         namespace, path, limit = operation.namespace, operation.path, operation.limit
-        record = self.table.of((namespace, path))
+        record = self.table.lookup((namespace, path))
         if record is None:
             return failed(NO_SUCH_SEMAPHORE, "no_semaphore", name=path)
         if record.limit == limit:
             return Done(changed=False)
-        queues = self._claims.queues_of(namespace)
+        queues = self._claims.ensure_queues(namespace)
         largest_request = queues.max_units_requested(path)
         if largest_request > limit:
             return failed(SEMAPHORE_IN_USE, "waited_for", largest_request, name=path)
@@ -99,13 +99,13 @@ class Semaphores:
         refusal = self.check_exists(namespace, path)
         if refusal is not None:
             return refusal
-        queues = self._claims.queues_of(namespace)
+        queues = self._claims.ensure_queues(namespace)
         if queues.is_claimed(path):
             if not operation.force:
                 return failed(SEMAPHORE_IN_USE, "semaphore_used", name=path)
             # Newest first, so that ending one claim does not grant another.
             for number in reversed(queues.claims_on(path)):
-                claim = self._claims.all.get(number)
+                claim = self._claims.by_number.get(number)
                 if claim is not None:
                     kind = "broken" if claim.token else "cancelled"
                     self._claims.end(claim, kind, SEMAPHORE_DELETED, notify=True)
@@ -115,7 +115,7 @@ class Semaphores:
     def drop(self, key: Key) -> SemaphoreRecord:
         """Remove a semaphore. The caller must have ended its claims."""
         namespace, path = key
-        self._claims.queues_of(namespace).limits.pop(path)
+        self._claims.ensure_queues(namespace).limits.pop(path)
         self._claims.drop_queues_if_empty(namespace)
         return self.table.drop(key)
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 from .. import limits
 from ..wire.codec import INT_MAX
-from ..wire.commands import ATTACH_STEP, AttachSession, OpenSession, proof_of
+from ..wire.commands import ATTACH_STEP, AttachSession, OpenSession, derive_proof
 from ..wire.results import (
     OUT_OF_SEQUENCE,
     SESSION_EXPIRED,
@@ -20,7 +20,7 @@ from ..wire.results import (
 from .context import Context, failed
 from .deadlines import SESSION_ENDS, Deadlines
 from .paging import numbers_after
-from .records import KeptReply, SessionRecord
+from .records import CachedReply, SessionRecord
 from .size import record_bytes, reply_bytes
 
 
@@ -31,14 +31,14 @@ class Session:
     record: SessionRecord
     replies: dict[int, Result] = field(default_factory=dict)
     claims: dict[int, None] = field(default_factory=dict)
-    kept_bytes: int = 0
+    cached_bytes: int = 0
     proof: int = field(init=False)
     """Derived from the session key. Every request must carry it."""
 
     def __post_init__(self) -> None:
-        self.proof = proof_of(self.record.key)
+        self.proof = derive_proof(self.record.key)
 
-    def refuses(self, number: int, proof: int) -> str:
+    def authenticate(self, number: int, proof: int) -> str:
         """Return "" if a request comes from the currently attached client, or else an error code.
 
         A previously attached client, recognized by its request number, learns that the session was stolen. To anyone
@@ -64,8 +64,8 @@ class Sessions:
 
     def __init__(self, context: Context, deadlines: Deadlines) -> None:
         self.changed: dict[int, None] = {}
-        self.in_namespace: Counter[str] = Counter()
-        self.of_owner: Counter[str] = Counter()
+        self.count_by_namespace: Counter[str] = Counter()
+        self.count_by_owner: Counter[str] = Counter()
         self._context = context
         self._deadlines = deadlines
         self._sessions: dict[int, Session] = {}
@@ -83,7 +83,7 @@ class Sessions:
         """Yield the higher session numbers in ascending order. Some may belong to ended sessions."""
         return numbers_after(self._numbers, number)
 
-    def every(self) -> Iterator[Session]:
+    def in_order(self) -> Iterator[Session]:
         """Yield all sessions, sorted by number."""
         return (self._sessions[number] for number in sorted(self._sessions))
 
@@ -96,7 +96,7 @@ class Sessions:
         if number is None:
             if len(self._sessions) >= limits.SESSIONS_MAX:
                 return failed(TOO_MANY, "sessions", limits.SESSIONS_MAX)
-            if refusal := context.over_quota("sessions_of_key", context.sessions_max, self.of_owner):
+            if refusal := context.check_count_quota("sessions_of_key", context.sessions_max, self.count_by_owner):
                 return refusal
             header = context.header
             number = header.last_session + 1
@@ -147,7 +147,7 @@ class Sessions:
             self._evict_replies(session, list(session.replies))
             if operation.new_key:
                 del self._by_key[record.key]
-                record.key, session.proof = operation.new_key, proof_of(operation.new_key)
+                record.key, session.proof = operation.new_key, derive_proof(operation.new_key)
                 self._by_key[record.key] = record.session
         size = self._context.size
         size.remove(record)
@@ -165,8 +165,8 @@ class Sessions:
         self._sessions[record.session] = session
         self._by_key[record.key] = record.session
         self._numbers.append(record.session)
-        self.in_namespace[record.namespace] += 1
-        count(self.of_owner, record.owner, 1)
+        self.count_by_namespace[record.namespace] += 1
+        count(self.count_by_owner, record.owner, 1)
         self._context.size.add(record)
         for number, result in session.replies.items():
             self.cache_reply(session, number, result)
@@ -179,10 +179,10 @@ class Sessions:
         del self._by_key[record.key]
         if len(self._numbers) > 2 * len(self._sessions) + 1000:
             self._numbers = sorted(self._sessions)
-        self.in_namespace[record.namespace] -= 1
-        if not self.in_namespace[record.namespace]:
-            del self.in_namespace[record.namespace]
-        count(self.of_owner, record.owner, -1)
+        self.count_by_namespace[record.namespace] -= 1
+        if not self.count_by_namespace[record.namespace]:
+            del self.count_by_namespace[record.namespace]
+        count(self.count_by_owner, record.owner, -1)
         self._context.size.remove(record)
         self._evict_replies(session, list(session.replies))
         self.changed[record.session] = None
@@ -213,7 +213,7 @@ class Sessions:
     def keep_alive(self, session_id: int, number: int, acked_below: int, proof: int) -> int:
         """Handle one ping in a `KeepAlive`. Return the new expiry, 0 if the session has ended, or 1 if stolen."""
         session = self._sessions.get(session_id)
-        error_code = SESSION_EXPIRED if session is None else session.refuses(number, proof)
+        error_code = SESSION_EXPIRED if session is None else session.authenticate(number, proof)
         if session is None or error_code:
             return int(error_code == SESSION_STOLEN)
         self.touch(session, acked_below)
@@ -221,7 +221,7 @@ class Sessions:
 
     # --- reply cache -------------------------------------------------------------------------------------------------
 
-    def kept(self, session: Session, number: int) -> Result | None:
+    def find_reply(self, session: Session, number: int) -> Result | None:
         """Return the cached reply or a refusal for a request, or None if the request should be executed (P6)."""
         record = session.record
         if number < record.acked_below:  # its reply may have been evicted, so running it could repeat its effect
@@ -232,30 +232,30 @@ class Sessions:
         if (
             number < record.refused_below
             or len(replies) >= limits.REPLIES_PER_SESSION_MAX
-            or session.kept_bytes >= limits.REPLIES_BYTES_PER_SESSION_MAX
+            or session.cached_bytes >= limits.REPLIES_BYTES_PER_SESSION_MAX
             or (
                 len(replies) >= limits.REPLIES_WHEN_FULL_MAX
-                and (context.size.full or (record.owner and context.check_byte_quota(record.owner, 0, reserve=True)))
+                and (context.size.is_full or (record.owner and context.check_byte_quota(record.owner, 0, reserve=True)))
             )
         ):
             # There is no room to cache the refusal, so remember its number instead: the client now believes that the
             # request had no effect, and a delayed duplicate must not execute (P9).
             record.refused_below = max(record.refused_below, min(number + 1, INT_MAX))
-            return failed(TOO_MANY, "answers", len(session.replies), session.kept_bytes)
+            return failed(TOO_MANY, "answers", len(session.replies), session.cached_bytes)
         return None
 
     def cache_reply(self, session: Session, number: int, result: Result) -> None:
         """Cache the result of a request until the client acknowledges it."""
         session.replies[number] = result
         size = reply_bytes(result)
-        session.kept_bytes += size
+        session.cached_bytes += size
         self._context.size.total_bytes += size
         if session.record.owner:
             self._context.size.charge(session.record.owner, size)
 
     def _evict_replies(self, session: Session, numbers: list[int]) -> None:
         size = sum(map(reply_bytes, map(session.replies.pop, numbers)))
-        session.kept_bytes -= size
+        session.cached_bytes -= size
         self._context.size.total_bytes -= size
         if session.record.owner:
             self._context.size.charge(session.record.owner, -size)
@@ -267,7 +267,7 @@ class Sessions:
         session = self._sessions.get(number)
         if session is None:
             return None
-        session.record.replies = tuple(KeptReply(key, session.replies[key]) for key in sorted(session.replies))
+        session.record.replies = tuple(CachedReply(key, session.replies[key]) for key in sorted(session.replies))
         return session.record
 
     def records(self) -> list[SessionRecord]:

@@ -13,12 +13,12 @@ from ..wire.codec import encode
 from ..wire.results import ClaimStatus, Denied, Done, Failed, NotHeld, Released, Renewed, Result
 from .records import (
     ClaimRecord,
-    LapsedRecord,
     NamespaceRecord,
     PinRecord,
     RegisterRecord,
     SemaphoreRecord,
     SessionRecord,
+    TombstoneRecord,
 )
 
 ROW_BYTES: Final = 160
@@ -41,10 +41,10 @@ class StateSize:
     """The size of all records, in total and per quota owner."""
 
     total_bytes: int = 0
-    of_owner: dict[str, int] = field(default_factory=dict)
+    bytes_by_owner: dict[str, int] = field(default_factory=dict)
 
     @property
-    def full(self) -> bool:
+    def is_full(self) -> bool:
         """Whether the state has reached its size limit. Releases and keepalives are still accepted."""
         return self.total_bytes >= limits.STATE_BYTES_MAX
 
@@ -63,9 +63,9 @@ class StateSize:
 
     def charge(self, owner: str, delta: int) -> None:
         """Adjust an owner's usage, but not the total. The entry is removed when it reaches zero."""
-        usage = self.of_owner.pop(owner, 0) + delta
+        usage = self.bytes_by_owner.pop(owner, 0) + delta
         if usage:
-            self.of_owner[owner] = usage
+            self.bytes_by_owner[owner] = usage
 
 
 def record_bytes(record: Any) -> int:
@@ -81,7 +81,7 @@ def record_bytes(record: Any) -> int:
     if kind is NamespaceRecord:
         return ROW_BYTES + _str_bytes(record.name)
     size = ROW_BYTES + _str_bytes(record.namespace) + _optional_str_bytes(record.owner)
-    if kind is LapsedRecord:
+    if kind is TombstoneRecord:
         size += sum(FRAME_BYTES + _tuple_bytes(resource.path) for resource in record.resources)
         return size + _str_bytes(record.holder) + _str_bytes(record.why) + _optional_str_bytes(record.cause)
     if kind is SessionRecord:
@@ -96,17 +96,21 @@ def reply_bytes(result: Result) -> int:
     """Return an upper bound on a cached reply's encoded size."""
     if type(result) is Released:
         return _RELEASED_BYTES
-    if type(result) is ClaimStatus and not result.why and not result.cause:
+    if type(result) is ClaimStatus and not result.reason and not result.cause:
         return _STATUS_BYTES
     fixed = _FIXED_BYTES.get(type(result))
-    if fixed is None or (isinstance(result, Denied) and result.paths) or (isinstance(result, Failed) and result.facts):
+    if (
+        fixed is None
+        or (isinstance(result, Denied) and result.paths)
+        or (isinstance(result, Failed) and result.details)
+    ):
         return FRAME_BYTES + len(encode(result))
     if isinstance(result, ClaimStatus):
-        return FRAME_BYTES + fixed + _str_bytes(result.why) + _optional_str_bytes(result.cause)
+        return FRAME_BYTES + fixed + _str_bytes(result.reason) + _optional_str_bytes(result.cause)
     if isinstance(result, Denied):
-        return FRAME_BYTES + fixed + _str_bytes(result.holder) + _str_bytes(result.why)
+        return FRAME_BYTES + fixed + _str_bytes(result.holder) + _str_bytes(result.reason)
     if isinstance(result, Failed):
-        return FRAME_BYTES + fixed + _str_bytes(result.code) + _str_bytes(result.detail)
+        return FRAME_BYTES + fixed + _str_bytes(result.code) + _str_bytes(result.message)
     return FRAME_BYTES + fixed
 
 

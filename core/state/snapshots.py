@@ -11,22 +11,22 @@ from dataclasses import dataclass
 from typing import Any
 
 from .. import limits
-from ..effects import Address, Connection, Effects, Role
+from ..effects import Address, ClientConnection, Effects, Role
 from ..value import value
 from ..wire import versions
 from ..wire.codec import dumps, encode
 from ..wire.events import Event
 from ..wire.messages import FetchSnapshot, SnapshotChunk
 from ..wire.requests import BackupChunk, FetchBackup
-from .machine import LeaseState
+from .machine import StateMachine
 
 BLOCK_RECORDS = 1000
 """Encoded records are stored in blocks of this size, so that no single step has to copy all of them."""
 
-PACKED_BYTES = 1024 * 1024
+PACK_BYTES_PER_SLICE = 1024 * 1024
 """Approximate amount of encoded data to concatenate per slice."""
 
-EVENTS_IN_A_SLICE = 500
+EVENTS_PER_SLICE = 500
 """Events to encode per slice. This takes about two milliseconds."""
 
 EVENTS_BYTES_MAX = 4 * 1024 * 1024
@@ -35,10 +35,10 @@ EVENTS_BYTES_MAX = 4 * 1024 * 1024
 BYTES_PER_COST_UNIT = 256
 """Large records count extra toward a slice, one unit per this many bytes: a session may cache thousands of replies."""
 
-BACKUP = 0
+BACKUP_READER = 0
 """The pseudo node ID shared by all backup clients."""
 
-SILENT_MS = 5 * limits.FETCH_RETRY_MS
+READER_IDLE_MS = 5 * limits.FETCH_RETRY_MS
 """A peer that has sent no request for this long loses its snapshot if another peer is waiting for one."""
 
 SNAPSHOTS_MAX = 2
@@ -46,18 +46,18 @@ SNAPSHOTS_MAX = 2
 
 
 @value
-class BackupAsked:
+class BackupRequest:
     """A client's request for a backup chunk, forwarded by the gateway."""
 
-    connection: Connection
+    connection: ClientConnection
     request: FetchBackup
 
 
 @value
-class BackupPart:
+class BackupResponse:
     """A backup chunk for the gateway to forward to a client."""
 
-    connection: Connection
+    connection: ClientConnection
     chunk: BackupChunk
 
 
@@ -68,19 +68,19 @@ class Snapshot:
     slot: int
     total: int
     chunk_bytes: int
-    pieces: tuple[bytes, ...]
+    chunks: tuple[bytes, ...]
 
-    def cut(self, offset: int) -> bytes:
+    def chunk_at(self, offset: int) -> bytes:
         """Return the bytes from `offset` to the end of the chunk that contains it."""
         index, start = divmod(offset, self.chunk_bytes)
-        return self.pieces[index][start:]
+        return self.chunks[index][start:]
 
 
 SnapshotJob = Generator[Snapshot | None, None, None]
 """Yields None after each slice of work, and finally the snapshot."""
 
 
-class _Changes(dict[int, None]):
+class _ChangeTracker(dict[int, None]):
     """Replaces a table's `changed` dict during a snapshot, and also records every change in `dirty`."""
 
     __slots__ = ("dirty",)
@@ -100,7 +100,7 @@ class _TableEncoder:
     def __init__(self, table: Any) -> None:
         self.numbers: Iterable[int] = table.numbers_after(0)  # existing records; newer ones will be marked dirty
         self.table = table
-        self.changes = table.changed = _Changes(table.changed)
+        self.changes = table.changed = _ChangeTracker(table.changed)
         self.blocks: list[dict[int, bytes]] = [{}]
         self._block_starts = [0]
         self._last_number = 0
@@ -129,7 +129,7 @@ class _TableEncoder:
         return sorted(dirty)
 
 
-def make_snapshot(state: LeaseState) -> SnapshotJob:
+def make_snapshot(state: StateMachine) -> SnapshotJob:
     """Build a snapshot incrementally. The caller may apply entries between slices."""
     encoders = [_TableEncoder(table) for table in state.tables.values()]
     cost, slice_records = 0, limits.SNAPSHOT_SLICE_RECORDS
@@ -153,7 +153,7 @@ def make_snapshot(state: LeaseState) -> SnapshotJob:
             for number in encoder.take_dirty():
                 encoder.encode(number)
         slot, header = state.applied_upto, encode(state.header)
-        events = state.history.after(0) if state.header.version >= versions.EVENTS_ARE_SAVED else []
+        events = state.history.after(0) if state.header.version >= versions.PERSISTENT_EVENTS else []
     finally:
         for encoder in encoders:
             encoder.table.changed = dict(encoder.changes)
@@ -180,7 +180,7 @@ def _pack(slot: int, header: bytes, encoders: list[_TableEncoder], events: list[
             buffer += records
             flush_full_chunks()
             slice_bytes += len(records)
-            if slice_bytes >= PACKED_BYTES:
+            if slice_bytes >= PACK_BYTES_PER_SLICE:
                 slice_bytes = 0
                 yield None
     buffer += yield from _encode_events(events)
@@ -195,7 +195,7 @@ def _encode_events(events: list[Event]) -> Generator[None, None, bytes]:
     count = size = 0
     while count < len(events):
         end = len(events) - count
-        block = [encode(event) for event in events[max(0, end - EVENTS_IN_A_SLICE) : end]]
+        block = [encode(event) for event in events[max(0, end - EVENTS_PER_SLICE) : end]]
         size += sum(map(len, block))
         if size > EVENTS_BYTES_MAX:
             break
@@ -221,7 +221,7 @@ class _Reader:
     done: bool = False  # whether the last chunk has been sent
     seen_since_tick: bool = True
     last_seen_ms: int = 0
-    backup: BackupAsked | None = None  # the latest request, if this is a backup client
+    backup: BackupRequest | None = None  # the latest request, if this is a backup client
     backup_after: int = 0  # the backup must be newer than this slot
 
     def assign(self, snapshot: Snapshot | None) -> None:
@@ -231,10 +231,10 @@ class _Reader:
     def deadline_ms(self) -> int:
         """Return when to release the reader's snapshot or, once that is done, the log entries that follow it."""
         if self.backup is not None:
-            return self.last_seen_ms + limits.BACKUP_KEPT_MS + 1
+            return self.last_seen_ms + limits.BACKUP_RETENTION_MS + 1
         if not self.done:
-            return self.last_seen_ms + limits.SNAPSHOT_KEPT_MS + 1
-        retention_ms = limits.SNAPSHOT_KEPT_DONE_MS if self.snapshot is not None else limits.JOURNAL_HELD_MS
+            return self.last_seen_ms + limits.SNAPSHOT_RETENTION_MS + 1
+        retention_ms = limits.SNAPSHOT_LINGER_MS if self.snapshot is not None else limits.JOURNAL_HOLD_MS
         return self.last_seen_ms + retention_ms + 1
 
 
@@ -245,7 +245,7 @@ class SnapshotSender:
         self._node = node
         self._readers: dict[int, _Reader] = {}
         self._job: SnapshotJob | None = None
-        self._state: LeaseState | None = None  # the state that `_job` is encoding
+        self._state: StateMachine | None = None  # the state that `_job` is encoding
         self._next_slice_ms = 0
         self._now_ms = 0
 
@@ -254,7 +254,7 @@ class SnapshotSender:
         return len(self._readers)
 
     @property
-    def kept(self) -> list[Snapshot]:
+    def retained(self) -> list[Snapshot]:
         """The snapshots being fetched, newest first."""
         by_slot = {reader.snapshot.slot: reader.snapshot for reader in self._readers.values() if reader.snapshot}
         return [by_slot[slot] for slot in sorted(by_slot, reverse=True)]
@@ -273,14 +273,14 @@ class SnapshotSender:
             deadlines.append(self._next_slice_ms)
         return min(deadlines)
 
-    def ask(self, request: FetchSnapshot, state: LeaseState, effects: Effects) -> None:
+    def handle_fetch(self, request: FetchSnapshot, state: StateMachine, effects: Effects) -> None:
         """Respond with a chunk. If no existing snapshot is suitable, respond once a new one is ready."""
         reader = self._readers.get(request.node)
         if reader is None:
             reader = self._readers[request.node] = _Reader(0)
         reader.seen_since_tick = True
         if request.slot:
-            snapshot = next((candidate for candidate in self.kept if candidate.slot == request.slot), None)
+            snapshot = next((candidate for candidate in self.retained if candidate.slot == request.slot), None)
             if snapshot is not None:
                 if snapshot is not reader.snapshot:
                     reader.assign(snapshot)
@@ -296,20 +296,20 @@ class SnapshotSender:
         elif self._job is None:
             self._start_job(state, effects)
 
-    def ask_for_backup(self, message: BackupAsked, state: LeaseState, effects: Effects) -> None:
+    def handle_backup(self, message: BackupRequest, state: StateMachine, effects: Effects) -> None:
         """Serve a backup that includes everything applied before the client's first request.
 
         Only one client is served at a time. Others are ignored, and succeed on a later retry.
         """
-        reader, slot, offset = self._readers.get(BACKUP), message.request.slot, message.request.offset
+        reader, slot, offset = self._readers.get(BACKUP_READER), message.request.slot, message.request.offset
         if reader is None or reader.backup is None or reader.backup.connection != message.connection:
             if reader is not None and reader.snapshot is not None and not reader.done:
                 return
-            reader = self._readers[BACKUP] = _Reader(0, backup_after=max(0, state.applied_upto - 1))
+            reader = self._readers[BACKUP_READER] = _Reader(0, backup_after=max(0, state.applied_upto - 1))
         reader.backup = message
-        self.ask(FetchSnapshot(BACKUP, slot, offset if slot else reader.backup_after), state, effects)
+        self.handle_fetch(FetchSnapshot(BACKUP_READER, slot, offset if slot else reader.backup_after), state, effects)
 
-    def tick(self, now_ms: int, state: LeaseState, effects: Effects) -> None:
+    def tick(self, now_ms: int, state: StateMachine, effects: Effects) -> None:
         """Drop the readers that have timed out, and run one slice of work if it is due."""
         self._now_ms = now_ms
         for reader in self._readers.values():
@@ -325,7 +325,7 @@ class SnapshotSender:
         if self._job is not None and (self._state is not state or not has_waiters):
             self.stop()
         if has_waiters and now_ms >= self._next_slice_ms:
-            self._next_slice_ms = now_ms + limits.SNAPSHOT_SLICE_EVERY_MS
+            self._next_slice_ms = now_ms + limits.SNAPSHOT_SLICE_INTERVAL_MS
             if self._job is None:
                 self._start_job(state, effects)
             else:
@@ -337,29 +337,29 @@ class SnapshotSender:
             self._job.close()
         self._job = self._state = None
 
-    def _find_reusable(self, reader: _Reader, state: LeaseState) -> Snapshot | None:
+    def _find_reusable(self, reader: _Reader, state: StateMachine) -> Snapshot | None:
         """Return an existing snapshot that is ahead of the reader and recent enough for the log to cover the rest."""
-        for snapshot in self.kept:
+        for snapshot in self.retained:
             lag = state.applied_upto - snapshot.slot
             is_useful = snapshot.slot > reader.applied_upto and (snapshot is not reader.snapshot or not lag)
             if is_useful and lag <= limits.JOURNAL_RETAIN_SLOTS // 2:
                 return snapshot
         return None
 
-    def _start_job(self, state: LeaseState, effects: Effects) -> None:
-        backup_reader = self._readers.get(BACKUP)
-        if backup_reader is not None and len(self.kept) >= SNAPSHOTS_MAX:
+    def _start_job(self, state: StateMachine, effects: Effects) -> None:
+        backup_reader = self._readers.get(BACKUP_READER)
+        if backup_reader is not None and len(self.retained) >= SNAPSHOTS_MAX:
             backup_reader.assign(None)  # a node that needs to catch up takes priority
-        if len(self.kept) >= SNAPSHOTS_MAX:
+        if len(self.retained) >= SNAPSHOTS_MAX:
             self._reclaim_idle_snapshots()
-        if len(self.kept) < SNAPSHOTS_MAX:
+        if len(self.retained) < SNAPSHOTS_MAX:
             self._state, self._job = state, make_snapshot(state)
             self._run_slice(effects)
 
     def _reclaim_idle_snapshots(self) -> None:
         """Make room for a new snapshot by releasing those of unresponsive peers, which may never return."""
         for reader in self._readers.values():
-            if reader.seen_since_tick or self._now_ms - reader.last_seen_ms < SILENT_MS:
+            if reader.seen_since_tick or self._now_ms - reader.last_seen_ms < READER_IDLE_MS:
                 continue
             if reader.done:
                 reader.snapshot = None  # it has every chunk, and may be busy installing them
@@ -381,11 +381,11 @@ class SnapshotSender:
         reader = self._readers[node]
         snapshot = reader.snapshot
         assert snapshot is not None
-        data = snapshot.cut(offset)
+        data = snapshot.chunk_at(offset)
         reader.done = offset + len(data) >= snapshot.total
         if reader.backup is not None:
             backup_chunk = BackupChunk(reader.backup.request.number, snapshot.slot, offset, snapshot.total, data)
-            effects.send(Address(self._node, Role.GATEWAY), BackupPart(reader.backup.connection, backup_chunk))
+            effects.send(Address(self._node, Role.GATEWAY), BackupResponse(reader.backup.connection, backup_chunk))
             return
         chunk = SnapshotChunk(self._node, snapshot.slot, offset, snapshot.total, data)
         effects.send(Address(node, Role.LEARNER), chunk)

@@ -63,7 +63,7 @@ class SpaceChecker:
 
         Sessions can still be opened, because a client needs one to clean up.
         """
-        if self._context.header.version < versions.SPACE_IS_RECOVERABLE:
+        if self._context.header.version < versions.SPACE_RECLAMATION:
             grows = isinstance(operation, _GROWING_BEFORE_V4) or (isinstance(operation, Amend) and operation.data)
             return failed(TOO_MANY, "state_bytes", limits.STATE_BYTES_MAX) if grows else None
         if isinstance(operation, Allow):  # permit quota changes, or the offending client would fill the state again
@@ -76,7 +76,7 @@ class SpaceChecker:
         """Return a refusal if the operation would exceed a byte quota."""
         context = self._context
         owner = context.owner
-        if isinstance(operation, Amend) and (claim := self._claims.all.get(operation.claim)) is not None:
+        if isinstance(operation, Amend) and (claim := self._claims.by_number.get(operation.claim)) is not None:
             owner = claim.owner or owner  # a claim is charged to the key that made it, whoever amends it
         if not context.bytes_max(owner):
             return None
@@ -93,17 +93,17 @@ class SpaceChecker:
                 return record_bytes(
                     ClaimRecord(0, namespace, resources, holder, data, 0, False, 0, 0, 0, 0, owner=owner)
                 )
-            case Amend(number, new_data=True, data=data) if number in self._claims.all:
-                return len(data) - len(self._claims.all[number].data)
+            case Amend(number, new_data=True, data=data) if number in self._claims.by_number:
+                return len(data) - len(self._claims.by_number[number].data)
             case PutRegister(namespace, path, _, _, data):
                 register = RegisterRecord(0, namespace, path, 0, 0, data, owner)
-                return _net_growth(self._registers.table.of((namespace, path)), register)
+                return _net_growth(self._registers.table.lookup((namespace, path)), register)
             case CreateSemaphore(namespace, path, _, data) | UpdateSemaphore(namespace, path, data):
                 semaphore = SemaphoreRecord(0, namespace, path, 0, data, owner)
-                return _net_growth(self._semaphores.table.of((namespace, path)), semaphore)
-            case Pin(namespace, path, entity) if entity not in (entities := self._pins.of(namespace, path)):
+                return _net_growth(self._semaphores.table.lookup((namespace, path)), semaphore)
+            case Pin(namespace, path, entity) if entity not in (entities := self._pins.get_entities(namespace, path)):
                 pin = PinRecord(0, namespace, path, (*entities, entity), owner)
-                return _net_growth(self._pins.table.of((namespace, path)), pin)
+                return _net_growth(self._pins.table.lookup((namespace, path)), pin)
             case Transact(_, steps):
                 return sum(max(0, self._estimate_growth(step)) for step in steps)
             case _:

@@ -12,7 +12,7 @@ from ..histogram import Histogram
 from ..wire import causes
 from ..wire.events import KINDS
 
-LOSSES: Final = (
+LOSS_CAUSES: Final = (
     causes.EXPIRED,
     causes.HELD_TOO_LONG,
     causes.UNPINNED,
@@ -33,18 +33,18 @@ DURATION_BUCKETS_MS: Final = (
 
 LATENESS_BUCKETS_MS: Final = (0, 10, 30, 100, 300, 1_000, 3_000, 10_000)
 
-PLACES: Final = (0, 1, 3, 10, 30, 100, 300, 999)
+QUEUE_POSITION_BUCKETS: Final = (0, 1, 3, 10, 30, 100, 300, 999)
 """Queue positions are capped at 1,000 (`WAITERS_COUNTED_MAX`)."""
 
 BATCH_SIZE_BUCKETS: Final = (1, 2, 4, 8, 16, 32, 64, 128, 256, 512)
 
 
 @dataclass(slots=True, eq=False)
-class Tally:
+class Statistics:
     """The state machine's metrics. All durations are measured on the lease clock."""
 
     events: Counter[str] = field(default_factory=lambda: Counter(dict.fromkeys(KINDS, 0)))
-    losses: Counter[str] = field(default_factory=lambda: Counter(dict.fromkeys(LOSSES, 0)))
+    losses: Counter[str] = field(default_factory=lambda: Counter(dict.fromkeys(LOSS_CAUSES, 0)))
     leaders: int = 0
     """Number of leader terms started."""
     waits_ms: Histogram = field(default_factory=lambda: Histogram(DURATION_BUCKETS_MS))
@@ -53,7 +53,7 @@ class Tally:
     """Time from a grant to its end."""
     lateness_ms: Histogram = field(default_factory=lambda: Histogram(LATENESS_BUCKETS_MS))
     """Time from the deadline of a lease or session to its actual expiry."""
-    queue_places: Histogram = field(default_factory=lambda: Histogram(PLACES))
+    queue_positions: Histogram = field(default_factory=lambda: Histogram(QUEUE_POSITION_BUCKETS))
     """Number of waiters ahead of a claim when it joined the queue."""
     batch_commands: Histogram = field(default_factory=lambda: Histogram(BATCH_SIZE_BUCKETS))
     """Number of commands per batch."""

@@ -41,7 +41,7 @@ class Table(Generic[R]):
         self.by_key[key] = record
         self.changed[record.number] = None
 
-    def of(self, key: object) -> R | None:
+    def lookup(self, key: object) -> R | None:
         return self.by_key.get(key)
 
     def drop(self, key: object) -> R:

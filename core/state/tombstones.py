@@ -14,25 +14,25 @@ from typing import Final
 
 from .. import limits
 from ..wire import versions
-from ..wire.reasons import how_it_ended
+from ..wire.reasons import format_cause
 from ..wire.resources import Resource
-from ..wire.results import Lapsed
+from ..wire.results import Tombstone
 from .context import Context, Key
 from .paging import numbers_after
-from .records import ClaimRecord, LapsedRecord
+from .records import ClaimRecord, TombstoneRecord
 
 ALL_NAMESPACES: Final = ""
 """The namespace of the global tombstone that closes every path after a restore. Each namespace that is used during that
 period gets its own copy."""
 
 
-class EndedLeases:
+class Tombstones:
     def __init__(self, context: Context) -> None:
         self.changed: dict[int, None] = {}
         self.closed_by_namespace: dict[str, int] = {}
         """The number of closed tombstones in each namespace. Usually empty."""
         self._context = context
-        self._records: dict[int, LapsedRecord] = {}  # by number, which is the order in which the leases ended
+        self._records: dict[int, TombstoneRecord] = {}  # by number, which is the order in which the leases ended
         self._open: list[int] = []  # sorted numbers of the tombstones that no longer close any path
         self._by_key: dict[Key, dict[int, None]] = {}
         self._by_claim: dict[int, int] = {}
@@ -58,7 +58,7 @@ class EndedLeases:
         record = self._find_restore_tombstone(ALL_NAMESPACES)
         return 0 if record is None else record.closed_until_ms
 
-    def close_namespace(self, namespace: str) -> LapsedRecord | None:
+    def close_namespace(self, namespace: str) -> TombstoneRecord | None:
         """Copy the global tombstone into a namespace and return the copy, or None if no new copy is needed."""
         template = self._find_restore_tombstone(namespace)
         if template is None or template.namespace == namespace:
@@ -70,7 +70,7 @@ class EndedLeases:
         self.insert(record)
         return record
 
-    def _find_restore_tombstone(self, namespace: str) -> LapsedRecord | None:
+    def _find_restore_tombstone(self, namespace: str) -> TombstoneRecord | None:
         """Return the tombstone that closes an entire namespace after a restore: its own, or else the global one."""
         for name in (namespace, ALL_NAMESPACES):
             for number in self._by_key.get((name, ()), ()):
@@ -81,10 +81,10 @@ class EndedLeases:
 
     def add(self, claim: ClaimRecord, cause: str, reason: str, delay_ms: int) -> int:
         """Create a tombstone for a lease that has just ended, and return its number."""
-        if not self._context.codes:
-            cause, reason = "", how_it_ended(cause, reason)
+        if not self._context.uses_codes:
+            cause, reason = "", format_cause(cause, reason)
         clock_ms = self._context.clock_ms
-        record = LapsedRecord(
+        record = TombstoneRecord(
             number=self._context.next_record_number(),
             claim=claim.claim,
             namespace=claim.namespace,
@@ -102,7 +102,7 @@ class EndedLeases:
         self._evict_oldest()
         return record.number
 
-    def insert(self, record: LapsedRecord) -> None:
+    def insert(self, record: TombstoneRecord) -> None:
         """Add a record. Its number must be higher than all previous ones."""
         self._records[record.number] = record
         if record.closed_until_ms:
@@ -115,7 +115,7 @@ class EndedLeases:
             self._by_key.setdefault((record.namespace, resource.path), {})[record.number] = None
         self.changed[record.number] = None
 
-    def opened(self, number: int) -> LapsedRecord | None:
+    def reopen(self, number: int) -> TombstoneRecord | None:
         """Mark a tombstone as open and return it, or return None if it is missing or already open."""
         record = self._records.get(number)
         if record is None or not record.closed_until_ms:
@@ -131,7 +131,7 @@ class EndedLeases:
         self._evict_oldest()
         return record
 
-    def forget(self, namespace: str, resources: tuple[Resource, ...]) -> None:
+    def clear_paths(self, namespace: str, resources: tuple[Resource, ...]) -> None:
         """Delete the open tombstones on paths that have been granted again."""
         for resource in resources if self._by_key else ():
             for number in list(self._by_key.get((namespace, resource.path), ())):
@@ -140,11 +140,11 @@ class EndedLeases:
 
     def sweep(self) -> None:
         """Delete the open tombstones whose retention period has passed."""
-        cutoff_ms = self._context.clock_ms - limits.LAPSED_KEPT_MS
+        cutoff_ms = self._context.clock_ms - limits.TOMBSTONE_RETENTION_MS
         while self._open and self._records[self._open[0]].ended_at_ms <= cutoff_ms:
             self._drop(self._records[self._open[0]])
 
-    def find(self, namespace: str, path: tuple[str, ...]) -> Lapsed | None:
+    def find(self, namespace: str, path: tuple[str, ...]) -> Tombstone | None:
         """Describe the most recent tombstone on a path, if any."""
         numbers = self._by_key.get((namespace, path))
         if numbers:
@@ -152,7 +152,7 @@ class EndedLeases:
         record = self._find_restore_tombstone(namespace) if self.all_closed and not path else None
         return describe_tombstone(record) if record is not None else None
 
-    def for_claim(self, claim: int) -> LapsedRecord | None:
+    def for_claim(self, claim: int) -> TombstoneRecord | None:
         number = self._by_claim.get(claim)
         return None if number is None else self._records[number]
 
@@ -160,18 +160,18 @@ class EndedLeases:
         """Yield the higher tombstone numbers in ascending order."""
         return numbers_after(list(self._records), number)
 
-    def record(self, number: int) -> LapsedRecord | None:
+    def record(self, number: int) -> TombstoneRecord | None:
         return self._records.get(number)
 
-    def records(self) -> list[LapsedRecord]:
+    def records(self) -> list[TombstoneRecord]:
         """Return all tombstones, sorted by number."""
         return list(self._records.values())
 
     def _evict_oldest(self) -> None:
-        while len(self._open) > limits.LAPSED_MAX:
+        while len(self._open) > limits.TOMBSTONES_MAX:
             self._drop(self._records[self._open[0]])
 
-    def _drop(self, record: LapsedRecord) -> None:
+    def _drop(self, record: TombstoneRecord) -> None:
         """Delete a tombstone, which must be open."""
         del self._records[record.number]
         del self._open[bisect.bisect_left(self._open, record.number)]
@@ -186,7 +186,7 @@ class EndedLeases:
                 del self._by_key[key]
 
 
-def describe_tombstone(record: LapsedRecord) -> Lapsed:
+def describe_tombstone(record: TombstoneRecord) -> Tombstone:
     """Convert a tombstone to the form that is sent to clients."""
     times = (record.since_ms, record.ended_at_ms, record.closed_until_ms)
-    return Lapsed(record.claim, record.holder, record.token, *times, record.why, record.cause)
+    return Tombstone(record.claim, record.holder, record.token, *times, record.why, record.cause)

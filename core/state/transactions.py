@@ -20,7 +20,7 @@ from ..wire.commands import (
     UpdateSemaphore,
 )
 from ..wire.resources import Mode
-from ..wire.results import Declined, Facts, Failed, NotHeld, Result, Transacted, VersionDiffers
+from ..wire.results import Declined, Details, Failed, NotHeld, Result, Transacted, VersionMismatch
 from .claims import Claims
 from .pins import Pins
 from .queues import Queues
@@ -37,16 +37,16 @@ class Transactions:
         self._registers = registers
         self._semaphores = semaphores
 
-    def first_refusal(self, operation: Transact) -> Declined | None:
+    def validate(self, operation: Transact) -> Declined | None:
         """Return a refusal for the first precondition or step that would fail, if any."""
         for index, condition in enumerate(operation.checks):
-            details = self._failed_check(condition)
+            details = self._check_condition(condition)
             if details is not None:
                 return Declined("check", index, "", (details,))
         for index, step in enumerate(operation.steps):
-            refusal = self._refusal(step, operation.steps[:index])
+            refusal = self._check_step(step, operation.steps[:index])
             if refusal is not None:
-                return Declined("step", index, "", (_facts(refusal),))
+                return Declined("step", index, "", (_refusal_details(refusal),))
         return None
 
     def run(self, operation: Transact, run_step: Callable[[Step], Result]) -> Transacted:
@@ -57,43 +57,43 @@ class Transactions:
         results: list[Any] = [None] * len(order)
         for index in order:
             result = run_step(operation.steps[index])
-            if isinstance(result, Failed | VersionDiffers | NotHeld):
+            if isinstance(result, Failed | VersionMismatch | NotHeld):
                 raise InvariantBroken(f"a transaction step failed after passing validation: {result}")
             results[index] = result
         return Transacted(tuple(results))
 
-    def _failed_check(self, condition: Any) -> Facts | None:
+    def _check_condition(self, condition: Any) -> Details | None:
         """Return the reason why a precondition fails, or None if it holds."""
         match condition:
             case TokenHeld(token):
-                return None if self._claims.granted(token) is not None else Facts("token", (), (token,))
+                return None if self._claims.find_grant(token) is not None else Details("token", (), (token,))
             case HeldBy(namespace, path, holder):
-                return None if self._is_held_by(namespace, path, holder) else Facts("holder", (holder,))
+                return None if self._is_held_by(namespace, path, holder) else Details("holder", (holder,))
             case Unheld(namespace, path):
-                return Facts("held") if self._claims.held(namespace, path) else None
+                return Details("held") if self._claims.is_held(namespace, path) else None
             case RegisterIs(namespace, path, version):
                 actual = self._registers.version(namespace, path)
-                return None if actual == version else Facts("version", (), (actual,))
+                return None if actual == version else Details("version", (), (actual,))
             case _:
                 raise InvariantBroken(f"{type(condition).__name__} is not a transaction precondition")
 
     def _is_held_by(self, namespace: str, path: tuple[str, ...], holder: str) -> bool:
         queues = self._claims.queues.get(namespace, Queues())
         for number in queues.claims_on(path):
-            claim = self._claims.all.get(number)
+            claim = self._claims.by_number.get(number)
             if claim is not None and claim.token and claim.holder == holder:
                 return any(r.path == path and r.mode != Mode.OBSERVE for r in claim.resources)
         return False
 
-    def _refusal(self, step: Step, earlier_steps: tuple[Step, ...]) -> Result | None:
+    def _check_step(self, step: Step, earlier_steps: tuple[Step, ...]) -> Result | None:
         """Return a refusal if the step would fail. Records added by `earlier_steps` count toward the limits."""
         match step:
             case PutRegister() | EraseRegister():
-                return self._registers.refusal(step, sum(isinstance(other, PutRegister) for other in earlier_steps))
+                return self._registers.check_write(step, sum(isinstance(other, PutRegister) for other in earlier_steps))
             case Release(token):
-                return None if self._claims.granted(token) is not None else NotHeld()
+                return None if self._claims.find_grant(token) is not None else NotHeld()
             case Renew(token, ttl_ms):
-                claim = self._claims.granted(token)
+                claim = self._claims.find_grant(token)
                 return NotHeld() if claim is None else self._claims.check_renewal(claim, ttl_ms)
             case Pin(namespace, path):
                 pins = [other for other in earlier_steps if isinstance(other, Pin)]
@@ -109,11 +109,11 @@ def _step_rank(step: Step) -> int:
     return 2 if isinstance(step, Unpin) else int(isinstance(step, Release))
 
 
-def _facts(refusal: Result) -> Facts:
+def _refusal_details(refusal: Result) -> Details:
     match refusal:
-        case VersionDiffers(version):
-            return Facts("version", (), (version,))
-        case Failed(code, facts=details):
-            return details[0] if details else Facts(code)
+        case VersionMismatch(version):
+            return Details("version", (), (version,))
+        case Failed(code, details=details):
+            return details[0] if details else Details(code)
         case _:
-            return Facts("not_held")
+            return Details("not_held")

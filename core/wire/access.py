@@ -17,10 +17,10 @@ PeerAddress = Annotated[str, MaxBytes(limits.PEER_ADDRESS_BYTES_MAX)]
 PublicKey = Annotated[bytes, MaxBytes(limits.PUBLIC_KEY_BYTES)]
 Namespace = Annotated[str, MaxBytes(limits.NAMESPACE_BYTES_MAX)]
 
-RULES: Final = ""
+RULES_NAMESPACE: Final = ""
 """The namespace of the registers that store the access rules."""
 
-EVERYWHERE: Final = ""
+ALL_NAMESPACES: Final = ""
 """As a grant's namespace, matches every namespace."""
 
 
@@ -65,10 +65,10 @@ class Quota:
 
 NO_QUOTA: Final = Quota()
 
-AS_BEFORE: Final = INT_MAX
+UNCHANGED: Final = INT_MAX
 """Leaves a quota field of `Allow` unchanged."""
 
-UNCHANGED_QUOTA: Final = Quota(AS_BEFORE, AS_BEFORE, AS_BEFORE)
+UNCHANGED_QUOTA: Final = Quota(UNCHANGED, UNCHANGED, UNCHANGED)
 
 
 @wire(191, added=2)
@@ -95,7 +95,7 @@ class Allow:
     key: PublicKey
     grants: Grants
     quota: Quota = UNCHANGED_QUOTA
-    bytes_max: int = AS_BEFORE
+    bytes_max: int = UNCHANGED
 
 
 @wire(193)

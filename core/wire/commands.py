@@ -5,7 +5,7 @@ from typing import Annotated, Final
 from .. import limits
 from ..value import value
 from . import versions
-from .access import ACCESS_COMMANDS, AS_BEFORE, Allow, KeyName, ListKeys, PeerAddress, Revoke
+from .access import ACCESS_COMMANDS, UNCHANGED, Allow, KeyName, ListKeys, PeerAddress, Revoke
 from .codec import INT_MAX, MaxBytes, MaxItems, wire
 from .entries import Voter
 from .resources import ALL_FREE, Name, Path, Resource
@@ -29,11 +29,11 @@ DEFAULT_NAMESPACE: Final = "default"
 ATTACH_STEP: Final = 2**40
 """After the nth attach, a session's request numbers start at n times this, so a number identifies the client that sent
 it."""
-PING_NUMBERS: Final = 4
+PING_FIELD_COUNT: Final = 4
 """Integers per ping in a `KeepAlive`."""
 
 
-def proof_of(key: bytes) -> int:
+def derive_proof(key: bytes) -> int:
     """Derive the value that proves a request comes from the attached client.
 
     Session and request numbers are public and guessable. The proof is the first 63 bits of the session key, which are
@@ -104,7 +104,7 @@ class KeepAlive:
     Each ping is four consecutive integers: session, request number, `acked_below` and proof.
     """
 
-    pings: Annotated[tuple[int, ...], MaxItems(PING_NUMBERS * limits.PINGS_MERGED_MAX)]
+    pings: Annotated[tuple[int, ...], MaxItems(PING_FIELD_COUNT * limits.PINGS_MERGED_MAX)]
 
 
 # --- claims ----------------------------------------------------------------------------------------------------------
@@ -521,11 +521,11 @@ Operation = (
 )
 QUERIES: Final = (Describe, ListClaims, Validate, GetRegister, DescribeNamespace, ListRecords, ReadEvents, ListKeys)
 """Read-only operations."""
-REPEATABLE: Final = (OpenSession, AttachSession, CloseSession, EndSession, Ping, KeepAlive, *QUERIES)
+IDEMPOTENT: Final = (OpenSession, AttachSession, CloseSession, EndSession, Ping, KeepAlive, *QUERIES)
 """Operations that are safe to run twice, so their responses are not cached for retries."""
 SESSIONLESS: Final = (OpenSession, AttachSession, EndSession, KeepAlive, *QUERIES)
 """Operations that do not require a session."""
-MANAGING: Final = (
+AUDITED_OPERATIONS: Final = (
     EndSession,
     Break,
     CreateSemaphore,
@@ -564,7 +564,7 @@ class Command:
     operation: Operation | Upgrade
     strict: bool = False
     proof: int = 0
-    who: KeyName = ""
+    key_name: KeyName = ""
     limited: bool = False
     address: PeerAddress = ""
 
@@ -573,16 +573,16 @@ def required_version(operation: Operation, *, limited: bool) -> int:
     """Return the lowest state version whose log may contain this operation. `limited` is as in `Command`."""
     match operation:
         case PurgeRegisters():
-            return versions.SPACE_IS_RECOVERABLE
-        case Allow(bytes_max=bytes_max) if bytes_max != AS_BEFORE:
+            return versions.SPACE_RECLAMATION
+        case Allow(bytes_max=bytes_max) if bytes_max != UNCHANGED:
             return versions.BYTE_QUOTAS
         case Amend() | EndSession() | DeleteSemaphore(force=True) if limited:  # these can reach others' leases
             return versions.INDIRECT_RIGHTS
         case _ if limited or isinstance(operation, ACCESS_COMMANDS):
-            return versions.KEYS_HAVE_RIGHTS
+            return versions.ACCESS_CONTROL
         case ResizeSemaphore():
-            return versions.UNITS_VARY
+            return versions.RESIZABLE_SEMAPHORES
         case Claim(resources=resources) if resources[0].count == ALL_FREE:
-            return versions.UNITS_VARY
+            return versions.RESIZABLE_SEMAPHORES
         case _:
             return versions.FIRST

@@ -12,20 +12,20 @@ from typing import Any, Final, TypeVar
 from . import versions
 from .access import AccessRule, KeyInfo, KeyPage
 from .events import Event
-from .reasons import in_words
-from .requests import Answer, Notice, StatusAnswer
+from .reasons import format_reason
+from .requests import Notice, Response, StatusResponse
 from .results import (
-    About,
     ClaimPage,
     ClaimStatus,
     Declined,
     Denied,
     EventPage,
     Failed,
-    Lapsed,
+    PathInfo,
     Pong,
+    Tombstone,
     Transacted,
-    shortened,
+    truncate_detail,
 )
 
 T = TypeVar("T")
@@ -33,40 +33,40 @@ T = TypeVar("T")
 _VERSION_4_FAILURES: Final = ("state_full", "bytes_of_key")
 
 
-def for_client(message: Any, version: int | None) -> Any:
+def downgrade_for_client(message: Any, version: int | None) -> Any:
     """Downgrade a message for a client that announced `version`, or None if it has not announced one."""
-    if isinstance(message, Answer) and (version or 0) < versions.BYTE_QUOTAS:
+    if isinstance(message, Response) and (version or 0) < versions.BYTE_QUOTAS:
         match message.result:
             case KeyPage(keys, upto):
                 message = replace(message, result=KeyPage(tuple(map(_strip_byte_quota, keys)), upto))
-            case Failed(_, _, (details,)) if details.about in _VERSION_4_FAILURES:
-                message = replace(message, result=as_first_release(message.result))
-    return as_first_release(message) if version is None else message
+            case Failed(_, _, (details,)) if details.kind in _VERSION_4_FAILURES:
+                message = replace(message, result=downgrade_to_v1(message.result))
+    return downgrade_to_v1(message) if version is None else message
 
 
 def _strip_byte_quota(info: KeyInfo) -> KeyInfo:
     return KeyInfo(info.number, info.name, AccessRule(info.rule.keys, info.rule.grants, info.rule.quota))
 
 
-def as_first_release(message: T) -> T:
+def downgrade_to_v1(message: T) -> T:
     """Convert a message, or a value nested in one, to the version 1 format."""
     convert = _CONVERTERS.get(type(message))
     return message if convert is None else convert(message)
 
 
 def _convert_all(values: tuple[T, ...]) -> tuple[T, ...]:
-    return tuple(map(as_first_release, values))
+    return tuple(map(downgrade_to_v1, values))
 
 
-def _convert_response(response: Answer) -> Answer:
-    return Answer(response.number, response.clock_ms, as_first_release(response.result))
+def _convert_response(response: Response) -> Response:
+    return Response(response.number, response.clock_ms, downgrade_to_v1(response.result))
 
 
 def _convert_notice(notice: Notice) -> Notice:
-    return Notice(notice.session, notice.clock_ms, as_first_release(notice.status))
+    return Notice(notice.session, notice.clock_ms, downgrade_to_v1(notice.status))
 
 
-def _convert_status(status: StatusAnswer) -> StatusAnswer:
+def _convert_status(status: StatusResponse) -> StatusResponse:
     status = status.for_version(versions.FIRST)
     return replace(status, state_version=versions.FIRST, identity=0, members=(), joined_as=0, epoch=0, refusal="")
 
@@ -85,54 +85,56 @@ def _convert_event(event: Event) -> Event:
         event.holder,
         event.expires_at_ms,
         event.others,
-        in_words(event),
+        format_reason(event),
     )
 
 
 def _convert_claim_status(status: ClaimStatus) -> ClaimStatus:
-    if not (status.cause or status.by or status.pinned or status.units):
+    if not (status.cause or status.taken_over_by or status.pinned or status.units):
         return status
     timing = (status.expires_at_ms, status.waiters_ahead, status.ttl_ms, status.hold_until_ms)
-    return ClaimStatus(status.claim, status.phase, status.token, *timing, in_words(status))
+    return ClaimStatus(status.claim, status.phase, status.token, *timing, format_reason(status))
 
 
 def _convert_denied(denied: Denied) -> Denied:
-    if not (denied.namespace or denied.paths or denied.lapsed):
+    if not (denied.namespace or denied.paths or denied.tombstones):
         return denied
-    return Denied(denied.holder, denied.token, denied.expires_at_ms, shortened(in_words(denied)))
+    return Denied(denied.holder, denied.token, denied.expires_at_ms, truncate_detail(format_reason(denied)))
 
 
 def _convert_failed(failed: Failed) -> Failed:
-    if failed.detail and not failed.facts:
+    if failed.message and not failed.details:
         return failed
-    return Failed(failed.code, shortened(in_words(failed)))
+    return Failed(failed.code, truncate_detail(format_reason(failed)))
 
 
 def _convert_declined(declined: Declined) -> Declined:
-    if declined.reason and not declined.facts:
+    if declined.reason and not declined.details:
         return declined
-    return Declined(declined.part, declined.index, shortened(in_words(declined)))
+    return Declined(declined.part, declined.index, truncate_detail(format_reason(declined)))
 
 
-def _convert_tombstone(tombstone: Lapsed) -> Lapsed:
+def _convert_tombstone(tombstone: Tombstone) -> Tombstone:
     timing = (tombstone.since_ms, tombstone.ended_at_ms, tombstone.closed_until_ms)
-    return Lapsed(tombstone.claim, tombstone.holder, tombstone.token, *timing, in_words(tombstone))
+    return Tombstone(tombstone.claim, tombstone.holder, tombstone.token, *timing, format_reason(tombstone))
 
 
-def _convert_path_info(info: About) -> About:
-    return About(info.limit, info.ephemeral, info.units, info.data, info.version, info.pins, _convert_all(info.lapsed))
+def _convert_path_info(info: PathInfo) -> PathInfo:
+    return PathInfo(
+        info.limit, info.ephemeral, info.units, info.data, info.version, info.pins, _convert_all(info.tombstones)
+    )
 
 
 def _convert_claim_page(page: ClaimPage) -> ClaimPage:
-    if not page.about:
+    if not page.path_info:
         return page
-    return ClaimPage(page.claims, page.waiting, page.upto, page.revision, _convert_all(page.about))
+    return ClaimPage(page.claims, page.waiting, page.upto, page.revision, _convert_all(page.path_info))
 
 
 _CONVERTERS: Final[dict[type, Callable[[Any], Any]]] = {
-    Answer: _convert_response,
+    Response: _convert_response,
     Notice: _convert_notice,
-    StatusAnswer: _convert_status,
+    StatusResponse: _convert_status,
     Event: _convert_event,
     EventPage: lambda page: EventPage(_convert_all(page.events), page.upto, page.missed_upto),
     ClaimStatus: _convert_claim_status,
@@ -141,8 +143,8 @@ _CONVERTERS: Final[dict[type, Callable[[Any], Any]]] = {
     Failed: _convert_failed,
     Declined: _convert_declined,
     Transacted: lambda transacted: Transacted(_convert_all(transacted.results)),
-    Lapsed: _convert_tombstone,
-    About: _convert_path_info,
+    Tombstone: _convert_tombstone,
+    PathInfo: _convert_path_info,
     ClaimPage: _convert_claim_page,
 }
 """All other types are unchanged since version 1. A test checks every type against that format."""

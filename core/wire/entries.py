@@ -71,17 +71,17 @@ class Members:
 
     epoch: int = 0
     voters: Annotated[tuple[Voter, ...], MaxItems(limits.NODES_MAX)] = ()
-    who: KeyName = ""
+    key_name: KeyName = ""
     address: PeerAddress = ""
 
 
-NO_CHANGE: Final = Members()
+INITIAL_MEMBERS: Final = Members()
 """The membership before the first change."""
 
-_MEMBERS_CODE: Final = encode(NO_CHANGE)[1:3]
+_MEMBERS_CODE: Final = encode(INITIAL_MEMBERS)[1:3]
 
 
-def changes_members(entry: bytes) -> bool:
+def is_membership_change(entry: bytes) -> bool:
     """Return whether an encoded entry is a `Members`, without decoding it."""
     return entry[1:3] == _MEMBERS_CODE
 

@@ -76,7 +76,7 @@ class Accepted:
 
 @wire(6)
 @value
-class Refuse:
+class Nack:
     """Rejects a Prepare, Accept or Heartbeat with a stale ballot: `node` has already promised `promised`."""
 
     ballot: Ballot
@@ -98,7 +98,7 @@ class PreVote:
 
 @wire(8)
 @value
-class PreVoteAnswer:
+class PreVoteResponse:
     """The pre-vote is `granted` if `node` has no live leader either. `highest` is the highest ballot it has seen."""
 
     ballot: Ballot
@@ -124,7 +124,7 @@ class Heartbeat:
 
 @wire(10)
 @value
-class HeartbeatAnswer:
+class HeartbeatResponse:
     """`node` follows the leader of `ballot` and has applied every slot up to `applied_upto`."""
 
     ballot: Ballot
@@ -134,7 +134,7 @@ class HeartbeatAnswer:
 
 @wire(16)
 @value
-class KnownVersion:
+class SupportedVersion:
     """Tells the leader the highest state version that `node` supports, so that the leader can upgrade."""
 
     node: int
@@ -297,30 +297,30 @@ class ChangeReport:
 
 @wire(17)
 @value
-class JournalMark:
+class JournalPosition:
     """A position in a journal: its node had made `commits` commits, the last of them during `boot`."""
 
-    life: int
-    position: int
+    boot: int
+    commits: int
 
 
 @wire(18)
 @value
-class Compare:
+class PositionQuery:
     """Asks an acceptor for the last known positions of the journal of `node`, which has just started `boot`."""
 
     node: int
-    life: int
+    boot: int
 
 
 @wire(19)
 @value
-class Remembered:
+class PositionReport:
     """The response to a `PositionQuery` for `boot`: the positions of the requester's journal that `node` has seen."""
 
     node: int
-    life: int
-    marks: Annotated[tuple[JournalMark, ...], MaxItems(limits.JOURNAL_MARKS_KEPT)]
+    boot: int
+    positions: Annotated[tuple[JournalPosition, ...], MaxItems(limits.JOURNAL_POSITIONS_RETAINED)]
 
 
 # --- local: between the roles of one node, never on the wire ---------------------------------------------------------
@@ -355,23 +355,23 @@ class Submit:
 
 
 @value
-class Comparison:
+class InboundPositionQuery:
     """A `PositionQuery` as delivered to the acceptor, with the sender's incarnation added from the packet."""
 
     node: int
     incarnation: int
-    life: int
+    boot: int
 
 
 @value
 class RaiseVersion:
     """Gateway to proposer: upgrade to allow membership changes, without waiting for the node that is being removed."""
 
-    without: int
+    excluded_node: int
 
 
 @value
-class Found:
+class FoundCluster:
     """Gateway to learner: if the state is still empty, initialize it for this new cluster."""
 
     cluster: int
@@ -395,7 +395,7 @@ class Alive:
 
 
 @value
-class Nudge:
+class ExpiryDue:
     """Expiry timer to proposer: a deadline is due, so propose a batch even if it is empty."""
 
 
@@ -463,7 +463,7 @@ class Membership:
 
     epoch: int
     nodes: tuple[int, ...]
-    votes: bool
+    is_voter: bool
     """Whether this node, with its current data directory, is a member."""
     voters: tuple[Voter, ...] = ()
     """The members as recorded in the log; empty until the log has recorded any."""
@@ -539,17 +539,17 @@ class Truncate:
 
 
 @value
-class WriteLives:
+class WriteBoots:
     """Journal: record this node's recent boots with their starting positions, and start counting commits."""
 
-    lives: tuple[JournalMark, ...]
+    boots: tuple[JournalPosition, ...]
 
 
 @value
-class WriteHeard:
+class WritePeerPositions:
     """Journal: record the last known positions of the peers' journals, by node and incarnation."""
 
-    heard: tuple[tuple[tuple[int, int], JournalMark], ...]
+    positions: tuple[tuple[tuple[int, int], JournalPosition], ...]
 
 
 @value
@@ -558,7 +558,7 @@ class SaveState:
 
 
 @value
-class SaveSome:
+class SaveSlice:
     """Lease state: write up to `count` changed records. They take effect only with the next `SaveState`."""
 
     count: int

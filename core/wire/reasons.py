@@ -8,34 +8,34 @@ from typing import Final
 
 from . import causes
 from .events import Event
-from .resources import shown
+from .resources import format_quoted_path
 from .results import (
-    FAILURES,
-    FREE,
-    HELD_LONG,
-    OVERDUE,
-    TAKEN_OVER,
+    FAILURE_MESSAGES,
+    FREE_REASON,
+    MAX_HOLD_REASON,
+    TAKEN_OVER_REASON,
+    UNPINNED_REASON,
     ClaimStatus,
     Declined,
     Denied,
-    Facts,
+    Details,
     Failed,
-    Lapsed,
+    Tombstone,
 )
-from .validation import in_seconds
+from .validation import format_seconds
 
-_Outcome = Failed | Declined | Denied | ClaimStatus | Lapsed | Event
+_Outcome = Failed | Declined | Denied | ClaimStatus | Tombstone | Event
 
-ENDS: Final = {
-    causes.HELD_TOO_LONG: HELD_LONG,
-    causes.UNPINNED: OVERDUE,
+CAUSE_MESSAGES: Final = {
+    causes.HELD_TOO_LONG: MAX_HOLD_REASON,
+    causes.UNPINNED: UNPINNED_REASON,
     causes.SESSION_EXPIRED: "its session expired",
     causes.SESSION_ENDED: "an operator ended its session",
-    causes.TAKEN_OVER: TAKEN_OVER,
+    causes.TAKEN_OVER: TAKEN_OVER_REASON,
     causes.RESTORED: "the cluster was restored from a backup, and leases of the old one may still be held",
     causes.NAMESPACE_DROPPED: "its namespace was dropped",
     causes.SEMAPHORE_DELETED: "the semaphore was deleted",
-    causes.FREE: FREE,
+    causes.FREE: FREE_REASON,
     causes.HELD: "it is held",
 }
 """Text for the causes whose code is not self-explanatory ("expired" is)."""
@@ -89,56 +89,56 @@ _TEMPLATES: Final = {
 """The template for each `Details.kind`. `{a}` to `{d}` are the numbers; `{b_s}` is the second one as a duration."""
 
 
-def in_words(outcome: _Outcome) -> str:
+def format_reason(outcome: _Outcome) -> str:
     """Return why a request failed or a claim ended, or "" if there is nothing to explain.
 
     Text that is already present, as in a response from a 0.1.0 node, is returned unchanged.
     """
     match outcome:
         case Failed(code, message, details):
-            return message or _format_details(details) or FAILURES.get(code, code)
+            return message or _format_details(details) or FAILURE_MESSAGES.get(code, code)
         case Declined(_, _, reason, details):
             return reason or _format_details(details)
-        case Denied(holder, why=reason):
+        case Denied(holder, reason=reason):
             return reason or ("" if holder else _format_blocker(outcome))
         case Event(kind=kind, cause=cause, why=reason):
-            return reason or ("" if cause == kind else ENDS.get(cause, cause))
-        case ClaimStatus(by=session) if session:
-            return f"{ENDS[causes.TAKEN_OVER]} by session {session}"
+            return reason or ("" if cause == kind else CAUSE_MESSAGES.get(cause, cause))
+        case ClaimStatus(taken_over_by=session) if session:
+            return f"{CAUSE_MESSAGES[causes.TAKEN_OVER]} by session {session}"
         case _:
-            return how_it_ended(outcome.cause, outcome.why)
+            return format_cause(outcome.cause, outcome.reason)
 
 
-def how_it_ended(cause: str, reason: str) -> str:
+def format_cause(cause: str, reason: str) -> str:
     """Return why a claim ended. A `reason` given by a user takes precedence over the cause."""
-    return reason or ENDS.get(cause, cause)
+    return reason or CAUSE_MESSAGES.get(cause, cause)
 
 
-def _format_details(optional_details: tuple[Facts, ...]) -> str:
+def _format_details(optional_details: tuple[Details, ...]) -> str:
     if not optional_details:
         return ""
     (details,) = optional_details
-    values = {"name": shown(details.name)}
+    values = {"name": format_quoted_path(details.name)}
     for letter, number in zip("abcd", details.numbers, strict=False):
-        values |= {letter: str(number), f"{letter}_s": in_seconds(number)}
-    template = _TEMPLATES.get(details.about) or FAILURES.get(details.about, details.about)
+        values |= {letter: str(number), f"{letter}_s": format_seconds(number)}
+    template = _TEMPLATES.get(details.kind) or FAILURE_MESSAGES.get(details.kind, details.kind)
     try:
         return template.format_map(values)
     except KeyError:  # a newer server may send different details
-        return details.about
+        return details.kind
 
 
 def _format_blocker(denied: Denied) -> str:
     locations = " and ".join([_format_location(denied.namespace, path) for path in denied.paths])
-    if not denied.lapsed:
+    if not denied.tombstones:
         return f"something below {locations} is held or waited for" if locations else ""
-    (tombstone,) = denied.lapsed
-    reason = in_words(tombstone)
+    (tombstone,) = denied.tombstones
+    reason = format_reason(tombstone)
     if tombstone.cause != causes.RESTORED:
-        reason = f"a lease of {shown((tombstone.holder,))} ended there, {reason}"
+        reason = f"a lease of {format_quoted_path((tombstone.holder,))} ended there, {reason}"
     return f"{locations} stays closed for a while: {reason}"
 
 
 def _format_location(namespace: str, path: tuple[str, ...]) -> str:
-    scope = f"namespace {shown((namespace,))}"
-    return f"{shown(path)} in {scope}" if path else f"the whole {scope}"
+    scope = f"namespace {format_quoted_path((namespace,))}"
+    return f"{format_quoted_path(path)} in {scope}" if path else f"the whole {scope}"

@@ -44,7 +44,7 @@ class Announce:
 
 @wire(111, added=1)
 @value
-class Answer:
+class Response:
     """The result of request `number`.
 
     `clock_ms` is the lease clock of the request's batch, from which the client computes its deadlines. `cluster`
@@ -129,7 +129,7 @@ class TransferLeadership:
     successor: int
 
 
-class Change(enum.IntEnum):
+class ChangeKind(enum.IntEnum):
     """The kind of a membership change."""
 
     ADD = 0
@@ -205,7 +205,7 @@ class Counter:
 
 @wire(169, added=2)
 @value
-class Member:
+class MemberStatus:
     """A cluster member as seen by one node.
 
     `heard` is true if the node has heard from this member in the last few seconds, or is this member. `unreached` lists
@@ -238,14 +238,14 @@ class Condition:
     def __str__(self) -> str:
         return f"{self.cause}; {self.remedy}"
 
-    def as_json(self) -> dict[str, str | int | None]:
+    def to_json(self) -> dict[str, str | int | None]:
         """Return the JSON object used by the CLI and the HTTP API."""
         return asdict(self) | {"node": self.node or None}
 
 
 @wire(118, added=10)
 @value
-class StatusAnswer:
+class StatusResponse:
     """A node's view of its own status. `namespaces` and `semaphores` count only explicitly created ones.
 
     `state_version` is the state version in effect. `identity` identifies the cluster, and is 0 until it has been
@@ -275,7 +275,7 @@ class StatusAnswer:
     lapsed: int = 0
     state_version: int = versions.FIRST
     identity: int = 0
-    members: Annotated[tuple[Member, ...], MaxItems(limits.NODES_MAX)] = ()
+    members: Annotated[tuple[MemberStatus, ...], MaxItems(limits.NODES_MAX)] = ()
     joined_as: int = 0  # the node's incarnation, if it was started to join a running cluster
     epoch: int = 0  # the number of membership changes
     refusal: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)] = ""  # why a change or `InitCluster` was rejected
@@ -296,11 +296,11 @@ class StatusAnswer:
             for member in self.members
         )
 
-    def includes(self, other: "StatusAnswer") -> bool:
+    def includes(self, other: "StatusResponse") -> bool:
         """Return whether this status lists the sender of `other` as a member."""
         return self.is_member(other.node, other.joined_as, other.incarnation)
 
-    def for_version(self, version: int) -> "StatusAnswer":
+    def for_version(self, version: int) -> "StatusResponse":
         """Strip the fields that a client of this state version cannot decode."""
         if version >= versions.INCARNATIONS:
             return self

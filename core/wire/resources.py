@@ -62,7 +62,7 @@ def covers(resource: Resource, other: Resource) -> bool:
     return resource.mode == Mode.WRITE or (resource.mode == other.mode == Mode.READ)
 
 
-def reduced(resources: tuple[Resource, ...]) -> tuple[Resource, ...]:
+def drop_covered(resources: tuple[Resource, ...]) -> tuple[Resource, ...]:
     """Drop the resources that another one covers, preserving order."""
     if len(resources) == 1:
         return resources
@@ -76,6 +76,6 @@ def reduced(resources: tuple[Resource, ...]) -> tuple[Resource, ...]:
     return tuple(remaining)
 
 
-def shown(path: tuple[str, ...]) -> str:
+def format_quoted_path(path: tuple[str, ...]) -> str:
     """Format a path for display, in quotes."""
     return repr("/".join(path))

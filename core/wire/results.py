@@ -49,9 +49,9 @@ class ClaimStatus:
     waiters_ahead: int
     ttl_ms: int = 0
     hold_until_ms: int = 0
-    why: Reason = ""
+    reason: Reason = ""
     cause: Cause = ""
-    by: int = 0
+    taken_over_by: int = 0
     pinned: bool = False
     units: int = 0
 
@@ -67,7 +67,7 @@ class Pong:
 
 @wire(131, added=1)
 @value
-class Lapsed:
+class Tombstone:
     """A lease that recently expired or was broken. Its name stays closed until `closed_until_ms`.
 
     `cause` and `reason` are as in `ClaimStatus`.
@@ -79,7 +79,7 @@ class Lapsed:
     since_ms: int
     ended_at_ms: int
     closed_until_ms: int
-    why: Reason
+    reason: Reason
     cause: Cause = ""
 
 
@@ -95,10 +95,10 @@ class Denied:
     holder: Holder
     token: int
     expires_at_ms: int
-    why: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)] = ""
+    reason: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)] = ""
     namespace: Namespace = ""
     paths: Annotated[tuple[Path, ...], MaxItems(limits.RESOURCES_PER_CLAIM_MAX)] = ()
-    lapsed: Annotated[tuple[Lapsed, ...], MaxItems(1)] = ()
+    tombstones: Annotated[tuple[Tombstone, ...], MaxItems(1)] = ()
 
 
 @wire(65)
@@ -106,7 +106,7 @@ class Denied:
 class Cancelled:
     """The claim has been withdrawn."""
 
-    was: int
+    previous_phase: int
 
 
 @wire(66)
@@ -129,7 +129,7 @@ class Released:
     """The grant of this token was held and has now been released."""
 
 
-def shortened(text: str) -> str:
+def truncate_detail(text: str) -> str:
     """Truncate text to fit in a response. It may quote a path that exceeds the limit.
 
     An oversized response could be encoded but not decoded, and would stop any node that read it from a snapshot or from
@@ -142,10 +142,10 @@ def shortened(text: str) -> str:
 
 @wire(149)
 @value
-class Facts:
+class Details:
     """The specifics of a failure: the key of a template in `reasons`, and the name and numbers to fill into it."""
 
-    about: Annotated[str, MaxBytes(32)]
+    kind: Annotated[str, MaxBytes(32)]
     name: Path = ()
     numbers: Annotated[tuple[int, ...], MaxItems(4)] = ()
 
@@ -156,8 +156,8 @@ class Failed:
     """The command had no effect. `code` is a key of `FAILURE_MESSAGES`, and `details` may give specifics."""
 
     code: Annotated[str, MaxBytes(64)]
-    detail: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)]
-    facts: Annotated[tuple[Facts, ...], MaxItems(1)] = ()
+    message: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)]
+    details: Annotated[tuple[Details, ...], MaxItems(1)] = ()
 
 
 @wire(70)
@@ -199,7 +199,7 @@ class SessionOpened:
 
 @wire(132)
 @value
-class About:
+class PathInfo:
     """Everything known about a path apart from its claims.
 
     `limit` is 0 if there is no semaphore, and `version` is 0 if there is no register. `units` are those held by
@@ -212,7 +212,7 @@ class About:
     data: Data
     version: int
     pins: Annotated[tuple[Name, ...], MaxItems(limits.PINS_PER_NAME_MAX)]
-    lapsed: Annotated[tuple[Lapsed, ...], MaxItems(1)]
+    tombstones: Annotated[tuple[Tombstone, ...], MaxItems(1)]
 
 
 @wire(71)
@@ -228,12 +228,12 @@ class ClaimPage:
     waiting: int
     upto: int
     revision: int = 0
-    about: Annotated[tuple[About, ...], MaxItems(1)] = ()
+    path_info: Annotated[tuple[PathInfo, ...], MaxItems(1)] = ()
 
 
 @wire(133)
 @value
-class KeptAlive:
+class KeepAliveResult:
     """The new expiry of each session in a `KeepAlive`: 0 if the session has ended, and 1 if it was stolen."""
 
     expires_at_ms: Annotated[tuple[int, ...], MaxItems(limits.PINGS_MERGED_MAX)]
@@ -266,8 +266,8 @@ class DeadlockDetected:
     The last link is the rejected claim. For a very long cycle, `omitted` counts the links dropped from the start.
     """
 
-    circle: Annotated[tuple[ChainLink, ...], MaxItems(limits.DEADLOCK_LINKS_MAX)]
-    left_out: int = 0
+    cycle: Annotated[tuple[ChainLink, ...], MaxItems(limits.DEADLOCK_LINKS_MAX)]
+    omitted: int = 0
 
 
 @wire(137)
@@ -286,7 +286,7 @@ class Register:
 
 @wire(138)
 @value
-class VersionDiffers:
+class VersionMismatch:
     """The write was rejected, because the register's current version is `version`."""
 
     version: int
@@ -375,7 +375,7 @@ class RegisterInfo:
 
 
 RecordInfo = NamespaceInfo | SessionInfo | SemaphoreInfo | PinInfo | RegisterInfo
-LISTED: Final = ("namespaces", "sessions", "semaphores", "pins", "registers")
+RECORD_KINDS: Final = ("namespaces", "sessions", "semaphores", "pins", "registers")
 """The kinds that `ListRecords` accepts."""
 
 
@@ -401,16 +401,16 @@ class EventPage:
     missed_upto: int
 
 
-FREE: Final = "it is free"
+FREE_REASON: Final = "it is free"
 """Why an observing claim ended once its path became free."""
 
-HELD_LONG: Final = "it was held for as long as it may be"
+MAX_HOLD_REASON: Final = "it was held for as long as it may be"
 """Why a grant expired despite being renewed."""
 
-OVERDUE: Final = "it was overdue, and its last pin is gone"
+UNPINNED_REASON: Final = "it was overdue, and its last pin is gone"
 """Why a grant that only a pin kept alive expired."""
 
-TAKEN_OVER: Final = "it was taken over"
+TAKEN_OVER_REASON: Final = "it was taken over"
 """The prefix of the reason for a grant that another session adopted."""
 
 SESSION_EXPIRED = "session_expired"
@@ -435,7 +435,7 @@ NOT_COVERED = "not_covered"
 NOT_ALLOWED = "not_allowed"
 
 # These messages are part of state version 1 and must not change; see `reasons`.
-FAILURES = {
+FAILURE_MESSAGES = {
     SESSION_EXPIRED: "the session has ended, or never was",
     SESSION_STOLEN: "the session was taken over by another client",
     WRONG_KEY: "the session was opened with another key",
@@ -458,7 +458,7 @@ FAILURES = {
     NOT_ALLOWED: "the key of this client does not allow this",
 }
 
-_StepResult = Released | Renewed | NotHeld | Done | Register | VersionDiffers | Failed
+_StepResult = Released | Renewed | NotHeld | Done | Register | VersionMismatch | Failed
 
 
 @wire(147)
@@ -477,7 +477,7 @@ class Declined:
     part: Annotated[str, MaxBytes(8)]
     index: int
     reason: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)]
-    facts: Annotated[tuple[Facts, ...], MaxItems(1)] = ()
+    details: Annotated[tuple[Details, ...], MaxItems(1)] = ()
 
 
 Result = (
@@ -485,7 +485,7 @@ Result = (
     | SessionClosed
     | ClaimStatus
     | Pong
-    | KeptAlive
+    | KeepAliveResult
     | Denied
     | DeadlockDetected
     | Cancelled
@@ -495,7 +495,7 @@ Result = (
     | Failed
     | Done
     | Register
-    | VersionDiffers
+    | VersionMismatch
     | Purged
     | Transacted
     | Declined

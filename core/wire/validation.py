@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from .. import limits
 from ..errors import BadRequest
-from .access import AS_BEFORE, EVERYWHERE, Allow, Grant, ListKeys, Quota, Revoke, Right
+from .access import ALL_NAMESPACES, UNCHANGED, Allow, Grant, ListKeys, Quota, Revoke, Right
 from .codec import INT_MAX, encode
 from .commands import (
     ANY_VERSION,
@@ -56,10 +56,10 @@ from .commands import (
     UpdateSemaphore,
     Validate,
 )
-from .resources import ALL_FREE, WRITE, Mode, Resource, reduced
-from .results import LISTED
+from .resources import ALL_FREE, WRITE, Mode, Resource, drop_covered
+from .results import RECORD_KINDS
 
-KEY_NAME: Final = re.compile(r"[0-9A-Za-z][0-9A-Za-z._@-]{0,63}")
+KEY_NAME_PATTERN: Final = re.compile(r"[0-9A-Za-z][0-9A-Za-z._@-]{0,63}")
 """Valid key names. They are also used as file names."""
 
 _UNPRINTABLE: Final = (
@@ -78,7 +78,7 @@ accept the same names. Code points unassigned in Unicode 14 are accepted, since 
 pattern takes milliseconds to compile, so it is compiled on first use."""
 
 
-def check(operation: Operation) -> None:
+def check_operation(operation: Operation) -> None:
     """Validate an operation's names, sizes, counts and durations. Its fields may hold anything that a caller passed."""
     match operation:
         case Claim():
@@ -130,8 +130,8 @@ def check(operation: Operation) -> None:
         case ListClaims(namespace, after, limit):
             _check_page(namespace, after, limit)
         case ListRecords(kind, namespace, after, limit):
-            if kind not in LISTED:
-                raise BadRequest(f"records to list must be one of {', '.join(LISTED)}, got {kind!r}")
+            if kind not in RECORD_KINDS:
+                raise BadRequest(f"records to list must be one of {', '.join(RECORD_KINDS)}, got {kind!r}")
             _check_page(namespace, after, limit)
         case ReadEvents(namespace, path, _, after, limit):
             if namespace != "":
@@ -143,7 +143,7 @@ def check(operation: Operation) -> None:
         case Allow(name, key, grants, quota, bytes_max):
             _check_rule(name, key, grants)
             _check_quota(quota)
-            if bytes_max != AS_BEFORE:
+            if bytes_max != UNCHANGED:
                 _check_range("the bytes quota", bytes_max, 0, limits.STATE_BYTES_MAX)
         case Revoke(name, key, grants):
             _check_rule(name, key, grants)
@@ -154,7 +154,7 @@ def check(operation: Operation) -> None:
 
 
 def _check_rule(name: str, key: bytes, grants: tuple[Grant, ...]) -> None:
-    if KEY_NAME.fullmatch(name) is None:
+    if KEY_NAME_PATTERN.fullmatch(name) is None:
         raise BadRequest(
             f"the name of a key must have 1 to {limits.KEY_NAME_BYTES_MAX} letters, digits and ._@-, and start with a "
             f"letter or digit, got {name!r:.80}"
@@ -165,11 +165,11 @@ def _check_rule(name: str, key: bytes, grants: tuple[Grant, ...]) -> None:
         raise BadRequest(f"a name must have at most {limits.GRANTS_PER_KEY_MAX} rights, got {len(grants)}")
     for grant in grants:
         _check_range("right", int(grant.right), min(Right), max(Right))
-        if grant.namespace != EVERYWHERE:
+        if grant.namespace != ALL_NAMESPACES:
             _check_namespace(grant.namespace)
         elif grant.path:
             raise BadRequest("a right on a path needs a namespace")
-        if grant.right == Right.OPERATE and grant.namespace != EVERYWHERE:
+        if grant.right == Right.OPERATE and grant.namespace != ALL_NAMESPACES:
             raise BadRequest("the operate right applies to the whole cluster, not to a namespace")
         check_path(grant.path)
 
@@ -182,7 +182,7 @@ def _check_quota(quota: Quota) -> None:
     }
     for name, maximum in maxima.items():
         number = getattr(quota, name)
-        if number != AS_BEFORE:
+        if number != UNCHANGED:
             _check_range(f"the {name} quota", number, 0, maximum)
 
 
@@ -276,7 +276,7 @@ def check_resource(resource: Resource) -> None:
 def _check_combination(resources: tuple[Resource, ...]) -> None:
     if any(resource.mode == Mode.OBSERVE for resource in resources):
         raise BadRequest("an observing claim must have exactly one resource")
-    paths = [resource.path for resource in reduced(resources)]
+    paths = [resource.path for resource in drop_covered(resources)]
     if len(dict.fromkeys(paths)) < len(paths):
         raise BadRequest("a claim must not name a semaphore twice, whether to take more units or to read it")
 
@@ -298,10 +298,10 @@ def _check_transaction(checks: tuple[Any, ...], steps: tuple[Any, ...]) -> None:
     if not steps and not checks:
         raise BadRequest("a transaction needs a check or a step")
     for part in checks:
-        check_part(part, Check)
+        check_transaction_part(part, Check)
     for part in steps:
-        check_part(part, Step)
-    targets = [touched_by(step) for step in steps]
+        check_transaction_part(part, Step)
+    targets = [get_step_target(step) for step in steps]
     if len(dict.fromkeys(targets)) < len(targets):
         raise BadRequest("two steps of a transaction must not change the same thing")
     size = len(encode(Transact(checks, steps)))
@@ -309,17 +309,17 @@ def _check_transaction(checks: tuple[Any, ...], steps: tuple[Any, ...]) -> None:
         raise BadRequest(f"a transaction must have at most {limits.TRANSACTION_BYTES_MAX} bytes, got {size}")
 
 
-def check_part(part: Any, allowed_types: Any) -> None:
+def check_transaction_part(part: Any, allowed_types: Any) -> None:
     """Validate a transaction's check or step, which must be one of `allowed_types`."""
     if not isinstance(part, allowed_types):
         raise BadRequest(f"{type(part).__name__} cannot be part of a transaction")
     if isinstance(part, TokenHeld):
         _check_number("token", part.token)
     else:
-        check(part)
+        check_operation(part)
 
 
-def touched_by(step: Any) -> tuple[Any, ...]:
+def get_step_target(step: Any) -> tuple[Any, ...]:
     """Return a key for what a transaction step modifies. No two steps may have the same key."""
     match step:
         case PutRegister(namespace, path) | EraseRegister(namespace, path):
@@ -430,9 +430,9 @@ def _check_range(label: str, value: Any, low: int, high: int) -> None:
 def _check_duration(label: str, value_ms: int, low_ms: int, high_ms: int) -> None:
     if not low_ms <= value_ms <= high_ms:
         raise BadRequest(
-            f"{label} must be between {in_seconds(low_ms)} and {in_seconds(high_ms)}, got {in_seconds(value_ms)}"
+            f"{label} must be between {format_seconds(low_ms)} and {format_seconds(high_ms)}, got {format_seconds(value_ms)}"
         )
 
 
-def in_seconds(ms: int) -> str:
+def format_seconds(ms: int) -> str:
     return f"{ms / 1000:.12g} s"

@@ -19,26 +19,26 @@ FIRST: Final = 1
 WALL_CLOCK: Final = 2
 """Batches carry the leader's wall-clock time."""
 
-CODES: Final = 2
+REASON_CODES: Final = 2
 """The state stores causes and failures as codes rather than English text."""
 
-HOLDERS_ARE_TOLD: Final = 2
+HOLDER_NOTIFICATIONS: Final = 2
 """A holder is notified when another client renews, pins or amends its lease."""
 
-ENDED_SESSION_BREAKS: Final = 2
+END_SESSION_BREAKS_LEASES: Final = 2
 """When an operator ends a session, its leases are broken, so their names stay closed for a while."""
 
-EVENTS_ARE_SAVED: Final = 2
+PERSISTENT_EVENTS: Final = 2
 """Nodes save recent events with the state and include them in snapshots. Release 0.1.0 would reject both the table and
 the snapshots."""
 
-UNITS_VARY: Final = 2
+RESIZABLE_SEMAPHORES: Final = 2
 """The log may contain semaphore resizes and claims for all free units, which release 0.1.0 cannot decode or apply."""
 
-MEMBERS_CHANGE: Final = 3
+MEMBERSHIP_CHANGES: Final = 3
 """The log may contain membership changes."""
 
-KEYS_HAVE_RIGHTS: Final = 3
+ACCESS_CONTROL: Final = 3
 """The log may record which key sent a request, and the state stores the rights and quotas of keys."""
 
 INCARNATIONS: Final = 4
@@ -51,7 +51,7 @@ semaphore, or the token that it writes under."""
 BYTE_QUOTAS: Final = 4
 """Every record names the key that it counts against, and keys have byte quotas."""
 
-SPACE_IS_RECOVERABLE: Final = 4
+SPACE_RECLAMATION: Final = 4
 """The log may contain `PurgeRegisters`, implicit namespaces can be dropped, and a full state rejects only commands that
 would grow it."""
 

@@ -187,7 +187,7 @@ if not TYPE_CHECKING:  # type checkers would accept any attribute of a module th
         return sorted({*globals(), *__all__})
 
 
-def _end_clients() -> None:
+def _close_clients() -> None:
     """Release the leases of all clients that are still open at interpreter exit."""
     process_exit = sys.modules.get("lessor.client.shared.process_exit")
     if process_exit is not None:
@@ -195,7 +195,7 @@ def _end_clients() -> None:
 
 
 # Exit handlers run in reverse order. Register early, because the application's own handlers may still need its leases.
-atexit.register(_end_clients)
+atexit.register(_close_clients)
 
 
 def embedded(data: "str | Path | None" = None, port: int | None = None, *, secure: bool = False) -> "Embedded":

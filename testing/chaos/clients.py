@@ -9,7 +9,7 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final
 
-from ...client.interpreter import python
+from ...client.interpreter import build_command
 from ..launcher import spawn
 from .client_process import DRAIN_TIMEOUT_S
 from .config import CLIENT_PREFIX, OBSERVER_PREFIX, PAUSE_CLIENT, TTL_S, ProcessConfig
@@ -65,7 +65,7 @@ class ClientProcesses:
 
     def _spawn(self, processes: Processes, module: str, name: str) -> None:
         config = replace(self._config, name=name)
-        command = python(f"lessor.testing.chaos.{module}", json.dumps(asdict(config)))
+        command = build_command(f"lessor.testing.chaos.{module}", json.dumps(asdict(config)))
         processes[name] = spawn(command, Path(config.directory, f"{name}.log"))
 
     def _stop(self, processes: Processes, final_input: str, timeout: float) -> None:

@@ -14,7 +14,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final, NoReturn, TypeVar
 
-from ...transport.clock import passed_ns
+from ...transport.clock import continuous_ns
 
 OK: Final = "ok"
 REFUSED: Final = "refused"
@@ -263,7 +263,7 @@ def run_main(main: Callable[[list[str]], int]) -> NoReturn:
 
 def now() -> float:
     """Return the time in seconds on the clock that clients use for lease deadlines."""
-    return passed_ns() / 1e9
+    return continuous_ns() / 1e9
 
 
 def read_history(paths: Iterable[Path]) -> list[Record]:

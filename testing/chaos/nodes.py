@@ -9,8 +9,8 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final, Protocol
 
-from ...client.status import ask_status
-from ...core.wire.requests import StatusAnswer
+from ...client.status import query_status
+from ...core.wire.requests import StatusResponse
 from ..launcher import ClusterFailed
 from ..local_cluster import LocalCluster
 from .history import NodeState, now
@@ -113,11 +113,11 @@ def stop_and_digest(
     return [NodeState(str(node), f"slot {slot}, {digest}") for node, (slot, digest) in states.items()]
 
 
-def _wait_for_convergence(endpoints: Sequence[str]) -> list[StatusAnswer]:
+def _wait_for_convergence(endpoints: Sequence[str]) -> list[StatusResponse]:
     """Return every node's status once all have stayed at the same slot for a second, or an empty list on timeout."""
     deadline, stable_polls, previous_slot = now() + CONVERGENCE_TIMEOUT_S, 0, -1
     while now() < deadline:
-        statuses = ask_status(endpoints).answers
+        statuses = query_status(endpoints).responses
         slots = {status.applied_upto for status in statuses}
         is_stable = len(statuses) == len(endpoints) and slots == {previous_slot}
         stable_polls = stable_polls + 1 if is_stable else 0
@@ -140,6 +140,6 @@ def _digest_database(path: Path) -> tuple[int, str]:
     return header[0], digest.hexdigest()[:16]
 
 
-def _summarize(status: StatusAnswer) -> str:
+def _summarize(status: StatusResponse) -> str:
     counts = (status.revision, status.sessions, status.held, status.waiting, status.registers, status.pins)
     return f"slot {status.applied_upto}, " + "/".join(map(str, counts))

@@ -5,13 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from lessor.actors.links import ACCEPTED_KINDS
+from lessor.actors.links import ACCEPTED_TYPES
 from lessor.actors.node import Node, NodeConfig
-from lessor.core.endpoints import of_role
+from lessor.core.endpoints import for_role
 from lessor.core.errors import ForeignDatabase
-from lessor.transport.sockets import router
+from lessor.transport.sockets import bind_router
 
-from ..support.sockets import free_endpoints, make_context, status_of
+from ..support.sockets import fetch_status, free_endpoints, make_context
 from ..support.target import (
     Target,
     check_node_unchanged,
@@ -69,7 +69,7 @@ class Nodes:
         """Wait until all running nodes agree on a leader among them, and return it."""
 
         def agreed_leader() -> int:
-            leaders = {status_of(self.endpoints[node]).leader for node in self.running}
+            leaders = {fetch_status(self.endpoints[node]).leader for node in self.running}
             candidate = leaders.pop()
             return candidate if not leaders and candidate in self.running else 0
 
@@ -103,5 +103,5 @@ def node1() -> Iterator[NodeLinks]:
     with make_context() as context:
         endpoints = free_endpoints(3)  # nothing listens at the other endpoints, unless a test binds their ports
         links = make_links(context, endpoints, disowned)
-        ports = {role: router(context, of_role(endpoints[ME], role)) for role in ACCEPTED_KINDS}
+        ports = {role: bind_router(context, for_role(endpoints[ME], role)) for role in ACCEPTED_TYPES}
         yield NodeLinks(context, links, ports, disowned)

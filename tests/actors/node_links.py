@@ -7,37 +7,37 @@ from lessor.actors.headers import Headers
 from lessor.actors.links import Links, NodeCounters
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Role
-from lessor.core.endpoints import of_role
-from lessor.core.paxos.admission import Admission, NodeFacts
+from lessor.core.endpoints import for_role
+from lessor.core.paxos.admission import Admission, NodeSettings
 from lessor.core.wire.entries import Members
 from lessor.core.wire.messages import (
     Accept,
     Accepted,
     ChangeCheck,
     ChangeReport,
-    Compare,
     Fetch,
     Fetched,
     FetchSnapshot,
     Heartbeat,
-    HeartbeatAnswer,
-    JournalMark,
-    KnownVersion,
+    HeartbeatResponse,
+    JournalPosition,
+    Nack,
+    PositionQuery,
+    PositionReport,
     Prepare,
     PreVote,
-    PreVoteAnswer,
+    PreVoteResponse,
     Probe,
     Promise,
-    Refuse,
-    Remembered,
     SnapshotChunk,
+    SupportedVersion,
     VersionQuery,
     VersionReport,
     Vote,
 )
 from lessor.transport.headers import Header, encode_header
 from lessor.transport.packets import Sender, encode_peer_packet
-from lessor.transport.sockets import Context, Socket, dealer, receive, router, send
+from lessor.transport.sockets import Context, Socket, bind_router, connect_dealer, receive, send
 
 from ..support.waiting import until
 
@@ -50,12 +50,12 @@ VOTE = Vote(7, BALLOT, b"entry")
 PEER_MESSAGES: dict[Role, tuple[Any, ...]] = {
     Role.PROPOSER: (
         Promise(Ballot(9, ME), PEER, 1, (VOTE,), 0, 0),
-        Refuse(Ballot(9, ME), PEER, BALLOT),
+        Nack(Ballot(9, ME), PEER, BALLOT),
         PreVote(BALLOT, PEER),
-        PreVoteAnswer(Ballot(9, ME), PEER, True, BALLOT),
+        PreVoteResponse(Ballot(9, ME), PEER, True, BALLOT),
         Heartbeat(BALLOT, 6),
-        HeartbeatAnswer(Ballot(9, ME), PEER, 6),
-        KnownVersion(PEER, 2),
+        HeartbeatResponse(Ballot(9, ME), PEER, 6),
+        SupportedVersion(PEER, 2),
         VersionQuery(BALLOT, 1),
         VersionReport(Ballot(9, ME), PEER, 1, 4, 22),
         ChangeCheck(PEER, 1, Members(1), 4, 6),
@@ -67,8 +67,8 @@ PEER_MESSAGES: dict[Role, tuple[Any, ...]] = {
         Accept(BALLOT, 7, b"entry", 6),
         Fetch(PEER, 3),
         Fetched(PEER, (VOTE,), 0),
-        Compare(PEER, 5),
-        Remembered(PEER, 5, (JournalMark(4, 9),)),
+        PositionQuery(PEER, 5),
+        PositionReport(PEER, 5, (JournalPosition(4, 9),)),
         Probe(PEER, 1, 2),
     ),
     Role.LEARNER: (
@@ -91,7 +91,7 @@ class Roster(dict[int, int]):
 def make_links(context: Context, endpoints: dict[int, str], disowned: list[Any], *, joined: bool = False) -> Links:
     """Return the links of node 1, in a cluster whose state has not recorded the members yet."""
     roster = Roster({} if joined else INCARNATIONS)
-    headers = Headers(Admission(NodeFacts(ME, "test", "0", endpoints, incarnation=11, joined=joined), roster))
+    headers = Headers(Admission(NodeSettings(ME, "test", "0", endpoints, incarnation=11, joined=joined), roster))
     return Links(
         Sender(CLUSTER, ME, 11), headers, roster, NodeCounters(), context, {}, lambda *args: disowned.append(args)
     )
@@ -108,10 +108,10 @@ class NodeLinks:
 
     @property
     def endpoints(self) -> dict[int, str]:
-        return self.links.admission.facts.endpoints
+        return self.links.admission.settings.endpoints
 
     def remote(self, node: int, role: Role) -> Any:
-        return self.links.remote(self.endpoints[node], role)
+        return self.links.get_remote(self.endpoints[node], role)
 
     @property
     def counts(self) -> dict[str, int]:
@@ -121,21 +121,21 @@ class NodeLinks:
 
     def deliver(self, role: Role, *frames: list[bytes]) -> list[Any]:
         """Send these multipart messages to the port of a role; return what the role receives."""
-        sender_socket = dealer(self.context, of_role(self.endpoints[ME], role))
+        sender_socket = connect_dealer(self.context, for_role(self.endpoints[ME], role))
         for multipart in frames:
-            until(lambda multipart=multipart: send(sender_socket, multipart), "the connection", every=0.002)  # type: ignore[misc]
+            until(lambda multipart=multipart: send(sender_socket, multipart), "the connection", interval=0.002)  # type: ignore[misc]
         batch: list[Any] = []
-        read = self.links.reader(self.ports[role], role)
+        read = self.links.make_reader(self.ports[role], role)
         sentinel = encode_peer_packet(Sender(CLUSTER, PEER, INCARNATIONS[PEER]), [PEER_MESSAGES[role][0]])
         assert send(
-            sender_socket, [encode_header(Header(self.links.admission.called_by)), sentinel]
+            sender_socket, [encode_header(Header(self.links.admission.bound_cluster)), sentinel]
         )  # once the sentinel arrives, all earlier messages have been read
 
         def has_sentinel() -> bool:
             read(batch)
             return PEER_MESSAGES[role][0] in batch[-1:]
 
-        until(has_sentinel, "the last message", every=0.002)
+        until(has_sentinel, "the last message", interval=0.002)
         sender_socket.close()
         return batch[:-1]
 
@@ -145,8 +145,8 @@ class NodeLinks:
 
 def listen(node1: NodeLinks, node: int, role: Role) -> Socket:
     """Bind the port of a role of another node, and wait until this node is connected to it."""
-    port = router(node1.context, of_role(node1.endpoints[node], role))
+    port = bind_router(node1.context, for_role(node1.endpoints[node], role))
     ref = node1.remote(node, role)
-    until(lambda: send(ref.socket, [b"hello"]), "the link", every=0.002)
-    until(lambda: receive(port), "the link", every=0.002)
+    until(lambda: send(ref.socket, [b"hello"]), "the link", interval=0.002)
+    until(lambda: receive(port), "the link", interval=0.002)
     return port

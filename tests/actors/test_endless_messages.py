@@ -55,7 +55,7 @@ def test_an_endless_message_of_empty_parts_is_not_kept_in_memory() -> None:  # P
         before = target.memory()
         for _ in range(3):
             send_endless_message(target, Role.GATEWAY, b"")
-        target.worker.work()
+        target.worker.resume()
         target.worker.wait_for_more_pairs()
         assert target.memory("VmHWM") - before < MEMORY_MAX
         target.worker.close()

@@ -9,15 +9,15 @@ import lessor
 from lessor.actors.base import Supervisor
 from lessor.actors.gateway import GatewayShell
 from lessor.core import limits
-from lessor.core.gateway import FromClient
+from lessor.core.gateway import ClientMessage
 from lessor.core.wire.codec import INT_MAX, dumps, to_list
 from lessor.core.wire.commands import Describe, ListClaims
-from lessor.core.wire.requests import Answer, Busy, Rejected, Request, StatusAnswer, StatusRequest
+from lessor.core.wire.requests import Busy, Rejected, Request, Response, StatusRequest, StatusResponse
 from lessor.core.wire.results import ClaimPage
 from lessor.transport.packets import VERSION, encode_packet
-from lessor.transport.sockets import Context, router
+from lessor.transport.sockets import Context, bind_router
 
-from ..support.sockets import Asker, RawPeer, counter, free_endpoints, make_context, status_of, zmtp_frame
+from ..support.sockets import RawClient, RawPeer, counter, fetch_status, free_endpoints, make_context, zmtp_frame
 from ..support.waiting import until
 from .node_links import make_links
 
@@ -25,7 +25,7 @@ from .node_links import make_links
 @pytest.fixture(scope="module")
 def endpoint() -> Iterator[str]:
     with lessor.embedded() as node:
-        until(lambda: status_of(node.endpoints).leader, "the node to lead")
+        until(lambda: fetch_status(node.endpoints).leader, "the node to lead")
         yield node.endpoints
 
 
@@ -36,25 +36,25 @@ def context() -> Iterator[Context]:
 
 
 @pytest.fixture
-def raw_client(context: Context, endpoint: str) -> Asker:
-    return Asker(context, endpoint)
+def raw_client(context: Context, endpoint: str) -> RawClient:
+    return RawClient(context, endpoint)
 
 
 def describe_request(number: int) -> Request:
     return Request(0, number, 1, Describe("default", ("job",)))
 
 
-def receive_rejection(raw_client: Asker, number: int) -> Rejected:
-    rejection = raw_client.hear(
+def receive_rejection(raw_client: RawClient, number: int) -> Rejected:
+    rejection = raw_client.wait_for(
         lambda message: isinstance(message, Rejected) and message.number == number, "the rejection"
     )
     assert isinstance(rejection, Rejected)
     return rejection
 
 
-def test_response_carries_the_request_number(raw_client: Asker) -> None:
-    response = raw_client.ask(describe_request(7))
-    assert isinstance(response, Answer)
+def test_response_carries_the_request_number(raw_client: RawClient) -> None:
+    response = raw_client.request(describe_request(7))
+    assert isinstance(response, Response)
     assert isinstance(response.result, ClaimPage)
     assert not response.result.claims
 
@@ -68,21 +68,23 @@ def test_response_carries_the_request_number(raw_client: Asker) -> None:
     ],
 )
 def test_an_invalid_packet_is_rejected_with_the_reason_and_the_next_one_is_served(
-    raw_client: Asker, packet: bytes, reason: str
+    raw_client: RawClient, packet: bytes, reason: str
 ) -> None:  # P11
-    raw_client.say_frames([packet])
+    raw_client.send_frames([packet])
     assert reason in receive_rejection(raw_client, 0).reason
-    assert isinstance(raw_client.ask(describe_request(8)), Answer)
+    assert isinstance(raw_client.request(describe_request(8)), Response)
 
 
-def test_an_unreadable_message_is_rejected_and_the_others_of_its_packet_are_answered(raw_client: Asker) -> None:  # P11
+def test_an_unreadable_message_is_rejected_and_the_others_of_its_packet_are_answered(
+    raw_client: RawClient,
+) -> None:  # P11
     bad = to_list(describe_request(2))
     bad[4] = [9999]
-    raw_client.say_frames([dumps([VERSION, [to_list(describe_request(1)), bad, to_list(describe_request(3))]])])
+    raw_client.send_frames([dumps([VERSION, [to_list(describe_request(1)), bad, to_list(describe_request(3))]])])
     assert "unknown message code" in receive_rejection(raw_client, 2).reason
-    responses = [raw_client.hear(lambda message: isinstance(message, Answer), "an answer") for _ in range(2)]
+    responses = [raw_client.wait_for(lambda message: isinstance(message, Response), "an answer") for _ in range(2)]
     assert [response.number for response in responses] == [1, 3]
-    assert not raw_client.heard
+    assert not raw_client.received
 
 
 @pytest.mark.parametrize(
@@ -97,22 +99,24 @@ def test_an_unreadable_message_is_rejected_and_the_others_of_its_packet_are_answ
         ([], 0),
     ],
 )
-def test_rejection_carries_the_request_number_if_it_is_readable(raw_client: Asker, raw: object, number: int) -> None:
-    raw_client.say_frames([dumps([VERSION, [raw]])])
+def test_rejection_carries_the_request_number_if_it_is_readable(
+    raw_client: RawClient, raw: object, number: int
+) -> None:
+    raw_client.send_frames([dumps([VERSION, [raw]])])
     assert len(receive_rejection(raw_client, number).reason) > 5
 
 
-def test_a_message_other_than_a_request_is_rejected(raw_client: Asker) -> None:
-    raw_client.say(Busy(4))
+def test_a_message_other_than_a_request_is_rejected(raw_client: RawClient) -> None:
+    raw_client.send(Busy(4))
     assert receive_rejection(raw_client, 0).reason == "Busy is not a request"
 
 
-def test_an_invalid_request_is_rejected_with_the_reason(raw_client: Asker) -> None:
-    raw_client.say(Request(0, 6, 1, ListClaims("", 0, 0)))
+def test_an_invalid_request_is_rejected_with_the_reason(raw_client: RawClient) -> None:
+    raw_client.send(Request(0, 6, 1, ListClaims("", 0, 0)))
     assert "page size" in receive_rejection(raw_client, 6).reason
 
 
-def test_large_burst_of_responses_arrives_in_full(raw_client: Asker) -> None:  # P10: in packets within the limits
+def test_large_burst_of_responses_arrives_in_full(raw_client: RawClient) -> None:  # P10: in packets within the limits
     count = 9_000
     numbers = list(range(1, count + 1))
     packets = [
@@ -120,14 +124,14 @@ def test_large_burst_of_responses_arrives_in_full(raw_client: Asker) -> None:  #
         for first in range(0, count, limits.PACKET_MESSAGES_MAX)
     ]
     for packet in packets:  # sent without pauses, so that they are read as one batch
-        raw_client.say_frames([packet])
+        raw_client.send_frames([packet])
     received: list[int] = []
     while len(received) < count:
-        response = raw_client.hear(lambda _: True, "the next answer")
-        assert isinstance(response, StatusAnswer)
+        response = raw_client.wait_for(lambda _: True, "the next answer")
+        assert isinstance(response, StatusResponse)
         received.append(response.number)
-        received += [response.number for response in raw_client.heard]
-        raw_client.heard.clear()
+        received += [response.number for response in raw_client.received]
+        raw_client.received.clear()
     assert received == numbers
 
 
@@ -136,50 +140,50 @@ def test_one_read_returns_at_most_one_packets_worth_of_messages(
 ) -> None:  # P10: a small packet can hold many requests, and each response is larger than its request
     monkeypatch.setattr(limits, "PACKET_MESSAGES_MAX", 10)
     endpoints = free_endpoints(1)
-    port = router(context, endpoints[1])
+    port = bind_router(context, endpoints[1])
     links = make_links(context, endpoints, [])
     shell = GatewayShell(Supervisor(lambda *_: None), links, port)
     shell.set_up()
-    raw_client = Asker(context, endpoints[1])
+    raw_client = RawClient(context, endpoints[1])
     for number in range(20):
-        raw_client.say(*[StatusRequest(number)] * 3, *[Busy(1)] * 3)
+        raw_client.send(*[StatusRequest(number)] * 3, *[Busy(1)] * 3)
     batch_sizes: list[int] = []
 
     def has_read_all() -> bool:
         batch: list[Any] = []
         shell._read(batch)
-        batch_sizes.append(sum(isinstance(message, FromClient) for message in batch))
+        batch_sizes.append(sum(isinstance(message, ClientMessage) for message in batch))
         return sum(batch_sizes) == 60
 
-    until(has_read_all, "all that was sent", every=0.001)
+    until(has_read_all, "all that was sent", interval=0.001)
     assert max(batch_sizes) == 6, "whole packets, until it is enough"
     assert links.counters.counts["messages_malformed"] == 60
     shell.inbox.close()
 
 
-def test_a_client_may_put_an_empty_frame_before_its_packet(raw_client: Asker) -> None:
+def test_a_client_may_put_an_empty_frame_before_its_packet(raw_client: RawClient) -> None:
     """A REQ socket sends one."""
-    raw_client.say_frames([b"", encode_packet([describe_request(9)])])
-    assert raw_client.hear(lambda message: isinstance(message, Answer) and message.number == 9, "the answer")
+    raw_client.send_frames([b"", encode_packet([describe_request(9)])])
+    assert raw_client.wait_for(lambda message: isinstance(message, Response) and message.number == 9, "the answer")
 
 
-def test_responses_to_a_disconnected_client_are_counted_as_dropped(raw_client: Asker, endpoint: str) -> None:
+def test_responses_to_a_disconnected_client_are_counted_as_dropped(raw_client: RawClient, endpoint: str) -> None:
     before = counter(raw_client.status(), "answers_dropped")
     frame = zmtp_frame(encode_packet([describe_request(1)]))
 
     def disconnect_early() -> bool:
         """The node may respond before it notices the disconnect, so this can take several attempts."""
         with RawPeer(int(endpoint.rpartition(":")[2])) as peer:
-            peer.greet(b"DEALER").send(frame * 100)
+            peer.handshake(b"DEALER").send(frame * 100)
         return counter(raw_client.status(), "answers_dropped") > before
 
-    until(disconnect_early, "the loss to be counted", every=0)
+    until(disconnect_early, "the loss to be counted", interval=0)
 
 
-def test_the_counters_of_a_node_fit_into_its_status(raw_client: Asker) -> None:
+def test_the_counters_of_a_node_fit_into_its_status(raw_client: RawClient) -> None:
     before = raw_client.status()
     for _ in range(3):
-        raw_client.say_frames([b"\xff"])
+        raw_client.send_frames([b"\xff"])
         receive_rejection(raw_client, 0)
     after = raw_client.status()
     assert counter(after, "packets_malformed") == counter(before, "packets_malformed") + 3

@@ -19,9 +19,9 @@ from lessor.core.wire.messages import (
     FetchSnapshot,
     Heartbeat,
     LostJournal,
+    Nack,
     Prepare,
     Promise,
-    Refuse,
     SnapshotChunk,
 )
 from lessor.core.wire.requests import Request, StatusRequest
@@ -126,11 +126,11 @@ def test_random_bytes_in_good_frames_are_counted_and_dropped(target: Target) -> 
     def send_traffic(target: Target, rng: random.Random) -> None:
         for role in PORTS:
             sizes = [rng.choice((0, 1, 5, 100, 1000)) for _ in range(300)]
-            target.say(role, *[rng.randbytes(size) for size in sizes])
+            target.send_packets(role, *[rng.randbytes(size) for size in sizes])
             with target.peer(role) as peer:
                 for command in (b"PING", b"PONG", b"SUBSCRIBE", b"CANCEL", b"ERROR", b"READY", b"WHAT"):
                     peer.send(zmtp_command(command, rng.randbytes(20)))
-        target.say(Role.GATEWAY, rng.randbytes(100))
+        target.send_packets(Role.GATEWAY, rng.randbytes(100))
 
     attack(target, "random_bytes", send_traffic, MALFORMED)
 
@@ -147,7 +147,7 @@ def test_truncated_packets_are_counted_and_dropped(target: Target) -> None:
             encode_peer_packet(Sender(CLUSTER, 2, 3), [Accept(Ballot(9, 2), 1, b"entry", 0)]),
         ]
         for role in ROUTERS:
-            target.say(role, *[packet[:size] for packet in packets for size in range(len(packet))])
+            target.send_packets(role, *[packet[:size] for packet in packets for size in range(len(packet))])
 
     attack(target, "cut_off", send_traffic, MALFORMED)
 
@@ -156,9 +156,9 @@ def test_packets_of_other_versions_are_counted_and_dropped(target: Target) -> No
     def send_traffic(target: Target, rng: random.Random) -> None:
         request = to_list(random_request(rng))
         others: list[Any] = [0, VERSION + 1, -1, True, 1.0, "1", b"1", None, INT_MAX, [VERSION]]
-        target.say(Role.GATEWAY, *[dumps([version, [request]]) for version in others])
+        target.send_packets(Role.GATEWAY, *[dumps([version, [request]]) for version in others])
         for role in ROUTERS[1:]:
-            target.say(role, *[dumps([version, CLUSTER, 1, 1, [request]]) for version in others])
+            target.send_packets(role, *[dumps([version, CLUSTER, 1, 1, [request]]) for version in others])
 
     attack(target, "other_versions", send_traffic, MALFORMED)
 
@@ -170,7 +170,7 @@ def test_messages_of_unknown_kinds_and_wrong_fields_are_counted_and_dropped(targ
         wrong: list[Any] = [-1, INT_MAX + 1, 1.5, None, True, "x", b"x", [], [[]], [44, 1], {"a": 1}]
         indexes = range(1, len(good))
         bad += [[*good[:index], value, *good[index + 1 :]] for index in indexes for value in wrong]
-        target.say(Role.GATEWAY, *[dumps([VERSION, [value]]) for value in bad], dumps([VERSION, bad]))
+        target.send_packets(Role.GATEWAY, *[dumps([VERSION, [value]]) for value in bad], dumps([VERSION, bad]))
 
     attack(target, "unknown_kinds", send_traffic, BAD)
 
@@ -179,7 +179,7 @@ def test_cbor_that_would_decode_to_a_huge_value_is_refused(target: Target) -> No
     def send_traffic(target: Target, rng: random.Random) -> None:
         size = limits.PACKET_BYTES_MAX - 100
         for role in ROUTERS:
-            target.say(
+            target.send_packets(
                 role,
                 b"\x81" * size,
                 head(4, 2**62),
@@ -193,7 +193,7 @@ def test_cbor_that_would_decode_to_a_huge_value_is_refused(target: Target) -> No
             )
         # two million empty lists, maps, and numbers
         for role, item in ((Role.GATEWAY, b"\x80"), (Role.ACCEPTOR, b"\xa0"), (Role.LEARNER, b"\x00")):
-            target.say(role, array(number(VERSION), head(4, size) + item * size))  # two million values
+            target.send_packets(role, array(number(VERSION), head(4, size) + item * size))  # two million values
 
     attack(target, "cbor_bombs", send_traffic, MALFORMED)
 
@@ -229,8 +229,8 @@ def test_oversized_packets_are_counted_and_dropped(target: Target) -> None:
     def send_traffic(target: Target, rng: random.Random) -> None:
         packet = array(number(VERSION), head(2, limits.PACKET_BYTES_MAX) + bytes(limits.PACKET_BYTES_MAX))
         for role in ROUTERS:
-            target.say(role, *[packet[: limits.PACKET_BYTES_MAX + 1]] * 5)
-            target.say(role, packet + bytes(limits.SOCKET_MESSAGE_BYTES_MAX - len(packet)))
+            target.send_packets(role, *[packet[: limits.PACKET_BYTES_MAX + 1]] * 5)
+            target.send_packets(role, packet + bytes(limits.SOCKET_MESSAGE_BYTES_MAX - len(packet)))
 
     attack(target, "packet_too_large", send_traffic, MALFORMED)
 
@@ -279,14 +279,14 @@ def test_messages_sent_to_the_wrong_port_are_counted_and_dropped(target: Target)
         # requests and status queries would be answered
         unexpected = [cls for cls in CLASSES.values() if cls not in (Request, StatusRequest)]
         messages = [random_instance(rng, cls) for cls in unexpected for _ in range(3)]
-        target.say(Role.GATEWAY, encode_packet(messages))
+        target.send_packets(Role.GATEWAY, encode_packet(messages))
         everything = [*messages, random_request(rng), StatusRequest(1)]
         for role in ROUTERS:
-            target.say(role, *[encode_peer_packet(Sender(CLUSTER, node, 5), everything) for node in (1, 2)])
+            target.send_packets(role, *[encode_peer_packet(Sender(CLUSTER, node, 5), everything) for node in (1, 2)])
         for role in ROUTERS[1:]:
-            target.say(role, encode_packet([random_request(rng)]))
+            target.send_packets(role, encode_packet([random_request(rng)]))
         for role in PORTS:
-            target.say(role, encode(random_request(rng)), encode_packet([random_instance(rng, Event)]))
+            target.send_packets(role, encode(random_request(rng)), encode_packet([random_instance(rng, Event)]))
 
     attack(target, "wrong_port", send_traffic, BAD, MALFORMED, FOREIGN)
 
@@ -298,7 +298,7 @@ def forged_messages(node: int) -> dict[Role, list[Any]]:
     return {
         Role.PROPOSER: [
             Heartbeat(high, INT_MAX),
-            Refuse(Ballot(1, 1), node, high),
+            Nack(Ballot(1, 1), node, high),
             Promise(Ballot(1, 1), node, 1, (), 0, INT_MAX),
             *lost_journals,
         ],
@@ -329,7 +329,9 @@ def test_packets_with_a_forged_sender_are_counted_and_ignored(target: Target) ->
             Sender(0, 1, 1),
         ]
         for role in ROUTERS[1:]:
-            target.say(role, *[encode_peer_packet(sender, forged_messages(sender.node)[role]) for sender in senders])
+            target.send_packets(
+                role, *[encode_peer_packet(sender, forged_messages(sender.node)[role]) for sender in senders]
+            )
 
     attack(target, "forged_sender", send_traffic, FOREIGN)
 
@@ -342,7 +344,7 @@ def test_requests_for_unknown_sessions_change_nothing(target: Target) -> None:
             for number in (0, 1, INT_MAX)
             for acked_below in (0, 1, INT_MAX)
         ]
-        target.say(Role.GATEWAY, encode_packet(requests))
+        target.send_packets(Role.GATEWAY, encode_packet(requests))
 
     attack(target, "no_session", send_traffic)
 
@@ -353,6 +355,6 @@ def test_connection_reset_after_a_burst_does_not_crash_the_node(target: Target) 
             for _ in range(rng.randrange(5, 20)):
                 peer = target.peer(port)
                 peer.send(BURST)
-                peer.break_off()
+                peer.abort()
 
     attack(target, "breaks_off", send_traffic, MALFORMED, ENDED)

@@ -14,16 +14,16 @@ import zmq
 
 import lessor
 from lessor.client.backup import fetch_state
-from lessor.client.status import ask_status
+from lessor.client.status import query_status
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Role
-from lessor.core.endpoints import of_role
+from lessor.core.endpoints import for_role
 from lessor.core.wire.messages import Heartbeat
 from lessor.core.wire.requests import StatusRequest
 from lessor.transport.feed import FeedSubscriber
 from lessor.transport.packets import Sender, encode_packet, encode_peer_packet
 from lessor.transport.security.keys import make_key
-from lessor.transport.sockets import end_monitor, send, watched_dealer
+from lessor.transport.sockets import close_monitor, connect_monitored_dealer, send
 
 from ..support.keyed import Keyed, context_with, keyed
 from ..support.waiting import until
@@ -57,7 +57,7 @@ def test_a_port_accepts_only_its_own_kind_of_key(single: Keyed, port: Role, owne
     before = single.counted(counter_name)
     packet = encode_packet([StatusRequest(1)])
     with context_with(key_file(single, owner)) as context:
-        socket, monitor = watched_dealer(context, of_role(single.endpoints[1], port))
+        socket, monitor = connect_monitored_dealer(context, for_role(single.endpoints[1], port))
         if allowed:
             until(lambda: send(socket, [packet]), "the connection")
             return
@@ -68,7 +68,7 @@ def test_a_port_accepts_only_its_own_kind_of_key(single: Keyed, port: Role, owne
 
 
 def test_a_reader_of_the_feed_needs_a_key(single: Keyed) -> None:
-    feed = of_role(single.endpoints[1], Role.FEED)
+    feed = for_role(single.endpoints[1], Role.FEED)
     with context_with(None) as plain, context_with(single.key("alice")) as alice_context:
         nobody = FeedSubscriber(plain, feed)
         alice = FeedSubscriber(alice_context, feed, namespace="default", path=("seen",))
@@ -86,14 +86,14 @@ def test_known_node_cannot_impersonate_another(tmp_path: Path) -> None:
     with keyed(tmp_path, 3) as cluster, context_with(cluster.key("node-2")) as context:
         cluster.take()
         victim = cluster.nodes[1]
-        socket, monitor = watched_dealer(context, of_role(cluster.endpoints[1], Role.PROPOSER))
+        socket, monitor = connect_monitored_dealer(context, for_role(cluster.endpoints[1], Role.PROPOSER))
         before = victim.counters.counts["packets_foreign"]
         sender = Sender(victim._sender.cluster, 3, cluster.nodes[3].directory.incarnation)
         packet = encode_peer_packet(sender, [Heartbeat(Ballot(99, 3), 0)])
         until(lambda: send(socket, [packet]), "the connection")
         until(lambda: victim.counters.counts["packets_foreign"] > before, "the packet to be refused")
         assert cluster.take()
-        assert ask_status([cluster.endpoints[1]], 60, cluster.key("alice")).ballot < Ballot(99, 3)
+        assert query_status([cluster.endpoints[1]], 60, cluster.key("alice")).ballot < Ballot(99, 3)
         monitor.close()
 
 
@@ -112,7 +112,7 @@ def test_client_error_explains_why_its_key_was_refused(single: Keyed, owner: str
             with pytest.raises(lessor.KeyRefused, match=reason) as caught:
                 client.acquire("x", timeout=None)
             assert not caught.value.indefinite
-    assert [node.error for node in ask_status([single.endpoints[1]], 300, key).nodes if reason in node.error]
+    assert [node.error for node in query_status([single.endpoints[1]], 300, key).nodes if reason in node.error]
 
     async def connect() -> None:
         async with lessor.aio.connect(single.connect_to, key=key, request_timeout=300) as client:
@@ -174,7 +174,7 @@ def test_keys_are_added_and_removed_while_the_node_runs(single: Keyed, caplog: p
 
 def test_a_removed_key_ends_its_subscriptions(single: Keyed) -> None:
     private, _ = make_key(single.keys, "dave")
-    feed = of_role(single.endpoints[1], Role.FEED)
+    feed = for_role(single.endpoints[1], Role.FEED)
     with context_with(private) as context, context_with(single.key("alice")) as alice_context:
         dave, alice = FeedSubscriber(context, feed), FeedSubscriber(alice_context, feed)
         assert dave.wait_connected(60_000)
@@ -215,7 +215,7 @@ def test_service_key_is_rotated_node_by_node(tmp_path: Path) -> None:
             next_token = cluster.take()
             assert next_token > token
             token = next_token
-        assert len(ask_status(list(cluster.endpoints.values()), 60, cluster.key("alice")).answers) == 3
+        assert len(query_status(list(cluster.endpoints.values()), 60, cluster.key("alice")).responses) == 3
 
 
 @pytest.fixture
@@ -229,7 +229,7 @@ def rotating_key(single: Keyed, tmp_path: Path) -> Path:
 
 
 def test_status_works_during_a_rotation(single: Keyed, rotating_key: Path) -> None:
-    assert [ask_status([single.endpoints[1]], 60, rotating_key).nodes[0].error for _ in range(10)] == [""] * 10
+    assert [query_status([single.endpoints[1]], 60, rotating_key).nodes[0].error for _ in range(10)] == [""] * 10
 
 
 def test_a_backup_works_during_a_rotation(single: Keyed, rotating_key: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -239,7 +239,7 @@ def test_a_backup_works_during_a_rotation(single: Keyed, rotating_key: Path, mon
 
 
 def test_the_feed_works_during_a_rotation(single: Keyed, rotating_key: Path) -> None:
-    endpoint = of_role(single.endpoints[1], Role.FEED)
+    endpoint = for_role(single.endpoints[1], Role.FEED)
     with context_with(rotating_key) as context, closing(FeedSubscriber(context, endpoint)) as feed:
         assert feed.wait_connected(60_000)
 
@@ -249,13 +249,13 @@ def test_queued_handshake_failures_count_against_only_one_service_key(
     single: Keyed, rotating_key: Path, failures: int
 ) -> None:
     with context_with(rotating_key) as context:
-        socket, monitor = watched_dealer(context, single.endpoints[1])
+        socket, monitor = connect_monitored_dealer(context, single.endpoints[1])
         events = [(zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL, 0)] * failures
         with mock.patch("lessor.transport.sockets.read_events", return_value=events):
-            socket.learn(monitor)
+            socket.read_monitor(monitor)
         assert socket.poll(60_000, zmq.POLLOUT)
         assert not socket.handshakes.refusal
-        end_monitor(socket, monitor)
+        close_monitor(socket, monitor)
 
 
 def test_no_key_is_logged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
@@ -292,7 +292,7 @@ def test_only_a_new_node_needs_the_key_of_every_member_to_start(tmp_path: Path) 
         cluster.stop()
         (cluster.keys / "node-2.pub").unlink()
         cluster.start(1)
-        assert ask_status([cluster.endpoints[1]], 60, cluster.key("alice")).answers
+        assert query_status([cluster.endpoints[1]], 60, cluster.key("alice")).responses
         cluster.stop()
         shutil.rmtree(tmp_path / "data1")
         with pytest.raises(lessor.BadRequest, match="no public key for node 2"):

@@ -14,7 +14,7 @@ from lessor.core import limits
 from lessor.core.effects import Effects
 from lessor.storage.lease_tables import LeaseTables
 
-from ..support.patience import ENDS_S
+from ..support.patience import TEST_CLOSE_TIMEOUT_S
 
 
 def test_a_warning_of_the_core_is_counted_once() -> None:
@@ -34,7 +34,7 @@ def test_large_change_is_saved_in_slices_and_survives_a_restart(
     monkeypatch.setattr(limits, "SAVE_SLICE_RECORDS", 5)
     calls: list[str] = []
     complete = threading.Event()
-    save, save_some = LeaseTables.save, LeaseTables.save_some
+    save, save_some = LeaseTables.save, LeaseTables.save_partial
 
     def spy_save(self: LeaseTables, state: Any) -> None:
         save(self, state)
@@ -52,6 +52,6 @@ def test_large_change_is_saved_in_slices_and_survives_a_restart(
         with lessor.connect(node.endpoints) as other:
             for number in range(20):
                 other.acquire(f"name {number}")
-        assert complete.wait(ENDS_S), "its end changes all of its claims at once"
+        assert complete.wait(TEST_CLOSE_TIMEOUT_S), "its end changes all of its claims at once"
     with lessor.embedded(tmp_path / "data") as node, lessor.connect(node.endpoints) as client:
         assert [view.token for view in client.leases()] == [token]

@@ -7,39 +7,39 @@ from typing import Any
 import pykka
 import pytest
 
-from lessor.actors.links import ACCEPTED_KINDS, WARNING_EVERY_S, LocalRef, NodeCounters
+from lessor.actors.links import ACCEPTED_TYPES, WARNING_INTERVAL_S, LocalRef, NodeCounters
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Address, Role, Send
-from lessor.core.endpoints import of_role
+from lessor.core.endpoints import for_role
 from lessor.core.paxos.rollback import RANDOM_RANGE
 from lessor.core.wire.codec import INT_MAX, dumps, encode, to_list
 from lessor.core.wire.messages import (
     Accept,
     Accepted,
-    Compare,
-    Comparison,
     Fetch,
     Fetched,
     FetchSnapshot,
     Greeting,
     Heartbeat,
-    HeartbeatAnswer,
-    JournalMark,
+    HeartbeatResponse,
+    InboundPositionQuery,
+    JournalPosition,
     LostJournal,
+    Nack,
+    PositionQuery,
     Prepare,
     PreVote,
-    PreVoteAnswer,
+    PreVoteResponse,
     Probe,
     Promise,
-    Refuse,
     SnapshotChunk,
     Tick,
 )
 from lessor.core.wire.requests import Busy
 from lessor.transport.headers import Header, encode_header
 from lessor.transport.packets import VERSION, Sender, decode_peer_packet, encode_peer_packet
-from lessor.transport.sockets import Socket, dealer, receive, router, send
+from lessor.transport.sockets import Socket, bind_router, connect_dealer, receive, send
 
 from ..support.waiting import until
 from ..support.wire_values import CLASSES, random_instance
@@ -50,17 +50,18 @@ GREETING = FetchSnapshot(PEER, 0, 0)
 # --- received messages -----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("role", ACCEPTED_KINDS)
+@pytest.mark.parametrize("role", ACCEPTED_TYPES)
 def test_each_role_gets_its_own_kinds_of_messages_in_order(node1: NodeLinks, role: Role) -> None:
-    assert {type(message) for message in PEER_MESSAGES[role]} == set(ACCEPTED_KINDS[role])
+    assert {type(message) for message in PEER_MESSAGES[role]} == set(ACCEPTED_TYPES[role])
     expected = [
-        Comparison(PEER, INCARNATIONS[PEER], 5) if type(sent) is Compare else sent for sent in PEER_MESSAGES[role]
+        InboundPositionQuery(PEER, INCARNATIONS[PEER], 5) if type(sent) is PositionQuery else sent
+        for sent in PEER_MESSAGES[role]
     ]
     assert node1.deliver_packet(role, *PEER_MESSAGES[role]) == expected
     assert node1.counts == {}
 
 
-@pytest.mark.parametrize("role", ACCEPTED_KINDS)
+@pytest.mark.parametrize("role", ACCEPTED_TYPES)
 def test_a_message_for_another_role_is_counted_and_dropped(node1: NodeLinks, role: Role) -> None:
     misplaced = [
         message
@@ -75,7 +76,7 @@ def test_a_message_for_another_role_is_counted_and_dropped(node1: NodeLinks, rol
 
 
 def test_only_the_accepted_kinds_of_a_role_get_through(node1: NodeLinks, chance: random.Random) -> None:  # P11
-    for role, kinds in ACCEPTED_KINDS.items():
+    for role, kinds in ACCEPTED_TYPES.items():
         unexpected = [
             random_instance(chance, cls) for cls in CLASSES.values() if cls not in kinds and cls is not LostJournal
         ]
@@ -87,13 +88,13 @@ def test_message_with_a_forged_author_is_counted_and_dropped(node1: NodeLinks) -
         Role.PROPOSER: (
             Heartbeat(Ballot(9, OTHER), 6),
             Heartbeat(Ballot(9, ME), 6),
-            HeartbeatAnswer(BALLOT, OTHER, 6),
+            HeartbeatResponse(BALLOT, OTHER, 6),
             PreVote(BALLOT, OTHER),
             PreVote(BALLOT, ME),
-            PreVoteAnswer(BALLOT, OTHER, True, BALLOT),
+            PreVoteResponse(BALLOT, OTHER, True, BALLOT),
             Promise(BALLOT, ME, 1, (), 0, 0),
             Promise(BALLOT, OTHER, 1, (), 0, 0),
-            Refuse(BALLOT, OTHER, BALLOT),
+            Nack(BALLOT, OTHER, BALLOT),
         ),
         Role.ACCEPTOR: (
             Prepare(Ballot(9, OTHER), 1),
@@ -143,11 +144,11 @@ def test_one_read_returns_at_most_one_packets_worth_of_messages(
     monkeypatch.setattr(limits, "PACKET_MESSAGES_MAX", 10)
     packets = [[encode_peer_packet(Sender(CLUSTER, PEER, INCARNATIONS[PEER]), [Fetch(PEER, 1)] * 6)]] * 20
     port = node1.ports[Role.ACCEPTOR]
-    sender_socket = dealer(node1.context, of_role(node1.endpoints[ME], Role.ACCEPTOR))
+    sender_socket = connect_dealer(node1.context, for_role(node1.endpoints[ME], Role.ACCEPTOR))
     for packet in packets:
-        until(lambda packet=packet: send(sender_socket, packet), "the connection", every=0.002)  # type: ignore[misc]
+        until(lambda packet=packet: send(sender_socket, packet), "the connection", interval=0.002)  # type: ignore[misc]
     batch_sizes: list[int] = []
-    read = node1.links.reader(port, Role.ACCEPTOR)
+    read = node1.links.make_reader(port, Role.ACCEPTOR)
 
     def has_read_all() -> bool:
         batch: list[Any] = []
@@ -155,7 +156,7 @@ def test_one_read_returns_at_most_one_packets_worth_of_messages(
         batch_sizes.append(len(batch))
         return sum(batch_sizes) == 120
 
-    until(has_read_all, "all that was sent", every=0.001)
+    until(has_read_all, "all that was sent", interval=0.001)
     assert max(batch_sizes) == 12, "whole packets, until it is enough"
 
 
@@ -196,12 +197,12 @@ def test_a_lost_journal_message_is_accepted_only_from_members(node1: NodeLinks) 
 def test_node_that_lost_its_journal_is_notified_and_ignored(node1: NodeLinks) -> None:
     """Without its journal, the node has forgotten its promises."""
     for role, messages in PEER_MESSAGES.items():
-        peer_port = router(node1.context, of_role(node1.endpoints[PEER], role))
+        peer_port = bind_router(node1.context, for_role(node1.endpoints[PEER], role))
         node1.links.connect(role)
         packets: list[list[bytes]] = []
 
         def has_response(role: Role = role, messages: tuple[Any, ...] = messages, port: Socket = peer_port) -> bool:
-            node1.links._told_lost_journal.clear()  # as if a second had passed
+            node1.links._lost_journal_sent_at.clear()  # as if a second had passed
             assert node1.deliver_packet(role, *messages, sender=Sender(CLUSTER, PEER, 99)) == []
             packets.extend(receive(port))  # noqa: B023 - called in the same iteration
             return bool(packets)  # noqa: B023
@@ -250,7 +251,7 @@ class Recorder:
 
 
 def test_messages_of_one_batch_are_sent_in_one_packet_for_each_role(node1: NodeLinks) -> None:
-    recorder = node1.links.locals[Role.LEARNER] = Recorder()
+    recorder = node1.links.local_roles[Role.LEARNER] = Recorder()
     ports = {node: listen(node1, node, Role.ACCEPTOR) for node in (PEER, OTHER)}
     accept, prepare = Accept(Ballot(9, ME), 1, b"entry", 0), Prepare(Ballot(9, ME), 1)
     node1.links.send_all(
@@ -263,7 +264,7 @@ def test_messages_of_one_batch_are_sent_in_one_packet_for_each_role(node1: NodeL
     )
     assert recorder.received == ["here"]
     for node, expected in ((PEER, [prepare, accept]), (OTHER, [accept])):
-        [frames] = until(lambda node=node: receive(ports[node]), "the packet", every=0.002)  # type: ignore[misc]
+        [frames] = until(lambda node=node: receive(ports[node]), "the packet", interval=0.002)  # type: ignore[misc]
         assert decode_peer_packet(frames[-1]) == (Sender(CLUSTER, ME, 11), expected)
     assert node1.links.counters.counts["packets_sent"] == 2
 
@@ -280,7 +281,7 @@ def test_messages_that_exceed_one_packet_are_sent_in_several(node1: NodeLinks) -
             received.extend(decode_peer_packet(frames[-1])[1])
         return len(received) == len(accepts)
 
-    until(has_all, "the packets", every=0.002)
+    until(has_all, "the packets", interval=0.002)
     assert received == accepts
 
 
@@ -340,7 +341,7 @@ def test_a_warning_is_counted_each_time_and_logged_at_intervals(
         "packets_malformed: what it was",
         "packets_foreign: who it was",
     ]
-    now[0] += WARNING_EVERY_S
+    now[0] += WARNING_INTERVAL_S
     counters.warn("packets_malformed", "what it is now")
     assert caplog.records[-1].getMessage() == "packets_malformed: what it is now"
 
@@ -370,18 +371,18 @@ def test_packets_of_a_cluster_with_the_same_name_and_another_identity_are_ignore
 
 def test_messages_from_an_earlier_boot_are_dropped_except_position_queries(node1: NodeLinks) -> None:  # P1
     def deliver(boot: int, *messages: Any) -> list[Any]:
-        header = encode_header(Header(0, JournalMark(boot * RANDOM_RANGE, 9)))
+        header = encode_header(Header(0, JournalPosition(boot * RANDOM_RANGE, 9)))
         return node1.deliver(
             Role.ACCEPTOR, [header, encode_peer_packet(Sender(CLUSTER, PEER, INCARNATIONS[PEER]), messages)]
         )
 
-    fetch, compare = Fetch(PEER, 3), Compare(PEER, 5)
+    fetch, compare = Fetch(PEER, 3), PositionQuery(PEER, 5)
     assert deliver(6, fetch) == [fetch]
-    assert deliver(5, fetch, compare) == [Comparison(PEER, INCARNATIONS[PEER], 5)]
+    assert deliver(5, fetch, compare) == [InboundPositionQuery(PEER, INCARNATIONS[PEER], 5)]
     assert deliver(7, fetch) == [fetch]
-    assert node1.links.headers.of((PEER, INCARNATIONS[PEER])) == (
-        JournalMark(6 * RANDOM_RANGE, 9),
-        JournalMark(7 * RANDOM_RANGE, 9),
+    assert node1.links.headers.positions((PEER, INCARNATIONS[PEER])) == (
+        JournalPosition(6 * RANDOM_RANGE, 9),
+        JournalPosition(7 * RANDOM_RANGE, 9),
     )
     assert node1.counts == {}
 
@@ -390,9 +391,9 @@ def test_packet_from_an_earlier_boot_does_not_mark_the_peer_as_seen(
     node1: NodeLinks, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     calls: list[bool] = []
-    monkeypatch.setattr(node1.links.peers, "heard", lambda _, *, current=True: calls.append(current))
+    monkeypatch.setattr(node1.links.peers, "on_packet", lambda _, *, current=True: calls.append(current))
     for boot in (6, 5):
-        header = encode_header(Header(0, JournalMark(boot * RANDOM_RANGE, 9)))
+        header = encode_header(Header(0, JournalPosition(boot * RANDOM_RANGE, 9)))
         node1.deliver(Role.ACCEPTOR, [header, encode_peer_packet(Sender(CLUSTER, PEER, INCARNATIONS[PEER]), [])])
     assert calls.count(False) == 1
 

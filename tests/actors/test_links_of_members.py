@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from lessor.actors.links import FORMER_S
+from lessor.actors.links import STALE_ROUTE_S
 from lessor.core.ballot import Ballot
-from lessor.core.effects import Address, Direct, Role, Send
+from lessor.core.effects import Address, DirectAddress, Role, Send
 from lessor.core.paxos.admission import JOINING
 from lessor.core.wire.entries import Voter
 from lessor.core.wire.messages import Accepted, FetchSnapshot, Heartbeat, Membership, SnapshotChunk
@@ -27,7 +27,7 @@ def admit(node1: NodeLinks, *voters: Voter) -> None:
 
 
 def receive_messages(port: Socket) -> list[object]:
-    [frames] = until(lambda: receive(port), "a packet", every=0.002)
+    [frames] = until(lambda: receive(port), "a packet", interval=0.002)
     return decode_peer_packet(frames[-1])[1]
 
 
@@ -41,8 +41,8 @@ def test_removed_members_are_notified_before_their_connections_close(
     admit(node1, Voter(PEER, node1.endpoints[PEER]))
     node1.links.send_all([Send(Address(node, Role.PROPOSER), HEARTBEAT) for node in (PEER, OTHER)])
     assert [receive_messages(port) for port in ports.values()] == [[HEARTBEAT], [HEARTBEAT]]
-    now[0] += FORMER_S
-    node1.links.follow()
+    now[0] += STALE_ROUTE_S
+    node1.links.maintain_connections()
     assert former.socket.closed
     assert node1.remote(PEER, Role.PROPOSER) is current
     assert set(node1.links.routes) == {PEER}
@@ -51,7 +51,7 @@ def test_removed_members_are_notified_before_their_connections_close(
 def test_message_is_sent_to_both_the_stored_and_the_configured_address(node1: NodeLinks) -> None:
     configured, stored = (listen(node1, node, Role.PROPOSER) for node in (PEER, OTHER))
     admit(node1, Voter(PEER, node1.endpoints[OTHER]))
-    node1.links.send_all([Send(Direct(node1.endpoints[OTHER], Role.PROPOSER), Heartbeat(Ballot(8, ME), 0))])
+    node1.links.send_all([Send(DirectAddress(node1.endpoints[OTHER], Role.PROPOSER), Heartbeat(Ballot(8, ME), 0))])
     assert receive_messages(stored) == [Heartbeat(Ballot(8, ME), 0)]
     node1.links.send_all([Send(Address(PEER, Role.PROPOSER), HEARTBEAT)])
     assert receive_messages(stored) == receive_messages(configured) == [HEARTBEAT]
@@ -63,8 +63,8 @@ def test_joining_node_hides_its_incarnation_until_a_member_contacts_it(node1: No
     port = listen(node1, PEER, Role.LEARNER)
 
     def advertised_incarnation() -> int:
-        until(lambda: PEER in node1.links.send_hello(Role.LEARNER), "the connection", every=0.002)
-        frames = until(lambda: receive(port), "a hello", every=0.002)[-1]
+        until(lambda: PEER in node1.links.send_hello(Role.LEARNER), "the connection", interval=0.002)
+        frames = until(lambda: receive(port), "a hello", interval=0.002)[-1]
         return decode_peer_packet(frames[-1])[0].incarnation
 
     assert advertised_incarnation() == 0

@@ -10,7 +10,7 @@ from lessor.actors import loop as loop_module
 from lessor.actors.inbox import Inbox, TurnEnded
 from lessor.actors.loop import Loop
 from lessor.transport.clock import now_ms
-from lessor.transport.sockets import dealer, receive, router, send
+from lessor.transport.sockets import bind_router, connect_dealer, receive, send
 
 from ..support.sockets import HOST, free_port, make_context
 from ..support.waiting import until
@@ -94,7 +94,7 @@ def test_messages_of_several_threads_are_neither_lost_nor_reordered(actors):
 
 
 def test_no_wake_up_is_missed_while_the_loop_keeps_changing_threads(actors, monkeypatch):
-    monkeypatch.setattr(loop_module, "WATCH_S", 0.0001)
+    monkeypatch.setattr(loop_module, "WATCHDOG_INTERVAL_S", 0.0001)
     stall = threading.Event().wait
     for number in range(600):
         first, second = actors[number % 3], actors[(number + 1) % 3]
@@ -131,7 +131,7 @@ def test_slow_actor_runs_on_a_separate_thread(actors):
 def test_packets_that_arrive_while_a_turn_hangs_are_read_afterwards(actors):
     actor, unblock, endpoint = actors[0], threading.Event(), f"tcp://{HOST}:{free_port()}"
     with make_context() as context:
-        port, sender_socket = router(context, endpoint), dealer(context, endpoint)
+        port, sender_socket = bind_router(context, endpoint), connect_dealer(context, endpoint)
         actor.call(
             lambda: actor.inbox.read_from(port, lambda batch: batch.extend(frames[-1] for frames in receive(port)))
         )
@@ -155,7 +155,7 @@ def test_loop_resumes_after_a_long_turn_if_no_thread_can_start(actors, monkeypat
         refused.set()
         raise RuntimeError("can't start new thread")
 
-    monkeypatch.setattr(loop_module, "_start", refuse)
+    monkeypatch.setattr(loop_module, "_start_thread", refuse)
     actors[1].inbox.slow = True
     assert actors[0].call(lambda: refused.wait(60))
     assert actors[1].call(lambda: "served") == "served"

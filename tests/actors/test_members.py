@@ -4,8 +4,8 @@ from collections.abc import Callable
 
 import lessor
 from lessor.actors.node import Node, NodeConfig
-from lessor.client.status import ask_status, change_member
-from lessor.core.wire.requests import Change, ChangeMember, StatusAnswer
+from lessor.client.status import change_member, query_status
+from lessor.core.wire.requests import ChangeKind, ChangeMember, StatusResponse
 
 from ..support.elections import leading_ballot
 from ..support.sockets import free_endpoints
@@ -13,9 +13,9 @@ from ..support.waiting import until
 from .conftest import Nodes
 
 
-def fetch_status(endpoint: str) -> StatusAnswer:
+def fetch_status(endpoint: str) -> StatusResponse:
     """Return a node's status in the current wire format."""
-    response = ask_status([endpoint], 20).nodes[0].answer
+    response = query_status([endpoint], 20).nodes[0].response
     assert response is not None
     return response
 
@@ -28,19 +28,19 @@ def newest_epoch(nodes: Nodes) -> int:
 def request_change(nodes: Nodes, request: ChangeMember) -> str:
     """Request a change from the leader; return the reason for refusal, or "" if it is accepted."""
 
-    def try_request() -> StatusAnswer | None:
+    def try_request() -> StatusResponse | None:
         """Return None if the node is no longer the leader."""
-        leader = ask_status([nodes.endpoints[node] for node in nodes.running], 60).leader
+        leader = query_status([nodes.endpoints[node] for node in nodes.running], 60).leader
         if leader not in nodes.running:
             return None
         result = change_member(nodes.endpoints[leader], request, 60)
-        assert result.answer is not None, result.error
-        return result.answer if result.answer.leader == result.answer.node else None
+        assert result.response is not None, result.error
+        return result.response if result.response.leader == result.response.node else None
 
     return until(try_request, "the leader answers").refusal
 
 
-def change(nodes: Nodes, kind: Change, node: int, endpoint: str = "", incarnation: int = 0) -> bool:
+def change(nodes: Nodes, kind: ChangeKind, node: int, endpoint: str = "", incarnation: int = 0) -> bool:
     """Retry a change until it takes effect. Return False if it is refused because the node is the leader.
 
     A new leader has not yet heard from its peers, and an election may discard a change that was accepted.
@@ -68,7 +68,7 @@ def test_node_with_an_empty_disk_replaces_a_lost_one(nodes: Callable[[int], Node
         new = NodeConfig(lost, cluster.endpoints, cluster.root / "new", joins=True)
         cluster.running[lost] = Node(new).start()
         incarnation = fetch_status(cluster.endpoints[lost]).joined_as
-        assert change(cluster, Change.REPLACE, lost, cluster.endpoints[lost], incarnation)
+        assert change(cluster, ChangeKind.REPLACE, lost, cluster.endpoints[lost], incarnation)
         until(lambda: fetch_status(cluster.endpoints[lost]).epoch == 1, "the new node knows that it is a member")
         cluster.stop(next(node for node in cluster.endpoints if node not in (leader, lost)))
         assert lease.state is lessor.LeaseState.HELD
@@ -88,7 +88,7 @@ def test_the_old_disk_of_a_replaced_node_is_ignored(nodes: Callable[[int], Nodes
     lost, other = (node for node in cluster.endpoints if node != leader)
     cluster.stop(lost)
     cluster.running[lost] = Node(NodeConfig(lost, cluster.endpoints, cluster.root / "new", joins=True)).start()
-    assert change(cluster, Change.REPLACE, lost, "", fetch_status(cluster.endpoints[lost]).joined_as)
+    assert change(cluster, ChangeKind.REPLACE, lost, "", fetch_status(cluster.endpoints[lost]).joined_as)
     until(lambda: fetch_status(cluster.endpoints[lost]).epoch == 1, "the new node knows that it is a member")
     cluster.stop(lost, other)
     cluster.start(lost)  # on its old directory
@@ -114,16 +114,18 @@ def test_a_node_joins_and_another_leaves(nodes: Callable[[int], Nodes]) -> None:
             NodeConfig(4, cluster.endpoints | {4: endpoint}, cluster.root / "node4", joins=True)
         ).start() as new_node:
             incarnation = fetch_status(endpoint).joined_as
-            assert change(cluster, Change.ADD, 4, endpoint, incarnation)
+            assert change(cluster, ChangeKind.ADD, 4, endpoint, incarnation)
             until(lambda: fetch_status(endpoint).epoch == 1, "the new node knows that it is a member")
             cluster.endpoints[4], cluster.running[4] = endpoint, new_node  # it may be elected, too
             ballot = leading_ballot(cluster.endpoints.values())
-            reason = request_change(cluster, ChangeMember(1, Change.REMOVE, ballot.node, "", 0, newest_epoch(cluster)))
+            reason = request_change(
+                cluster, ChangeMember(1, ChangeKind.REMOVE, ballot.node, "", 0, newest_epoch(cluster))
+            )
             if leading_ballot(cluster.endpoints.values()) != ballot:
                 return False
             assert "leads" in reason
             removed = next(node for node in cluster.endpoints if node != ballot.node)
-            if not change(cluster, Change.REMOVE, removed):
+            if not change(cluster, ChangeKind.REMOVE, removed):
                 return False
             until(lambda: fetch_status(endpoint).epoch == 2, "the second change")
             assert removed not in [member.node for member in fetch_status(endpoint).members]

@@ -17,12 +17,12 @@ from lessor.actors.monitoring.monitor import Monitor
 from lessor.actors.node import Node
 from lessor.core import limits
 from lessor.core.diagnostics import capacity
-from lessor.core.diagnostics.health import BUSY_AFTER, DEAD_AFTER
+from lessor.core.diagnostics.health import LIVENESS_TIMEOUT_S, READINESS_TIMEOUT_S
 from lessor.core.wire.commands import Describe
 from lessor.core.wire.requests import Busy, Request
 
 from ..support.project import ROOT
-from ..support.sockets import Asker, make_context
+from ..support.sockets import RawClient, make_context
 from ..support.waiting import until
 from .conftest import Nodes
 
@@ -55,7 +55,7 @@ def ready_node(nodes: ClusterFactory) -> tuple[Node, Monitor]:
     """A node that is ready, and its monitor."""
     node = nodes(1).start()
     monitor = Monitor(node)
-    monitor.look()
+    monitor.poll()
     until(lambda: get_page(monitor, "ready")[0] == 200, "the node to be ready")
     return node, monitor
 
@@ -68,7 +68,7 @@ def test_a_node_is_alive_before_it_starts_and_ready_once_it_follows_a_leader(nod
     assert get_page(monitor, "ready")[0] == 503
     assert get_page(monitor, "ready")[1].startswith("not ready: node 1 is starting; ")
     assert get_page(monitor, "metrics") == (503, "the node is starting\n")
-    monitor.look()
+    monitor.poll()
     until(lambda: "no leader is known" in get_page(monitor, "ready")[1], "the node to miss a leader")
     before = samples(monitor)
     assert before['lessor_condition{name="no_majority"}'] == 1
@@ -84,11 +84,11 @@ def test_a_node_is_alive_before_it_starts_and_ready_once_it_follows_a_leader(nod
 def test_a_hanging_role_is_reported_by_name(ready_node: tuple[Node, Monitor], monkeypatch: pytest.MonkeyPatch) -> None:
     _, monitor = ready_node
     monkeypatch.setattr(ExpiryTimerShell, "report_to", lambda self, reader: None)
-    for _ in range(DEAD_AFTER + 1):
-        monitor.look()
+    for _ in range(LIVENESS_TIMEOUT_S + 1):
+        monitor.poll()
     assert "the expiry timer of node 1 has not responded for " in get_page(monitor, "live")[1]
     assert get_page(monitor, "live")[0] == get_page(monitor, "ready")[0] == 503
-    assert BUSY_AFTER < DEAD_AFTER
+    assert READINESS_TIMEOUT_S < LIVENESS_TIMEOUT_S
 
 
 def test_documented_metrics_match_those_served(ready_node: tuple[Node, Monitor]) -> None:
@@ -105,10 +105,10 @@ def test_every_metric_changes_with_use(ready_node: tuple[Node, Monitor], monkeyp
     series = samples(monitor).keys()
     for name in (*GAUGES, *COUNTERS, *REFUSED):
         node.counters.count(name)
-    monkeypatch.setattr(capacity, "STATE_SHARE", -1)  # a condition that leaves the node ready
-    with make_context() as context, Asker(context, node.endpoints) as raw_client, monkeypatch.context() as patched:
+    monkeypatch.setattr(capacity, "STATE_WARNING_RATIO", -1)  # a condition that leaves the node ready
+    with make_context() as context, RawClient(context, node.endpoints) as raw_client, monkeypatch.context() as patched:
         patched.setattr(limits, "GATEWAY_IN_FLIGHT_MAX", 0)
-        assert isinstance(raw_client.ask(Request(0, 1, 1, Describe("default", ("x",)))), Busy)
+        assert isinstance(raw_client.request(Request(0, 1, 1, Describe("default", ("x",)))), Busy)
 
     def zero_metrics() -> list[str]:
         totals: Counter[str] = Counter()

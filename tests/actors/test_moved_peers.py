@@ -6,13 +6,13 @@ from dataclasses import dataclass, field
 import pytest
 import zmq
 
-from lessor.actors.links import FOLLOW_LOST_MS, FOLLOW_MS, Links
+from lessor.actors.links import MAINTENANCE_DISCONNECTED_MS, MAINTENANCE_MS, Links
 from lessor.core.effects import Role
-from lessor.core.endpoints import of_role
+from lessor.core.endpoints import for_role
 from lessor.transport import resolver
-from lessor.transport.sockets import Context, Socket, receive, router
+from lessor.transport.sockets import Context, Socket, bind_router, receive
 
-from ..support.sockets import encrypted, free_endpoints, make_context
+from ..support.sockets import bind_encrypted, free_endpoints, make_context
 from ..support.waiting import until
 from .node_links import make_links
 
@@ -29,10 +29,10 @@ class MovingPeer:
     records: dict[str, list[str]] = field(default_factory=dict)
 
     def listen(self, address: str, role: Role) -> Socket:
-        return router(self.context, of_role(f"tcp://{address}:{self.base_port}", role))
+        return bind_router(self.context, for_role(f"tcp://{address}:{self.base_port}", role))
 
     def reach(self, port: Socket, role: Role) -> None:
-        until(lambda: self.links.send_hello(role) and receive(port), "the peer", every=0.002)
+        until(lambda: self.links.send_hello(role) and receive(port), "the peer", interval=0.002)
 
 
 @pytest.fixture
@@ -43,7 +43,7 @@ def peer(monkeypatch: pytest.MonkeyPatch) -> Iterator[MovingPeer]:
         endpoints[2] = f"tcp://{PEER}:{base_port}"
         links = make_links(context, endpoints, [])
         peer = MovingPeer(context, links, base_port)
-        monkeypatch.setattr(resolver, "addresses_of", lambda name: peer.records.get(name, []))
+        monkeypatch.setattr(resolver, "resolve_host", lambda name: peer.records.get(name, []))
         monkeypatch.setattr(resolver, "_hosts", {})
         yield peer
 
@@ -55,19 +55,21 @@ def test_a_peer_is_found_again_after_another_node_has_taken_its_address(peer: Mo
     peer.reach(old_port, Role.ACCEPTOR)
     peer.records.clear()  # the container has exited
     old_port.close()
-    until(lambda: not peer.links.send_hello(Role.ACCEPTOR), "the end of the connection", every=0)
+    until(lambda: not peer.links.send_hello(Role.ACCEPTOR), "the end of the connection", interval=0)
     peer.reach(peer.listen("127.0.0.2", Role.ACCEPTOR), Role.ACCEPTOR)  # the other node
     peer.records[PEER] = ["127.0.0.3"]
     peer.reach(peer.listen("127.0.0.3", Role.ACCEPTOR), Role.ACCEPTOR)
 
 
 def test_peer_is_found_despite_stale_dns_responses(peer: MovingPeer, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(resolver, "DOUBT_S", 0.0)
+    monkeypatch.setattr(resolver, "REVALIDATE_S", 0.0)
     peer.records[PEER] = ["127.0.0.2"]
     peer.reach(peer.listen("127.0.0.2", Role.ACCEPTOR), Role.ACCEPTOR)
-    host = resolver.host(PEER)
-    begun = host.begun
-    until(lambda: peer.links.follow() and host.found_by > begun + 1, "the old answer", every=0.002)
+    host = resolver.get_host(PEER)
+    begun = host.lookups_started
+    until(
+        lambda: peer.links.maintain_connections() and host.cached_sequence > begun + 1, "the old answer", interval=0.002
+    )
     peer.records[PEER] = ["127.0.0.3"]
     peer.reach(peer.listen("127.0.0.3", Role.ACCEPTOR), Role.ACCEPTOR)
 
@@ -78,23 +80,27 @@ def test_idle_link_follows_a_peer_to_its_new_address(peer: MovingPeer) -> None:
     for address in ("127.0.0.2", "127.0.0.3"):
         peer.records[PEER] = [address]
         port = peer.listen(address, Role.LEARNER)
-        until(lambda: peer.links.follow() == FOLLOW_MS, "the connection", every=0.002)
+        until(lambda: peer.links.maintain_connections() == MAINTENANCE_MS, "the connection", interval=0.002)
         peer.reach(port, Role.LEARNER)
         port.close()
-        until(lambda: peer.links.follow() == FOLLOW_LOST_MS, "the end of the connection", every=0.002)
+        until(
+            lambda: peer.links.maintain_connections() == MAINTENANCE_DISCONNECTED_MS,
+            "the end of the connection",
+            interval=0.002,
+        )
 
 
 def test_a_peer_that_refused_this_node_is_reached_later() -> None:
     """For example, one started with keys by mistake. ZeroMQ does not retry such a connection."""
     endpoints = free_endpoints(2)
-    endpoint = of_role(endpoints[2], Role.LEARNER)
+    endpoint = for_role(endpoints[2], Role.LEARNER)
     with make_context() as context:
         links = make_links(context, endpoints, [])
         with make_context() as peer_context:
-            encrypted(peer_context.socket(zmq.ROUTER), endpoint)
+            bind_encrypted(peer_context.socket(zmq.ROUTER), endpoint)
             links.connect(Role.LEARNER)
-            handshakes = links.remote(endpoints[2], Role.LEARNER).socket.handshakes
-            until(lambda: links.follow() and handshakes.refusal, "the refusal")
-        port = router(context, endpoint)
-        until(lambda: links.follow() and links.send_hello(Role.LEARNER) and receive(port), "the peer")
+            handshakes = links.get_remote(endpoints[2], Role.LEARNER).socket.handshakes
+            until(lambda: links.maintain_connections() and handshakes.refusal, "the refusal")
+        port = bind_router(context, endpoint)
+        until(lambda: links.maintain_connections() and links.send_hello(Role.LEARNER) and receive(port), "the peer")
         links.close()

@@ -19,7 +19,7 @@ from lessor.actors.expiry_timer import ExpiryTimerShell
 from lessor.actors.node import Node, NodeConfig
 from lessor.core import limits
 from lessor.core.effects import Role
-from lessor.core.endpoints import of_role, parse
+from lessor.core.endpoints import for_role, parse
 from lessor.core.errors import BadRequest, Corrupt, ForeignDatabase
 from lessor.core.paxos.proposer import Stage
 from lessor.core.wire.commands import Describe
@@ -29,7 +29,7 @@ from lessor.transport.feed import FeedSubscriber
 from lessor.transport.ports import AddressInUse
 
 from ..support.shortages import refuse_thread
-from ..support.sockets import HOST, Asker, counter, free_endpoints, free_port, is_free, make_context, status_of
+from ..support.sockets import HOST, RawClient, counter, fetch_status, free_endpoints, free_port, is_free, make_context
 from ..support.waiting import until
 from .conftest import Nodes
 
@@ -59,7 +59,7 @@ def lock_once(endpoints: str, name: str = "job") -> int:
 
 def settled_slot(cluster: Nodes) -> int:
     """Return the slot that all running nodes have applied; 0 while they differ or a session is still open."""
-    statuses = [status_of(cluster.endpoints[node]) for node in cluster.running]
+    statuses = [fetch_status(cluster.endpoints[node]) for node in cluster.running]
     idle = all(status.revision and not status.sessions and not status.held for status in statuses)
     in_sync = len({(status.applied_upto, status.revision, status.clock_ms) for status in statuses}) == 1
     return statuses[0].applied_upto if idle and in_sync else 0
@@ -129,7 +129,7 @@ def test_a_lease_survives_a_restart_of_the_only_node(nodes: ClusterFactory) -> N
 def test_a_node_publishes_its_events_at_its_fifth_port(nodes: ClusterFactory) -> None:
     node = nodes(1).start()
     with make_context() as context:
-        feed = FeedSubscriber(context, of_role(node.endpoints, Role.FEED), namespace="default", path=("job",))
+        feed = FeedSubscriber(context, for_role(node.endpoints, Role.FEED), namespace="default", path=("job",))
 
         kinds: set[str] = set()
 
@@ -249,9 +249,9 @@ def test_failing_role_stops_the_node_and_releases_its_directory(
     failures: list[tuple[str, BaseException]] = []
     node = Node(cluster.config(1), on_fatal=lambda role, error: failures.append((role, error))).start()
     token = lock_once(node.endpoints)
-    with monkeypatch.context() as broken, make_context() as context, Asker(context, node.endpoints) as raw_client:
+    with monkeypatch.context() as broken, make_context() as context, RawClient(context, node.endpoints) as raw_client:
         break_commits(broken)
-        raw_client.say(Request(0, 1, 1, Describe("default", ("job",))))
+        raw_client.send(Request(0, 1, 1, Describe("default", ("job",))))
         failure = node.wait(60)
     assert failure is not None
     assert failure[0] == "acceptor"
@@ -333,7 +333,7 @@ def test_a_leader_that_is_stopped_hands_over_first(nodes: ClusterFactory) -> Non
         """Return the leader and its proposer, None if another node has been elected meanwhile."""
         leader = cluster.leader()
         proposers: list[Any] = []
-        cluster.running[leader].ask_for_report(Role.PROPOSER, proposers.append)
+        cluster.running[leader].request_report(Role.PROPOSER, proposers.append)
         until(lambda: proposers, "the proposer to answer")
         return (leader, proposers[0]) if proposers[0].core.stage is Stage.LEADER else None
 
@@ -377,7 +377,9 @@ def test_a_node_that_lost_its_journal_cannot_vote_and_stops_with_the_reason(
         cluster.start(lost)  # as a supervisor would
 
     assert not [line for line in caplog.messages if " leads under " in line], "its vote was counted"
-    until(lambda: counter(status_of(cluster.endpoints[witness]), "packets_of_strangers"), "the stranger to be counted")
+    until(
+        lambda: counter(fetch_status(cluster.endpoints[witness]), "packets_of_strangers"), "the stranger to be counted"
+    )
     cluster.start(absent)
     assert lock_once(cluster.connect_to) > token
 

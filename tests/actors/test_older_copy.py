@@ -7,7 +7,7 @@ import pytest
 
 from lessor.core.errors import ForeignDatabase
 
-from ..support.sockets import status_of
+from ..support.sockets import fetch_status
 from ..support.waiting import until
 from .conftest import Nodes
 from .test_node import lock_once, wait_ports_released
@@ -18,7 +18,8 @@ ClusterFactory = Callable[[int], Nodes]
 def is_initialized(cluster: Nodes) -> Callable[[], bool]:
     """Return a predicate: every running node knows its cluster ID and tracks its journal position."""
     return lambda: all(
-        node._headers.journal().life and node._headers.admission.cluster for node in cluster.running.values()
+        node._headers.get_journal_position().boot and node._headers.admission.cluster
+        for node in cluster.running.values()
     )
 
 
@@ -36,7 +37,7 @@ def test_a_node_whose_directory_was_restored_from_an_older_copy_stops_with_the_r
     cluster.start(follower)
     token = lock_once(cluster.connect_to)
     until(
-        lambda: len({status_of(cluster.endpoints[node]).applied_upto for node in cluster.running}) == 1,
+        lambda: len({fetch_status(cluster.endpoints[node]).applied_upto for node in cluster.running}) == 1,
         "the follower to have voted",
     )
     cluster.stop(follower)

@@ -9,7 +9,7 @@ import pytest
 
 from lessor.actors import peers as actors_peers
 from lessor.actors.node import Node
-from lessor.actors.peers import REPEAT_MS, REPEAT_MS_MAX, SILENCE_MS, Peers
+from lessor.actors.peers import REPEAT_MS, REPEAT_MS_MAX, SILENCE_MS, PeerHealth
 
 from ..support.waiting import until
 from .conftest import Nodes
@@ -17,24 +17,26 @@ from .conftest import Nodes
 ENDPOINTS = {1: "tcp://h1:7411", 2: "tcp://h2:7411", 3: "tcp://h3:7411"}
 
 
-def run_checks(peers: Peers, seconds: int, *, seen: set[int], connected: set[int], start: int = 0) -> dict[int, str]:
+def run_checks(
+    peers: PeerHealth, seconds: int, *, seen: set[int], connected: set[int], start: int = 0
+) -> dict[int, str]:
     """Run one check per second for `seconds`, and return the log lines keyed by second."""
     lines = {}
     for second in range(start, start + seconds):
         for peer in seen:
-            peers.heard(peer)
+            peers.on_packet(peer)
         for line in peers.check(second * 1000, connected):
             lines[second] = line
     return lines
 
 
 def test_responsive_peers_are_not_logged() -> None:
-    assert run_checks(Peers(1, ENDPOINTS), 3_600, seen={2, 3}, connected={2, 3}) == {}
-    assert run_checks(Peers(1, {1: ENDPOINTS[1]}), 3_600, seen=set(), connected=set()) == {}
+    assert run_checks(PeerHealth(1, ENDPOINTS), 3_600, seen={2, 3}, connected={2, 3}) == {}
+    assert run_checks(PeerHealth(1, {1: ENDPOINTS[1]}), 3_600, seen=set(), connected=set()) == {}
 
 
 def test_an_unreachable_peer_is_logged_with_its_endpoint_at_growing_intervals() -> None:
-    lines = run_checks(Peers(1, ENDPOINTS), 7_200, seen={3}, connected={3})
+    lines = run_checks(PeerHealth(1, ENDPOINTS), 7_200, seen={3}, connected={3})
     assert lines[5].startswith("node 2 could not be reached at tcp://h2:7411 for 5 s: is it running")
     times = list(lines)
     gaps = [later - earlier for earlier, later in pairwise(times)]
@@ -45,26 +47,26 @@ def test_an_unreachable_peer_is_logged_with_its_endpoint_at_growing_intervals() 
 
 def test_connected_but_unresponsive_peer_is_logged_with_a_likely_cause() -> None:
     """Its --cluster has the wrong endpoint for this node, so it is reachable but sends nothing here."""
-    lines = run_checks(Peers(1, ENDPOINTS), 20, seen={3}, connected={2, 3})
+    lines = run_checks(PeerHealth(1, ENDPOINTS), 20, seen={3}, connected={2, 3})
     assert list(lines) == [5]
     assert "does its --cluster say that this node is at tcp://h1:7411?" in lines[5]
 
 
 def test_peer_that_also_ran_from_a_copy_is_logged_and_not_counted_as_seen() -> None:
-    peers = Peers(1, ENDPOINTS)
+    peers = PeerHealth(1, ENDPOINTS)
     lines = []
     for second in range(10):
-        peers.heard(2, current=False)
-        peers.heard(3)
+        peers.on_packet(2, current=False)
+        peers.on_packet(3)
         lines += peers.check(second * 1000, {2, 3})
     assert len(lines) == 1
     assert "node 2 is ignored because another process has run from a copy of its data directory" in lines[0]
-    assert peers.heard_lately() == (3,)
+    assert peers.get_recently_seen() == (3,)
 
 
 def test_peer_that_sends_but_is_unreachable_is_logged() -> None:
     """The --cluster of this node has a wrong endpoint for that peer."""
-    lines = run_checks(Peers(1, ENDPOINTS), 20, seen={2, 3}, connected={3})
+    lines = run_checks(PeerHealth(1, ENDPOINTS), 20, seen={2, 3}, connected={3})
     assert lines == {
         5: "node 2 could not be reached at tcp://h2:7411 for 5 s, though its packets arrive: "
         "is its address in this node's --cluster right?"
@@ -72,7 +74,7 @@ def test_peer_that_sends_but_is_unreachable_is_logged() -> None:
 
 
 def test_the_return_of_a_peer_is_logged_once() -> None:
-    peers = Peers(1, ENDPOINTS)
+    peers = PeerHealth(1, ENDPOINTS)
     run_checks(peers, 200, seen={3}, connected={3})
     assert run_checks(peers, 100, seen={2, 3}, connected={2, 3}, start=200) == {200: "node 2 is responding again"}
     assert list(run_checks(peers, 50, seen={3}, connected={3}, start=300)) == [304, 334]
@@ -81,7 +83,7 @@ def test_the_return_of_a_peer_is_logged_once() -> None:
 @pytest.mark.parametrize(("seen", "connected"), [({2, 3}, {3}), ({3}, {2, 3})])
 def test_restarting_peer_is_not_reported_as_misconfigured(seen: set[int], connected: set[int]) -> None:
     """Its packets and the connection to it may stop, or resume, in different checks."""
-    peers = Peers(1, ENDPOINTS)
+    peers = PeerHealth(1, ENDPOINTS)
     lines = run_checks(peers, 3, seen={2, 3}, connected={2, 3})
     lines |= run_checks(peers, 1, seen=seen, connected=connected, start=3)
     lines |= run_checks(peers, 10, seen={3}, connected={3}, start=4)
@@ -93,7 +95,7 @@ def test_restarting_peer_is_not_reported_as_misconfigured(seen: set[int], connec
 
 
 def test_stalled_node_does_not_blame_its_peers() -> None:
-    peers = Peers(1, ENDPOINTS)
+    peers = PeerHealth(1, ENDPOINTS)
     assert peers.check(0, {2, 3}) == []
     assert peers.check(60_000, {2, 3}) == []
     assert peers.check(61_000, {2, 3}) == []
@@ -101,27 +103,29 @@ def test_stalled_node_does_not_blame_its_peers() -> None:
 
 def test_forged_packets_for_a_responsive_peer_do_not_flood_the_log() -> None:
     """P11. A valid greeting may sometimes come a little late."""
-    peers = Peers(1, {node: ENDPOINTS[node] for node in (1, 2)})
+    peers = PeerHealth(1, {node: ENDPOINTS[node] for node in (1, 2)})
     lines = []
     for second in range(60):
-        peers.foreign(2)
+        peers.on_foreign_packet(2)
         if second % 2:
-            peers.heard(2)
+            peers.on_packet(2)
         lines += peers.check(second * 1000, {2})
     assert lines == []
 
 
 def test_a_peer_of_another_cluster_is_logged_soon_and_not_for_each_packet() -> None:
-    peers = Peers(1, ENDPOINTS)
+    peers = PeerHealth(1, ENDPOINTS)
     assert peers.check(0, ()) == []
     lines = []
     for second in range(1, 31):
-        assert peers.foreign(2)
+        assert peers.on_foreign_packet(2)
         lines += [line for line in peers.check(second * 1000, {2}) if "node 2" in line]
     (line,) = lines
     assert line.startswith("node 2 is configured for another cluster and is ignored: its --cluster-name, or ")
     assert line.endswith("the node IDs in its --cluster (here 1, 2, 3), differ from this node's")
-    assert not peers.foreign(7), "it is no peer; to keep every number that is claimed would take room without bound"
+    assert not peers.on_foreign_packet(7), (
+        "it is no peer; to keep every number that is claimed would take room without bound"
+    )
 
 
 ClusterFactory = Callable[[int], Nodes]
@@ -160,10 +164,10 @@ def test_a_node_logs_which_peers_are_missing_and_when_they_return(
 
 
 def test_peer_counts_as_seen_for_a_few_seconds_after_its_last_packet() -> None:
-    peers = Peers(1, ENDPOINTS)
+    peers = PeerHealth(1, ENDPOINTS)
     run_checks(peers, 2, seen=set(), connected={2, 3})
-    assert peers.heard_lately() == ()
+    assert peers.get_recently_seen() == ()
     run_checks(peers, 1, seen={2}, connected={2, 3}, start=2)
-    assert peers.heard_lately() == (2,)
+    assert peers.get_recently_seen() == (2,)
     run_checks(peers, SILENCE_MS // 1000, seen={3}, connected={2, 3}, start=3)
-    assert peers.heard_lately() == (3,)
+    assert peers.get_recently_seen() == (3,)

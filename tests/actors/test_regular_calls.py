@@ -22,7 +22,7 @@ def test_every_role_with_peers_refreshes_its_links(
         callers.add(links)
         return 10
 
-    monkeypatch.setattr(Links, "follow", follow)
+    monkeypatch.setattr(Links, "maintain_connections", follow)
     nodes(1).start()
     until(lambda: len(callers) == 4, "all but the expiry timer")
 
@@ -31,7 +31,7 @@ def test_subscriptions_are_read_while_nothing_is_published(nodes: Callable[[int]
     """ZeroMQ retains a disconnected subscriber's subscriptions until they are read."""
     cluster = nodes(1)
     node = cluster.start()
-    with RawPeer(parse(cluster.endpoints[1])[1] + Role.FEED).greet(b"SUB") as reader:
+    with RawPeer(parse(cluster.endpoints[1])[1] + Role.FEED).handshake(b"SUB") as reader:
         reader.send(zmtp_frame(b"\x01topic"))
         until(lambda: node._feed._topics == {b"topic"}, "the subscription")
     until(lambda: not node._feed._topics, "the unsubscription")

@@ -10,13 +10,13 @@ import zmq
 
 import lessor
 from lessor.client.backup import fetch_state
-from lessor.client.status import ask_status, transfer_leadership
+from lessor.client.status import query_status, transfer_leadership
 from lessor.core.effects import Role
-from lessor.core.endpoints import of_role
-from lessor.transport.feed import FeedSubscriber, topic_of, topics_within
+from lessor.core.endpoints import for_role
+from lessor.transport.feed import FeedSubscriber, encode_topic, restrict_topic
 from lessor.transport.security.keys import Identity, read_client
 
-from ..cli.commands import Done, run_main
+from ..cli.commands import CliResult, run_main
 from ..support.keyed import Keyed, context_with, keyed
 from ..support.waiting import until
 
@@ -72,7 +72,7 @@ def test_a_key_without_rights_reads_and_changes_nothing(
         assert eve.sessions(all_namespaces=True) == []
         assert eve.events(since=0).events == ()
         refused = transfer_leadership(single.endpoints[1], 0, 60)
-        assert refused.answer is None
+        assert refused.response is None
         assert lease.held
     message = "eve at 127.0.0.1: the key of this client may not see 'default'"
     assert f"requests_not_allowed: {message}" in caplog.messages
@@ -86,14 +86,14 @@ def test_leader_transfer_and_backup_require_the_operate_right(
     monkeypatch.setenv("LESSOR_KEY", str(register_key(single, operator, "hal", "manage")))
     refused = transfer_leadership(single.endpoints[1], 0, 60)
     assert "may not operate the cluster" in refused.error
-    assert ask_status([single.endpoints[1]], 60).healthy
+    assert query_status([single.endpoints[1]], 60).healthy
     with lessor.connect(single.connect_to, request_timeout=60) as hal:
         with pytest.raises(lessor.NotAllowed, match="may not operate the cluster"):
             list(fetch_state(hal, [single.endpoints[1]], 60))
         operator.allow_key("hal", right="operate")
         assert list(fetch_state(hal, [single.endpoints[1]], 60))
     assert single.counted("requests_not_allowed")
-    assert transfer_leadership(single.endpoints[1], 0, 60).answer is not None
+    assert transfer_leadership(single.endpoints[1], 0, 60).response is not None
 
 
 def test_client_holds_and_sees_only_paths_covered_by_its_right(single: Keyed, operator: lessor.Client) -> None:
@@ -197,8 +197,10 @@ def test_the_command_sets_and_shows_quotas(
     monkeypatch.setenv("LESSOR_KEY", str(single.key("alice")))
     monkeypatch.setenv("LESSOR_ENDPOINTS", single.connect_to)
     register_key(single, operator, "ivy", "hold")
-    assert run_main(capfd, "keys", "allow", "ivy", "--claims", "5", "--requests", "70") == Done(0, "allowed: ivy\n", "")
-    assert run_main(capfd, "keys", "allow", "ivy", "--claims", "5") == Done(0, "unchanged: ivy\n", "")
+    assert run_main(capfd, "keys", "allow", "ivy", "--claims", "5", "--requests", "70") == CliResult(
+        0, "allowed: ivy\n", ""
+    )
+    assert run_main(capfd, "keys", "allow", "ivy", "--claims", "5") == CliResult(0, "unchanged: ivy\n", "")
     assert run_main(capfd, "keys", "allow", "ivy", "--sessions", "9999999999").err.startswith(
         "lessor keys allow: the sessions quota must be between 0 and"
     )
@@ -212,9 +214,9 @@ def test_the_command_sets_and_shows_quotas(
 
 
 def busy_count(single: Keyed) -> int:
-    (node,) = ask_status([single.endpoints[1]], 60).nodes
-    assert node.answer is not None
-    return {counter.name: counter.value for counter in node.answer.counters}["requests_busy"]
+    (node,) = query_status([single.endpoints[1]], 60).nodes
+    assert node.response is not None
+    return {counter.name: counter.value for counter in node.response.counters}["requests_busy"]
 
 
 def test_rate_limit_throttles_only_the_offending_client(
@@ -234,7 +236,7 @@ def test_rate_limit_throttles_only_the_offending_client(
 
 def test_feed_delivers_only_events_that_the_subscriber_may_see(single: Keyed, operator: lessor.Client) -> None:
     key = register_key(single, operator, "dora", "see", under="open")
-    feed = of_role(single.endpoints[1], Role.FEED)
+    feed = for_role(single.endpoints[1], Role.FEED)
     with context_with(key) as context, context_with(single.key("alice")) as admin_context:
         dora, alice = FeedSubscriber(context, feed), FeedSubscriber(admin_context, feed)
         snooper = FeedSubscriber(context, feed, namespace="default", path=("secret",))
@@ -283,12 +285,12 @@ def test_feed_delivers_only_events_that_the_subscriber_may_see(single: Keyed, op
 def test_stray_message_does_not_leak_another_readers_subscription(single: Keyed, operator: lessor.Client) -> None:
     """After such a message, ZeroMQ would apply the next subscription to the wrong reader."""
     key = register_key(single, operator, "eric", "see", under="open")
-    feed = of_role(single.endpoints[1], Role.FEED)
+    feed = for_role(single.endpoints[1], Role.FEED)
     with context_with(key) as context, context_with(single.key("alice")) as admin_context:
         snooper = context.socket(zmq.XSUB)
         credentials = read_client(key)
         snooper.curve_publickey, snooper.curve_secretkey = credentials.public, credentials.secret
-        snooper.curve_serverkey = credentials.services[0]
+        snooper.curve_serverkey = credentials.service_keys[0]
         snooper.connect(feed)
         snooper.send(b"\1")
         until(lambda: operator.acquire("open", timeout=0).release() or snooper.poll(20), "the first event")
@@ -316,16 +318,16 @@ def test_rights_survive_restarts_and_reach_every_node(tmp_path: Path) -> None:
             cluster.start(node)
             assert cluster.take(key=key)
         for endpoint in cluster.endpoints.values():
-            until(lambda endpoint=endpoint: ask_status([endpoint], 10, key).answers, "each node to know the key")
+            until(lambda endpoint=endpoint: query_status([endpoint], 10, key).responses, "each node to know the key")
 
 
 def test_a_wider_subscription_is_narrowed_to_the_rights() -> None:
     from lessor.core.wire.access import Grant, Right
 
     reader = Identity("x", (Grant(Right.SEE, "n", ("a",)), Grant(Right.SEE, "m", ())))
-    assert topics_within(b"", reader) == [topic_of("n", ("a",)), topic_of("m", ())]
-    assert topics_within(topic_of("n", ()), reader) == [topic_of("n", ("a",))]
-    assert topics_within(topic_of("n", ("a", "b")), reader) == [topic_of("n", ("a", "b"))]
-    assert topics_within(topic_of("n", ("ab",)), reader) == []
-    assert topics_within(b"", Identity("boss")) == [b""]
-    assert topics_within(b"", None) == []
+    assert restrict_topic(b"", reader) == [encode_topic("n", ("a",)), encode_topic("m", ())]
+    assert restrict_topic(encode_topic("n", ()), reader) == [encode_topic("n", ("a",))]
+    assert restrict_topic(encode_topic("n", ("a", "b")), reader) == [encode_topic("n", ("a", "b"))]
+    assert restrict_topic(encode_topic("n", ("ab",)), reader) == []
+    assert restrict_topic(b"", Identity("boss")) == [b""]
+    assert restrict_topic(b"", None) == []

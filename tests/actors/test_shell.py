@@ -112,7 +112,7 @@ class Harness:
     def start(self) -> "pykka.ActorRef[Any]":
         self.ref = FakeActor.start(self.supervisor, self.recorder)
         assert self.supervisor.wait_ready() == "what was found"
-        until(lambda: self.recorder.count("tick"), "the first tick", every=0.001)
+        until(lambda: self.recorder.count("tick"), "the first tick", interval=0.001)
         return self.ref
 
     def tell_batch(self, *messages: str) -> None:
@@ -167,7 +167,7 @@ def test_nothing_is_sent_before_its_writes_are_committed(harness: Harness) -> No
     assert committing.wait(60)
     assert harness.recorder.count("send") == 0
     proceed.set()
-    until(lambda: harness.recorder.count("send"), "the send", every=0.001)
+    until(lambda: harness.recorder.count("send"), "the send", interval=0.001)
     assert harness.recorder.select("commit", "committed", "send") == [
         ("commit", ["ws"]),
         ("committed", ["ws"]),
@@ -178,7 +178,7 @@ def test_nothing_is_sent_before_its_writes_are_committed(harness: Harness) -> No
 def test_a_batch_is_committed_once_and_then_its_messages_are_sent_in_order(harness: Harness) -> None:  # P2
     harness.start()
     harness.tell_batch("ws1", "s2", "w3", "ws4", "-")
-    until(lambda: harness.recorder.count("send"), "the sends", every=0.001)
+    until(lambda: harness.recorder.count("send"), "the sends", interval=0.001)
     assert harness.recorder.select("step", "commit", "send") == [
         ("step", "hold"),
         *[("step", message) for message in ("ws1", "s2", "w3", "ws4", "-")],
@@ -191,7 +191,7 @@ def test_under_load_every_message_is_sent_after_its_commit(harness: Harness) -> 
     ref = harness.start()
     for number in range(2_000):
         ref.tell(f"ws{number}")
-    until(lambda: sum(len(sent) for _, sent in harness.recorder.select("send")) == 2_000, "all sends", every=0.005)
+    until(lambda: sum(len(sent) for _, sent in harness.recorder.select("send")) == 2_000, "all sends", interval=0.005)
     durable: set[str] = set()
     sent: list[str] = []
     for kind, detail in harness.recorder.select("committed", "send"):
@@ -206,10 +206,10 @@ def test_under_load_every_message_is_sent_after_its_commit(harness: Harness) -> 
 def test_messages_without_writes_need_no_commit_and_writes_without_messages_are_committed(harness: Harness) -> None:
     ref = harness.start()
     ref.tell("s")
-    until(lambda: harness.recorder.count("send"), "the send", every=0.001)
+    until(lambda: harness.recorder.count("send"), "the send", interval=0.001)
     assert harness.recorder.count("commit") == 0
     ref.tell("w")
-    until(lambda: harness.recorder.count("commit"), "the commit", every=0.001)
+    until(lambda: harness.recorder.count("commit"), "the commit", interval=0.001)
     assert harness.recorder.count("send") == 1
 
 
@@ -229,9 +229,9 @@ def test_a_failure_anywhere_ends_the_role_and_is_reported_once(harness: Harness,
     error = FullDisk("no space left on device")
     harness.recorder.hooks[failing_step] = fail(error)
     ref.tell("ws")
-    until(lambda: harness.fatal, "the failure to be reported", every=0.001)
+    until(lambda: harness.fatal, "the failure to be reported", interval=0.001)
     assert harness.fatal == [("fake", error)]
-    until(lambda: harness.recorder.count("links closed"), "the role to close", every=0.001)
+    until(lambda: harness.recorder.count("links closed"), "the role to close", interval=0.001)
     assert not ref.is_alive()
     with pytest.raises(pykka.ActorDeadError):
         ref.tell("ws")
@@ -245,7 +245,7 @@ def test_a_failure_anywhere_ends_the_role_and_is_reported_once(harness: Harness,
 def test_a_role_that_cannot_read_its_sockets_ends_the_node(harness: Harness) -> None:
     class Reader(FakeActor):
         def set_up(self) -> str:
-            self.inbox.call_regularly(self.poll)
+            self.inbox.call_periodically(self.poll)
             return super().set_up()
 
         def poll(self) -> int:
@@ -255,15 +255,15 @@ def test_a_role_that_cannot_read_its_sockets_ends_the_node(harness: Harness) -> 
     error = FullDisk("no space left on device")
     harness.recorder.hooks["read"] = fail(error)
     Reader.start(harness.supervisor, harness.recorder)
-    until(lambda: harness.fatal == [("fake", error)], "the failure to be reported", every=0.001)
-    until(lambda: harness.recorder.count("links closed"), "the role to close", every=0.001)
+    until(lambda: harness.fatal == [("fake", error)], "the failure to be reported", interval=0.001)
+    until(lambda: harness.recorder.count("links closed"), "the role to close", interval=0.001)
 
 
 def test_after_a_failed_commit_nothing_is_sent(harness: Harness) -> None:  # P2
     harness.start()
     harness.recorder.hooks["commit"] = fail(FullDisk())
     harness.tell_batch("s1", "ws2", "s3")
-    until(lambda: harness.recorder.count("links closed"), "the role to close", every=0.001)
+    until(lambda: harness.recorder.count("links closed"), "the role to close", interval=0.001)
     assert harness.recorder.select("commit", "committed", "send") == [("commit", ["ws2"])]
 
 
@@ -271,7 +271,7 @@ def test_after_a_failed_step_nothing_of_its_batch_is_committed_or_sent(harness: 
     harness.start()
     harness.recorder.hooks["step"] = lambda message: fail(FullDisk())(message) if message == "ws2" else None
     harness.tell_batch("ws1", "ws2", "ws3")
-    until(lambda: harness.recorder.count("links closed"), "the role to close", every=0.001)
+    until(lambda: harness.recorder.count("links closed"), "the role to close", interval=0.001)
     assert harness.recorder.select("commit", "send") == []
 
 
@@ -279,7 +279,7 @@ def test_after_a_failure_nothing_more_is_written_but_all_is_closed(harness: Harn
     ref = harness.start()
     harness.recorder.hooks["commit"] = fail(FullDisk())
     ref.tell("w")
-    harness.supervisor.wait_ended(60)
+    harness.supervisor.wait_stopped(60)
     assert harness.recorder.select("finish", "tear down", "links closed") == [
         ("tear down", None),
         ("links closed", None),
@@ -291,7 +291,7 @@ def test_partial_step_is_never_saved(harness: Harness) -> None:
     ref = harness.start()
     harness.recorder.hooks["step"] = fail(Panic())
     ref.tell("w")
-    harness.supervisor.wait_ended(60)
+    harness.supervisor.wait_stopped(60)
     assert harness.recorder.select("commit", "finish", "tear down") == [("tear down", None)]
     until(lambda: harness.fatal, "the node to fail")
 
@@ -306,7 +306,7 @@ def test_messages_that_arrive_during_a_failure_are_dropped(harness: Harness) -> 
             harness.ref.tell("w2")
     except pykka.ActorDeadError:
         pass
-    harness.supervisor.wait_ended(60)
+    harness.supervisor.wait_stopped(60)
     assert harness.recorder.count("commit") == 1
     assert len(harness.fatal) == 1
 
@@ -320,7 +320,7 @@ def test_a_role_that_cannot_start_reports_why_and_leaves_nothing_running(harness
     ref = FakeActor.start(harness.supervisor, harness.recorder)
     with pytest.raises(FullDisk, match="no journal"):
         harness.supervisor.wait_ready()
-    harness.supervisor.wait_ended(60)
+    harness.supervisor.wait_stopped(60)
     assert not ref.is_alive()
     assert harness.fatal == [], "whoever starts the node is told"
     assert harness.recorder.select("tear down", "finish", "links closed") == [
@@ -348,13 +348,13 @@ def test_a_role_that_stops_finishes_its_work_and_then_closes(harness: Harness) -
         ("tear down", None),
         ("links closed", None),
     ]
-    harness.supervisor.wait_ended(0)
+    harness.supervisor.wait_stopped(0)
 
 
 def test_a_role_that_cannot_finish_still_closes(harness: Harness) -> None:
     ref = harness.start()
     harness.recorder.hooks["finish"] = fail(FullDisk())
-    harness.supervisor.ending = True
+    harness.supervisor.is_stopping = True
     ref.stop()
     assert harness.recorder.count("links closed") == 1
     assert harness.fatal == [], "the node is stopping anyway"
@@ -373,7 +373,7 @@ def test_each_batch_ends_with_a_tick_after_everything_has_arrived(harness: Harne
     ref = harness.start()
     before = now_ms()
     harness.tell_batch("s1", "s2")
-    until(lambda: harness.recorder.count("send"), "the sends", every=0.001)
+    until(lambda: harness.recorder.count("send"), "the sends", interval=0.001)
     kinds = [kind for kind, _ in harness.recorder.select("step", "tick", "send")]
     assert kinds[-4:] == ["step", "step", "tick", "send"]
     tick = harness.recorder.select("tick")[-1][1]
@@ -404,9 +404,9 @@ def test_core_is_woken_only_at_the_times_it_requests(harness: Harness) -> None:
     harness.recorder.hooks["tick"] = schedule_wake_up
     ref = harness.ref = TimerActor.start(harness.supervisor, harness.recorder)
     assert harness.supervisor.wait_ready()
-    until(lambda: harness.recorder.count("tick") == 4, "three wake-ups after the first tick", every=0.001)
+    until(lambda: harness.recorder.count("tick") == 4, "three wake-ups after the first tick", interval=0.001)
     ticks = cores[0].ticks
     assert all(tick >= wake_at for tick, wake_at in zip(ticks[1:], wake_times, strict=True))
     ref.tell("s")
-    until(lambda: harness.recorder.count("send"), "the send", every=0.001)
+    until(lambda: harness.recorder.count("send"), "the send", interval=0.001)
     assert harness.recorder.count("tick") == 5

@@ -13,9 +13,9 @@ from lessor.actors.monitoring import watchdog as module
 from lessor.actors.monitoring.monitor import Monitor
 from lessor.actors.monitoring.systemd import Notifier
 from lessor.actors.monitoring.watchdog import LOG_AFTER, ConditionLog, NodeHung, Watchdog
-from lessor.core.diagnostics.conditions import Kind
-from lessor.core.diagnostics.diagnosis import END_AFTER
-from lessor.core.diagnostics.health import DEAD_AFTER, START_WITHIN
+from lessor.core.diagnostics.conditions import ConditionKind
+from lessor.core.diagnostics.diagnosis import EXIT_TIMEOUT_S
+from lessor.core.diagnostics.health import LIVENESS_TIMEOUT_S, STARTUP_TIMEOUT_S
 from lessor.core.effects import Role
 
 from ..support.waiting import until
@@ -40,7 +40,7 @@ def path() -> Iterator[str]:
 def test_a_node_that_opens_its_data_is_alive_until_the_deadline() -> None:
     systemd = FakeNotifier()
     watchdog = Watchdog(1, systemd, lambda *_: None)
-    for _ in range(START_WITHIN):
+    for _ in range(STARTUP_TIMEOUT_S):
         watchdog.check()
         assert systemd.last.keys() == {"WATCHDOG", "EXTEND_TIMEOUT_USEC", "STATUS"}
     with pytest.raises(NodeHung, match="has not opened its data"):
@@ -51,27 +51,27 @@ def test_a_hung_role_stops_the_pings_and_then_ends_the_node(nodes: Callable[[int
     node, systemd, unblock = nodes(1).start(), FakeNotifier(), threading.Event()
     monitor, watchdog = Monitor(node), Watchdog(1, systemd, lambda *_: None)
     watchdog.watch(monitor)
-    watchdog.started()
+    watchdog.notify_started()
     until(lambda: monitor.ready().status == 200, "the node to be ready")
 
     def hang(_: object) -> None:
         unblock.wait()
 
-    node.ask_for_report(Role.ACCEPTOR, hang)
+    node.request_report(Role.ACCEPTOR, hang)
     try:
-        for _ in range(END_AFTER):
+        for _ in range(EXIT_TIMEOUT_S):
             watchdog.check()
-            assert ("WATCHDOG" in systemd.last) == (not monitor.hung_roles(DEAD_AFTER))
-            until(lambda: len(monitor.hung_roles(1)) <= 1, "the other roles to answer", every=0.001)
+            assert ("WATCHDOG" in systemd.last) == (not monitor.hung_roles(LIVENESS_TIMEOUT_S))
+            until(lambda: len(monitor.hung_roles(1)) <= 1, "the other roles to answer", interval=0.001)
         assert "WATCHDOG" not in systemd.last
-        with pytest.raises(NodeHung, match=f"the acceptor of node 1 has not responded for {END_AFTER} s"):
+        with pytest.raises(NodeHung, match=f"the acceptor of node 1 has not responded for {EXIT_TIMEOUT_S} s"):
             watchdog.check()
     finally:
         unblock.set()
 
 
 def test_the_thread_reports_a_hang_as_fatal(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "START_WITHIN", 0)
+    monkeypatch.setattr(module, "STARTUP_TIMEOUT_S", 0)
     errors: list[BaseException] = []
     with Watchdog(1, FakeNotifier(), lambda _, error: errors.append(error)):
         assert isinstance(until(lambda: errors, "the fatal error")[0], NodeHung)
@@ -81,8 +81,8 @@ def test_persistent_conditions_are_logged_once_and_again_when_they_clear(caplog:
     log = ConditionLog()
     with caplog.at_level(logging.INFO, module.log.name):
         for check in range(3 * LOG_AFTER):
-            brief = [Kind.NO_LEADER.of(0, "an election", "wait")] if check % LOG_AFTER else []
-            log.update([Kind.DISK_LOW.of(2, f"{check} left", "make room"), *brief])
+            brief = [ConditionKind.NO_LEADER.create(0, "an election", "wait")] if check % LOG_AFTER else []
+            log.update([ConditionKind.DISK_LOW.create(2, f"{check} left", "make room"), *brief])
         log.update([])
     logged = [record.getMessage() for record in caplog.records if record.name == module.log.name]
     assert logged == [f"disk_low: {LOG_AFTER - 1} left; make room", "disk_low: no longer holds for node 2"]

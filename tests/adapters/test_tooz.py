@@ -17,7 +17,7 @@ from lessor.actors.embedded import Embedded
 from lessor.adapters.tooz import LessorDriver
 from lessor.testing import Cluster
 
-from ..support.patience import unhurried_ends
+from ..support.patience import extended_close_timeouts
 from ..support.project import ROOT
 from ..support.waiting import until
 
@@ -249,7 +249,7 @@ def test_stop_releases_every_lock_and_locks_work_after_a_restart(node: Embedded)
     coordinator = coordination.get_coordinator(f"{tooz_url(node.endpoints)}/stopped?timeout=600", b"one")
     early = coordinator.get_lock(b"before the start")
     assert early.acquire()
-    with lessor.connect(node.endpoints, "stopped") as observer, unhurried_ends():
+    with lessor.connect(node.endpoints, "stopped") as observer, extended_close_timeouts():
         coordinator.start()
         late = coordinator.get_lock(b"shared")
         assert late.acquire(shared=True)

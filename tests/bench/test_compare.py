@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from bench.compare.etcd_client import decode_message, encode_message
-from lessor.client.interpreter import environment
+from lessor.client.interpreter import build_environment
 
 from ..support.project import ROOT
 
@@ -18,7 +18,7 @@ LITTLE = ["--rounds", "2", "--seconds", "0.3", "--workers", "3", "--kept", "0", 
 def run(*words: str, path: str) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, "-m", "bench.compare", *words]
     return subprocess.run(
-        command, capture_output=True, text=True, check=False, cwd=ROOT, env={**environment(), "PATH": path}
+        command, capture_output=True, text=True, check=False, cwd=ROOT, env={**build_environment(), "PATH": path}
     )
 
 

@@ -13,7 +13,7 @@ def test_the_journal_and_the_lease_tables_reuse_their_space(
     program: Program, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     small = {"JOURNAL_RETAIN_SLOTS": 20, "JOURNAL_RETAIN_BYTES": 1_000_000, "SAVE_EVERY_SLOTS": 10}
-    for name, value in (small | {"SAVE_EVERY_BYTES": 1_000_000, "EVENTS_KEPT": 1_000}).items():
+    for name, value in (small | {"SAVE_EVERY_BYTES": 1_000_000, "EVENTS_RETAINED": 1_000}).items():
         monkeypatch.setattr(limits, name, value)
     commands, data = 8_000, b"x" * 20_000
     node = program("disk_use").measure(tmp_path / "data", commands, 100, data, 10**9)

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from lessor.cli.commands.chaos import format_result, validate_run_options
-from lessor.cli.options import positive, some_time
+from lessor.cli.options import positive_duration, positive_int
 from lessor.core.errors import BadRequest
 from lessor.testing.chaos.progress import ProgressPrinter
 from lessor.testing.chaos.report import write_report
@@ -40,11 +40,11 @@ def chaos(
 def main() -> int:
     parser = argparse.ArgumentParser(prog="make chaos", description="Test a cluster in containers under faults.")
     parser.add_argument(
-        "--seconds", type=some_time, default=50.0, help="how long to inject faults; `make chaos` says 600"
+        "--seconds", type=positive_duration, default=50.0, help="how long to inject faults; `make chaos` says 600"
     )
     parser.add_argument("--seed", type=int, default=secrets.randbelow(1_000_000), help="seed that selects the faults")
     parser.add_argument("--nodes", type=int, choices=(3, 5), default=3, help="how many nodes (default: 3)")
-    parser.add_argument("--clients", type=positive, default=4, help="how many client processes (default: 4)")
+    parser.add_argument("--clients", type=positive_int, default=4, help="how many client processes (default: 4)")
     parser.add_argument("--faults", default="", help="inject only faults whose name contains this text")
     parser.add_argument("--report", type=Path, default=ROOT / "build" / "chaos.html", help="where the report goes")
     parser.set_defaults(parser=parser)

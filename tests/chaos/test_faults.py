@@ -12,7 +12,7 @@ from lessor.testing.chaos.config import PAUSE_CLIENT
 from lessor.testing.chaos.history import Fault, Recorder, read_history
 from lessor.testing.chaos.nemesis import FaultType, Nemesis, Victim, select_faults
 
-from ..support.machine import Machine
+from ..support.machine import FakeClocks
 
 TWO_FAULTS = 2
 """With this seed a second fault joins the first one."""
@@ -22,13 +22,13 @@ TWO_FAULTS = 2
 def test_one_client_always_goes_on(
     clients: int, expected: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    machine = Machine()
-    monkeypatch.setattr(nemesis, "now", lambda: machine.truth)
+    machine = FakeClocks()
+    monkeypatch.setattr(nemesis, "now", lambda: machine.true_time)
     monkeypatch.setattr(nemesis, "time", machine)
     recorder = Recorder(tmp_path / "run.jsonl")
     paused: set[int] = set()
     kind = FaultType(PAUSE_CLIENT, Victim.CLIENT, paused.add, paused.remove, duration_range=(0.0, 0.0))
-    Nemesis([kind], {}, clients, Random(TWO_FAULTS), recorder, lambda _: None).run_until(machine.truth + 0.1)
+    Nemesis([kind], {}, clients, Random(TWO_FAULTS), recorder, lambda _: None).run_until(machine.true_time + 0.1)
     recorder.close()
     records = read_history([tmp_path / "run.jsonl"])
     assert (len(records), paused) == (expected, set())
@@ -39,8 +39,8 @@ def test_one_client_always_goes_on(
 def test_a_fault_that_needs_the_others_never_overlaps(
     seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    machine = Machine()
-    monkeypatch.setattr(nemesis, "now", lambda: machine.truth)
+    machine = FakeClocks()
+    monkeypatch.setattr(nemesis, "now", lambda: machine.true_time)
     monkeypatch.setattr(nemesis, "time", machine)
     active: list[str] = []
     together: set[tuple[str, ...]] = set()
@@ -54,15 +54,15 @@ def test_a_fault_that_needs_the_others_never_overlaps(
 
     kinds = [kind("replace", exclusive=True), kind("pause", exclusive=False)]
     with closing(Recorder(tmp_path / "run.jsonl")) as recorder:
-        Nemesis(kinds, {}, 3, Random(seed), recorder, lambda _: None).run_until(machine.truth + 600)
+        Nemesis(kinds, {}, 3, Random(seed), recorder, lambda _: None).run_until(machine.true_time + 600)
     assert together == {("replace",), ("pause",), ("pause", "pause")}
 
 
 def test_an_interruption_ends_all_faults_even_if_one_has_only_half_begun(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    machine = Machine()
-    monkeypatch.setattr(nemesis, "now", lambda: machine.truth)
+    machine = FakeClocks()
+    monkeypatch.setattr(nemesis, "now", lambda: machine.true_time)
     monkeypatch.setattr(nemesis, "time", machine)
     paused: set[int] = set()
 
@@ -73,7 +73,7 @@ def test_an_interruption_ends_all_faults_even_if_one_has_only_half_begun(
 
     kind = FaultType(PAUSE_CLIENT, Victim.CLIENT, pause, paused.remove, duration_range=(0.0, 0.0))
     with closing(Recorder(tmp_path / "run.jsonl")) as recorder, pytest.raises(KeyboardInterrupt):
-        Nemesis([kind], {}, 3, Random(TWO_FAULTS), recorder, lambda _: None).run_until(machine.truth + 0.1)
+        Nemesis([kind], {}, 3, Random(TWO_FAULTS), recorder, lambda _: None).run_until(machine.true_time + 0.1)
     assert not paused
 
 

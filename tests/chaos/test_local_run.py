@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import lessor
-from lessor.client.interpreter import environment
+from lessor.client.interpreter import build_environment
 from lessor.testing.local_cluster import LocalCluster
 
 from ..support.waiting import until
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.deep
 
 def chaos(*arguments: str, bug: str = "") -> tuple[int, dict[str, Any]]:
     """Run the command and return its exit code and its output."""
-    variables = environment()
+    variables = build_environment()
     if bug:
         path = os.pathsep.join([str(KNOWN_BUG), str(ROOT), variables["PYTHONPATH"]])
         variables |= {"PYTHONPATH": path, "CHAOS_KNOWN_BUG": bug}

@@ -14,13 +14,13 @@ import pytest
 
 from lessor.cli.app import main
 
-from ..support.children import as_from_a_terminal
-from ..support.processes import gone
+from ..support.children import default_signal_handling
+from ..support.processes import has_process_exited
 from ..support.waiting import until
 
 _bound_socket = socket.socket()
 _bound_socket.bind(("127.0.0.1", 0))
-NOBODY = f"tcp://127.0.0.1:{_bound_socket.getsockname()[1]}"
+DEAD_ENDPOINT = f"tcp://127.0.0.1:{_bound_socket.getsockname()[1]}"
 """An endpoint without a node: the port is bound but does not listen, so it refuses every connection."""
 
 UNKNOWN_HOST = "nosuch" * 11
@@ -28,7 +28,7 @@ UNKNOWN_HOST = "nosuch" * 11
 
 
 @dataclass(frozen=True, slots=True)
-class Done:
+class CliResult:
     code: int
     out: str
     err: str
@@ -39,10 +39,10 @@ class Done:
         return json.loads(self.out)
 
 
-Run = Callable[..., Done]
+Run = Callable[..., CliResult]
 
 
-def run_main(capfd: pytest.CaptureFixture[str], *arguments: str) -> Done:
+def run_main(capfd: pytest.CaptureFixture[str], *arguments: str) -> CliResult:
     """Run a command in this process, converting argparse's SystemExit to an exit code."""
     capfd.readouterr()
     try:
@@ -50,7 +50,7 @@ def run_main(capfd: pytest.CaptureFixture[str], *arguments: str) -> Done:
     except SystemExit as error:
         code = int(error.code or 0)
     captured = capfd.readouterr()
-    return Done(code, captured.out, captured.err)
+    return CliResult(code, captured.out, captured.err)
 
 
 def lessor_process(
@@ -58,23 +58,23 @@ def lessor_process(
 ) -> "subprocess.Popen[str]":
     """Start `python -m lessor`. `options` go to the interpreter; `before` is a wrapper command such as `unshare`."""
     streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE} | settings
-    with as_from_a_terminal():
+    with default_signal_handling():
         return subprocess.Popen([*before, sys.executable, *options, "-m", "lessor", *arguments], text=True, **streams)
 
 
-def run_process(*arguments: str, timeout: float = 120, **settings: Any) -> Done:
+def run_process(*arguments: str, timeout: float = 120, **settings: Any) -> CliResult:
     """Run `python -m lessor` to completion. Takes the same arguments as `lessor_process`."""
     return finish(lessor_process(*arguments, **settings), timeout)
 
 
-def finish(process: "subprocess.Popen[str]", timeout: float = 120) -> Done:
+def finish(process: "subprocess.Popen[str]", timeout: float = 120) -> CliResult:
     with process:
         try:
             out, err = process.communicate(timeout=timeout)
         except subprocess.TimeoutExpired:
             process.kill()
             raise
-    return Done(process.returncode, out or "", err or "")
+    return CliResult(process.returncode, out or "", err or "")
 
 
 def read_until(process: "subprocess.Popen[str]", expected: str) -> str:
@@ -88,7 +88,7 @@ def read_until(process: "subprocess.Popen[str]", expected: str) -> str:
     raise AssertionError(f"the process ended without printing {expected!r}:\n{output}")
 
 
-def written(path: Path) -> str:
+def wait_for_file(path: Path) -> str:
     """Wait until a file has a complete line, and return its text."""
 
     def read_complete() -> str | None:
@@ -98,7 +98,7 @@ def written(path: Path) -> str:
     return until(read_complete, f"{path} is written")
 
 
-def of_this_machine(pattern: str) -> list[int]:
+def find_processes(pattern: str) -> list[int]:
     """Return the PIDs of other running processes whose command line contains `pattern`."""
     pids = []
     for entry in Path("/proc").glob("[0-9]*/cmdline"):
@@ -107,6 +107,6 @@ def of_this_machine(pattern: str) -> list[int]:
         except OSError:
             continue
         pid = int(entry.parent.name)
-        if pattern.encode() in cmdline and pid != os.getpid() and not gone(pid):
+        if pattern.encode() in cmdline and pid != os.getpid() and not has_process_exited(pid):
             pids.append(pid)
     return pids

@@ -16,9 +16,9 @@ from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
 from lessor.cli.commands.backup import archive
 from lessor.client.backup import fetch_state
-from lessor.client.status import ask_status
+from lessor.client.status import query_status
 from lessor.core import limits
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.storage.directory import DataDirectory
 from lessor.storage.failures import StorageFailed
 from lessor.testing import Cluster
@@ -26,7 +26,7 @@ from lessor.transport.ports import free_base_port
 
 from ..support.keyed import keyed
 from ..support.waiting import until
-from .commands import NOBODY, Run
+from .commands import DEAD_ENDPOINT, Run
 
 pytestmark = pytest.mark.system
 
@@ -61,12 +61,12 @@ def test_restored_cluster_keeps_its_state_and_issues_higher_tokens(
     result = restore(backup, "--longest-lease", "1s", "--json")
     assert result.code == exit_codes.OK, result.err
     assert result.json["directories"] == {"1": str(tmp_path / "new" / "node1")}
-    assert result.json["tokens_above"] > later + limits.NUMBERS_SKIPPED // 2
+    assert result.json["tokens_above"] > later + limits.RESTORE_COUNTER_GAP // 2
     with lessor.embedded(tmp_path / "new" / "node1") as node, lessor.connect(node.endpoints) as new:
         assert new.acquire("never seen before", timeout=60).token > result.json["tokens_above"]
         assert new.try_acquire("nightly") is None, "its lease in the backup lasts 30 s"
         assert [semaphore.name for semaphore in new.semaphores()] == ["workers"]
-        (status,) = ask_status([node.endpoints], timeout=60).answers
+        (status,) = query_status([node.endpoints], timeout=60).responses
         assert status.identity == result.json["cluster_id"]
 
 
@@ -90,7 +90,7 @@ def test_three_nodes_start_from_a_backup_of_another_cluster(backup: Path, run: R
         with lessor.connect(list(endpoints.values()), request_timeout=60) as new:
             assert new.acquire("free").held
             until(
-                lambda: len({status.applied_upto for status in ask_status(list(endpoints.values())).answers}) == 1,
+                lambda: len({status.applied_upto for status in query_status(list(endpoints.values())).responses}) == 1,
                 "all agree",
             )
 
@@ -167,7 +167,7 @@ def test_a_full_disk_leaves_no_part_of_a_file_or_directory(
     with monkeypatch.context() as patch:
         patch.setattr(os, "fsync", no_space)
         result = run("backup", str(tmp_path / "b.backup"), "--endpoints", service)
-    assert result.code == exit_codes.NOT_WRITTEN
+    assert result.code == exit_codes.OUTPUT_ERROR
     assert "No space left on device; no file was written" in result.err
     assert sorted(tmp_path.iterdir()) == before
 
@@ -202,7 +202,7 @@ def test_backup_is_readable_only_by_its_owner(backup: Path) -> None:
 
 
 def test_second_line_of_a_backup_describes_its_contents(backup: Path, service: str) -> None:
-    (status,) = ask_status([service], timeout=60).answers
+    (status,) = query_status([service], timeout=60).responses
     header = json.loads(backup.read_bytes().split(b"\n")[1])
     assert (header["cluster"], header["cluster_id"]) == (status.cluster, status.identity)
 
@@ -219,7 +219,7 @@ def test_a_cluster_with_keys_is_backed_up_by_a_client_with_a_key(
 
 
 def test_no_file_is_written_if_the_service_is_unavailable(run: Run, tmp_path: Path) -> None:
-    result = run("backup", str(tmp_path / "x"), "--endpoints", NOBODY, "--request-timeout", "300ms")
+    result = run("backup", str(tmp_path / "x"), "--endpoints", DEAD_ENDPOINT, "--request-timeout", "300ms")
     assert result.code == exit_codes.UNAVAILABLE
     assert list(tmp_path.iterdir()) == []
 
@@ -235,7 +235,7 @@ def test_backup_restarts_when_its_source_node_dies(tmp_path: Path, monkeypatch: 
         for chunk in chunks:
             data = data * (chunk.offset > 0) + chunk.data
         assert first.total > len(first.data)
-        assert LeaseState.restore(data).semaphores.table.records()
+        assert StateMachine.restore(data).semaphores.table.records()
 
 
 def test_a_restore_lists_the_keys_that_it_brings_back(

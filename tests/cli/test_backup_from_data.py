@@ -14,26 +14,26 @@ import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
 from lessor.cli.commands.backup.archive import read_backup
-from lessor.client.status import ask_status
+from lessor.client.status import query_status
 from lessor.core.ballot import Ballot
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire.codec import encode
 from lessor.core.wire.entries import NoOp
 from lessor.core.wire.messages import Vote, WriteVote, WriteWatermark
 from lessor.storage.directory import DataDirectory, Identity
 from lessor.storage.postgresql_url import PostgresqlUrl
 
-from ..storage.stores import url_of
+from ..storage.stores import postgres_url
 from ..support import postgres
 from ..support.sockets import free_endpoints
 from ..support.waiting import until
-from .commands import NOBODY, Done, Run
+from .commands import DEAD_ENDPOINT, CliResult, Run
 
 pytestmark = pytest.mark.system
 
 OLD, NEW = Ballot(1, 2), Ballot(2, 3)
 
-Save = Callable[..., Done]
+Save = Callable[..., CliResult]
 
 
 def snapshot_directory(directory: Path) -> dict[Path, tuple[int, int, bytes]]:
@@ -60,7 +60,7 @@ def data(tmp_path: Path) -> Path:
 def save(run: Run, file: Path) -> Save:
     """Back up a directory; check that it is unchanged and that no partial file is left."""
 
-    def save(directory: Path, *extra_args: str) -> Done:
+    def save(directory: Path, *extra_args: str) -> CliResult:
         before = snapshot_directory(directory)
         result = run("backup", str(file), "--from-data", str(directory), *extra_args)
         assert snapshot_directory(directory) == before
@@ -77,7 +77,7 @@ def write_register(endpoints: str) -> int:
 
 
 def read_registers(file: Path) -> list[bytes]:
-    return [record.data for record in LeaseState.restore(read_backup(file)[1]).registers.table.records()]
+    return [record.data for record in StateMachine.restore(read_backup(file)[1]).registers.table.records()]
 
 
 @pytest.fixture
@@ -94,7 +94,7 @@ def test_the_survivor_of_three_nodes_becomes_a_new_cluster(save: Save, file: Pat
     try:
         token = write_register(",".join(endpoints.values()))
         until(
-            lambda: [status.registers for status in ask_status([endpoints[1]]).answers] == [1],
+            lambda: [status.registers for status in query_status([endpoints[1]]).responses] == [1],
             "node 1 has the register",
         )
     finally:
@@ -211,7 +211,7 @@ def test_the_backup_is_not_written_into_the_directory(run: Run, stopped_node: Pa
 
 
 def test_backup_without_a_leader_suggests_from_data(run: Run, file: Path, data: Path) -> None:
-    endpoints = free_endpoints(1) | {2: NOBODY}
+    endpoints = free_endpoints(1) | {2: DEAD_ENDPOINT}
     with Node(NodeConfig(1, endpoints, data)).start():
         result = run("backup", str(file), "--endpoints", endpoints[1], "--request-timeout", "300ms")
     assert result.code == exit_codes.UNAVAILABLE
@@ -221,7 +221,7 @@ def test_backup_without_a_leader_suggests_from_data(run: Run, file: Path, data: 
 @pytest.mark.deep
 def test_a_node_with_postgresql_is_saved(postgres_host: str, save: Save, data: Path, file: Path) -> None:
     psycopg = pytest.importorskip("psycopg")
-    url = url_of(postgres_host)
+    url = postgres_url(postgres_host)
 
     def execute(statement: str) -> Any:
         with psycopg.connect(host=postgres_host, user=postgres.USER, dbname=postgres.DATABASE) as connection:
@@ -239,7 +239,7 @@ def test_a_node_with_postgresql_is_saved(postgres_host: str, save: Save, data: P
         write_register(node.endpoints)
         assert "is in use by a node" in expect_refusal(shutil.copytree(data, data.with_name("copy")), url)
     assert "pass its URL in --store" in save(data).err
-    assert "correct --store" in expect_refusal(data, url_of(postgres_host, "nosuch"))
+    assert "correct --store" in expect_refusal(data, postgres_url(postgres_host, "nosuch"))
     commits = "SELECT * FROM lessor_journal.commits, lessor_leases.commits"
     before = execute(commits)
     assert "only the lease tables" not in save(data, "--store", url.secret).err

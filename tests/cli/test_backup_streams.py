@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from lessor.cli import exit_codes
-from lessor.cli.commands.backup.archive import Contents, read_backup, read_stream, stream_backup
+from lessor.cli.commands.backup.archive import BackupHeader, read_backup, read_stream, stream_backup
 from lessor.core.wire.requests import BackupChunk
 
-from .commands import NOBODY, Run, finish, lessor_process, run_process
+from .commands import DEAD_ENDPOINT, Run, finish, lessor_process, run_process
 
 pytestmark = pytest.mark.system
 
@@ -66,7 +66,7 @@ def test_a_named_pipe_gets_the_backup(extra_args: tuple[str, ...], service: str,
 def test_pipe_reader_gets_eof_if_the_backup_fails(pipe: Path, run: Run) -> None:
     with ThreadPoolExecutor() as threads:
         reader = threads.submit(pipe.read_bytes)
-        result = run("backup", str(pipe), "--endpoints", NOBODY, "--request-timeout", "100ms")
+        result = run("backup", str(pipe), "--endpoints", DEAD_ENDPOINT, "--request-timeout", "100ms")
         assert (result.code, reader.result(60)) == (exit_codes.UNAVAILABLE, b"")
 
 
@@ -75,13 +75,13 @@ def test_closed_pipe_is_an_error(service: str) -> None:
     os.close(reader)
     result = run_process("backup", "-", "--endpoints", service, stdout=writer)
     os.close(writer)
-    assert (result.code, "the backup is incomplete" in result.err) == (exit_codes.NOT_WRITTEN, True)
+    assert (result.code, "the backup is incomplete" in result.err) == (exit_codes.OUTPUT_ERROR, True)
 
 
 def test_stream_omits_chunks_from_before_a_restart(tmp_path: Path) -> None:
     chunks = [BackupChunk(1, 5, 0, 8, b"lost"), BackupChunk(2, 6, 0, 3, b"ne"), BackupChunk(3, 6, 2, 3, b"w")]
     with (tmp_path / "file").open("wb") as file:
-        written = stream_backup(file.fileno(), Contents("c", 1, 0, 0, 0, "1"), chunks)
+        written = stream_backup(file.fileno(), BackupHeader("c", 1, 0, 0, 0, "1"), chunks)
     assert read_backup(tmp_path / "file") == (written, b"new")
 
 
@@ -105,12 +105,12 @@ def test_unwritable_target_is_not_replaced(service: str, run: Run, tmp_path: Pat
         patch.chdir(tmp_path)  # the path of a socket must be short
         bound.bind("socket")
         for name in ("loop", "socket"):
-            assert run("backup", name, "--endpoints", service, "--overwrite").code == exit_codes.NOT_WRITTEN
+            assert run("backup", name, "--endpoints", service, "--overwrite").code == exit_codes.OUTPUT_ERROR
     assert ((tmp_path / "loop").is_symlink(), (tmp_path / "socket").is_socket()) == (True, True)
 
 
 def test_a_terminal_is_refused(terminal: int, run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert "is a terminal" in run("backup", os.ttyname(terminal), "--endpoints", NOBODY).err
+    assert "is a terminal" in run("backup", os.ttyname(terminal), "--endpoints", DEAD_ENDPOINT).err
     with open(terminal, closefd=False) as stream:
         monkeypatch.setattr(sys, "stdin", stream)
         assert "redirect stdin" in run("restore", "-", *RESTORE_ARGS, "--into", str(tmp_path / "new")).err

@@ -9,7 +9,7 @@ from lessor.cli import exit_codes
 from lessor.cli.commands.bench.command import BenchResult, _mean_batch, _quantile_ms
 
 from ..support.waiting import until
-from .commands import NOBODY, Done, Run, run_process
+from .commands import DEAD_ENDPOINT, CliResult, Run, run_process
 
 
 def test_quantiles_are_computed_from_samples() -> None:
@@ -28,7 +28,7 @@ def test_the_mean_batch_counts_only_this_run() -> None:
 
 @pytest.mark.system
 def test_bench_starts_and_measures_a_cluster() -> None:
-    def measured() -> Done | None:
+    def measured() -> CliResult | None:
         options = ("--workers", "1,3", "--processes", "2", "--seconds", "0.5", "--json")
         done = run_process("bench", "--nodes", "1", *options)
         assert done.code == 0, done.err
@@ -76,9 +76,9 @@ def test_bench_ignores_the_endpoints_in_the_environment(
 
 
 def test_bench_reports_a_service_that_does_not_answer(run: Run) -> None:
-    done = run("bench", "--endpoints", NOBODY)
+    done = run("bench", "--endpoints", DEAD_ENDPOINT)
     assert (done.code, done.out) == (exit_codes.UNAVAILABLE, "")
-    assert f"no node answers at {NOBODY}" in done.err
+    assert f"no node answers at {DEAD_ENDPOINT}" in done.err
 
 
 @pytest.mark.parametrize("by_flag", [True, False])

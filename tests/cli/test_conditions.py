@@ -23,7 +23,7 @@ from lessor.actors.monitoring.systemd import Notifier
 from lessor.actors.monitoring.watchdog import Watchdog
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
-from lessor.client.status import ask_status
+from lessor.client.status import query_status
 from lessor.core.diagnostics import capacity
 from lessor.core.effects import Role
 from lessor.storage.journal import Journal
@@ -49,7 +49,7 @@ class Deployment:
             node = Node(NodeConfig(number, members, self.root / f"node{number}", **options)).start()
             monitor, watchdog = Monitor(node), Watchdog(number, Notifier(""), lambda *_: None)
             watchdog.watch(monitor)
-            watchdog.started()
+            watchdog.notify_started()
             self.running[number] = node, monitor, watchdog
 
     def bootstrap(self, size: int = 3) -> None:
@@ -84,7 +84,7 @@ class Deployment:
             texts = [f"{finding['text']}; {finding['remedy']}" for finding in findings if finding["condition"] == name]
             return any(expected in text for text in texts) and expected in self.command("status").out
 
-        until(in_log, f"the log to have {name}", every=0.25)
+        until(in_log, f"the log to have {name}", interval=0.25)
         until(in_readyz, f"/readyz to have {name}")
         until(in_commands, f"status and doctor to have {name}")
 
@@ -118,7 +118,7 @@ def test_replacement_waiting_for_admission(deployment: Deployment) -> None:
 @pytest.mark.deep
 def test_a_removed_node_and_then_a_lost_majority(deployment: Deployment) -> None:
     deployment.bootstrap()
-    leader = until(lambda: ask_status(deployment.endpoints).leader, "a leader")
+    leader = until(lambda: query_status(deployment.endpoints).leader, "a leader")
     removed, other = (node for node in deployment.running if node != leader)
     assert deployment.command("member", "remove", str(removed), "--request-timeout", "60").code == exit_codes.OK
     deployment.expect_condition(removed, "removed", f"node {removed} is no longer a member", ready=False)
@@ -145,7 +145,9 @@ def test_a_second_cluster_at_the_address_of_a_member(deployment: Deployment, mon
         first.stop()  # it would claim the empty node before that has a cluster of its own
         deployment.bootstrap(1)
         first = Node(first.config).start()
-        deployment.expect_condition(1, "disowned", "node 2 has a different data directory on record for node 1", ready=True)
+        deployment.expect_condition(
+            1, "disowned", "node 2 has a different data directory on record for node 1", ready=True
+        )
         both = deployment.run("status", "--json", "--endpoints", f"{deployment.addresses[1]},{deployment.addresses[2]}")
         assert (both.code, [condition["name"] for condition in both.json["conditions"]]) == (1, ["two_clusters"])
     finally:
@@ -154,7 +156,7 @@ def test_a_second_cluster_at_the_address_of_a_member(deployment: Deployment, mon
 
 def test_names_that_are_closed_after_a_restore(deployment: Deployment) -> None:
     deployment.start(1, size=1)
-    until(lambda: ask_status(deployment.endpoints).healthy, "a leader")
+    until(lambda: query_status(deployment.endpoints).healthy, "a leader")
     backup = str(deployment.root / "backup")
     assert deployment.command("backup", backup).code == exit_codes.OK
     deployment.stop(1)
@@ -170,8 +172,8 @@ def test_a_store_that_hangs(deployment: Deployment, monkeypatch: pytest.MonkeyPa
     deployment.start(1, 2, 3)
     unblock, commit = threading.Event(), Journal.commit
     journals = []
-    deployment.running[3][0].ask_for_report(Role.ACCEPTOR, lambda shell: journals.append(vars(shell)["journal"]))
-    until(lambda: journals and ask_status(deployment.endpoints).healthy, "a leader")
+    deployment.running[3][0].request_report(Role.ACCEPTOR, lambda shell: journals.append(vars(shell)["journal"]))
+    until(lambda: journals and query_status(deployment.endpoints).healthy, "a leader")
 
     def hanging(journal: Journal, writes: Any) -> None:
         if journal in journals:
@@ -182,14 +184,16 @@ def test_a_store_that_hangs(deployment: Deployment, monkeypatch: pytest.MonkeyPa
     try:
         with lessor.connect(",".join(deployment.endpoints), request_timeout=60) as client:
             client.acquire("x").release()
-        deployment.expect_condition(3, "role_unresponsive", "the disk or database holding its journal is hung", ready=False)
+        deployment.expect_condition(
+            3, "role_unresponsive", "the disk or database holding its journal is hung", ready=False
+        )
     finally:
         unblock.set()
 
 
 def test_a_reader_that_lets_the_write_ahead_log_grow(deployment: Deployment, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(acceptor, "LOOK_EVERY_MS", 100)
-    monkeypatch.setattr(capacity, "WAL_SLACK", 1024 * 1024)
+    monkeypatch.setattr(acceptor, "PROBE_INTERVAL_MS", 100)
+    monkeypatch.setattr(capacity, "WAL_SLACK_BYTES", 1024 * 1024)
     deployment.start(1, size=1)
     path = deployment.root / "node1" / "leases.db"
     with (
@@ -203,12 +207,12 @@ def test_a_reader_that_lets_the_write_ahead_log_grow(deployment: Deployment, mon
         def has_grown() -> bool:
             while held:
                 held.pop().release()
-            if Path(f"{path}-wal").stat().st_size > 2 * capacity.WAL_SLACK:
+            if Path(f"{path}-wal").stat().st_size > 2 * capacity.WAL_SLACK_BYTES:
                 return True
             held.extend(client.acquire(f"job {number}", ttl=60, data=os.urandom(60_000)) for number in range(20))
             return False
 
-        until(has_grown, "the log to grow", every=0.6)
+        until(has_grown, "the log to grow", interval=0.6)
         deployment.expect_condition(1, "wal_growing", "keeps a read transaction open on leases.db", ready=True)
 
 
@@ -216,17 +220,17 @@ def test_a_reader_that_lets_the_write_ahead_log_grow(deployment: Deployment, mon
     ("name", "expected", "setting", "value"),
     [
         ("state_full", "2 of at most 2 sessions", "limits.SESSIONS_MAX", 2),
-        ("state_nearly_full", "once full, it rejects additions", "diagnostics.capacity.STATE_SHARE", 0),
+        ("state_nearly_full", "once full, it rejects additions", "diagnostics.capacity.STATE_WARNING_RATIO", 0),
         ("disk_slow", "a dedicated disk", "diagnostics.capacity.JOURNAL_SLOW_US", 0),
         ("disk_too_slow", "replace the disk", "diagnostics.capacity.JOURNAL_STUCK_US", 0),
         ("disk_low", "a snapshot can take", "diagnostics.capacity.DISK_LOW_BYTES", 2**62),
-        ("few_descriptors", "and a limit of", "diagnostics.capacity.DESCRIPTORS_SHARE", -1),
+        ("few_descriptors", "and a limit of", "diagnostics.capacity.DESCRIPTORS_WARNING_RATIO", -1),
     ],
 )
 def test_resource_shortage(
     deployment: Deployment, monkeypatch: pytest.MonkeyPatch, name, expected, setting, value
 ) -> None:
-    monkeypatch.setattr(acceptor, "LOOK_EVERY_MS", 100)
+    monkeypatch.setattr(acceptor, "PROBE_INTERVAL_MS", 100)
     monkeypatch.setattr(f"lessor.core.{setting}", value)
     deployment.start(1, size=1)
     with (
@@ -239,13 +243,15 @@ def test_resource_shortage(
 
 
 def test_a_store_that_hangs_while_the_cluster_is_idle(deployment: Deployment, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(acceptor, "LOOK_EVERY_MS", 100)
+    monkeypatch.setattr(acceptor, "PROBE_INTERVAL_MS", 100)
     deployment.start(1, size=1)
-    until(lambda: ask_status(deployment.endpoints).healthy, "a leader")
+    until(lambda: query_status(deployment.endpoints).healthy, "a leader")
     unblock = threading.Event()
     monkeypatch.setattr(Journal, "probe", lambda _: unblock.wait())
     try:
-        deployment.expect_condition(1, "role_unresponsive", "the disk or database holding its journal is hung", ready=False)
+        deployment.expect_condition(
+            1, "role_unresponsive", "the disk or database holding its journal is hung", ready=False
+        )
     finally:
         unblock.set()
 
@@ -259,7 +265,7 @@ def test_a_node_notifies_systemd_before_it_has_a_leader(tmp_path: Path) -> None:
         systemd.settimeout(120)
 
         def receive(part: bytes) -> bytes:
-            return until(lambda: data if part in (data := systemd.recv(4096)) else None, repr(part), every=0)
+            return until(lambda: data if part in (data := systemd.recv(4096)) else None, repr(part), interval=0)
 
         process = lessor_process(*args, env=os.environ | {"NOTIFY_SOCKET": name})
         try:

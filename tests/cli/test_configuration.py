@@ -8,9 +8,9 @@ import pytest
 
 from lessor.cli import exit_codes
 from lessor.cli.app import build_parser
-from lessor.cli.config import load
+from lessor.cli.config import load_config
 
-from .commands import NOBODY, Run
+from .commands import DEAD_ENDPOINT, Run
 
 FILE = """\
 # for all commands
@@ -31,7 +31,7 @@ def parse(path: Path, *arguments: str) -> argparse.Namespace:
     """Parse a command line, taking the remaining options from the file at `path`."""
     parser = build_parser()
     options = parser.parse_args(arguments)
-    options.parser.complete(options, load(str(path), parser))
+    options.parser.complete(options, load_config(str(path), parser))
     return options
 
 
@@ -112,7 +112,7 @@ def test_an_invalid_option_is_reported_with_its_line(text: str, message: str, co
 
 def test_an_unreadable_file_is_an_error(tmp_path: Path, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LESSOR_CONFIG", str(tmp_path / "none"))
-    result = run("status", "--endpoints", NOBODY)
+    result = run("status", "--endpoints", DEAD_ENDPOINT)
     assert result.code == exit_codes.USAGE
     assert f"cannot read the configuration file {tmp_path}/none: No such file or directory" in result.err
 

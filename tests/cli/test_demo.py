@@ -16,7 +16,7 @@ from lessor.cli.commands.demo.ledger import Audit, Ledger, LedgerReader, Record,
 from lessor.cli.commands.demo.narrator import Narrator
 
 from ..support.waiting import until
-from .commands import finish, lessor_process, of_this_machine
+from .commands import find_processes, finish, lessor_process
 
 MS = 1_000_000
 
@@ -203,7 +203,7 @@ def test_the_demo_keeps_every_promise_and_removes_its_files(tmp_path: Path) -> N
     assert done.json["outage_ms"] > 0
     assert done.err == ""
     assert list(tmp_path.iterdir()) == []
-    assert of_this_machine(str(tmp_path)) == []
+    assert find_processes(str(tmp_path)) == []
 
 
 @pytest.mark.deep
@@ -214,10 +214,10 @@ def test_a_signal_that_ends_the_demo_ends_all_its_processes(number: signal.Signa
     assert process.stdout is not None
     while "compete" not in process.stdout.readline():
         pass
-    assert len(of_this_machine(str(tmp_path))) >= 3, "the nodes are running"
+    assert len(find_processes(str(tmp_path))) >= 3, "the nodes are running"
     process.send_signal(number)
     code = finish(process).code
-    until(lambda: not of_this_machine(str(tmp_path)), "every process has ended")
+    until(lambda: not find_processes(str(tmp_path)), "every process has ended")
     if number == signal.SIGKILL:
         return  # after SIGKILL no process can remove the directory
     assert code == exit_codes.SIGNALLED + number
@@ -227,7 +227,7 @@ def test_a_signal_that_ends_the_demo_ends_all_its_processes(number: signal.Signa
 @pytest.mark.system
 def test_an_early_ctrl_c_leaves_no_directory(tmp_path: Path) -> None:
     process = lessor_process("demo", env=os.environ | {"TMPDIR": str(tmp_path)})
-    until(lambda: list(tmp_path.iterdir()), "the directory is there", every=0)
+    until(lambda: list(tmp_path.iterdir()), "the directory is there", interval=0)
     process.send_signal(signal.SIGINT)
     done = finish(process)
     assert done.code == exit_codes.INTERRUPTED

@@ -12,20 +12,20 @@ import pytest
 import lessor
 from lessor.cli import exit_codes
 from lessor.cli.commands.doctor import consensus
-from lessor.cli.commands.doctor.findings import findings
-from lessor.cli.commands.doctor.model import GOOD, Finding, Seen
-from lessor.client.status import UNREACHED, NodeStatus
+from lessor.cli.commands.doctor.findings import run_checks
+from lessor.cli.commands.doctor.model import GOOD, Finding, ProbeResult
+from lessor.client.status import UNREACHABLE_ERROR, NodeStatus
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.diagnostics.conditions import FAULT, WARNING
 from lessor.core.diagnostics.diagnosis import diagnose_cluster
-from lessor.core.wire.compat import as_first_release
-from lessor.core.wire.requests import Condition, Counter, Member, StatusAnswer
+from lessor.core.wire.compat import downgrade_to_v1
+from lessor.core.wire.requests import Condition, Counter, MemberStatus, StatusResponse
 from lessor.testing.local_cluster import LocalCluster
 from lessor.transport.ports import ReservedPorts
 
 from ..support.waiting import until
-from .commands import Done, Run
+from .commands import CliResult, Run
 
 ENDPOINTS = {number: f"tcp://h{number}:7411" for number in (1, 2, 3)}
 SECOND_NS = 1_000_000_000
@@ -39,16 +39,16 @@ COUNTERS = {
 }
 
 
-def status(node: int, *, unseen: Sequence[int] = (), closed: Sequence[int] = (), **changes: Any) -> StatusAnswer:
+def status(node: int, *, unseen: Sequence[int] = (), closed: Sequence[int] = (), **changes: Any) -> StatusResponse:
     """Return a healthy node's status with overrides. `closed` lists the nodes whose acceptor it cannot reach."""
     counters = COUNTERS | {name: value for name, value in changes.items() if name in COUNTERS}
     fields = {name: value for name, value in changes.items() if name not in COUNTERS}
     members = tuple(
-        Member(member, endpoint, member not in unseen, (2,) if member in closed else ())
+        MemberStatus(member, endpoint, member not in unseen, (2,) if member in closed else ())
         for member, endpoint in ENDPOINTS.items()
     )
     role = "leader" if node == 1 else "follower"
-    healthy = StatusAnswer(
+    healthy = StatusResponse(
         1, node, "lessor", "0.2.0", role, Ballot(3, 1), 1, ENDPOINTS[1], 70, 70, 0, 0, 0, 0, 0,
         tuple(Counter(name, value) for name, value in counters.items()),
         state_version=2, identity=77, members=members,
@@ -56,7 +56,7 @@ def status(node: int, *, unseen: Sequence[int] = (), closed: Sequence[int] = (),
     return dataclasses.replace(healthy, **fields)
 
 
-def probe(*responses: StatusAnswer | str, **changes: Any) -> Seen:
+def probe(*responses: StatusResponse | str, **changes: Any) -> ProbeResult:
     """Return a probe result with these responses or errors from h1, h2, ..., received instantly at one hour."""
     nodes = tuple(
         NodeStatus(endpoint, None, response)
@@ -64,16 +64,16 @@ def probe(*responses: StatusAnswer | str, **changes: Any) -> Seen:
         else NodeStatus(endpoint, response, "", 3_600 * SECOND_NS, 3_600 * SECOND_NS)
         for endpoint, response in zip(ENDPOINTS.values(), responses, strict=False)
     )
-    result = Seen(tuple(node.endpoint for node in nodes), nodes, feeds=tuple(ENDPOINTS.values()))
+    result = ProbeResult(tuple(node.endpoint for node in nodes), nodes, feeds=tuple(ENDPOINTS.values()))
     wall_ns = COUNTERS["wall_clock_ms"] * 1_000_000 - 3_600 * SECOND_NS
     return dataclasses.replace(result, wall_ns=wall_ns, **changes)
 
 
-def problems(result: Seen) -> list[Finding]:
-    return [finding for finding in findings(result) if finding.level != GOOD]
+def problems(result: ProbeResult) -> list[Finding]:
+    return [finding for finding in run_checks(result) if finding.level != GOOD]
 
 
-def expect_problem(result: Seen, level: str, check: str, *fragments: str) -> Finding:
+def expect_problem(result: ProbeResult, level: str, check: str, *fragments: str) -> Finding:
     """Return the only problem, after checking its level, its text, and that it has a remedy."""
     (finding,) = problems(result)
     assert (finding.level, finding.check) == (level, check)
@@ -84,7 +84,7 @@ def expect_problem(result: Seen, level: str, check: str, *fragments: str) -> Fin
 
 
 def test_a_healthy_cluster_has_a_good_line_for_each_check() -> None:
-    reported = findings(probe(status(1), status(2), status(3)))
+    reported = run_checks(probe(status(1), status(2), status(3)))
     assert {finding.level for finding in reported} == {GOOD}
     assert {finding.check for finding in reported} == set(
         "endpoints identity leader peers feed releases clocks disks descriptors".split()
@@ -92,7 +92,7 @@ def test_a_healthy_cluster_has_a_good_line_for_each_check() -> None:
 
 
 def test_a_node_that_is_down_leaves_no_spare_node() -> None:
-    down, spare = problems(probe(status(1, unseen=[3], closed=[3]), status(2, unseen=[3]), UNREACHED))
+    down, spare = problems(probe(status(1, unseen=[3], closed=[3]), status(2, unseen=[3]), UNREACHABLE_ERROR))
     assert (down.level, down.node, down.endpoint) == (FAULT, 3, ENDPOINTS[3])
     assert "start the node, open port 7411" in down.remedy
     assert spare.level == WARNING
@@ -107,19 +107,21 @@ def test_a_node_that_only_this_machine_cannot_reach_is_not_down() -> None:
 
 
 def test_node_that_has_just_exited_may_still_count_as_seen() -> None:
-    finding = expect_problem(probe(status(1), status(2), UNREACHED), FAULT, "endpoints", "nodes 1 and 2 recently heard from it")
+    finding = expect_problem(
+        probe(status(1), status(2), UNREACHABLE_ERROR), FAULT, "endpoints", "nodes 1 and 2 recently heard from it"
+    )
     assert finding.remedy.endswith(" to port 7411, or restart the node if it has just exited")
 
 
 def test_non_member_endpoint_is_a_fault_if_all_members_respond() -> None:
     healthy = probe(status(1), status(2), status(3))
-    wrong = NodeStatus("tcp://h9:7411", None, UNREACHED)
+    wrong = NodeStatus("tcp://h9:7411", None, UNREACHABLE_ERROR)
     result = dataclasses.replace(healthy, user_endpoints=(ENDPOINTS[1], wrong.endpoint), nodes=(*healthy.nodes, wrong))
     expect_problem(result, FAULT, "endpoints", "no member of this cluster has this address", ENDPOINTS[3])
 
 
 def test_a_member_missing_from_the_endpoints_is_checked_too() -> None:
-    result = probe(status(1), status(2), UNREACHED)
+    result = probe(status(1), status(2), UNREACHABLE_ERROR)
     result = dataclasses.replace(result, user_endpoints=(ENDPOINTS[1],))
     expect_problem(result, FAULT, "endpoints", "node 3 is running but unreachable", "add an endpoint")
 
@@ -162,7 +164,7 @@ def test_a_node_without_a_cluster_identity_yet_belongs_to_the_cluster() -> None:
 
 def test_without_a_majority_the_number_of_needed_nodes_is_reported() -> None:
     alone = status(1, leader=0, role="candidate", unseen=[2, 3])
-    reported = problems(probe(alone, UNREACHED, UNREACHED))
+    reported = problems(probe(alone, UNREACHABLE_ERROR, UNREACHABLE_ERROR))
     assert [finding.check for finding in reported] == ["endpoints", "endpoints", "leader"]
     assert "1 of 3 nodes respond, and 2 are needed" in reported[2].text
 
@@ -190,7 +192,9 @@ def test_closed_ports_between_nodes_are_reported() -> None:
     assert (
         "member update 3 ENDPOINT" in expect_problem(result, FAULT, "peers", "node 2 cannot connect to node 3").remedy
     )
-    expect_problem(probe(status(1, unseen=[2]), status(2), status(3)), FAULT, "peers", "node 1 receives nothing from node 2")
+    expect_problem(
+        probe(status(1, unseen=[2]), status(2), status(3)), FAULT, "peers", "node 1 receives nothing from node 2"
+    )
 
 
 def test_a_broken_connection_between_two_nodes_is_reported_once() -> None:
@@ -210,7 +214,7 @@ def test_a_closed_feed_is_a_warning() -> None:
 
 
 def test_node_on_the_previous_release_gets_an_upgrade_warning() -> None:
-    old = dataclasses.replace(as_first_release(status(2, version="0.1.0")), counters=(Counter("journal_commits", 5),))
+    old = dataclasses.replace(downgrade_to_v1(status(2, version="0.1.0")), counters=(Counter("journal_commits", 5),))
     reported = problems(probe(status(1), old, status(3)))
     assert [(finding.level, finding.check) for finding in reported] == [(WARNING, "releases")] * 2
     assert "node 2 runs release 0.1.0, which does not report" in reported[0].text
@@ -218,7 +222,7 @@ def test_node_on_the_previous_release_gets_an_upgrade_warning() -> None:
 
 
 def test_cluster_on_the_previous_release_gets_only_warnings() -> None:
-    old = [dataclasses.replace(as_first_release(status(node, version="0.1.0")), counters=()) for node in ENDPOINTS]
+    old = [dataclasses.replace(downgrade_to_v1(status(node, version="0.1.0")), counters=()) for node in ENDPOINTS]
     assert {(finding.level, finding.check) for finding in problems(probe(*old))} == {(WARNING, "releases")}
 
 
@@ -268,15 +272,15 @@ def test_unknown_condition_from_a_newer_release_is_shown_verbatim() -> None:
     expect_problem(probe(status(1), later, status(3)), WARNING, "nodes", "node 2 is on fire; run")
 
 
-def with_rates(*rates: float, took_ns: int = 1_000_000) -> Seen:
+def with_rates(*rates: float, took_ns: int = 1_000_000) -> ProbeResult:
     """Return two probes, 2 s apart, of nodes with these clock rates. The first responses took `took_ns`."""
     now = probe(*[status(node) for node, _ in zip(ENDPOINTS, rates, strict=False)])
     before = tuple(
         dataclasses.replace(
             node,
-            answer=status(number, uptime_us=COUNTERS["uptime_us"] - round(2_000_000 * rate)),
-            asked_ns=node.asked_ns - 2 * SECOND_NS - took_ns,
-            answered_ns=node.asked_ns - 2 * SECOND_NS,
+            response=status(number, uptime_us=COUNTERS["uptime_us"] - round(2_000_000 * rate)),
+            sent_ns=node.sent_ns - 2 * SECOND_NS - took_ns,
+            received_ns=node.sent_ns - 2 * SECOND_NS,
         )
         for number, (node, rate) in enumerate(zip(now.nodes, rates, strict=False), 1)
     )
@@ -302,7 +306,7 @@ def test_slow_responses_are_not_used_to_check_clocks() -> None:
 
 def test_the_clock_of_a_node_restarted_between_the_queries_is_not_checked() -> None:
     result = with_rates(1.0, 1.0, 1.0)
-    restarted = dataclasses.replace(result.nodes[1], answer=status(2, uptime_us=consensus.SETTLED_US))
+    restarted = dataclasses.replace(result.nodes[1], response=status(2, uptime_us=consensus.SETTLED_US))
     assert not problems(dataclasses.replace(result, nodes=(result.nodes[0], restarted, result.nodes[2])))
 
 
@@ -310,7 +314,7 @@ def test_the_clock_of_a_node_restarted_between_the_queries_is_not_checked() -> N
 
 
 @pytest.fixture
-def doctor(run: Run, monkeypatch: pytest.MonkeyPatch) -> Callable[..., Done]:
+def doctor(run: Run, monkeypatch: pytest.MonkeyPatch) -> Callable[..., CliResult]:
     """Run `lessor doctor`, without waiting for nodes to settle, and without judging the disks of this machine."""
     monkeypatch.setattr(consensus, "SETTLED_US", 0)
     monkeypatch.setattr(
@@ -333,14 +337,14 @@ def paused(pid: int) -> Iterator[None]:
 
 @pytest.mark.deep
 @pytest.mark.system
-def test_real_clusters_with_all_nodes_one_down_and_no_majority(doctor: Callable[..., Done]) -> None:
+def test_real_clusters_with_all_nodes_one_down_and_no_majority(doctor: Callable[..., CliResult]) -> None:
     with LocalCluster(3) as cluster, closing(ReservedPorts(1)) as ports:
         cluster.start()
 
         def expect_output(endpoints: str, code: int, *fragments: str) -> None:
             """Retry until the output matches: responses may be late, and nodes take a moment to notice failures."""
 
-            def try_doctor() -> Done | None:
+            def try_doctor() -> CliResult | None:
                 result = doctor(endpoints, "--strict", "--request-timeout", "5")
                 return result if result.code == code and all(fragment in result.out for fragment in fragments) else None
 
@@ -356,7 +360,7 @@ def test_real_clusters_with_all_nodes_one_down_and_no_majority(doctor: Callable[
             expect_output(cluster.endpoints, exit_codes.FAILED, "no leader is known: 1 of 3 nodes respond", "3 faults")
 
 
-def test_json_has_the_findings_and_the_nodes(service: str, doctor: Callable[..., Done]) -> None:
+def test_json_has_the_findings_and_the_nodes(service: str, doctor: Callable[..., CliResult]) -> None:
     result = until(lambda: attempt if (attempt := doctor(service, "--json")).code == 0 else None, "a healthy report")
     assert set(result.json) == {"healthy", "faults", "warnings", "findings", "nodes"}
     assert result.json["healthy"] is True
@@ -366,7 +370,7 @@ def test_json_has_the_findings_and_the_nodes(service: str, doctor: Callable[...,
     assert [{key: entry[key] for key in member} for entry in node["members"]] == [member]
 
 
-def test_doctor_changes_nothing(service: str, client: lessor.Client, doctor: Callable[..., Done]) -> None:
+def test_doctor_changes_nothing(service: str, client: lessor.Client, doctor: Callable[..., CliResult]) -> None:
     before = client.revision()
     doctor(service)
     assert client.revision() == before

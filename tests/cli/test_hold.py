@@ -10,7 +10,7 @@ import lessor
 from lessor.cli import exit_codes
 
 from ..support.progress import without_progress
-from .commands import NOBODY, Run, finish, lessor_process, read_until, run_process
+from .commands import DEAD_ENDPOINT, Run, finish, lessor_process, read_until, run_process
 
 pytestmark = pytest.mark.system
 
@@ -73,7 +73,7 @@ def test_hold_ends_after_max_hold(service: str) -> None:
 def test_hold_releases_if_its_output_cannot_be_written(service: str, client: lessor.Client) -> None:
     with Path("/dev/full").open("w") as full:
         result = run_process(*hold(service, "x"), stdout=full)
-    assert result.code == exit_codes.NOT_WRITTEN
+    assert result.code == exit_codes.OUTPUT_ERROR
     assert client.describe("x") == []
 
 
@@ -101,7 +101,7 @@ def test_hold_waits_its_turn_and_a_signal_ends_the_wait(service: str, client: le
     ],
 )
 def test_wrong_arguments_of_hold_are_refused(arguments: tuple[str, ...], expected: str, run: Run) -> None:
-    result = run("hold", *arguments, *(() if "--" in arguments else ("--endpoints", NOBODY)))
+    result = run("hold", *arguments, *(() if "--" in arguments else ("--endpoints", DEAD_ENDPOINT)))
     assert (result.code, result.out) == (exit_codes.USAGE, "")
     assert expected in result.err
 

@@ -8,10 +8,10 @@ import pytest
 import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
-from lessor.client.status import ask_status, change_member
+from lessor.client.status import change_member, query_status
 from lessor.core import limits
 from lessor.core.errors import ForeignDatabase
-from lessor.core.wire.requests import Change, ChangeMember
+from lessor.core.wire.requests import ChangeKind, ChangeMember
 
 from ..support.sockets import free_endpoints
 from ..support.waiting import until
@@ -119,7 +119,7 @@ def test_another_cluster_with_a_wrong_address_does_not_stop_an_established_one(d
     for node in (1, 2, 3):
         deployment.start(node)
     until(
-        lambda: all(status.identity for status in ask_status(deployment.endpoints.split(","), 60).answers),
+        lambda: all(status.identity for status in query_status(deployment.endpoints.split(","), 60).responses),
         "all have met",
     )
     elsewhere = free_endpoints(2)
@@ -144,16 +144,16 @@ def test_empty_nodes_stop_when_a_restored_node_contacts_them(deployment, tmp_pat
     for node in empty:
         assert "by a different journal" in str(node.wait(60)[1])
     deployment.start(2, data=tmp_path / "new/node2")
-    assert deployment.token() > limits.NUMBERS_SKIPPED
+    assert deployment.token() > limits.RESTORE_COUNTER_GAP
 
 
 @pytest.mark.parametrize("endpoint", ["127.0.0.1:7411", "tcp://:1", "tcp://127.0.0.1:65535", "tcp://a b:1", "\0"])
 def test_invalid_endpoint_in_a_request_does_not_crash_a_node(deployment, endpoint):  # P11
     deployment.start(1, [1])
     assert deployment.token()
-    for kind, node in ((Change.ADD, 2), (Change.UPDATE, 1)):
+    for kind, node in ((ChangeKind.ADD, 2), (ChangeKind.UPDATE, 1)):
         assert (
             "endpoint"
-            in change_member(deployment.addresses[1], ChangeMember(1, kind, node, endpoint, 7, 0), 60).answer.refusal
+            in change_member(deployment.addresses[1], ChangeMember(1, kind, node, endpoint, 7, 0), 60).response.refusal
         )
     assert deployment.token()

@@ -7,7 +7,7 @@ import pytest
 from lessor.cli import exit_codes
 from lessor.transport.security.keys import make_key, read_client, read_private
 
-from .commands import NOBODY, Run
+from .commands import DEAD_ENDPOINT, Run
 
 
 @pytest.fixture(autouse=True)
@@ -27,11 +27,11 @@ def test_outdated_service_public_key_is_reported(run: Run) -> None:
 
 def test_service_key_can_be_given_as_a_file(run: Run) -> None:
     assert run("keys", "new", "bob", "--keys", "bob", "--service", "keys/service.pub").code == exit_codes.OK
-    assert read_client(Path("bob/bob.key")).services == (read_private(Path("keys/service.key")).public,)
+    assert read_client(Path("bob/bob.key")).service_keys == (read_private(Path("keys/service.key")).public,)
     assert "64 hexadecimal digits, got 3" in run("keys", "new", "carl", "--service", "abc").err
 
 
 def test_revoke_rejects_an_empty_key_file(run: Run) -> None:
     Path("old.pub").touch()
-    result = run("keys", "revoke", "bob", "--public", "old.pub", "--endpoints", NOBODY)
+    result = run("keys", "revoke", "bob", "--public", "old.pub", "--endpoints", DEAD_ENDPOINT)
     assert (result.code, "old.pub contains no public key" in result.err) == (exit_codes.USAGE, True)

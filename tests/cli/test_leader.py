@@ -9,7 +9,7 @@ from lessor.testing import Cluster
 
 from ..support.elections import leading_ballot
 from ..support.waiting import until
-from .commands import NOBODY, Done, Run
+from .commands import DEAD_ENDPOINT, CliResult, Run
 
 pytestmark = pytest.mark.system
 
@@ -20,14 +20,14 @@ def cluster() -> Iterator[Cluster]:
         yield started
 
 
-def has_moved(result: Done) -> bool:
+def has_moved(result: CliResult) -> bool:
     """Return whether the command reports a new leader."""
     if result.out.startswith("{"):
         return bool(result.json["leader"] != result.json["before"])
     return " (was node " in result.out
 
 
-def transfer(cluster: Cluster, run: Run, *args: str, endpoints: str = "") -> tuple[int, Done]:
+def transfer(cluster: Cluster, run: Run, *args: str, endpoints: str = "") -> tuple[int, CliResult]:
     """Run the command; return the previous leader and the result. `{leader}` and `{next}` expand to node IDs.
 
     Retries if a stall on the machine caused an unrelated election.
@@ -35,7 +35,7 @@ def transfer(cluster: Cluster, run: Run, *args: str, endpoints: str = "") -> tup
     nodes = cluster.endpoints.split(",")
     target_args = ("--endpoints", endpoints or cluster.endpoints, "--request-timeout", "60")
 
-    def try_transfer() -> tuple[int, Done] | None:
+    def try_transfer() -> tuple[int, CliResult] | None:
         before = leading_ballot(nodes)
         node_ids = {"leader": before.node, "next": before.node % 3 + 1}
         result = run("leader", "transfer", *(word.format_map(node_ids) for word in args), *target_args)
@@ -68,7 +68,7 @@ def test_an_impossible_transfer_is_refused_with_the_reason(cluster: Cluster, ser
     for args, endpoints, message in (
         (("--to", "9"), cluster.endpoints, "node 9 did not respond at any of --endpoints"),
         ((), service, "the cluster has only one node"),
-        ((), NOBODY, "no node answers; start the nodes, or correct --endpoints"),
+        ((), DEAD_ENDPOINT, "no node answers; start the nodes, or correct --endpoints"),
     ):
         _, result = transfer(cluster, run, *args, endpoints=endpoints)
         assert (result.code, result.err) == (exit_codes.FAILED, f"lessor leader transfer: {message}\n")
@@ -77,7 +77,7 @@ def test_an_impossible_transfer_is_refused_with_the_reason(cluster: Cluster, ser
 def test_error_suggests_the_address_of_a_leader_missing_from_the_endpoints(cluster: Cluster, run: Run) -> None:
     """The membership may have changed since the endpoints were configured."""
 
-    def refused() -> Done | None:
+    def refused() -> CliResult | None:
         leader = cluster.wait_for_leader()
         others = [cluster.endpoint_of(node) for node in (1, 2, 3) if node != leader]
         result = run("leader", "transfer", "--endpoints", ",".join(others))

@@ -11,7 +11,7 @@ import lessor
 from lessor.testing.launcher import ClusterFailed
 from lessor.testing.local_cluster import LocalCluster
 
-from ..support.processes import gone
+from ..support.processes import has_process_exited
 from ..support.waiting import until
 from .commands import run_process
 
@@ -27,7 +27,7 @@ def test_nodes_can_be_killed_stopped_paused_and_restarted(tmp_path: Path) -> Non
         cluster.start(leader)
         cluster.wait_until_caught_up(leader)
         cluster.pause(leader)
-        until(lambda: len(cluster.status().answers) == 2, "the others to answer")
+        until(lambda: len(cluster.status().responses) == 2, "the others to answer")
         assert cluster.wait_for_leader() != leader
         cluster.resume(leader)
         cluster.wait_until_caught_up(leader)
@@ -35,7 +35,7 @@ def test_nodes_can_be_killed_stopped_paused_and_restarted(tmp_path: Path) -> Non
         cluster.stop(leader)
         assert process.returncode == 0
         pids = [cluster.pid(node) for node in cluster.running]
-    assert all(gone(pid) for pid in pids)
+    assert all(has_process_exited(pid) for pid in pids)
     assert cluster.log_path(leader).exists()
 
 

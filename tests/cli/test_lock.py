@@ -15,15 +15,15 @@ import pytest
 import lessor
 from lessor.cli import exit_codes
 from lessor.cli.commands.lock import acquire, supervisor
-from lessor.cli.commands.lock.signals import Received
+from lessor.cli.commands.lock.signals import ReceivedSignal
 from lessor.client import clock
 from lessor.client.resources import read, units
 
-from ..support.processes import gone
+from ..support.processes import has_process_exited
 from ..support.progress import without_progress
 from ..support.sockets import free_port
 from ..support.waiting import until
-from .commands import NOBODY, Run, finish, lessor_process, read_until, run_process, written
+from .commands import DEAD_ENDPOINT, Run, finish, lessor_process, read_until, run_process, wait_for_file
 
 pytestmark = pytest.mark.system
 
@@ -165,7 +165,7 @@ def test_the_reason_for_stopping_uses_the_clock_of_the_lease(
     monkeypatch.setattr(supervisor, "ProcessTree", lambda *_: SlowStart(lease))
     options = argparse.Namespace(command_line=["work"], resources=[], max_hold=max_hold, grace=29.9)
     signals: Any = SimpleNamespace(next=lambda _: None, restore=None)
-    assert supervisor.run_under(lease, options, signals) == exit_codes.LEASE_LOST
+    assert supervisor.run_under_lease(lease, options, signals) == exit_codes.LEASE_LOST
     assert reason in capsys.readouterr().err
     lease.release()
 
@@ -246,10 +246,10 @@ class EndlessWait:
         self.waits: list[float] = []
         self.times = times
 
-    def next(self, timeout: float) -> Received | None:
+    def next(self, timeout: float) -> ReceivedSignal | None:
         self.now += timeout
         self.waits.append(self.now - self.started)
-        return None if len(self.waits) <= self.times else Received(signal.SIGTERM, from_terminal=False)
+        return None if len(self.waits) <= self.times else ReceivedSignal(signal.SIGTERM, from_terminal=False)
 
 
 @pytest.mark.parametrize("quiet", [False, True])
@@ -259,7 +259,7 @@ def test_progress_messages_back_off(monkeypatch: pytest.MonkeyPatch, *, quiet: b
     wait: Any = EndlessWait(6)
     monkeypatch.setattr(acquire, "time", SimpleNamespace(monotonic=lambda: wait.now))
     options = argparse.Namespace(quiet=quiet, name="x")
-    assert acquire.wait_for(wait, wait, options) == exit_codes.SIGNALLED + signal.SIGTERM
+    assert acquire.wait_for_lease(wait, wait, options) == exit_codes.SIGNALLED + signal.SIGTERM
     assert wait.waits == [1, 5, 25, 125, 425, 725, 1025]
     until(lambda: len(reports) == (0 if quiet else 6), "all messages were printed")
 
@@ -273,10 +273,10 @@ def test_quiet_hides_progress_messages(service: str, client: lessor.Client) -> N
 
 
 def test_lock_exits_with_121_if_the_service_does_not_answer() -> None:
-    result = run_process(*lock(NOBODY, "x", "--timeout", "200ms"), "true")
+    result = run_process(*lock(DEAD_ENDPOINT, "x", "--timeout", "200ms"), "true")
     assert result.code == exit_codes.UNAVAILABLE
     assert "the service is unavailable" in result.err
-    result = run_process(*lock(NOBODY, "x", "--timeout", "0", "--request-timeout", "200ms"), "true")
+    result = run_process(*lock(DEAD_ENDPOINT, "x", "--timeout", "0", "--request-timeout", "200ms"), "true")
     assert result.code == exit_codes.UNAVAILABLE
 
 
@@ -345,11 +345,11 @@ def test_the_command_ends_when_lessor_is_killed(service: str, client: lessor.Cli
     pid_file = tmp_path / "pid"
     command_line = (*lock(service, "x"), sys.executable, "-c", STUBBORN, str(pid_file))
     process = lessor_process(*command_line, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-    command, other = map(int, written(pid_file).split())
+    command, other = map(int, wait_for_file(pid_file).split())
     process.kill()
     process.wait()
     try:
-        until(lambda: gone(command), "the command is gone")
+        until(lambda: has_process_exited(command), "the command is gone")
     finally:
         os.kill(other, signal.SIGKILL)
     assert client.release(client.describe("x")[0].token)
@@ -361,7 +361,7 @@ def test_a_lost_lease_stops_the_command_and_its_child_processes(tmp_path: Path) 
     with lessor.embedded(tmp_path / "data") as node:
         arguments = lock(node.endpoints, "x", "--ttl", "7", "--grace", "3500ms")
         process = lessor_process(*arguments, sys.executable, "-c", STUBBORN, str(pid_file))
-        command, other = map(int, written(pid_file).split())
+        command, other = map(int, wait_for_file(pid_file).split())
     # the service is gone: the lease cannot be renewed
     output = read_until(process, f"stopping {sys.executable}")
     assert "the lease could not be renewed and expires in" in output
@@ -369,8 +369,8 @@ def test_a_lost_lease_stops_the_command_and_its_child_processes(tmp_path: Path) 
     result = finish(process)
     assert result.code == exit_codes.LEASE_LOST
     assert f"the lease has ended; killed {sys.executable}" in result.err
-    assert gone(command)
-    assert gone(other)
+    assert has_process_exited(command)
+    assert has_process_exited(other)
 
 
 def test_a_command_that_stops_on_sigterm_is_not_killed(tmp_path: Path) -> None:
@@ -448,7 +448,7 @@ def test_after_a_suspend_the_command_has_only_the_rest_of_the_lease(
     """P3: no time is left if the lease expired during the suspend, even though most clocks were stopped."""
     machine: Any = SuspendedMachine(monkeypatch, asleep_s)
     options = argparse.Namespace(command_line=["work"], resources=[], max_hold=None, grace=5.0)
-    assert supervisor.run_under(machine, options, machine) == exit_codes.LEASE_LOST
+    assert supervisor.run_under_lease(machine, options, machine) == exit_codes.LEASE_LOST
     (stopped, stopped_at), (killed, killed_at) = machine.actions[:2]
     assert (stopped, killed) == ("stop", "kill")
     assert killed_at - stopped_at <= grace_s

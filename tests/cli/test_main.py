@@ -10,14 +10,14 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.cli.app import MODULE_OF, build_parser, code_of
-from lessor.cli.command_tree import tree_of
-from lessor.cli.errors import explain
+from lessor.cli.app import COMMAND_MODULES, build_parser, exit_code_for
+from lessor.cli.command_tree import build_command_tree
+from lessor.cli.errors import explain_error
 from lessor.client.errors import AcquireTimeout, ServiceBusy, Unavailable
 from lessor.core.errors import BadRequest, Corrupt, ForeignDatabase
 from lessor.transport.ports import AddressInUse
 
-from .commands import NOBODY, UNKNOWN_HOST, Run, finish, lessor_process, read_until, run_process
+from .commands import DEAD_ENDPOINT, UNKNOWN_HOST, Run, finish, lessor_process, read_until, run_process
 
 
 @pytest.mark.parametrize(
@@ -32,18 +32,18 @@ from .commands import NOBODY, UNKNOWN_HOST, Run, finish, lessor_process, read_un
     ],
 )
 def test_each_kind_of_error_has_its_exit_code(error: Exception, code: int) -> None:
-    assert code_of(error) == code
+    assert exit_code_for(error) == code
 
 
 def test_an_indefinite_error_says_that_the_request_may_have_taken_effect() -> None:
     """P9: the caller learns whether the request may have had an effect."""
-    assert "may have taken effect" in explain(Unavailable("x", indefinite=True))
-    assert "may have taken effect" not in explain(Unavailable("x", indefinite=False))
+    assert "may have taken effect" in explain_error(Unavailable("x", indefinite=True))
+    assert "may have taken effect" not in explain_error(Unavailable("x", indefinite=False))
 
 
 @pytest.mark.parametrize("command", [("ls",), ("show", "x")])
 def test_unresponsive_service_gives_one_line_and_exit_code_121(command: tuple[str, ...], run: Run) -> None:
-    result = run(*command, "--endpoints", NOBODY, "--request-timeout", "200ms")
+    result = run(*command, "--endpoints", DEAD_ENDPOINT, "--request-timeout", "200ms")
     assert (result.code, result.out) == (exit_codes.UNAVAILABLE, "")
     assert result.err.startswith(f"lessor {command[0]}: the service is unavailable: ")
     assert result.err.count("\n") == 1
@@ -55,10 +55,10 @@ UNRESOLVED = f"the host name '{UNKNOWN_HOST}' cannot be resolved"
 
 @pytest.mark.parametrize("command", [("ls", "--request-timeout", "200ms"), ("status", "--request-timeout", "200ms")])
 def test_an_unresolvable_host_name_is_reported(command: tuple[str, ...], run: Run) -> None:
-    result = run(*command, "--endpoints", f"{UNKNOWN},{NOBODY}")
+    result = run(*command, "--endpoints", f"{UNKNOWN},{DEAD_ENDPOINT}")
     assert result.code in (exit_codes.UNAVAILABLE, exit_codes.FAILED)
     assert (result.out + result.err).count(UNRESOLVED) == 1
-    assert "resolved" not in str(run(*command, "--endpoints", NOBODY))
+    assert "resolved" not in str(run(*command, "--endpoints", DEAD_ENDPOINT))
 
 
 @pytest.mark.system
@@ -77,7 +77,7 @@ def test_a_node_reports_that_its_own_host_name_is_unresolvable(tmp_path: Path) -
     result = run_process(*node, "--cluster", f"1={UNKNOWN}")
     assert result.code == exit_codes.FAILED
     assert f"lessor serve: {UNRESOLVED}; set --bind to the address to listen on\n" == result.err
-    assert UNRESOLVED in run_process(*node, "--cluster", f"1={NOBODY}", "--bind", UNKNOWN_HOST).err
+    assert UNRESOLVED in run_process(*node, "--cluster", f"1={DEAD_ENDPOINT}", "--bind", UNKNOWN_HOST).err
 
 
 @pytest.mark.system
@@ -89,8 +89,7 @@ def test_a_node_reports_that_its_address_belongs_to_another_machine(bind: str, t
     result = run_process(*node, *(["--bind", bind] if bind else []))
     assert result.code == exit_codes.USAGE
     assert (
-        result.err
-        == "lessor serve: 192.0.2.1 is not an address of this machine; set the listen address with --bind\n"
+        result.err == "lessor serve: 192.0.2.1 is not an address of this machine; set the listen address with --bind\n"
     )
 
 
@@ -129,7 +128,7 @@ def test_unwritable_output_gives_one_line_and_exit_code_74(command: str, redirec
         result = subprocess.run(
             ["/bin/sh", "-c", line, sys.executable], env=environment, stderr=subprocess.PIPE, text=True, check=False
         )
-    assert result.returncode == exit_codes.NOT_WRITTEN
+    assert result.returncode == exit_codes.OUTPUT_ERROR
     assert result.stderr.startswith("lessor: cannot write to stdout: ")
     assert result.stderr.count("\n") == 1
 
@@ -158,23 +157,26 @@ print(*sys.modules)
 def test_a_health_check_loads_no_other_command(service: str) -> None:
     command = [sys.executable, "-c", PRINT_COMMAND_IMPORTS, "ping", "--endpoints", service]
     loaded = subprocess.run(command, capture_output=True, text=True, check=True).stdout.split()
-    assert {name for name, module in MODULE_OF.items() if f"lessor.cli.commands.{module}" in loaded} == {
+    assert {name for name, module in COMMAND_MODULES.items() if f"lessor.cli.commands.{module}" in loaded} == {
         "ping",
     }
 
 
 def test_each_command_is_the_same_when_it_is_loaded_alone() -> None:
     def helps(only: str = "") -> dict[str, str]:
-        return {command.words: command.parser.format_help() for command in tree_of(build_parser(only)).below}
+        return {
+            command.full_name: command.parser.format_help()
+            for command in build_command_tree(build_parser(only)).subcommands
+        }
 
-    assert {name: helps(name)[name] for name in MODULE_OF} == helps()
+    assert {name: helps(name)[name] for name in COMMAND_MODULES} == helps()
 
 
 @pytest.mark.system
 @pytest.mark.parametrize("loaded", ["lessor.cli.main", "zmq", "lessor.core.wire.commands", "lessor.cli.names"])
 def test_ctrl_c_ends_a_command_quietly_however_early_it_comes(loaded: str) -> None:
     """`-X importtime` logs each import to stderr. `watch` runs until it is interrupted."""
-    arguments = ("watch", "--endpoints", NOBODY)
+    arguments = ("watch", "--endpoints", DEAD_ENDPOINT)
     process = lessor_process(*arguments, options=("-X", "importtime"))
     read_until(process, f" {loaded}\n")
     process.send_signal(signal.SIGINT)

@@ -31,7 +31,7 @@ def test_each_command_has_a_page_with_its_options(pages: dict[str, Path]) -> Non
     assert set(pages) == {"lessor", *["-".join(["lessor", *name.split()]) for name in commands()]}
     for name, parser in commands().items():
         page = pages["-".join(["lessor", *name.split()])].read_text()
-        assert [flag for flag in parser.variables() if f"\\fB{flag}".replace("-", "\\-") not in page] == []
+        assert [flag for flag in parser.env_vars() if f"\\fB{flag}".replace("-", "\\-") not in page] == []
 
 
 def test_the_pages_are_well_formed(pages: dict[str, Path]) -> None:

@@ -9,24 +9,24 @@ import pytest
 import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
-from lessor.client.status import ask_status, transfer_leadership
+from lessor.client.status import query_status, transfer_leadership
 from lessor.core.ballot import Ballot
 from lessor.core.endpoints import parse
 from lessor.core.wire import versions
-from lessor.core.wire.requests import StatusAnswer
+from lessor.core.wire.requests import StatusResponse
 from lessor.transport.security.keys import make_key
 
 from ..support.elections import leading_ballot
 from ..support.keyed import Keyed
 from ..support.sockets import free_endpoints
 from ..support.waiting import until
-from .commands import NOBODY, Done, Run
+from .commands import DEAD_ENDPOINT, CliResult, Run
 
 pytestmark = pytest.mark.system
 
 
-def fetch_status(endpoint: str) -> StatusAnswer:
-    return ask_status([endpoint], 60).answers[0]
+def fetch_status(endpoint: str) -> StatusResponse:
+    return query_status([endpoint], 60).responses[0]
 
 
 class Members:
@@ -42,13 +42,13 @@ class Members:
         members = self.endpoints | ({node: endpoint} if endpoint else {})
         return Node(NodeConfig(node, members, self.root / f"{data}{node}", joins=joins)).start()
 
-    def run(self, *args: str) -> Done:
+    def run(self, *args: str) -> CliResult:
         return self._run("member", *args, "--endpoints", ",".join(self.endpoints.values()), "--request-timeout", "60")
 
-    def change_as_follower(self, kind: str, node: int, endpoint: str, *options: str) -> Done:
+    def change_as_follower(self, kind: str, node: int, endpoint: str, *options: str) -> CliResult:
         """Remove or replace a running member, first transferring leadership away if it is the leader."""
 
-        def try_change() -> Done | None:
+        def try_change() -> CliResult | None:
             result = self.run(kind, str(node), *options)
             if f"node {node} leads: let another node lead" not in result.err:
                 return result
@@ -63,7 +63,7 @@ class Members:
         until(lambda: self._run(*transfer).code == exit_codes.OK, f"node {node} leads")
 
     def leader(self) -> int:
-        return until(lambda: ask_status(list(self.endpoints.values()), 60).leader, "a leader")
+        return until(lambda: query_status(list(self.endpoints.values()), 60).leader, "a leader")
 
     def follower(self) -> int:
         return self.leader() % 3 + 1
@@ -123,7 +123,10 @@ def test_a_node_with_a_new_disk_replaces_the_one_with_its_number(members: Member
 def test_a_leader_that_never_met_a_lost_node_replaces_it(make_cluster: Callable[..., Members]) -> None:
     """It must not mistake the new node for the lost one: only a node with an empty log can be admitted."""
     members = make_cluster(5)
-    until(lambda: ask_status([members.endpoints[1]], 60).answers[0].state_version >= versions.MEMBERS_CHANGE, "upgrade")
+    until(
+        lambda: query_status([members.endpoints[1]], 60).responses[0].state_version >= versions.MEMBERSHIP_CHANGES,
+        "upgrade",
+    )
     for lost in (4, 5):
         members.nodes.pop(lost).stop()
     members.nodes[4] = members.start_node(4, "new", joins=True)
@@ -133,7 +136,7 @@ def test_a_leader_that_never_met_a_lost_node_replaces_it(make_cluster: Callable[
     counts = members.nodes[4].counters.counts
 
     def has_requested_log() -> bool:
-        has_log = ask_status([members.endpoints[5]], 60).answers[0].applied_upto > 0
+        has_log = query_status([members.endpoints[5]], 60).responses[0].applied_upto > 0
         return has_log or counts.get("packets_of_strangers", 0) > 20
 
     until(has_requested_log, "node 5 has asked node 4 for the log")
@@ -145,7 +148,7 @@ def test_the_old_disk_of_a_replaced_node_is_no_longer_a_member(members: Members)
     node = members.follower()
     address = members.endpoints[node]
     until(
-        lambda: ask_status([address], 60).answers[0].state_version >= versions.MEMBERS_CHANGE,
+        lambda: query_status([address], 60).responses[0].state_version >= versions.MEMBERSHIP_CHANGES,
         "all have run this release",
     )
     members.nodes.pop(node).stop()
@@ -234,7 +237,7 @@ def test_a_node_is_not_admitted_while_it_cannot_reach_the_address_that_would_be_
 
 
 def test_an_endpoint_that_is_not_valid_is_a_usage_error(run: Run) -> None:
-    result = run("member", "add", "4", "h4:7411", "--endpoints", NOBODY)
+    result = run("member", "add", "4", "h4:7411", "--endpoints", DEAD_ENDPOINT)
     assert result.code == exit_codes.USAGE
     assert "must look like tcp://HOST:PORT" in result.err
 
@@ -270,7 +273,7 @@ def test_an_impossible_change_is_refused_with_the_reason(make_cluster: Callable[
 @pytest.mark.parametrize("kind", ["list", "remove"])
 def test_command_fails_if_no_node_responds(kind: str, run: Run) -> None:
     node = ["1"] if kind == "remove" else []
-    result = run("member", kind, *node, "--endpoints", NOBODY, "--request-timeout", "0.1")
+    result = run("member", kind, *node, "--endpoints", DEAD_ENDPOINT, "--request-timeout", "0.1")
     assert result.code == exit_codes.FAILED
     assert result.err == f"lessor member {kind}: no node answers; start the nodes, or correct --endpoints\n"
 
@@ -292,7 +295,7 @@ def test_with_keys_the_others_must_know_the_key_of_a_new_node(
         assert "first give every node the file node-4.pub" in run("member", "add", "4", endpoint, *target_args).err
         shutil.copy(own_keys / "node-4.pub", cluster.keys)
         until(lambda: run("member", "add", "4", endpoint, *target_args).code == exit_codes.OK, "the nodes read the key")
-        lost = ask_status(list(cluster.endpoints.values()), 60).leader % 3 + 1
+        lost = query_status(list(cluster.endpoints.values()), 60).leader % 3 + 1
         cluster.stop(lost)
         config = NodeConfig(lost, cluster.endpoints, tmp_path / "new", keys=cluster.keys, joins=True)
         cluster.nodes[lost] = Node(config).start()

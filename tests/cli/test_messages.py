@@ -7,14 +7,14 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.cli.app import READ_ONLY
-from lessor.cli.errors import explain
+from lessor.cli.app import READ_ONLY_COMMANDS
+from lessor.cli.errors import explain_error
 from lessor.cli.options import DEFAULT_ENDPOINTS
 from lessor.testing.local_cluster import LocalCluster
 from lessor.transport.fd_limits import NoDescriptors
 
 from ..support.waiting import until
-from .commands import NOBODY, Run
+from .commands import DEAD_ENDPOINT, Run
 from .test_options import COMMANDS
 
 SHORT = ("--request-timeout", "200ms")
@@ -58,20 +58,20 @@ def test_a_mistyped_word_gets_a_suggestion(line: str, expected: str, run: Run) -
     ],
 )
 def test_shell_syntax_as_a_command_gets_a_hint(command: str, expected: str, run: Run) -> None:
-    result = run("lock", "x", "--endpoints", NOBODY, "--", command)
+    result = run("lock", "x", "--endpoints", DEAD_ENDPOINT, "--", command)
     assert result.code == exit_codes.NOT_FOUND
     assert expected in result.err
 
 
 def test_unanswered_query_names_the_endpoints(run: Run) -> None:
-    result = run("ls", "--endpoints", NOBODY, *SHORT)
-    assert result.err == f"lessor ls: the service is unavailable: no response from {NOBODY}\n"
+    result = run("ls", "--endpoints", DEAD_ENDPOINT, *SHORT)
+    assert result.err == f"lessor ls: the service is unavailable: no response from {DEAD_ENDPOINT}\n"
 
 
 def test_default_endpoint_gets_a_hint_about_the_option(monkeypatch: pytest.MonkeyPatch, run: Run) -> None:
-    monkeypatch.setattr("lessor.cli.errors.DEFAULT_ENDPOINTS", NOBODY)
-    assert DEFAULT_ENDPOINTS != NOBODY
-    assert "set --endpoints or LESSOR_ENDPOINTS" in run("ls", "--endpoints", NOBODY, *SHORT).err
+    monkeypatch.setattr("lessor.cli.errors.DEFAULT_ENDPOINTS", DEAD_ENDPOINT)
+    assert DEFAULT_ENDPOINTS != DEAD_ENDPOINT
+    assert "set --endpoints or LESSOR_ENDPOINTS" in run("ls", "--endpoints", DEAD_ENDPOINT, *SHORT).err
 
 
 def test_a_lack_of_file_descriptors_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -80,8 +80,8 @@ def test_a_lack_of_file_descriptors_is_reported(monkeypatch: pytest.MonkeyPatch)
     def no_descriptors(*_: object) -> None:
         raise NoDescriptors("this process has no file descriptors left")
 
-    monkeypatch.setattr("lessor.cli.errors.ask_status", no_descriptors)
-    message = explain(lessor.Unavailable("no answer", indefinite=False), [NOBODY])
+    monkeypatch.setattr("lessor.cli.errors.query_status", no_descriptors)
+    message = explain_error(lessor.Unavailable("no answer", indefinite=False), [DEAD_ENDPOINT])
     assert message == "the service is unavailable: this process has no file descriptors left"
 
 
@@ -99,7 +99,7 @@ def test_exhausted_system_resource_is_named(
         raise error
 
     monkeypatch.setattr("lessor.cli.commands.ping.run", refuse)
-    result = run("ping", "--endpoints", NOBODY)
+    result = run("ping", "--endpoints", DEAD_ENDPOINT)
     assert result.code == 1
     assert expected in result.err
 
@@ -109,7 +109,7 @@ def test_exhausted_system_resource_is_named(
 def test_without_a_leader_the_missing_nodes_are_named(run: Run) -> None:
     with LocalCluster(3) as cluster:
         cluster.start(1)
-        until(lambda: cluster.status().answers, "a node answers")
+        until(lambda: cluster.status().responses, "a node answers")
         target_args = ("--endpoints", cluster.endpoints, *SHORT)
         listing = run("ls", *target_args)
         missing = f"{cluster.endpoint_of[2]}, {cluster.endpoint_of[3]} are not responding"
@@ -120,10 +120,10 @@ def test_without_a_leader_the_missing_nodes_are_named(run: Run) -> None:
 
 
 def test_read_only_commands_change_nothing(service: str, client: lessor.Client, run: Run, tmp_path: Path) -> None:
-    assert set(COMMANDS) >= READ_ONLY
+    assert set(COMMANDS) >= READ_ONLY_COMMANDS
     with client.lock("x"):
         before = run("ls", "--endpoints", service, "--json").json["leases"][0]["token"]
-        for command in sorted(READ_ONLY - {"watch"}):
+        for command in sorted(READ_ONLY_COMMANDS - {"watch"}):
             name = ["x"] if command in ("show", "semaphore show", "register get") else []
             name = ["default"] if command == "namespace describe" else name
             name = [str(tmp_path / "file")] if command == "backup" else name

@@ -11,8 +11,8 @@ import pytest
 import lessor
 from lessor.cli import exit_codes, names, options, output, parser
 from lessor.cli.app import build_parser
-from lessor.cli.options import duration, positive
-from lessor.cli.parser import Parser, boolean, split_command, variable_of
+from lessor.cli.options import duration, positive_int
+from lessor.cli.parser import Parser, boolean, env_var_for, split_command
 
 from .commands import Run
 
@@ -59,8 +59,8 @@ def test_each_option_has_an_environment_variable_in_the_help(command: str, run: 
     help_ = " ".join(run(*command.split(), "--help").out.split())
     flags -= FLAGS_ONLY.get(command, set())
     locktopus_flags = LOCKTOPUS_FLAGS if command == "web" else set()
-    variables = {flag: variable_of(flag, "LOCKTOPUS_" if flag in locktopus_flags else "LESSOR_") for flag in flags}
-    assert commands()[command].variables() == variables
+    variables = {flag: env_var_for(flag, "LOCKTOPUS_" if flag in locktopus_flags else "LESSOR_") for flag in flags}
+    assert commands()[command].env_vars() == variables
     for flag, variable in variables.items():
         assert flag in help_
         assert f"[{variable}]" in help_
@@ -76,7 +76,7 @@ def test_each_help_has_a_description_and_examples(command: str, run: Run) -> Non
 
 def test_variables_that_lock_sets_are_not_options() -> None:
     """A `lessor` that runs inside `lessor lock` must not read these variables as its own settings."""
-    variables = {variable for command_parser in commands().values() for variable in command_parser.variables().values()}
+    variables = {variable for command_parser in commands().values() for variable in command_parser.env_vars().values()}
     assert variables.isdisjoint({"LESSOR_LOCK_NAME", "LESSOR_LOCK_NAMESPACE", "LESSOR_LOCK_TOKEN"})
 
 
@@ -140,8 +140,8 @@ def test_a_variable_has_the_same_meaning_for_every_command() -> None:
     meanings: dict[str, set[str]] = {}
     for command_parser in commands().values():
         for option in command_parser._options:
-            if option.variable:
-                meanings.setdefault(option.variable, set()).add(str(option.action.metavar))
+            if option.env_var:
+                meanings.setdefault(option.env_var, set()).add(str(option.action.metavar))
     assert {variable: metavars for variable, metavars in meanings.items() if len(metavars) > 1} == {}
 
 
@@ -281,7 +281,7 @@ def test_invalid_durations_are_refused(text: str) -> None:
 @pytest.mark.parametrize("text", ["", "0", "-1", "1.5", "x", "²"])
 def test_invalid_integers_are_refused(text: str) -> None:
     with pytest.raises(argparse.ArgumentTypeError):
-        positive(text)
+        positive_int(text)
 
 
 @pytest.mark.parametrize(("text", "value"), [("1", True), ("TRUE", True), ("on", True), ("0", False), ("No", False)])

@@ -13,7 +13,7 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes, streams
-from lessor.cli.streams import Outlet
+from lessor.cli.streams import NonBlockingWriter
 
 from ..support.sockets import free_port
 from ..support.waiting import until
@@ -64,8 +64,8 @@ def dropped_line(lines: int) -> str:
 
 
 def test_lines_wait_for_the_reader_and_dropped_lines_are_counted(pipe: Pipe) -> None:
-    stream = Outlet(pipe.write_end, dropped_line)
-    total = streams.PARTS_MAX + 2_000
+    stream = NonBlockingWriter(pipe.write_end, dropped_line)
+    total = streams.QUEUE_SIZE_MAX + 2_000
     for _ in range(total):
         stream.write(LINE)
     until(lambda: pipe.has(" dropped\n"), "the report of dropped lines")
@@ -74,14 +74,14 @@ def test_lines_wait_for_the_reader_and_dropped_lines_are_counted(pipe: Pipe) -> 
     dropped = int(pipe.text.partition(" dropped\n")[0].rpartition("\n")[2])
     assert pipe.text.count(LINE) == total - dropped
     assert 0 < dropped <= 2_000
-    stream.end()
+    stream.drain()
 
 
 def test_drain_writes_all_lines(pipe: Pipe) -> None:
-    stream = Outlet(pipe.write_end, dropped_line)
+    stream = NonBlockingWriter(pipe.write_end, dropped_line)
     for number in range(20):
         stream.write(f"{number}\n")
-    stream.end(60)
+    stream.drain(60)
     assert pipe.has("".join(f"{number}\n" for number in range(20)))
     stream.write("too late\n")
     assert not pipe.has("too late")
@@ -89,9 +89,9 @@ def test_drain_writes_all_lines(pipe: Pipe) -> None:
 
 def test_drain_does_not_wait_for_a_blocked_reader(pipe: Pipe) -> None:
     pipe.fill()
-    stream = Outlet(pipe.write_end, dropped_line)
+    stream = NonBlockingWriter(pipe.write_end, dropped_line)
     stream.write("last words\n")
-    stream.end(0.01)
+    stream.drain(0.01)
     assert stream._thread.is_alive(), "it did not wait for the reader"
     until(lambda: pipe.has("last words"), "the waiting line")
 
@@ -100,11 +100,11 @@ def test_a_non_blocking_pipe_loses_no_line(pipe: Pipe) -> None:
     """O_NONBLOCK applies to the open file description, which the node shares with a shell or log driver."""
     pipe.fill()
     os.set_blocking(pipe.write_end, False)
-    stream = Outlet(pipe.write_end, dropped_line)
+    stream = NonBlockingWriter(pipe.write_end, dropped_line)
     for _ in range(200):
         stream.write(LINE)
     until(lambda: pipe.has(LINE * 200), "all lines")
-    stream.end()
+    stream.drain()
 
 
 def test_output_continues_after_a_full_disk(pipe: Pipe, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -117,23 +117,23 @@ def test_output_continues_after_a_full_disk(pipe: Pipe, monkeypatch: pytest.Monk
         return write(descriptor, data)
 
     monkeypatch.setattr(os, "write", failing_write)
-    stream = Outlet(pipe.write_end, dropped_line)
+    stream = NonBlockingWriter(pipe.write_end, dropped_line)
     stream.write("lost\n" * 3)
     until(lambda: stream._dropped == 3, "the loss to be counted")
     full[0] = False
     stream.write("kept\n")
     until(lambda: pipe.has("kept"), "the next line")
     assert pipe.text == "3 dropped\nkept\n"
-    stream.end()
+    stream.drain()
 
 
 def test_a_closed_pipe_does_not_stop_the_writer() -> None:
     read_end, write_end = os.pipe()
     os.close(read_end)
-    stream = Outlet(write_end, dropped_line)
+    stream = NonBlockingWriter(write_end, dropped_line)
     for _ in range(10):
         stream.write(LINE)
-    stream.end(60)
+    stream.drain(60)
     assert not stream._thread.is_alive()
     os.close(write_end)
 

@@ -22,10 +22,10 @@ from lessor.storage.fsync import sync_directory
 from lessor.storage.journal import SCHEMA
 from lessor.storage.sqlite import SqliteDatabase
 
-from ..support.children import as_from_a_terminal
-from ..support.processes import gone
+from ..support.children import default_signal_handling
+from ..support.processes import has_process_exited
 from ..support.waiting import until
-from .commands import finish, lessor_process, read_until, run_process, written
+from .commands import finish, lessor_process, read_until, run_process, wait_for_file
 
 pytestmark = pytest.mark.system
 
@@ -95,7 +95,7 @@ def test_lock_waits_for_the_lease_and_returns_the_exit_code(start: Start, servic
 def test_lock_forwards_signals(start: Start, service: str, tmp_path: Path, signum: int) -> None:
     script = "echo > running; exec sleep 120"
     process = start("lock", "x", "--endpoints", service, "--", "sh", "-c", script, cwd=tmp_path, start_new_session=True)
-    written(tmp_path / "running")
+    wait_for_file(tmp_path / "running")
     process.send_signal(signum)
     assert finish(process).code == exit_codes.SIGNALLED + signum
 
@@ -110,7 +110,7 @@ print("ready", flush=True)
 print(signals.next(120).reached_command)
 """
     master, slave = pty.openpty()
-    with os.fdopen(master, "wb", 0) as keyboard, os.fdopen(slave) as terminal, as_from_a_terminal():
+    with os.fdopen(master, "wb", 0) as keyboard, os.fdopen(slave) as terminal, default_signal_handling():
         process = subprocess.Popen(
             [sys.executable, "-c", program], stdin=terminal, stdout=subprocess.PIPE, text=True, start_new_session=True
         )
@@ -126,10 +126,10 @@ def test_lock_kills_a_child_that_outlives_the_command(
 ) -> None:
     script = """sh -c 'trap "" TERM; echo $$ > child; exec sleep 120' >/dev/null 2>&1 & wait"""
     process = start("lock", "x", "--endpoints", service, "--", "sh", "-c", script, cwd=tmp_path)
-    child = int(written(tmp_path / "child"))
+    child = int(wait_for_file(tmp_path / "child"))
     client.break_lease(client.describe("x")[0].token, "the test is over")
     assert finish(process).code == exit_codes.LEASE_LOST
-    until(lambda: gone(child), "the child was killed")
+    until(lambda: has_process_exited(child), "the child was killed")
 
 
 def test_hold_releases_on_a_signal(start: Start, service: str, client: lessor.Client) -> None:

@@ -18,16 +18,16 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import StateHeader
 from lessor.core.wire import versions
-from lessor.storage.new_cluster import make_directories
+from lessor.storage.new_cluster import create_directories
 
 from ..support.http_client import get
-from ..support.processes import gone
+from ..support.processes import has_process_exited
 from ..support.sockets import free_port
 from ..support.waiting import until
-from .commands import Done, finish, lessor_process, read_until, run_process
+from .commands import CliResult, finish, lessor_process, read_until, run_process
 
 pytestmark = pytest.mark.system
 
@@ -102,7 +102,7 @@ def test_json_log_has_one_object_per_event_including_shutdown(arguments: list[st
     assert events[-1]["logger"] == "lessor"
 
 
-def expect_refusal(*arguments: str, options: tuple[str, ...] = (), **settings: Any) -> Done:
+def expect_refusal(*arguments: str, options: tuple[str, ...] = (), **settings: Any) -> CliResult:
     """Run a node that must not start, and check that it reports the cause in one line, without a traceback."""
     result = run_process(*arguments, options=options, **settings)
     assert result.out == ""
@@ -158,9 +158,9 @@ def test_the_directory_of_another_node_is_refused(arguments: list[str], endpoint
 
 
 def test_a_directory_of_a_newer_release_is_refused(arguments: list[str], endpoint: str, tmp_path: Path) -> None:
-    newer = LeaseState(StateHeader(version=versions.LATEST + 1))
+    newer = StateMachine(StateHeader(version=versions.LATEST + 1))
     (tmp_path / "new").mkdir()
-    directories = make_directories(tmp_path / "new", tmp_path, "lessor", {1: endpoint}, newer)
+    directories = create_directories(tmp_path / "new", tmp_path, "lessor", {1: endpoint}, newer)
     result = expect_refusal(*arguments[:-1], str(directories[1]))
     assert result.code == exit_codes.NODE_UNUSABLE
     hint = f"this release of lessor knows versions up to {versions.LATEST}: install the newer release on this node"
@@ -201,7 +201,7 @@ def test_node_exits_immediately_when_its_disk_fails(arguments: list[str], endpoi
                 client.acquire(next(names), ttl=60, data=b"x" * 60_000, timeout=1)
             return process.poll() is not None
 
-        until(has_exited, "the node to end", every=0)
+        until(has_exited, "the node to end", interval=0)
         result = finish(process)
     assert result.code == exit_codes.NODE_FAILED
     assert "critical" in result.err.splitlines()[-1]
@@ -242,10 +242,10 @@ sys.stdin.read()
     parent = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
     assert parent.stdout is not None
     node = int(parent.stdout.readline())
-    assert not gone(node)
+    assert not has_process_exited(node)
     parent.kill()
     finish(parent)
-    until(lambda: gone(node), "the node has ended")
+    until(lambda: has_process_exited(node), "the node has ended")
     # If the parent has already ended, the node does not start.
     assert run_process(*arguments, "--parent", "1").code == 0
 

@@ -63,7 +63,7 @@ def test_node_exits_when_it_loses_its_database(
                     client.acquire("y", ttl=60, timeout=1)
                 return process.poll() is not None
 
-            until(has_exited, "the node to end", every=0)
+            until(has_exited, "the node to end", interval=0)
         result = finish(process)
     assert result.code == exit_codes.NODE_FAILED
     assert "the connection was lost, and the outcome of the last commit is unknown. Restart the node" in result.err

@@ -8,7 +8,7 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.client.resources import Want, read, units, write
+from lessor.client.resources import ResourceSpec, read, units, write
 
 from ..support.waiting import until
 from .commands import Run
@@ -21,7 +21,7 @@ def other(service: str) -> Iterator[lessor.Client]:
 
 
 @contextmanager
-def waiting(client: lessor.Client, want: Want, name: str, before: int) -> Iterator[None]:
+def waiting(client: lessor.Client, want: ResourceSpec, name: str, before: int) -> Iterator[None]:
     """Keep a client waiting for `want` during the block. `before` is the prior number of claims on `name`."""
     thread = threading.Thread(target=lambda: client.acquire(want, ttl=60).release())
     thread.start()

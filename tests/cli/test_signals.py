@@ -7,8 +7,8 @@ import subprocess
 import sys
 import time
 
-from ..support.children import as_from_a_terminal
-from ..support.processes import state_of
+from ..support.children import default_signal_handling
+from ..support.processes import process_state
 from ..support.waiting import until
 from .commands import finish
 
@@ -26,12 +26,12 @@ print(received.number, received.from_terminal)
 
 def test_process_stopped_past_its_timeout_receives_no_spurious_signal() -> None:
     """After Ctrl-Z and `fg`, a false signal could release a lease or end a command."""
-    with as_from_a_terminal():
+    with default_signal_handling():
         process = subprocess.Popen([sys.executable, "-c", RECEIVER], stdout=subprocess.PIPE, text=True)
     try:
         assert process.stdout is not None
         assert process.stdout.readline() == "ready\n"
-        until(lambda: state_of(process.pid) == "S", "the process to block")
+        until(lambda: process_state(process.pid) == "S", "the process to block")
         process.send_signal(signal.SIGSTOP)
         os.waitpid(process.pid, os.WUNTRACED)
         stopped = time.monotonic()
@@ -47,7 +47,7 @@ def test_ctrl_c_is_recognized_as_coming_from_the_terminal() -> None:
     """The child command has already received it, and must not get it twice."""
     master, slave = pty.openpty()
     program = f"import fcntl, termios; fcntl.ioctl(0, termios.TIOCSCTTY, 0){RECEIVER}"
-    with os.fdopen(master, "wb", 0) as keyboard, os.fdopen(slave) as terminal, as_from_a_terminal():
+    with os.fdopen(master, "wb", 0) as keyboard, os.fdopen(slave) as terminal, default_signal_handling():
         process = subprocess.Popen(
             [sys.executable, "-c", program], stdin=terminal, stdout=subprocess.PIPE, text=True, start_new_session=True
         )

@@ -7,7 +7,7 @@ from lessor.cli import exit_codes
 from lessor.testing.local_cluster import LocalCluster
 
 from ..support.waiting import until
-from .commands import NOBODY, Run
+from .commands import DEAD_ENDPOINT, Run
 
 KEYS = set(
     "id endpoint error cluster role ballot leader leader_endpoint chosen applied clock_ms held waiting sessions "
@@ -35,11 +35,11 @@ def test_status_of_a_healthy_node_is_complete(service: str, run: Run) -> None:
 
 
 def test_status_prints_a_line_for_each_endpoint(service: str, run: Run) -> None:
-    result = run("status", "--endpoints", f"{service},{NOBODY}")
+    result = run("status", "--endpoints", f"{service},{DEAD_ENDPOINT}")
     header, responsive, unresponsive, stored, version, *_conditions = result.out.splitlines()
     assert header.split()[:5] == ["NODE", "ENDPOINT", "ROLE", "BALLOT", "LEADER"]
     assert responsive.split()[:3] == ["1", service, "leader"]
-    assert unresponsive.split()[:2] == ["?", NOBODY]
+    assert unresponsive.split()[:2] == ["?", DEAD_ENDPOINT]
     assert "cannot be reached" in unresponsive
     assert stored.startswith("also stored: ")
     assert version.startswith("state version ")
@@ -73,20 +73,20 @@ def test_status_reports_the_size_of_the_state(service: str, client: lessor.Clien
 
 
 def test_unresponsive_node_has_the_same_json_keys(run: Run) -> None:
-    (node,) = run("status", "--json", "--endpoints", NOBODY).json["nodes"]
+    (node,) = run("status", "--json", "--endpoints", DEAD_ENDPOINT).json["nodes"]
     assert set(node) == KEYS
-    assert node["endpoint"] == NOBODY
+    assert node["endpoint"] == DEAD_ENDPOINT
     assert node["error"]
     assert all(value is None for key, value in node.items() if key not in ("endpoint", "error"))
 
 
 def test_status_fails_unless_a_majority_responds(service: str, run: Run) -> None:
     """One responsive node does not prove that the service works."""
-    assert run("status", "--endpoints", f"{service},{NOBODY}").code == exit_codes.FAILED
-    result = run("status", "--endpoints", f"{service},{NOBODY},{NOBODY}")
+    assert run("status", "--endpoints", f"{service},{DEAD_ENDPOINT}").code == exit_codes.FAILED
+    result = run("status", "--endpoints", f"{service},{DEAD_ENDPOINT},{DEAD_ENDPOINT}")
     assert result.code == exit_codes.FAILED
     assert "only 1 of 3" in result.err
-    result = run("status", "--endpoints", NOBODY)
+    result = run("status", "--endpoints", DEAD_ENDPOINT)
     assert result.code == exit_codes.FAILED
     assert "no node answers" in result.err
 
@@ -102,12 +102,12 @@ def test_ping_succeeds_without_a_leader_and_fails_for_an_unresponsive_node(run: 
     """Otherwise an orchestrator would restart healthy nodes, and delay the return of a majority."""
     with LocalCluster(3) as cluster:
         cluster.start(1)
-        until(lambda: cluster.status().answers, "it answers")
+        until(lambda: cluster.status().responses, "it answers")
         alone = cluster.endpoint_of[1]
         assert run("status", "--endpoints", alone).code == exit_codes.FAILED
         assert run("ping", "--endpoints", alone).code == exit_codes.OK
-        result = run("ping", "--endpoints", f"{alone},{NOBODY}")
+        result = run("ping", "--endpoints", f"{alone},{DEAD_ENDPOINT}")
         assert (result.code, result.err) == (
             exit_codes.FAILED,
-            f"lessor ping: the node at {NOBODY} did not respond: cannot be reached\n",
+            f"lessor ping: the node at {DEAD_ENDPOINT} did not respond: cannot be reached\n",
         )

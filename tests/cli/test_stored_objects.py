@@ -10,7 +10,7 @@ import lessor
 from lessor.cli import exit_codes
 from lessor.client.resources import units
 
-from .commands import Done, Run
+from .commands import CliResult, Run
 
 
 @pytest.fixture
@@ -19,7 +19,7 @@ def cli(service: str, run: Run) -> Run:
     return lambda *args: run(*args, "--endpoints", service)
 
 
-def check_refused(result: Done, *fragments: str) -> None:
+def check_refused(result: CliResult, *fragments: str) -> None:
     assert (result.code, result.out) == (exit_codes.FAILED, "")
     for fragment in fragments:
         assert fragment in result.err

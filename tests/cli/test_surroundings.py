@@ -12,10 +12,10 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.cli.process import as_meant, for_environment
+from lessor.cli.process import decode_argument, encode_for_environment
 
 from ..support.waiting import until
-from .commands import Done, finish, lessor_process, read_until, run_process
+from .commands import CliResult, finish, lessor_process, read_until, run_process
 
 pytestmark = pytest.mark.system
 
@@ -23,14 +23,14 @@ ASCII = {"LC_ALL": "C", "PYTHONCOERCECLOCALE": "0", "PYTHONUTF8": "0"}
 """An environment in which Python decodes all text as ASCII."""
 
 
-def run_after(prepare: str, *args: str, **settings: object) -> Done:
+def run_after(prepare: str, *args: str, **settings: object) -> CliResult:
     """Run the Python code in `prepare`, then exec the command in the same process."""
     program = (
         f"import os, signal, sys\n{prepare}\nos.execv(sys.executable, [sys.executable, '-m', 'lessor', *sys.argv[1:]])"
     )
     streams = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE} | settings
     result = subprocess.run([sys.executable, "-c", program, *args], text=True, timeout=120, check=False, **streams)  # type: ignore[call-overload]
-    return Done(result.returncode, result.stdout or "", result.stderr or "")
+    return CliResult(result.returncode, result.stdout or "", result.stderr or "")
 
 
 def lock(service: str, *options: str) -> tuple[str, ...]:
@@ -166,9 +166,9 @@ def test_binary_arguments_are_stored_unchanged(service: str, client: lessor.Clie
 
 
 def test_undecodable_text_stays_unchanged() -> None:
-    assert as_meant("plain") == "plain"
-    assert as_meant("\udcff") == "\udcff"
-    assert for_environment("Grüße") == "Grüße"
+    assert decode_argument("plain") == "plain"
+    assert decode_argument("\udcff") == "\udcff"
+    assert encode_for_environment("Grüße") == "Grüße"
 
 
 # --- processes -------------------------------------------------------------------------------------------------------

@@ -42,5 +42,5 @@ def test_a_signal_during_creation_leaves_no_directory(
     finally:
         for other_signum, handler in before.items():
             signal.signal(other_signum, handler)
-    assert exit_codes.of_interrupt(caught.value) == exit_codes.SIGNALLED + signum
+    assert exit_codes.from_interrupt(caught.value) == exit_codes.SIGNALLED + signum
     assert list(tmp_path.iterdir()) == []

@@ -14,12 +14,12 @@ import pytest
 import lessor
 from lessor.cli import exit_codes
 from lessor.cli.commands.top import poller
-from lessor.cli.commands.top.poller import Observer
-from lessor.cli.commands.top.screen import ROWS_MIN, screen
+from lessor.cli.commands.top.poller import ClusterPoller
+from lessor.cli.commands.top.screen import ROWS_MIN, render_screen
 from lessor.testing import Cluster
 
 from ..support.waiting import until
-from .commands import NOBODY, Done, Run, lessor_process
+from .commands import DEAD_ENDPOINT, CliResult, Run, lessor_process
 
 rich = pytest.importorskip("rich.console")
 
@@ -30,17 +30,17 @@ def _long_status_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(poller, "STATUS_TIMEOUT_S", 60.0)
 
 
-def render(snapshot: poller.Look, width: int, height: int | None = None) -> str:
+def render(snapshot: poller.PollResult, width: int, height: int | None = None) -> str:
     console = rich.Console(width=width, highlight=False)
     with console.capture() as captured:
-        console.print(screen(snapshot, width, height))
+        console.print(render_screen(snapshot, width, height))
     return captured.get()
 
 
 def test_top_shows_holders_queues_and_losses(service: str, client: lessor.Client, run: Run) -> None:
     """User-supplied text is not interpreted as markup."""
 
-    def try_top() -> Done | None:
+    def try_top() -> CliResult | None:
         result = run("top", "--endpoints", service)
         return None if result.code == exit_codes.FAILED else result  # its client times out after 2 s
 
@@ -68,14 +68,14 @@ def test_top_shows_holders_queues_and_losses(service: str, client: lessor.Client
 
 
 def test_top_reports_an_unresponsive_service(run: Run) -> None:
-    result = run("top", "--once", "--endpoints", NOBODY)
+    result = run("top", "--once", "--endpoints", DEAD_ENDPOINT)
     assert result.code == exit_codes.FAILED
     assert result.out.startswith("no node answers")
 
 
 def test_top_shows_as_many_rows_as_fit_on_the_screen(service: str, client: lessor.Client) -> None:
     leases = [client.acquire(f"job-{number}", ttl=60) for number in range(15)]
-    snapshot = Observer(client, [service]).look()
+    snapshot = ClusterPoller(client, [service]).poll()
     for width in (80, 160):
         output = render(snapshot, width)
         assert output.count("job-") == 15
@@ -89,16 +89,16 @@ def test_top_shows_the_losses_among_the_latest_events(
     service: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(poller, "EVENT_WINDOW", 4)
-    observer = Observer(client, [service])
+    observer = ClusterPoller(client, [service])
 
     def lose(name: str) -> None:
         client.break_lease(client.acquire(name, ttl=60).token, reason="maintenance")  # two events
 
     for name in ("one", "two", "three"):
         lose(name)
-    assert [event.path[0] for event in observer.look().losses] == ["three", "two"]
+    assert [event.path[0] for event in observer.poll().losses] == ["three", "two"]
     lose("four")
-    snapshot = observer.look()
+    snapshot = observer.poll()
     assert [event.path[0] for event in snapshot.losses] == ["four", "three", "two"]
     assert snapshot.rate is not None
     assert snapshot.rate > 0

@@ -40,4 +40,6 @@ def test_restore_onto_a_full_disk_mentions_neither_a_node_nor_a_request(
     monkeypatch.setattr("lessor.storage.directory._take_lock", no_space)
     result = run(*restore)
     assert result.code == exit_codes.FAILED
-    assert result.err.endswith("No space left on device; nothing was restored. Fix the problem or choose another --into\n")
+    assert result.err.endswith(
+        "No space left on device; nothing was restored. Fix the problem or choose another --into\n"
+    )

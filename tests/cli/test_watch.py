@@ -21,7 +21,7 @@ from lessor.core.wire.events import Event
 
 from ..support.progress import without_progress
 from ..support.sockets import free_port
-from .commands import NOBODY, Run, finish, lessor_process, read_until
+from .commands import DEAD_ENDPOINT, Run, finish, lessor_process, read_until
 
 pytestmark = pytest.mark.system
 
@@ -129,13 +129,13 @@ def test_a_missing_event_time_is_estimated_and_marked(service: str, run: Run, mo
 
 
 def test_an_unknown_event_time_is_not_invented() -> None:
-    assert cli_watch.LeaseClock([NOBODY]).time_of(event(1)) is None
-    assert cli_watch._time_of(event(1), None) == "unknown"
+    assert cli_watch.EventTimeEstimator([DEAD_ENDPOINT]).estimate(event(1)) is None
+    assert cli_watch._format_time(event(1), None) == "unknown"
     assert cli_watch.serialize_event(event(1))["time"] is None
 
 
 def test_an_event_of_another_day_has_its_date() -> None:
-    assert cli_watch._time_of(replace(event(1), wall_ms=86_400_000 * 365), None).startswith("1971-01-0")
+    assert cli_watch._format_time(replace(event(1), wall_ms=86_400_000 * 365), None).startswith("1971-01-0")
 
 
 class ScriptedClient:

@@ -12,7 +12,7 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 
-from ..support.patience import unhurried_ends
+from ..support.patience import extended_close_timeouts
 from .loops import LOOPS
 
 SOCKET_READING_TESTS = ("test_aio.py", "test_event_loops.py", "test_watches.py")
@@ -40,7 +40,7 @@ def loop_kind(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -
 
 @pytest.fixture(autouse=True)
 def long_close_timeouts() -> Iterator[None]:
-    with unhurried_ends():
+    with extended_close_timeouts():
         yield
 
 

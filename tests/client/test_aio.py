@@ -19,7 +19,7 @@ from lessor.core.wire.requests import Request
 from lessor.transport import sockets
 from lessor.transport.packets import decode_packet
 
-from ..support.patience import Since, longer, timed_out_awaited
+from ..support.patience import Stopwatch, escalating_timeouts, timed_out_async
 from ..support.sockets import free_port
 from .loops import Body, Client, play, until
 
@@ -65,7 +65,7 @@ def test_try_acquire_returns_a_lease_or_none_and_acquire_waits_its_turn(run: Cal
         lease = await client.try_acquire("x")
         assert lease is not None
         assert await client.try_acquire("x") is None
-        await timed_out_awaited(lambda timeout: client.acquire("x", timeout=timeout))
+        await timed_out_async(lambda timeout: client.acquire("x", timeout=timeout))
         later = asyncio.ensure_future(client.acquire("x"))
         await until(lambda: waiting(client, "x"), "it stands in line")
         assert await lease.release()
@@ -94,13 +94,13 @@ def test_a_lease_is_renewed_in_the_background_and_on_request(run: Callable[[Body
             return lease.held and await lease.release()
 
         lived_on = False
-        for ttl in longer(0.6):
+        for ttl in escalating_timeouts(0.6):
             lived_on = lived_on or await lives_on(ttl)
         assert lived_on
         async with client.lock("x") as lease:
-            since = Since()
+            since = Stopwatch()
             await lease.renew(ttl=60)
-            assert since.left(60, lease.remaining)
+            assert since.has_remaining(60, lease.remaining)
 
     run(body)
 
@@ -196,7 +196,9 @@ def test_many_tasks_are_served_in_fifo_order(run: Callable[[Body], None]) -> Non
 def test_concurrent_requests_travel_in_one_packet(
     node: Embedded, run: Callable[[Body], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("lessor.client.sansio.requests.SILENCE_MS", 60_000)  # a slow machine must not cause retries
+    monkeypatch.setattr(
+        "lessor.client.sansio.requests.RESPONSE_TIMEOUT_MS", 60_000
+    )  # a slow machine must not cause retries
 
     async def body(unused: Client) -> None:
         async with lessor.aio.connect(node.endpoints, unused.namespace, session_timeout=600) as client:
@@ -220,7 +222,9 @@ def test_concurrent_requests_travel_in_one_packet(
 def test_the_engine_reads_all_answers_when_zmq_signals_only_once(
     node: Embedded, run: Callable[[Body], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("lessor.client.sansio.requests.SILENCE_MS", 600_000)  # an unread answer is not requested again
+    monkeypatch.setattr(
+        "lessor.client.sansio.requests.RESPONSE_TIMEOUT_MS", 600_000
+    )  # an unread answer is not requested again
 
     async def body(unused: Client) -> None:
         async with lessor.aio.connect(node.endpoints, unused.namespace, session_timeout=600) as client:
@@ -488,7 +492,9 @@ def test_an_unreachable_service_raises_unavailable_with_a_definite_outcome() -> 
 def test_a_loop_other_than_asyncios_is_refused_with_a_remedy() -> None:
     """Under trio, also through anyio, no asyncio loop runs."""
     step = lessor.aio.connect(f"tcp://127.0.0.1:{free_port()}").try_acquire("x")
-    with pytest.raises(RuntimeError, match=r"no running event loop: .* run the blocking client \(lessor.connect\) in a thread"):
+    with pytest.raises(
+        RuntimeError, match=r"no running event loop: .* run the blocking client \(lessor.connect\) in a thread"
+    ):
         step.send(None)
 
 

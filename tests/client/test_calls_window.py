@@ -6,7 +6,7 @@ from lessor.client.errors import AcquireTimeout, Unavailable
 from lessor.client.sansio.requests import WINDOW
 from lessor.core import limits
 from lessor.core.wire.commands import Describe, Renew
-from lessor.core.wire.requests import Answer, Request
+from lessor.core.wire.requests import Request, Response
 from lessor.core.wire.results import ClaimPage, NotHeld
 from lessor.transport.packets import encode_packet
 
@@ -14,7 +14,7 @@ from ..support.fake_service import FakeClient, Outcome, World
 
 
 def open_requests(client: FakeClient) -> int:
-    return len(client.protocol._requests._open)
+    return len(client.protocol._requests._in_flight)
 
 
 def acquire_many(client: FakeClient, count: int) -> list[Outcome]:
@@ -82,9 +82,9 @@ def test_an_answer_to_an_unsent_request_is_ignored() -> None:  # P11
     calls = client.protocol._requests
     answers: list[Any] = []
     client.protocol.call(Describe("default", ("first",)), on_done=answers.append)  # created, not sent
-    (unsent,) = calls.under_way()
+    (unsent,) = calls.list_pending()
     for number in (unsent.number, 10**6):
-        calls.receive(calls.target, encode_packet([Answer(number, 5, NotHeld())]))
+        calls.receive(calls.target, encode_packet([Response(number, 5, NotHeld())]))
     assert not answers
     world.run(1_500)
     assert [type(answer) for answer in answers] == [ClaimPage]
@@ -98,7 +98,7 @@ def test_a_new_request_does_not_overtake_queued_ones() -> None:  # P7
     world.fate = lambda hop: ()
     waiting = acquire_many(client, WINDOW + 1)
     calls = client.protocol._requests
-    assert calls.forget(calls.under_way()[0])  # makes room for one
+    assert calls.forget(calls.list_pending()[0])  # makes room for one
     late = client.acquire("late")
     held_back, newcomer = waiting[-1].acquire, late.acquire
     assert held_back is not None

@@ -10,12 +10,12 @@ from dataclasses import dataclass, field
 import pytest
 
 from lessor.client import clock
-from lessor.client.clock import MARGIN, Anchor
+from lessor.client.clock import DRIFT_MARGIN, Anchor
 from lessor.core import limits
-from lessor.transport.clock import clocks_of
+from lessor.transport.clock import select_clocks
 
 from ..support.fake_service import Hop, World
-from ..support.machine import Machine
+from ..support.machine import FakeClocks
 
 DRIFT = limits.CLOCK_RATE_DRIFT_PPM / 1_000_000
 
@@ -25,42 +25,42 @@ DRIFT = limits.CLOCK_RATE_DRIFT_PPM / 1_000_000
 
 def test_no_lease_is_safe_before_the_first_answer() -> None:
     anchor = Anchor()
-    assert not anchor.known
+    assert not anchor.is_set
     assert anchor.safe_until_ms(10**12) == 0
 
 
 def test_a_lease_is_safe_for_its_remaining_time_from_sending_less_the_margin() -> None:
     anchor = Anchor()
-    anchor.learn(sent_ms=50_000, received_ms=50_900, clock_ms=7_000)
-    assert anchor.known
+    anchor.update(sent_ms=50_000, received_ms=50_900, clock_ms=7_000)
+    assert anchor.is_set
     assert anchor.clock_ms == 7_000
     left_ms = 30_000
-    assert anchor.safe_until_ms(7_000 + left_ms) == pytest.approx(50_000 + left_ms * (1 - MARGIN), abs=2)
-    assert anchor.safe_until_ms(7_000 + left_ms) <= 50_000 + left_ms * (1 - MARGIN)
+    assert anchor.safe_until_ms(7_000 + left_ms) == pytest.approx(50_000 + left_ms * (1 - DRIFT_MARGIN), abs=2)
+    assert anchor.safe_until_ms(7_000 + left_ms) <= 50_000 + left_ms * (1 - DRIFT_MARGIN)
 
 
 def test_a_later_answer_never_shortens_a_lease() -> None:  # P4
     anchor = Anchor()
-    anchor.learn(1_000, 1_001, 500)
+    anchor.update(1_000, 1_001, 500)
     before = anchor.safe_until_ms(9_000)
-    anchor.learn(1_000, 4_000, 900)
+    anchor.update(1_000, 4_000, 900)
     assert anchor.safe_until_ms(9_000) == before, "a slow answer knows less"
-    anchor.learn(6_000, 6_001, 5_000)
+    anchor.update(6_000, 6_001, 5_000)
     assert anchor.safe_until_ms(9_000) >= before
 
 
 def test_a_paused_lease_clock_is_noticed_at_the_next_answer() -> None:
     anchor = Anchor()
-    anchor.learn(1_000, 1_001, 500)
-    anchor.learn(61_000, 61_001, 510)
+    anchor.update(1_000, 1_001, 500)
+    anchor.update(61_000, 61_001, 510)
     assert anchor.safe_until_ms(10_510) == pytest.approx(71_000, abs=20)
 
 
 def test_others_consider_a_lease_over_late_enough_even_on_a_fast_clock() -> None:
     anchor = Anchor()
-    anchor.learn(1_000, 1_200, 500)
-    assert anchor.over_after_ms(10_500) >= 1_200 + 10_000 * (1 + MARGIN) - 1
-    anchor.learn(2_000, 2_100, 400)
+    anchor.update(1_000, 1_200, 500)
+    assert anchor.estimate_expiry_ms(10_500) >= 1_200 + 10_000 * (1 + DRIFT_MARGIN) - 1
+    anchor.update(2_000, 2_100, 400)
     assert anchor.clock_ms == 500, "an answer that comes late is not the newest"
 
 
@@ -127,7 +127,7 @@ def check_random_clocks(seed: int) -> None:
         ttl_ms = rng.choice([0, 1, 100, rng.randrange(60_000), limits.TTL_MS_MAX])
         leases.append((stamp + ttl_ms, lease_clock.reaches(stamp + ttl_ms)))
         now += rng.choice([0.0, rng.random() * 100, rng.random() * 5_000])
-        anchor.learn(local_ms(first_sent), local_ms(now), stamp)
+        anchor.update(local_ms(first_sent), local_ms(now), stamp)
         check(now)
         leases = [(expires, ends) for expires, ends in leases if ends > now - 20_000]
         for _, ends_at in [*leases]:
@@ -137,8 +137,12 @@ def check_random_clocks(seed: int) -> None:
 @pytest.mark.parametrize("ttl_ms", [100, 999, 30_000, 3_600_000, limits.TTL_MS_MAX])
 def test_a_lease_loses_only_the_margin_and_the_request_time(ttl_ms: int) -> None:  # P4
     anchor = Anchor()
-    anchor.learn(sent_ms=777, received_ms=999, clock_ms=1_000)
-    assert 777 + ttl_ms * (1 - MARGIN) - 2 <= anchor.safe_until_ms(1_000 + ttl_ms) <= 777 + ttl_ms * (1 - MARGIN)
+    anchor.update(sent_ms=777, received_ms=999, clock_ms=1_000)
+    assert (
+        777 + ttl_ms * (1 - DRIFT_MARGIN) - 2
+        <= anchor.safe_until_ms(1_000 + ttl_ms)
+        <= 777 + ttl_ms * (1 - DRIFT_MARGIN)
+    )
 
 
 def test_a_late_answer_to_the_first_sending_counts_from_the_first_sending() -> None:  # P3
@@ -186,12 +190,12 @@ def test_no_client_holds_longer_than_the_service_under_random_clocks_and_delays(
                 client.acquire(name, rng.choice([0, 100, 1_000]), timeout_ms=2_000, auto_renew=rng.random() < 0.5)
             case 1:
                 client.acquire(name, rng.choice([0, 300, 3_000]), timeout_ms=0, detached=False)
-            case 2 if client.believes():
-                client.renew(rng.choice(client.believes()), rng.choice([0, 100, 5_000]))
-            case 3 if client.believes():
-                client.release(rng.choice(client.believes()))
+            case 2 if client.held_leases():
+                client.renew(rng.choice(client.held_leases()), rng.choice([0, 100, 5_000]))
+            case 3 if client.held_leases():
+                client.release(rng.choice(client.held_leases()))
             case 4:
-                world.stand_still(rng.random() * 2_000)
+                world.pause_clock(rng.random() * 2_000)
             case 5:
                 world.depose()
                 world.run(rng.random() * 300)
@@ -219,15 +223,15 @@ def test_setting_the_wall_clock_does_not_move_the_clients_clock(monkeypatch: pyt
 @pytest.mark.parametrize("whose", ["the leader's", "the holder's"])
 def test_slewed_clocks_never_let_two_clients_hold(slewing: float, whose: str) -> None:  # P3
     """Linux's adjtimex slews by at most ten percent."""
-    leader, holder = Machine(), Machine()
+    leader, holder = FakeClocks(), FakeClocks()
     (leader if whose == "the leader's" else holder).slewing = slewing
-    node_ns, client_ns = clocks_of(leader)[0], clocks_of(holder)[1]
+    node_ns, client_ns = select_clocks(leader)[0], select_clocks(holder)[1]
     began_ns = node_ns()
     anchor = Anchor()
-    anchor.learn(client_ns() // 1_000_000, client_ns() // 1_000_000, 0)
+    anchor.update(client_ns() // 1_000_000, client_ns() // 1_000_000, 0)
     safe_until_ms = anchor.safe_until_ms(10_000)
     while client_ns() // 1_000_000 < safe_until_ms:
         for machine in (leader, holder):
-            machine.passes(0.001)
+            machine.advance(0.001)
     lease_clock_ms = (node_ns() - began_ns) // 1_000_000
     assert 9_950 <= lease_clock_ms <= 10_000, "the holder has stopped before the lease clock reaches the end, not long"

@@ -73,7 +73,7 @@ def end_in_thread_of(client: lessor.Client, job: Iterator[object]) -> threading.
         job.close()  # type: ignore[attr-defined]
         ended.set()
 
-    client._connection.tell(end)
+    client._connection.run_soon(end)
     return ended
 
 
@@ -116,7 +116,7 @@ def test_what_is_collected_in_a_thread_of_the_node_is_released(node: Embedded) -
             job.close()  # type: ignore[attr-defined]
             ended.set()
 
-        node._node.ask_for_report(Role.LEARNER, end)
+        node._node.request_report(Role.LEARNER, end)
         assert ended.wait(60), "the node waits for itself"
         until(lambda: client.leases() == [], "it is released")
 
@@ -131,7 +131,7 @@ def test_a_question_in_a_clients_own_thread_fails_instead_of_waiting(client: les
             told.append(error)
 
     with client.acquire("y"):
-        client._connection.tell(ask)
+        client._connection.run_soon(ask)
         until(lambda: told, "the question has failed")
     assert "garbage collector" in str(told[0])
     assert client.describe("x") == []

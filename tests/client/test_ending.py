@@ -13,7 +13,7 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 
-from ..support.patience import UNHURRIED
+from ..support.patience import EXTEND_CLOSE_TIMEOUTS
 from ..support.progress import without_progress
 from ..support.sockets import free_port
 from ..support.waiting import until
@@ -27,7 +27,7 @@ def observer(node: Embedded, request: pytest.FixtureRequest) -> Iterator[lessor.
 
 def run(program: str, *arguments: str) -> str:
     """Run a program in its own process, with ample time to release; it must exit with 0 and print no errors."""
-    return run_with_normal_exit(UNHURRIED + program, *arguments)
+    return run_with_normal_exit(EXTEND_CLOSE_TIMEOUTS + program, *arguments)
 
 
 def run_with_normal_exit(program: str, *arguments: str) -> str:
@@ -128,14 +128,14 @@ def test_an_asyncio_client_collected_during_a_turn_finishes_the_turn_first(
         await client.acquire("x", ttl=60)
         engine = client._connection._engine
         assert engine is not None
-        take_turn, ended = engine._take_turn, []
+        take_turn, ended = engine._process_io, []
 
         def collected() -> None:
             engine.retire(60_000)
             ended.append(engine.ended)  # two threads must not use the sockets
             take_turn()
 
-        engine._take_turn = collected  # type: ignore[method-assign]
+        engine._process_io = collected  # type: ignore[method-assign]
         engine._turn()
         assert ended == [False]
         assert engine.ended
@@ -279,7 +279,7 @@ lease = client.acquire("x", ttl=60)
 
 
 def test_a_call_after_interpreter_exit_is_refused_without_hanging(node: Embedded, observer: lessor.Client) -> None:
-    program = ASKED_AT_EXIT + UNHURRIED + ASKED_BEFORE
+    program = ASKED_AT_EXIT + EXTEND_CLOSE_TIMEOUTS + ASKED_BEFORE
     assert run_with_normal_exit(program, node.endpoints, observer.namespace) == "told"
     assert observer.leases() == []
 

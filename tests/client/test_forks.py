@@ -8,7 +8,7 @@ import pytest
 
 from lessor.actors.embedded import Embedded
 
-from ..support.patience import UNHURRIED
+from ..support.patience import EXTEND_CLOSE_TIMEOUTS
 from ..support.progress import without_progress
 
 pytestmark = pytest.mark.deep
@@ -108,7 +108,7 @@ runner.close()
 
 
 def printed(program: str, node: Embedded) -> list[str]:
-    command = [sys.executable, "-c", UNHURRIED + PREAMBLE + program]
+    command = [sys.executable, "-c", EXTEND_CLOSE_TIMEOUTS + PREAMBLE + program]
     environment = os.environ | {"LESSOR_ENDPOINTS": node.endpoints}
     done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=200, check=False)
     assert (without_progress(done.stderr), done.returncode) == ("", 0)

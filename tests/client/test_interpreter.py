@@ -104,7 +104,7 @@ def test_a_missing_interpreter_is_reported(monkeypatch: pytest.MonkeyPatch, tmp_
     monkeypatch.setattr(sys, "frozen", True, raising=False)
     monkeypatch.setattr(sys, "exec_prefix", str(tmp_path))
     with pytest.raises(lessor.LessorError, match="found no Python interpreter"):
-        interpreter.python("lessor")
+        interpreter.build_command("lessor")
 
 
 @pytest.mark.skipif(os.uname().machine != "x86_64", reason="the numbers of the calls are those of x86_64")

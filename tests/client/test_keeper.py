@@ -14,8 +14,8 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 
-from ..support.patience import longer
-from ..support.processes import gone
+from ..support.patience import escalating_timeouts
+from ..support.processes import has_process_exited
 from ..support.waiting import until
 
 
@@ -49,7 +49,7 @@ def start(node: Embedded, body: str, more: str = "", shortest: float = 1.0) -> t
 
     If the machine stalls for longer than the ttl, it tries again with a longer one.
     """
-    for ttl in longer(shortest):
+    for ttl in escalating_timeouts(shortest):
         program = (HOLD.replace("{more}", more) + body).replace("{ttl}", str(ttl))
         process = subprocess.Popen([sys.executable, "-c", program, node.endpoints], stdout=subprocess.PIPE, text=True)
         assert process.stdout is not None
@@ -66,11 +66,11 @@ def test_a_keeper_renews_while_the_parent_holds_the_gil(node: Embedded, observer
         process, pid = start(node, "hold_the_gil({ttl} + 3); " + work, shortest=ttl)
         told, _ = process.communicate(timeout=100)
         assert process.returncode == 0
-        until(lambda: gone(pid), "the keeper has ended")
+        until(lambda: has_process_exited(pid), "the keeper has ended")
         until(lambda: observer.describe("x") == [], "it is released, or has run out")
         return told.split() == ["True", "held", "True"]
 
-    assert any(is_kept(ttl) for ttl in longer(1.0))
+    assert any(is_kept(ttl) for ttl in escalating_timeouts(1.0))
 
 
 def test_a_lease_without_a_keeper_expires_while_the_parent_holds_the_gil(node: Embedded) -> None:
@@ -84,7 +84,7 @@ def test_a_keeper_stops_renewing_when_its_parent_dies(node: Embedded, observer: 
     process, pid = start(node, "hold_the_gil(90)")
     process.kill()
     process.communicate()
-    until(lambda: gone(pid), "the keeper has ended")
+    until(lambda: has_process_exited(pid), "the keeper has ended")
     until(lambda: observer.describe("x") == [], "the lease runs out")
 
 
@@ -93,7 +93,7 @@ def test_a_keeper_kills_its_parent_at_the_deadline_with_on_lost_kill(node: Embed
     node.stop()
     process.communicate(timeout=80)
     assert process.returncode == -signal.SIGKILL
-    until(lambda: gone(pid), "the keeper has ended")
+    until(lambda: has_process_exited(pid), "the keeper has ended")
 
 
 def test_a_keeper_stops_renewing_without_progress(node: Embedded, observer: lessor.Client) -> None:
@@ -103,7 +103,9 @@ def test_a_keeper_stops_renewing_without_progress(node: Embedded, observer: less
     assert told in ("False expired\n", "False no progress\n"), "the latter if it was lost before it could begin"
 
 
-@pytest.mark.parametrize(("options", "text"), [({"ttl": None}, "requires a ttl"), ({"auto_renew": False}, "auto_renew")])
+@pytest.mark.parametrize(
+    ("options", "text"), [({"ttl": None}, "requires a ttl"), ({"auto_renew": False}, "auto_renew")]
+)
 def test_a_keeper_needs_a_ttl_and_auto_renew(node: Embedded, options: dict[str, None], text: str) -> None:
     with lessor.connect(node.endpoints) as client, pytest.raises(lessor.BadRequest, match=text):
         client.acquire("x", keeper="process", **options)  # type: ignore[arg-type]
@@ -125,7 +127,7 @@ def test_a_dead_keeper_is_reaped_and_logged_and_the_parent_renews(
             os.kill(lease._keeper.pid, 0)
         return lease.release() and caplog.text.count("has exited") == 1
 
-    assert any(is_told_and_lives_on(ttl) for ttl in longer(1.0))
+    assert any(is_told_and_lives_on(ttl) for ttl in escalating_timeouts(1.0))
 
 
 @pytest.mark.parametrize("where", ["subprocess.Popen", "lessor.client.shared.keeper._shared_file"])
@@ -190,7 +192,7 @@ def test_progress_timeout_counts_from_when_the_keeper_is_ready(observer: lessor.
         finally:
             delay.join()
 
-    assert any(survives_a_slow_start(ttl) for ttl in longer(0.5))
+    assert any(survives_a_slow_start(ttl) for ttl in escalating_timeouts(0.5))
 
 
 def test_a_keeper_that_ends_before_it_is_ready_fails_the_acquire(observer: lessor.Client, keeper_gate: Path) -> None:

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from lessor.client import clock
-from lessor.client.clock import as_datetime, wall_ms
+from lessor.client.clock import to_datetime, wall_ms
 from lessor.client.errors import LeaseLost
 from lessor.client.sansio.protocol import Protocol
 from lessor.client.sansio.records import LeaseRecord
@@ -46,7 +46,7 @@ def lease(ttl_ms: int = 30_000) -> BaseLease:
         ),
         request_timeout_ms=10_000,
     )
-    connection.protocol.anchor.learn(NOW_MS, NOW_MS, CLOCK_MS)
+    connection.protocol.anchor.update(NOW_MS, NOW_MS, CLOCK_MS)
     record = LeaseRecord(
         namespace="default",
         path=("nightly", "report"),
@@ -170,7 +170,7 @@ def test_the_holders_expire_time_is_the_deadline_minus_the_safety_gap(frozen: di
     mine = lease()
     safe = mine.expire_time_with_safety_gap(GAP)
     assert safe.tzinfo is not None
-    assert safe == as_datetime(mine.expire_time_unsafe()) - GAP
+    assert safe == to_datetime(mine.expire_time_unsafe()) - GAP
     assert safe.utcoffset() == dt.timedelta(0)
     with pytest.raises(TypeError):
         _ = safe < mine.expire_time_unsafe()  # type: ignore[operator]
@@ -225,14 +225,14 @@ def test_the_expire_time_for_others_is_the_deadline_plus_the_safety_gap(frozen: 
     over = theirs.expire_time_with_safety_gap(GAP)
     assert theirs.expire_time_unsafe() == WALL_MS + 27_500
     assert over.tzinfo is not None
-    assert over == as_datetime(WALL_MS + 27_500) + GAP
+    assert over == to_datetime(WALL_MS + 27_500) + GAP
 
 
 def test_the_holder_stops_before_others_consider_the_lease_over(frozen: dict[str, int]) -> None:  # P3
     mine = lease()
     anchor = mine._protocol.anchor
     info = described(since_ms=CLOCK_MS, expires_at_ms=CLOCK_MS + 30_000)
-    theirs = lease_view(info, anchor.clock_ms, anchor.over_after_ms(info.expires_at_ms))
+    theirs = lease_view(info, anchor.clock_ms, anchor.estimate_expiry_ms(info.expires_at_ms))
     nothing = dt.timedelta(0)
     assert mine.expire_time_with_safety_gap(nothing) < theirs.expire_time_with_safety_gap(nothing)
     assert mine.expire_time_with_safety_gap(GAP) + 2 * GAP < theirs.expire_time_with_safety_gap(GAP)

@@ -14,7 +14,7 @@ from lessor.actors.embedded import Embedded
 from lessor.client import clock, ticket
 from lessor.client.sansio import held_leases
 
-from ..support.patience import Since, longer, outlives
+from ..support.patience import Stopwatch, escalating_timeouts, outlives
 from ..support.shortages import refuse_thread
 from ..support.waiting import until
 
@@ -39,7 +39,7 @@ def test_callbacks_run_in_their_own_thread_in_order(monkeypatch: pytest.MonkeyPa
         return told == both and lease.loss is Loss.UNREACHABLE
 
     # a stalled process may find the lease lost without having seen it in jeopardy
-    assert any(is_told_of_both(ttl) for ttl in longer(0.9))
+    assert any(is_told_of_both(ttl) for ttl in escalating_timeouts(0.9))
 
 
 def test_a_change_is_delivered_later_when_no_thread_can_start(
@@ -51,7 +51,7 @@ def test_a_change_is_delivered_later_when_no_thread_can_start(
 
     with monkeypatch.context() as patched:
         patched.setattr(threading.Thread, "start", refuse_thread)
-        client._connection.do(lambda: held_leases._move(lease._record, LeaseState.JEOPARDY))
+        client._connection.run_step(lambda: held_leases._set_state(lease._record, LeaseState.JEOPARDY))
     client.break_lease(lease.token, "in the way")
     until(lambda: LeaseState.LOST in told, "the loss was told")
     # in between, the client may have found the lease healthy again
@@ -223,7 +223,7 @@ def test_renewal_lateness_is_reported(client: lessor.Client) -> None:
         except LeaseLost:  # the machine stalled for longer than the ttl
             return -1.0
 
-    assert any(0 <= lateness(ttl) < 0.5 for ttl in longer(0.6))
+    assert any(0 <= lateness(ttl) < 0.5 for ttl in escalating_timeouts(0.6))
     assert client.acquire("y", auto_renew=False).renewal_lateness == 0.0
 
 
@@ -253,7 +253,7 @@ def test_a_detached_lease_can_be_resumed_with_its_ticket(node: Embedded, client:
         assert (taken.name, taken.token, taken.holder, taken.namespace) == ("x", lease.token, "first", client.namespace)
         return outlives(taken, ttl) and taken.release()
 
-    assert any(lives_on(ttl) for ttl in longer(0.6))
+    assert any(lives_on(ttl) for ttl in escalating_timeouts(0.6))
     assert client.describe("x") == []
 
 
@@ -261,9 +261,9 @@ def test_a_ticket_can_renew_and_release_a_lease_of_another_session(node: Embedde
     with lessor.connect(node.endpoints, client.namespace) as owner:
         lease = owner.acquire("x", ttl=30)
         taken = client.resume(lease.ticket(), auto_renew=False)
-        since = Since()
+        since = Stopwatch()
         taken.renew(60)
-        assert since.left(60, taken.remaining)
+        assert since.has_remaining(60, taken.remaining)
         assert taken.release()
         assert lease.lost.wait(60), "its owner is told"
     with pytest.raises(LeaseLost):
@@ -296,9 +296,9 @@ def test_an_invalid_ticket_is_refused(client: lessor.Client, text: str) -> None:
 
 def test_a_damaged_or_truncated_ticket_is_refused() -> None:
     whole = str(ticket.Ticket("default", ("näme",), 7, 8, 30_000, "me", detached=True))
-    assert ticket.read(whole) == ticket.Ticket("default", ("näme",), 7, 8, 30_000, "me", detached=True)
+    assert ticket.parse_ticket(whole) == ticket.Ticket("default", ("näme",), 7, 8, 30_000, "me", detached=True)
     for at in range(len(whole) - 1):
         with pytest.raises(BadRequest):
-            ticket.read(whole[:at] + ("A" if whole[at] != "A" else "B") + whole[at + 1 :])
+            ticket.parse_ticket(whole[:at] + ("A" if whole[at] != "A" else "B") + whole[at + 1 :])
         with pytest.raises(BadRequest):
-            ticket.read(whole[:at])
+            ticket.parse_ticket(whole[:at])

@@ -9,7 +9,7 @@ from lessor.client.sansio.held_leases import STALL_MS
 from lessor.client.sansio.records import LeaseRecord
 from lessor.client.states import LeaseState, Loss
 from lessor.core.wire.commands import Release, Renew
-from lessor.core.wire.requests import Answer, Request
+from lessor.core.wire.requests import Request, Response
 from lessor.core.wire.results import TOO_MANY, ClaimPhase, ClaimStatus, Failed
 
 from ..support.fake_nodes import IDENTITY
@@ -108,7 +108,7 @@ def test_a_release_by_others_and_a_session_end_are_different_losses() -> None:
     assert lease.loss is Loss.ENDED
     unowned = held(client, 0)
     world.broken.add(unowned.token)
-    world.service.state._end_session(world.service.state.sessions_open[unowned.session], "session_expired")
+    world.service.state._end_session(world.service.state.open_sessions[unowned.session], "session_expired")
     world.run(20_000)
     assert unowned.loss is Loss.SESSION_ENDED
 
@@ -166,7 +166,7 @@ def test_a_lease_is_not_renewed_without_progress() -> None:
     for _ in range(10):
         world.run(3_000)
         client.protocol.now_ms = client.now_ms
-        client.protocol.progress(lease)
+        client.protocol.record_progress(lease)
         client.turn()
     assert client.holds(lease)
     world.run(5_000 + TTL_MS)
@@ -181,7 +181,7 @@ def test_progress_in_jeopardy_renews_at_once() -> None:
     world.run(TTL_MS * 2 // 3 + 500)
     assert lease.state is LeaseState.JEOPARDY
     client.protocol.now_ms = client.now_ms
-    client.protocol.progress(lease)
+    client.protocol.record_progress(lease)
     client.turn()
     world.run(10)
     assert states(client) == [LeaseState.JEOPARDY, LeaseState.HELD]
@@ -233,7 +233,7 @@ def test_a_lease_lost_during_a_suspend_has_that_reason() -> None:
     client = world.client()
     lease = held(client)
     client.offset_ms += TTL_MS + 5  # the clock that counts sleep has advanced
-    client.protocol.suspended(client.now_ms)
+    client.protocol.handle_suspend(client.now_ms)
     client.turn()
     assert (lease.state, lease.loss) == (LeaseState.LOST, Loss.SUSPENDED)
     assert "suspended" in lease.reason
@@ -244,7 +244,7 @@ def test_a_lease_that_survives_a_suspend_is_renewed_at_once() -> None:
     client = world.client()
     lease = held(client)
     client.offset_ms += 2_000
-    client.protocol.suspended(client.now_ms)
+    client.protocol.handle_suspend(client.now_ms)
     client.turn()
     world.run(5)
     assert sent(world, Renew) == 1
@@ -266,7 +266,7 @@ def test_after_the_deadline_the_loss_stays_expired_whatever_the_service_reports(
     lease = held(client, auto_renew=False)
     client.offset_ms += TTL_MS + 5
     client.protocol.now_ms = client.now_ms
-    client.protocol._leases.gone(ClaimStatus(lease.claim, ClaimPhase.GONE, lease.token, 0, 0))
+    client.protocol._leases.on_gone(ClaimStatus(lease.claim, ClaimPhase.GONE, lease.token, 0, 0))
     assert lease.loss is Loss.EXPIRED
 
 
@@ -280,7 +280,7 @@ def test_a_refused_renewal_is_retried_soon() -> None:  # P4
         nonlocal refused
         if isinstance(request.operation, Renew) and refused:
             refused -= 1
-            return Answer(request.number, world.service.clock_ms(world.now), Failed(TOO_MANY, "full"), IDENTITY)
+            return Response(request.number, world.service.clock_ms(world.now), Failed(TOO_MANY, "full"), IDENTITY)
         return None
 
     world.service.reply = busy

@@ -10,7 +10,7 @@ import lessor
 from lessor import AcquireTimeout, LockMisused, Unavailable
 from lessor.actors.embedded import Embedded
 
-from ..support.patience import longer
+from ..support.patience import escalating_timeouts
 from ..support.waiting import until
 from . import loops
 
@@ -18,7 +18,7 @@ from . import loops
 def answer(acquire: Callable[[float], bool]) -> bool:
     """Acquire with a short timeout, and return the result. Try a longer timeout if the service did not answer."""
     told: list[Exception] = []
-    for timeout in longer(0.1):
+    for timeout in escalating_timeouts(0.1):
         try:
             return acquire(timeout)
         except (AcquireTimeout, Unavailable) as error:

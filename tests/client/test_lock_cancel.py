@@ -39,7 +39,7 @@ def test_entering_a_lock_while_another_thread_leaves_it_works(holder: lessor.Cli
 
     def acquire_as_another_leaves(*arguments: Any, **options: Any) -> lessor.Lease:
         lease = acquire(*arguments, **options)
-        lock._forget()
+        lock._prune()
         return lease
 
     lock._acquire = acquire_as_another_leaves

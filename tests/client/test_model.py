@@ -19,7 +19,7 @@ from lessor.actors.embedded import Embedded
 from lessor.client.errors import check_result
 from lessor.core.wire.results import ChainLink, DeadlockDetected
 
-from ..support.patience import free_in_time, timed_out_awaited
+from ..support.patience import free_in_time, timed_out_async
 from ..support.resumed import is_renewed
 
 KILLED = """
@@ -507,7 +507,7 @@ def test_deadlocks_are_not_detected_by_default(play: Any) -> None:
         await one.acquire("a")
         lease = await two.acquire("b")
         async with queued(one.wait_free("b"), one):
-            await timed_out_awaited(lambda timeout: two.acquire("a", timeout=timeout))
+            await timed_out_async(lambda timeout: two.acquire("a", timeout=timeout))
             await lease.release()
 
     play(body)

@@ -9,7 +9,7 @@ import pytest
 
 import lessor
 from lessor.client.sansio.requests import Call
-from lessor.client.shared.progress_log import Patience
+from lessor.client.shared.progress_log import ProgressLog
 from lessor.core.wire.commands import OpenSession, Operation, Ping
 
 from ..support.sockets import free_port
@@ -29,24 +29,24 @@ def asked(operation: Operation, sent_ms: int) -> Call:
 
 
 def logged_after(
-    protocol: Any, patience: Patience, caplog: pytest.LogCaptureFixture, begin: int, end: int
+    protocol: Any, patience: ProgressLog, caplog: pytest.LogCaptureFixture, begin: int, end: int
 ) -> list[int]:
     """Let time pass; return the seconds after which a message was logged."""
     after = []
     for now_ms in range(begin, end, 250):
         caplog.clear()
-        patience.look(protocol, now_ms)
+        patience.poll(protocol, now_ms)
         after += [(now_ms - begin) // 1000 for _ in caplog.records]
     return after
 
 
 def test_a_long_wait_is_logged_at_growing_intervals(caplog: pytest.LogCaptureFixture) -> None:
     protocol = client_with([asked(QUESTION, 10_000), asked(QUESTION, 20_000)])
-    assert logged_after(protocol, Patience(), caplog, 10_000, 1_100_000) == [1, 5, 25, 125, 425, 725, 1025]
+    assert logged_after(protocol, ProgressLog(), caplog, 10_000, 1_100_000) == [1, 5, 25, 125, 425, 725, 1025]
 
 
 def test_each_wait_is_logged_separately_and_fast_answers_are_not(caplog: pytest.LogCaptureFixture) -> None:
-    calls, patience = [asked(QUESTION, 10_000)], Patience()
+    calls, patience = [asked(QUESTION, 10_000)], ProgressLog()
     protocol = client_with(calls)
     assert logged_after(protocol, patience, caplog, 10_000, 13_000) == [1]
     for second in range(13, 60):
@@ -59,7 +59,7 @@ def test_each_wait_is_logged_separately_and_fast_answers_are_not(caplog: pytest.
 
 
 def test_background_requests_are_not_logged_as_waits(caplog: pytest.LogCaptureFixture) -> None:
-    assert logged_after(client_with([asked(Ping(()), 10_000)]), Patience(), caplog, 10_000, 99_000) == []
+    assert logged_after(client_with([asked(Ping(()), 10_000)]), ProgressLog(), caplog, 10_000, 99_000) == []
 
 
 @pytest.mark.parametrize("awaited", [False, True], ids=["blocking", "asyncio"])

@@ -39,13 +39,13 @@ def test_the_waker_for_windows_never_blocks_and_closes_its_sockets() -> None:
     pair.clear()
     assert select.select([pair], [], [], 0)[0] == []
     for _ in range(10_000):
-        pair.ring()
+        pair.wake()
     assert select.select([pair], [], [], 0)[0] == [pair]
     for _ in range(3):
         pair.clear()
     assert select.select([pair], [], [], 0)[0] == []
     descriptor = pair.fileno()
     pair.close()
-    pair.ring()
+    pair.wake()
     with pytest.raises(OSError, match="Bad file descriptor"):
         os.fstat(descriptor)

@@ -15,7 +15,7 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 
-from ..support.patience import UNHURRIED
+from ..support.patience import EXTEND_CLOSE_TIMEOUTS
 from ..support.progress import without_progress
 
 
@@ -28,7 +28,7 @@ def observer(node: Embedded, request: pytest.FixtureRequest) -> Iterator[lessor.
 def run(program: str, observer: lessor.Client, tmp_path: Path) -> str:
     """Run a program from a file, as `multiprocessing` needs; it must exit with 0 and print no errors."""
     file = tmp_path / "program.py"
-    file.write_text(UNHURRIED + textwrap.dedent(program), encoding="utf-8")
+    file.write_text(EXTEND_CLOSE_TIMEOUTS + textwrap.dedent(program), encoding="utf-8")
     ended = subprocess.run(
         [sys.executable, "-W", "error", str(file)],
         capture_output=True,

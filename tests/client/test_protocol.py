@@ -10,7 +10,7 @@ from lessor.client.sansio.acquire import WITHDRAW_GRACE_MS
 from lessor.client.sansio.held_leases import NOT_HELD
 from lessor.client.states import LeaseState
 from lessor.core.wire.commands import Describe, Release
-from lessor.core.wire.requests import Answer, Busy, Redirect
+from lessor.core.wire.requests import Busy, Redirect, Response
 from lessor.core.wire.results import ClaimPage, ClaimStatus, Denied, NotHeld, Released, Renewed
 
 from ..support.fake_service import FakeClient, Hop, Outcome, World
@@ -106,7 +106,7 @@ def test_a_push_that_arrives_before_the_claims_answer_is_recovered_by_the_next_p
     held_by(second, "warm")
 
     def slow_answer(hop: Hop) -> Sequence[float]:
-        answers = [message.result for message in hop.messages if isinstance(message, Answer)]
+        answers = [message.result for message in hop.messages if isinstance(message, Response)]
         return (40.0,) if any(isinstance(result, ClaimStatus) for result in answers) else (1.0,)
 
     world.fate = slow_answer
@@ -238,7 +238,7 @@ def test_a_request_without_an_answer_is_indefinite(fate: object) -> None:
     held_by(client, "warm")
     world.fate = fate  # type: ignore[assignment]
     waiting, tried = client.acquire("x", timeout_ms=900), client.acquire("y", timeout_ms=0)
-    released = client.release(held := client.believes()[0], 600)
+    released = client.release(held := client.held_leases()[0], 600)
     world.finish(waiting, tried, released)
     assert error_of(waiting) == error_of(tried) == error_of(released) == (Unavailable, True)
     assert (waiting.at - 5, tried.at - 5, released.at - 5) == (900, 10_000, 600)
@@ -252,7 +252,7 @@ def test_a_forwarded_and_then_redirected_request_is_indefinite() -> None:
     world = World()
     client = world.client()
     held_by(client, "warm")
-    world.service.held_up = True
+    world.service.commits_stalled = True
     waiting = client.acquire(timeout_ms=900)
     world.run(100)
     world.depose()
@@ -289,7 +289,7 @@ def test_an_acquire_abandoned_at_any_moment_leaves_nothing_behind(after_ms: int,
     client.abandon(outcome)
     world.run(3_000)
     assert not world.claims()
-    assert not client.believes()
+    assert not client.held_leases()
 
 
 @pytest.mark.parametrize("after_ms", range(6))
@@ -304,7 +304,7 @@ def test_a_wait_abandoned_around_its_grant_leaves_nothing_behind(after_ms: int) 
     second.abandon(waiting)
     world.run(3_000)
     assert not world.claims()
-    assert not second.believes()
+    assert not second.held_leases()
 
 
 def test_abandoning_a_finished_acquire_changes_nothing() -> None:
@@ -327,9 +327,9 @@ def test_a_dying_leaders_proposal_takes_effect_exactly_once(*, adopt: bool) -> N
     world = World()
     client = world.client()
     held_by(client, "warm")
-    world.service.held_up = True
+    world.service.commits_stalled = True
     outcome = client.acquire()
-    released = client.release(client.believes()[0])
+    released = client.release(client.held_leases()[0])
     world.run(30)
     world.kill(1)
     world.run(100)
@@ -375,7 +375,7 @@ def test_the_service_drops_an_answer_once_the_client_has_seen_it() -> None:  # P
         outcome = held_by(client, f"name {turn}")
         world.finish(client.release(outcome.lease))
     world.run(2_000)
-    record = world.service.state.sessions_open.records()[0]
+    record = world.service.state.open_sessions.records()[0]
     assert len(record.replies) <= 1
 
 

@@ -15,7 +15,7 @@ from lessor.client.errors import (
 )
 from lessor.client.sansio.protocol import Protocol
 from lessor.client.sansio.records import LeaseRecord
-from lessor.client.sansio.session import SessionTicket, read_session
+from lessor.client.sansio.session import SessionTicket, parse_session_ticket
 from lessor.client.states import LeaseState, Loss
 from lessor.core import limits
 from lessor.core.wire.commands import ATTACH_STEP, Claim, Describe
@@ -34,7 +34,7 @@ def ticket_of(client: FakeClient) -> SessionTicket:
     told = client.begin(lambda done: client.protocol.session_ticket(on_done=done, deadline_ms=client.now_ms + 10_000))
     client.world.finish(told)
     assert isinstance(told.value, SessionTicket)
-    return read_session(str(told.value))
+    return parse_session_ticket(str(told.value))
 
 
 def successor(world: World, ticket: SessionTicket) -> FakeClient:
@@ -72,7 +72,7 @@ def test_the_new_owner_gets_the_leases_and_renews_them() -> None:
     assert [lease.data for lease in found] == [session_bound.data, with_ttl.data]
     assert recover(heir) == [], "each only once"
     world.run(30_000)
-    assert heir.believes() == found
+    assert heir.held_leases() == found
     world.finish(heir.release(found[0]), heir.release(found[1]))
     assert not world.claims()
 
@@ -177,7 +177,7 @@ def test_the_old_client_is_notified_of_the_takeover_and_loses_its_leases() -> No
     later = old.acquire("c")
     assert isinstance(later.value, ClientClosed)
     assert "taken over" in str(later.value)
-    assert len(heir.believes()) == 2
+    assert len(heir.held_leases()) == 2
 
 
 def test_without_the_push_the_old_client_learns_of_the_takeover_at_its_next_request() -> None:
@@ -204,11 +204,11 @@ def test_a_disconnected_old_client_stops_at_its_session_timeout() -> None:  # P3
     heir = successor(world, ticket)
     (found,) = recover(heir)
     world.run(4_000)
-    assert lease.over
+    assert lease.has_ended
     assert old.changes[0][0] <= until
     world.heal()
     world.run(4_000)
-    assert heir.believes() == [found], "the late words of the old one change nothing"
+    assert heir.held_leases() == [found], "the late words of the old one change nothing"
 
 
 def test_the_second_client_with_the_same_ticket_is_refused() -> None:  # P3, P6
@@ -220,8 +220,8 @@ def test_the_second_client_with_the_same_ticket_is_refused() -> None:  # P3, P6
     one, two = successor(world, ticket), successor(world, ticket)
     assert len(recover(one)) == 1
     assert isinstance(recover(two), OutOfSequence)
-    assert len(one.believes()) == 1
-    assert not two.believes()
+    assert len(one.held_leases()) == 1
+    assert not two.held_leases()
 
 
 def test_an_outdated_attachment_is_refused_even_with_the_right_key() -> None:  # P3
@@ -233,7 +233,7 @@ def test_an_outdated_attachment_is_refused_even_with_the_right_key() -> None:  #
     now = ticket_of(first)
     again = SessionTicket(now.session, now.key, now.attach - 1, now.namespace, now.timeout_ms)
     assert isinstance(recover(successor(world, again)), OutOfSequence)
-    assert len(first.believes()) == 1
+    assert len(first.held_leases()) == 1
 
 
 def test_each_takeover_creates_a_new_ticket() -> None:
@@ -260,7 +260,7 @@ def test_a_takeover_with_a_wrong_key_is_refused() -> None:
     thief = successor(world, wrong)
     assert isinstance(recover(thief), WrongKey)
     assert isinstance(recover(thief), WrongKey), "each call says so"
-    assert len(old.believes()) == 1
+    assert len(old.held_leases()) == 1
 
 
 def test_taking_over_an_ended_session_fails_and_opens_no_other() -> None:
@@ -299,7 +299,7 @@ def test_a_takeover_survives_the_loss_of_any_answer(lost: int) -> None:  # P6
     world.fate = fate
     (found,) = recover(heir)
     assert found.token == lease.token
-    assert heir.believes() == [found]
+    assert heir.held_leases() == [found]
     assert ticket_of(heir).attach == 1
 
 
@@ -353,7 +353,7 @@ def successor_with_own_session(world: World) -> FakeClient:
 def test_the_new_owners_own_session_can_be_taken_over_too(lost: str) -> None:  # P6, P8
     world = World()
     heir = successor_with_own_session(world)
-    (held,) = [lease for lease in heir.believes() if lease.path == ("new",)]
+    (held,) = [lease for lease in heir.held_leases() if lease.path == ("new",)]
     thief = successor(world, ticket_of(heir))
     world.fate = lambda hop: () if lost in str(hop.messages) else (1.0,)
     assert ("new",) in [lease.path for lease in recover(thief)]
@@ -403,7 +403,7 @@ def test_closing_the_new_owner_during_a_takeover_ends_the_session(close_after_ms
     world.run(close_after_ms)
     closed = heir.close()
     world.finish(closed, told)
-    assert not heir.believes()
+    assert not heir.held_leases()
     world.run(3_000)
     assert not world.claims()
 
@@ -414,10 +414,10 @@ def test_closing_the_new_owner_during_a_takeover_ends_the_session(close_after_ms
 def test_a_session_ticket_round_trips_and_detects_damage() -> None:  # P11
     ticket = SessionTicket(7, bytes(range(16)), 3, "näme", 10_000)
     text = str(ticket)
-    assert read_session(text) == ticket
+    assert parse_session_ticket(text) == ticket
     for at in range(len(text) - 1):
         with pytest.raises(BadRequest):
-            read_session(text[:at] + ("A" if text[at] != "A" else "B") + text[at + 1 :])
+            parse_session_ticket(text[:at] + ("A" if text[at] != "A" else "B") + text[at + 1 :])
 
 
 @pytest.mark.parametrize(
@@ -431,4 +431,4 @@ def test_a_session_ticket_round_trips_and_detects_damage() -> None:  # P11
 )
 def test_an_invalid_session_ticket_is_refused(text: Any) -> None:
     with pytest.raises(BadRequest, match="ticket"):
-        read_session(text)
+        parse_session_ticket(text)

@@ -72,7 +72,7 @@ def test_a_client_stops_holding_a_lease_as_soon_as_it_asks_to_end_it(how: str) -
     lease = acquire_unit(client, "n")
     operation, state, loss, reason = WAYS_TO_END[how]
     done = ask(client, operation(lease.token))
-    assert not client.believes(), "before anybody else can be granted"
+    assert not client.held_leases(), "before anybody else can be granted"
     world.finish(done)
     assert done.value in (Released(), Done(changed=True))
     assert (lease.state, lease.loss, lease.reason) == (state, loss, reason), "before the caller goes on"
@@ -114,6 +114,6 @@ def test_a_lease_stays_held_when_ending_it_was_refused(operation: Operation) -> 
     done = ask(client, operation)
     world.finish(done)
     assert isinstance(done.value, Refused | NotHeld)
-    assert client.believes() == [lease]
+    assert client.held_leases() == [lease]
     world.run(10_000)
-    assert client.believes() == [lease]
+    assert client.held_leases() == [lease]

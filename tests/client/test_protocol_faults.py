@@ -24,21 +24,21 @@ def release_all(client: FakeClient, *outcomes: Outcome) -> None:
     """Release these leases; each release must find its lease still held (P6)."""
     asked = [client.release(outcome.lease) for outcome in outcomes]
     client.world.finish(*asked)
-    assert all(outcome.value == Released() for outcome in asked), client.world.story()
+    assert all(outcome.value == Released() for outcome in asked), client.world.format_trace()
 
 
 def assert_executed_once(world: World, *outcomes: Outcome) -> None:
     """Each acquire must reach the service's state exactly once, however often it was sent (P6)."""
     for outcome in outcomes:
-        assert len(world.service.executed.get(outcome.tag, [])) == 1, world.story()
+        assert len(world.service.executed.get(outcome.tag, [])) == 1, world.format_trace()
 
 
 def assert_settled(world: World, claims: int = 0) -> None:
     """Only this many claims may remain, and no pending request except pings."""
     world.run(SETTLE_MS)
-    assert not world.leftovers(), world.story()
-    assert len(world.claims()) == claims, world.story()
-    calls = [call.operation for client in world.clients for call in client.protocol._requests.under_way()]
+    assert not world.leftovers(), world.format_trace()
+    assert len(world.claims()) == claims, world.format_trace()
+    calls = [call.operation for client in world.clients for call in client.protocol._requests.list_pending()]
     assert all(isinstance(operation, Ping) for operation in calls), "all is answered"
 
 
@@ -114,7 +114,7 @@ def renewed_lease(world: World) -> None:
     world.finish(renewed)
     assert isinstance(renewed.value, Renewed)
     world.run(10_000)
-    assert client.holds(taken.lease), world.story()
+    assert client.holds(taken.lease), world.format_trace()
     release_all(client, taken)
     assert_executed_once(world, taken)
     assert_settled(world)
@@ -125,7 +125,7 @@ def lease_without_ttl(world: World) -> None:
     taken = client.acquire(ttl_ms=0)
     world.finish(taken)
     world.run(9_000)
-    assert client.holds(taken.lease), world.story()
+    assert client.holds(taken.lease), world.format_trace()
     release_all(client, taken)
     assert_settled(world)
 
@@ -241,7 +241,7 @@ def test_a_leader_dying_with_a_request_changes_no_outcome_under_any_fault(*, ado
         client = world.client()
         warm = client.acquire("warm")
         world.finish(warm)
-        world.service.held_up = True
+        world.service.commits_stalled = True
         taken, back = client.acquire(), client.release(warm.lease)
         world.run(20)
         world.kill(1)

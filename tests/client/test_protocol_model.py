@@ -12,7 +12,7 @@ from lessor.client.ticket import Ticket
 from lessor.core.wire.commands import FOREVER, Break, Claim, PutRegister, Release, TokenHeld, Transact, Unheld
 from lessor.core.wire.requests import Busy
 from lessor.core.wire.resources import Mode, Resource
-from lessor.core.wire.results import FREE, Declined, Released, Transacted
+from lessor.core.wire.results import FREE_REASON, Declined, Released, Transacted
 
 from ..support.fake_service import FakeClient, Outcome, World
 
@@ -56,8 +56,8 @@ def test_a_lease_is_not_held_while_a_transaction_may_release_it() -> None:  # P3
     client = world.client()
     lease = acquired(client)
     done = transact(client, Release(lease.token))
-    assert not client.believes()
-    assert not lease.over
+    assert not client.held_leases()
+    assert not lease.has_ended
     world.finish(done)
     assert isinstance(done.value, Transacted)
     assert (lease.state, lease.reason) == (LeaseState.RELEASED, "released")
@@ -71,9 +71,9 @@ def test_a_declined_transaction_leaves_its_lease_held_and_renewed() -> None:
     done = transact(client, Release(lease.token), checks=(Unheld("default", ("x",)),))
     world.finish(done)
     assert done.value == Declined("check", 0, "it is held")
-    assert client.believes() == [lease]
+    assert client.held_leases() == [lease]
     world.run(10_000)
-    assert client.believes() == [lease]
+    assert client.held_leases() == [lease]
 
 
 def test_a_transaction_that_was_never_sent_leaves_its_lease_held() -> None:
@@ -86,7 +86,7 @@ def test_a_transaction_that_was_never_sent_leaves_its_lease_held() -> None:
     world.finish(done)
     assert isinstance(done.value, Unavailable)
     assert not done.value.indefinite
-    assert client.believes() == [lease]
+    assert client.held_leases() == [lease]
 
 
 @pytest.mark.parametrize("turned_away", [False, True])
@@ -136,7 +136,7 @@ def test_a_lease_in_a_pending_transaction_is_lost_when_broken() -> None:  # P8
     world.heal()
     world.finish(done)
     assert isinstance(done.value, Declined)
-    assert not client.believes()
+    assert not client.held_leases()
 
 
 def test_a_transaction_that_finds_its_lease_not_held_reports_the_loss() -> None:  # P3
@@ -165,7 +165,7 @@ def test_a_renewal_that_finds_the_lease_released_by_a_transaction_is_not_a_loss(
     world.finish(renewed)
     late = client.renew(lease)  # like one sent while the transaction was pending
     world.finish(late)
-    assert not lease.over
+    assert not lease.has_ended
     world.heal()
     world.finish(done)
     assert lease.state is LeaseState.RELEASED
@@ -176,13 +176,13 @@ def test_a_lease_in_two_transactions_is_held_again_only_after_both() -> None:  #
     client = world.client()
     lease = acquired(client)
     declined = transact(client, Release(lease.token), checks=(Unheld("default", ("x",)),))
-    world.service.held_up = True
+    world.service.commits_stalled = True
     other = transact(client, Release(lease.token))
-    world.service.held_up = False
+    world.service.commits_stalled = False
     world.until(lambda: declined.done)
-    assert not client.believes() or other.done
+    assert not client.held_leases() or other.done
     world.finish(other)
-    assert not client.believes()
+    assert not client.held_leases()
     assert not world.claims()
 
 
@@ -195,8 +195,8 @@ def test_a_lease_without_a_ttl_in_a_pending_transaction_is_lost_with_its_session
     world.run(3_000)
     world.heal()
     world.run(3_000)
-    assert lease.over
-    assert not client.believes()
+    assert lease.has_ended
+    assert not client.held_leases()
 
 
 def test_closing_during_a_declined_transaction_releases_the_lease() -> None:  # P3
@@ -205,9 +205,9 @@ def test_closing_during_a_declined_transaction_releases_the_lease() -> None:  # 
     lease = acquired(client)
     declined = transact(client, Release(lease.token), checks=(Unheld("default", ("x",)),))
     closed = client.close()
-    assert not client.believes()
+    assert not client.held_leases()
     world.finish(declined, closed)
-    assert not client.believes()
+    assert not client.held_leases()
     assert lease.state is LeaseState.RELEASED
 
 
@@ -231,7 +231,7 @@ def test_releasing_by_token_ends_the_lease_object() -> None:  # P3
     client = world.client()
     lease = acquired(client)
     done = client.begin(lambda told: client.protocol.dispatch(Release(lease.token), on_done=told))
-    assert not client.believes()
+    assert not client.held_leases()
     world.finish(done)
     assert done.value == Released()
     assert lease.state is LeaseState.RELEASED
@@ -262,7 +262,7 @@ def test_the_first_waiter_keeps_its_place_during_an_outage_longer_than_the_ttl()
     outage(world, 3_000)
     world.finish(one)
     assert one.lease.token == lease.token + 1, "no grant was given back"
-    assert first.believes() == [one.lease]
+    assert first.held_leases() == [one.lease]
     assert not two.done
 
 
@@ -286,7 +286,7 @@ def late_push(world: World, ttl_ms: int = 2_000, **options: Any) -> tuple[FakeCl
     lease = acquired(holder, ttl_ms=60_000)
     asked = client.acquire(ttl_ms=ttl_ms, auto_renew=False, **options)
     world.run(100)
-    world.stand_still(4_000)
+    world.pause_clock(4_000)
     cut(world, client, up=True, down=False)  # pushes arrive, requests do not
     world.run(4_100)
     assert client.protocol.session is not None
@@ -313,7 +313,7 @@ def test_an_acquire_abandoned_while_checking_a_late_grant_leaves_nothing_behind(
     world.heal()
     world.run(5_000)
     assert not world.leftovers()
-    assert not client.believes()
+    assert not client.held_leases()
 
 
 @pytest.mark.parametrize("timeout_ms", [0, 4_000])
@@ -327,7 +327,7 @@ def test_a_late_grant_found_by_a_timed_out_acquire_is_released(timeout_ms: int) 
     world.run(3_000)
     world.elect(2)
     world.until(lambda: world.claims(asked.tag))
-    world.stand_still(60_000)  # so that the lease does not expire by itself
+    world.pause_clock(60_000)  # so that the lease does not expire by itself
     world.until(lambda: asked.acquire is not None and (asked.acquire.token or asked.done))
     assert not asked.done
     cut(world, client)
@@ -349,7 +349,7 @@ def test_an_expired_grant_is_released_and_requested_again_without_a_busy_loop() 
     assert client.packets < 60, "it does not ask in a tight circle"
     world.heal()
     world.finish(asked)
-    assert asked.lease in client.believes()
+    assert asked.lease in client.held_leases()
 
 
 # --- observers -------------------------------------------------------------------------------------------------------
@@ -363,7 +363,7 @@ def test_an_observer_is_notified_when_the_name_is_free() -> None:
     world.run(1_000)
     assert not asked.done
     world.finish(holder.release(lease), asked)
-    assert asked.value.why == FREE
+    assert asked.value.why == FREE_REASON
 
 
 def test_an_observer_learns_of_a_free_moment_despite_a_lost_push() -> None:  # no lost wake-up
@@ -378,8 +378,8 @@ def test_an_observer_learns_of_a_free_moment_despite_a_lost_push() -> None:  # n
     world.run(200)
     world.heal()
     world.finish(asked, within_ms=5_000)
-    assert asked.value.why == FREE
-    assert next_one.believes()
+    assert asked.value.why == FREE_REASON
+    assert next_one.held_leases()
 
 
 def test_an_observer_survives_a_new_leader_and_the_end_of_its_session() -> None:
@@ -396,7 +396,7 @@ def test_an_observer_survives_a_new_leader_and_the_end_of_its_session() -> None:
     world.run(1_000)
     assert not asked.done
     world.finish(holder.release(lease), asked)
-    assert asked.value.why == FREE
+    assert asked.value.why == FREE_REASON
 
 
 @pytest.mark.parametrize("abandon", [True, False])
@@ -407,10 +407,10 @@ def test_a_finished_observer_leaves_nothing_behind(*, abandon: bool) -> None:
     asked = observe(client, timeout_ms=FOREVER if abandon else 500)
     if abandon:
         world.run(0.5)  # before its claim number is known
-        client.protocol.abandon(client.protocol._acquires.every()[0])
+        client.protocol.abandon(client.protocol._acquires.list_pending()[0])
     world.run(2_000)
     assert len(world.claims()) == 1
-    assert not client.protocol._acquires.every()
+    assert not client.protocol._acquires.list_pending()
     assert asked.done != abandon
 
 
@@ -425,10 +425,10 @@ def test_resuming_a_lease_moves_it_and_notifies_the_former_owner() -> None:
     world.finish(taken)
     world.run(5)
     assert (lease.state, lease.loss) == (LeaseState.LOST, Loss.TAKEN_OVER)
-    assert heir.believes() == [taken.lease]
+    assert heir.held_leases() == [taken.lease]
     assert taken.lease.session == heir.protocol.session_number
     world.run(20_000)
-    assert heir.believes() == [taken.lease], "its renewals keep it"
+    assert heir.held_leases() == [taken.lease], "its renewals keep it"
     world.finish(heir.release(taken.lease))
     assert not world.claims()
 
@@ -445,7 +445,7 @@ def test_a_disconnected_former_owner_cannot_end_the_resumed_lease() -> None:  # 
     owner.release(lease)
     world.heal()
     world.run(20_000)
-    assert heir.believes() == [taken.lease]
+    assert heir.held_leases() == [taken.lease]
 
 
 def test_a_former_owner_that_missed_the_push_learns_of_the_move_after_reconnecting() -> None:
@@ -459,7 +459,7 @@ def test_a_former_owner_that_missed_the_push_learns_of_the_move_after_reconnecti
     owner.lose_connection(1)
     world.run(1_000)
     assert lease.state is LeaseState.LOST
-    assert heir.believes() == [taken.lease]
+    assert heir.held_leases() == [taken.lease]
 
 
 def test_a_former_owner_learns_of_the_move_by_its_pings_at_the_latest() -> None:  # P8
@@ -486,7 +486,7 @@ def test_a_former_owner_whose_session_ended_also_learns_of_the_move() -> None:  
     world.finish(taken)
     world.run(15_000)
     assert lease.loss is Loss.TAKEN_OVER
-    assert heir.believes() == [taken.lease]
+    assert heir.held_leases() == [taken.lease]
 
 
 def test_a_resumed_lease_without_a_ttl_lives_with_the_new_owners_session() -> None:
@@ -497,7 +497,7 @@ def test_a_resumed_lease_without_a_ttl_lives_with_the_new_owners_session() -> No
     world.finish(taken)
     world.finish(owner.close())
     world.run(5_000)
-    assert heir.believes() == [taken.lease]
+    assert heir.held_leases() == [taken.lease]
     heir.die()
     world.run(2_000)
     assert not world.claims()
@@ -521,7 +521,7 @@ def test_a_client_that_resumes_its_own_lease_holds_it_once() -> None:  # P3
     world.finish(taken)
     assert lease.loss is Loss.TAKEN_OVER
     world.finish(client.release(taken.lease))
-    assert not client.believes()
+    assert not client.held_leases()
     assert not world.claims()
 
 
@@ -542,5 +542,5 @@ def test_an_interrupted_resume_releases_the_lease_or_never_takes_it(ms: float) -
     begun[0].abandon()
     heir.turn()
     world.run(1_000)
-    assert len(heir.believes()) == 1
-    assert bool(owner.believes()) == (len(world.claims()) == 2)
+    assert len(heir.held_leases()) == 1
+    assert bool(owner.held_leases()) == (len(world.claims()) == 2)

@@ -10,17 +10,17 @@ import pytest
 from lessor.client.errors import BadRequest, Unavailable
 from lessor.client.sansio.records import LeaseRecord
 from lessor.client.sansio.requests import (
+    CONNECT_TIMEOUT_MS,
+    RESPONSE_TIMEOUT_MS,
     RETRY_MS_MAX,
-    SILENCE_AGAIN_MS,
-    SILENCE_MS,
-    UNREACHED_MS,
+    SUSPECT_TIMEOUT_MS,
     Call,
     RequestHooks,
     RequestTable,
 )
 from lessor.core import limits
 from lessor.core.wire.commands import Claim, Describe
-from lessor.core.wire.requests import Answer, Busy, Redirect, Rejected, Request
+from lessor.core.wire.requests import Busy, Redirect, Rejected, Request, Response
 from lessor.transport.packets import encode_packet
 
 from ..support.fake_service import LATENCY_MS, FakeClient, Hop, Outcome, World
@@ -62,14 +62,14 @@ def test_requests_to_a_dead_leader_are_soon_retried_elsewhere() -> None:
     for _ in range(3):
         calls.begin(Call(READ, on_done=ignored))
     assert [packet.endpoint for packet in calls.take_output()] == [dead]
-    calls.disconnected(dead)
+    calls.handle_disconnect(dead)
     calls.now_ms += RETRY_MS_MAX
-    calls.send_what_is_due()
+    calls.retry_due()
     (packet,) = calls.take_output()
     assert (packet.endpoint, packet.numbers) == (late, (1, 2, 3))
     calls.receive(late, encode_packet([Redirect(number, 1, dead, indefinite=False) for number in packet.numbers]))
     calls.now_ms += 2 * RETRY_MS_MAX
-    calls.send_what_is_due()
+    calls.retry_due()
     assert [(packet.endpoint, packet.numbers) for packet in calls.take_output()] == [(new, (1, 2, 3))]
 
 
@@ -90,15 +90,15 @@ def test_after_the_death_of_the_leader_addresses_that_only_the_nodes_name_come_l
             packet.endpoint, encode_packet([Redirect(1, 3, members[2], indefinite=False, epoch=1, members=members)])
         )
     assert calls.endpoints == [*endpoints, *members]
-    calls.disconnected(endpoints[2])
+    calls.handle_disconnect(endpoints[2])
     calls.now_ms += RETRY_MS_MAX
-    calls.send_what_is_due()
+    calls.retry_due()
     asked = [packet.endpoint for packet in calls.take_output()]
     assert asked == [endpoints[0]]
     while calls.now_ms < 10_000:  # the client's own nodes know no leader any more, as after they were removed
         calls.receive(asked[-1], encode_packet([Redirect(1, 0, "", indefinite=False)]))
         calls.now_ms += RETRY_MS_MAX
-        calls.send_what_is_due()
+        calls.retry_due()
         asked += [packet.endpoint for packet in calls.take_output()]
     assert set(asked) >= set(members)
 
@@ -125,7 +125,7 @@ def test_without_a_leader_the_client_tries_all_nodes_at_a_moderate_rate() -> Non
 @pytest.mark.parametrize("callers", [1, 2, 3, 4, 6])
 def test_a_node_that_knows_no_leader_does_not_keep_the_client_from_the_others(callers: int) -> None:
     world = World(leader=2)
-    world.believe(1, 0)
+    world.set_known_leader(1, 0)
     client = world.client()
     client.protocol._requests._random = lambda: 0.5  # they all retry in step
     reads = [client.call(READ) for _ in range(callers)]
@@ -135,8 +135,8 @@ def test_a_node_that_knows_no_leader_does_not_keep_the_client_from_the_others(ca
 def test_two_nodes_redirecting_to_each_other_cause_no_busy_loop() -> None:
     world = World(2, leader=0)
     world.service.ballot = world.service.ballot._replace(counter=1)
-    world.believe(1, 2)
-    world.believe(2, 1)
+    world.set_known_leader(1, 2)
+    world.set_known_leader(2, 1)
     taken = world.client().acquire(timeout_ms=3_000)
     world.run(2_000)
     assert len(asked(world)) < 2_000 / RETRY_MS_MAX * 2
@@ -154,7 +154,7 @@ def test_a_redirect_to_a_dead_leader_is_not_followed_in_a_loop() -> None:
     since = world.now
     assert not taken.done
     assert len(asked(world)) < 30
-    world.elect(3, tell=False)  # node 2 has still not noticed
+    world.elect(3, notify=False)  # node 2 has still not noticed
     world.finish(taken, within_ms=3 * RETRY_MS_MAX)
     assert set(asked(world, since)) <= {2, 3}
 
@@ -164,17 +164,17 @@ def test_a_redirect_to_a_silent_leader_costs_little_time() -> None:
     client = warm(world)
     world.fate = lambda hop: () if hop.node == 1 else (LATENCY_MS,)  # node 1 hangs, unnoticed by the others
     taken = client.acquire()
-    world.run(SILENCE_MS + 20)
+    world.run(RESPONSE_TIMEOUT_MS + 20)
     assert set(asked(world)) == {1, 2}
-    world.elect(2, tell=True)
-    world.finish(taken, within_ms=SILENCE_AGAIN_MS + RETRY_MS_MAX)
+    world.elect(2, notify=True)
+    world.finish(taken, within_ms=SUSPECT_TIMEOUT_MS + RETRY_MS_MAX)
 
 
 def test_a_late_redirect_from_a_former_node_is_ignored() -> None:
     world = World(leader=2)
     client = world.client()
     world.fate = lambda hop: (1_500.0,) if hop.node == 1 and not hop.up else (1.0,)
-    world.believe(1, 3)
+    world.set_known_leader(1, 3)
     taken = client.acquire()
     world.finish(taken)
     assert client.protocol.target == world.service.endpoints[2]
@@ -188,15 +188,15 @@ def test_an_unreachable_silent_node_is_soon_skipped(lost: int) -> None:
     world = World(leader=3)
     world.silent.update(range(1, lost + 1))
     taken = world.client().acquire()
-    world.finish(taken, within_ms=lost * (UNREACHED_MS + 2 * RETRY_MS_MAX))
+    world.finish(taken, within_ms=lost * (CONNECT_TIMEOUT_MS + 2 * RETRY_MS_MAX))
 
 
 def test_a_deposed_leader_that_does_not_know_it_is_left_after_a_silence() -> None:
     world = World()
     client = warm(world)
-    world.elect(2, tell=False)
+    world.elect(2, notify=False)
     taken = client.acquire()
-    world.finish(taken, within_ms=2 * SILENCE_MS + 50)
+    world.finish(taken, within_ms=2 * RESPONSE_TIMEOUT_MS + 50)
     assert asked(world)[-1] == 2
     assert len(world.service.executed[taken.tag]) == 1
 
@@ -210,7 +210,7 @@ def test_silence_makes_the_client_try_one_node_after_the_other() -> None:
     since = world.now
     world.fate = lambda hop: ()
     client.call(READ)
-    world.run(5 * SILENCE_MS)
+    world.run(5 * RESPONSE_TIMEOUT_MS)
     changes = [
         node for node, before in zip(asked(world, since), [0, *asked(world, since)], strict=False) if node != before
     ]
@@ -219,8 +219,8 @@ def test_silence_makes_the_client_try_one_node_after_the_other() -> None:
 
 def test_an_idle_client_stays_with_its_node() -> None:
     world = World()
-    client = warm(world, session_timeout_ms=20 * SILENCE_MS)
-    world.run(6 * SILENCE_MS)
+    client = warm(world, session_timeout_ms=20 * RESPONSE_TIMEOUT_MS)
+    world.run(6 * RESPONSE_TIMEOUT_MS)
     assert client.protocol.target == world.service.endpoints[1]
 
 
@@ -237,7 +237,7 @@ def test_a_single_lost_answer_is_requested_again_from_the_same_node() -> None:
 
     world.fate = fate
     taken = client.acquire()
-    for _ in range(2 * SILENCE_MS // 50):
+    for _ in range(2 * RESPONSE_TIMEOUT_MS // 50):
         world.run(50)
         client.call(READ)
     assert taken.done
@@ -318,7 +318,7 @@ def test_a_service_of_an_unknown_version_ends_the_client(*, sent_before: bool) -
     if sent_before:
         world.fate = lambda hop: ()
     taken = client.acquire()
-    world.run(SILENCE_MS + 1 if sent_before else 0.5)
+    world.run(RESPONSE_TIMEOUT_MS + 1 if sent_before else 0.5)
     client.protocol.receive(
         world.service.endpoints[1], encode_packet([Rejected(0, "version 9 is spoken here")]), client.now_ms
     )
@@ -342,7 +342,7 @@ def test_invalid_packets_and_unexpected_answers_are_ignored(seed: int) -> None: 
         frame = rng.choice(
             [
                 rng.randbytes(rng.randrange(40)),
-                encode_packet([Answer(rng.randrange(5, 99), rng.randrange(10**12), _released())]),
+                encode_packet([Response(rng.randrange(5, 99), rng.randrange(10**12), _released())]),
                 encode_packet([Redirect(rng.randrange(5, 99), 2, "tcp://elsewhere:1", indefinite=False)]),
                 encode_packet([Busy(rng.randrange(5, 99)), Rejected(rng.randrange(5, 99), "no"), READ]),
                 encode_packet([Request(0, 0, 0, READ)]),
@@ -352,14 +352,14 @@ def test_invalid_packets_and_unexpected_answers_are_ignored(seed: int) -> None: 
         client.turn()
     world.run(5_000)
     assert not waiting.done
-    assert len(client.believes()) == 1
+    assert len(client.held_leases()) == 1
     assert client.protocol.endpoints == list(world.service.endpoints.values())
 
 
 def _released() -> Any:
     world = World(1)
     client = warm(world)
-    released = client.release(client.believes()[0])
+    released = client.release(client.held_leases()[0])
     world.finish(released)
     return released.value
 
@@ -404,7 +404,7 @@ def test_pings_rotate_through_more_claims_than_one_ping_holds() -> None:
     waiting = ask_together(client, lambda: [client.acquire("warm") for _ in range(2 * limits.CLAIMS_PER_PING_MAX + 7)])
     world.run(100)
     world.fate = lambda hop: (1.0,) if hop.up or hop.client == 1 else ()
-    holder.release(holder.believes()[0])
+    holder.release(holder.held_leases()[0])
     world.run(20)
     world.heal()
     world.finish(waiting[0], within_ms=3_500)
@@ -449,12 +449,12 @@ def random_run(seed: int, every_ms: float) -> tuple[list[Any], list[Any]]:
                 outcomes.append(client.acquire(rng.choice("xy"), rng.choice([0, 150, 2_000]), rng.choice([0, 90, 900])))
             case 3:
                 outcomes.append(client.acquire(rng.choice("xy"), 2_000, auto_renew=False))
-            case 4 if client.believes():
-                outcomes.append(client.release(client.believes()[0], within_ms=700))
-            case 5 if client.believes():
-                outcomes.append(client.renew(client.believes()[0], within_ms=700))
+            case 4 if client.held_leases():
+                outcomes.append(client.release(client.held_leases()[0], within_ms=700))
+            case 5 if client.held_leases():
+                outcomes.append(client.renew(client.held_leases()[0], within_ms=700))
             case 6:
-                world.elect(rng.randrange(1, 4), tell=rng.random() < 0.7)
+                world.elect(rng.randrange(1, 4), notify=rng.random() < 0.7)
             case _:
                 client.lose_connection(rng.randrange(1, 4))
     world.heal()
@@ -477,7 +477,7 @@ def test_waking_on_request_gives_the_same_run_as_waking_every_millisecond(seed: 
     assert packets == packets_every_ms
 
 
-@pytest.mark.parametrize("after_ms", range(SILENCE_MS - 60, SILENCE_MS + 20, 10))
+@pytest.mark.parametrize("after_ms", range(RESPONSE_TIMEOUT_MS - 60, RESPONSE_TIMEOUT_MS + 20, 10))
 def test_a_client_does_not_spin_when_a_connection_breaks_around_the_silence_timeout(after_ms: int) -> None:
     world = World()  # it fails when a client takes turn after turn in one moment
     client = warm(world)
@@ -487,7 +487,7 @@ def test_a_client_does_not_spin_when_a_connection_breaks_around_the_silence_time
     client.call(READ)
     world.run(after_ms)
     client.lose_connection(1)
-    world.run(2 * SILENCE_MS)
+    world.run(2 * RESPONSE_TIMEOUT_MS)
 
 
 def test_an_idle_client_is_not_woken() -> None:

@@ -7,10 +7,10 @@ from collections.abc import Sequence
 import pytest
 
 from lessor.client.errors import Unavailable
-from lessor.client.sansio.cluster import UNKNOWN_KIND, UNNAMED_MAX, Origin, Verdict
+from lessor.client.sansio.cluster import UNIDENTIFIED_MAX, UNKNOWN_KIND, ClusterTracker, Verdict
 from lessor.client.states import LeaseState, Loss
 from lessor.core.wire.commands import Break, CreateSemaphore, Describe, Release, Renew, Transact, Validate
-from lessor.core.wire.requests import Announce, Answer, Rejected
+from lessor.core.wire.requests import Announce, Rejected, Response
 from lessor.core.wire.results import ClaimPage, Done, NotHeld, Released
 from lessor.transport.packets import decode_packet, encode_packet
 
@@ -49,9 +49,9 @@ def test_a_client_starts_over_with_a_replaced_cluster(identity: int, clock_ms: i
     world.finish(new)
     assert 2_900 < client.protocol.safe_until_ms(new.lease) - client.now_ms <= 3_000
     world.finish(client.release(old.lease))
-    assert other.believes() == [theirs.lease]
+    assert other.held_leases() == [theirs.lease]
     world.run(20_000)
-    assert other.believes() == [theirs.lease], "nobody has ended it by its number"
+    assert other.held_leases() == [theirs.lease], "nobody has ended it by its number"
 
 
 def test_a_cluster_that_gets_an_identity_counts_as_the_same() -> None:
@@ -63,28 +63,28 @@ def test_a_cluster_that_gets_an_identity_counts_as_the_same() -> None:
     world.finish(lease)
     header.cluster = IDENTITY
     world.run(20_000)
-    assert client.believes() == [lease.lease]
-    assert client.protocol._requests.origin.cluster == IDENTITY
+    assert client.held_leases() == [lease.lease]
+    assert client.protocol._requests.tracker.cluster == IDENTITY
 
 
-def judged(origin: Origin, cluster: int, sent_ms: int) -> Verdict:
+def judged(origin: ClusterTracker, cluster: int, sent_ms: int) -> Verdict:
     how = {"min_clock_ms": 132, "announced": True, "leapt": False}
-    return origin.judge(cluster, 170, sent_ms=sent_ms, now_ms=sent_ms + 1, **how)
+    return origin.classify(cluster, 170, sent_ms=sent_ms, now_ms=sent_ms + 1, **how)
 
 
 def test_a_node_that_forgets_the_announcement_is_not_taken_for_another_cluster() -> None:
-    origin = Origin()
+    origin = ClusterTracker()
     assert judged(origin, IDENTITY, 0) is Verdict.OURS
     for start in (100, 200, 300):
-        assert {judged(origin, 0, start + 2 * turn) for turn in range(UNNAMED_MAX - 1)} == {Verdict.UNSURE}
+        assert {judged(origin, 0, start + 2 * turn) for turn in range(UNIDENTIFIED_MAX - 1)} == {Verdict.UNSURE}
         assert judged(origin, IDENTITY, start + 90) is Verdict.OURS
-    assert [judged(origin, 0, 400 + 2 * turn) for turn in range(UNNAMED_MAX)][-1] is Verdict.REPLACED
+    assert [judged(origin, 0, 400 + 2 * turn) for turn in range(UNIDENTIFIED_MAX)][-1] is Verdict.REPLACED
 
 
 def test_many_answers_to_one_burst_do_not_show_another_cluster() -> None:
-    origin = Origin()
+    origin = ClusterTracker()
     assert judged(origin, IDENTITY, 0) is Verdict.OURS
-    assert {judged(origin, 0, 100) for _ in range(10 * UNNAMED_MAX)} == {Verdict.UNSURE}
+    assert {judged(origin, 0, 100) for _ in range(10 * UNIDENTIFIED_MAX)} == {Verdict.UNSURE}
 
 
 def test_a_node_that_forgot_the_announcement_gets_it_again_and_no_lease_is_lost() -> None:
@@ -101,7 +101,7 @@ def test_a_node_that_forgot_the_announcement_gets_it_again_and_no_lease_is_lost(
     assert isinstance(begun[1].value, Done)
     assert len(announcements(world)) > sent
     world.run(10_000)
-    assert client.believes() == [lease.lease]
+    assert client.held_leases() == [lease.lease]
 
 
 def test_the_announcement_goes_with_the_first_packet_and_then_rarely() -> None:
@@ -134,7 +134,7 @@ def test_a_node_of_the_first_release_gets_the_announcement_once_per_connection()
     lease = client.acquire("x", 3_000)
     world.finish(lease)
     world.run(200_000)
-    assert client.believes() == [lease.lease]
+    assert client.held_leases() == [lease.lease]
     assert len(announcements(world)) <= 2, "the client may notice its first connection only after it was used"
 
 
@@ -167,7 +167,7 @@ def test_requests_by_token_are_not_repeated_to_a_new_cluster() -> None:
         assert isinstance(outcome.value, Unavailable), outcome
         assert outcome.value.indefinite
     world.run(5_000)
-    assert client.believes() == [waiting.lease], "who waited stands in line again"
+    assert client.held_leases() == [waiting.lease], "who waited stands in line again"
     in_new_session = [
         message.operation
         for hop in world.hops[since:]
@@ -184,7 +184,7 @@ def test_a_token_from_elsewhere_may_be_of_the_new_cluster() -> None:
     world = World()
     client, other = world.client(), world.client()
     world.finish(client.acquire("x", 30_000))
-    client.release(client.believes()[0])
+    client.release(client.held_leases()[0])
     world.run(1_000)
     world.replace(5, OTHER)
     theirs = other.acquire("y", 60_000)
@@ -199,7 +199,7 @@ def test_a_token_from_elsewhere_may_be_of_the_new_cluster() -> None:
     world.finish(*asked)
     for outcome in asked:
         assert isinstance(outcome.value, Unavailable), outcome
-    assert other.believes() == [theirs.lease]
+    assert other.held_leases() == [theirs.lease]
     world.broken.add(token)
     again = client.begin(
         lambda done: client.protocol.dispatch(Release(token), on_done=done, deadline_ms=client.now_ms + 10_000)
@@ -217,16 +217,16 @@ def test_one_answer_shows_that_all_of_a_packet_are_from_an_earlier_state() -> No
     first = client.call(CreateSemaphore("default", ("s",), 2, b""))
     world.run(10)
     calls = client.protocol._requests
-    (asked,) = calls.under_way()
+    (asked,) = calls.list_pending()
     second = client.call(CreateSemaphore("default", ("t",), 2, b""))
     world.run(10)
     later = next(
-        call for call in calls.under_way() if call is not asked and isinstance(call.operation, CreateSemaphore)
+        call for call in calls.list_pending() if call is not asked and isinstance(call.operation, CreateSemaphore)
     )
     later.clock_ms += 5_000  # other answers had come before it was sent
-    calls._clock_asked_ms = later.clock_ms
+    calls._max_call_clock_ms = later.clock_ms
     between = later.clock_ms - 1_000
-    answers = [Answer(call.number, between, Done(changed=True), IDENTITY) for call in (asked, later)]
+    answers = [Response(call.number, between, Done(changed=True), IDENTITY) for call in (asked, later)]
     client.protocol.receive(client.protocol.target, encode_packet(answers), client.now_ms)
     for outcome in (first, second):
         assert isinstance(outcome.value, Unavailable), outcome
@@ -250,8 +250,8 @@ def test_no_lease_outlives_its_cluster_on_any_network(seed: int) -> None:
         for _ in range(rng.randrange(1, 6)):
             client = rng.choice(clients)
             client.acquire(rng.choice("xyz"), rng.choice([300, 3_000, 30_000]), rng.choice([0, 2_000]))
-            if client.believes() and rng.random() < 0.4:
-                client.release(rng.choice(client.believes()))
+            if client.held_leases() and rng.random() < 0.4:
+                client.release(rng.choice(client.held_leases()))
             world.run(rng.random() * 2_000)
         now_ms = world.service.clock_ms(world.now)
         clock_ms = rng.choice([0, rng.randrange(now_ms + 1), now_ms + 10**6])
@@ -262,7 +262,7 @@ def test_no_lease_outlives_its_cluster_on_any_network(seed: int) -> None:
     world.heal()
     world.run(20_000)
     for client in clients:
-        world.finish(*[client.release(lease) for lease in client.believes()])
+        world.finish(*[client.release(lease) for lease in client.held_leases()])
     for client in clients:
         outcome = client.acquire("x", 1_000, 60_000)
         world.finish(outcome)

@@ -8,11 +8,11 @@ import pytest
 from lessor.client.errors import AcquireTimeout, ClientClosed, ServiceBusy, Unavailable
 from lessor.client.sansio.records import LeaseRecord
 from lessor.client.shared.connection import CLOSE_TIMEOUT_MS
-from lessor.client.shared.process_exit import END_TIMEOUT_MS
+from lessor.client.shared.process_exit import SHUTDOWN_TIMEOUT_MS
 from lessor.client.states import LeaseState
 from lessor.core import limits
 from lessor.core.wire.commands import CreateSemaphore, Describe, OpenSession, Release
-from lessor.core.wire.requests import Answer, Busy
+from lessor.core.wire.requests import Busy, Response
 from lessor.core.wire.results import ClaimStatus, Failed, Released, SessionClosed
 
 from ..support.fake_service import FakeClient, Fate, Hop, Outcome, World
@@ -41,7 +41,7 @@ def outlive_the_session(world: World, client: FakeClient) -> None:
 
 
 def _sessions(world: World) -> list[int]:
-    return [record.session for record in world.service.state.sessions_open.records()]
+    return [record.session for record in world.service.state.open_sessions.records()]
 
 
 @pytest.fixture
@@ -152,7 +152,7 @@ def test_an_acquire_whose_session_expired_still_times_out_on_time(timeout_ms: in
     acquired(world.client())
     waiting = client.acquire(ttl_ms=0, timeout_ms=timeout_ms)
     world.run(10)
-    world.service.state._end_session(world.service.state.sessions_open[2], "session_expired")
+    world.service.state._end_session(world.service.state.open_sessions[2], "session_expired")
     world.finish(waiting)
     assert waiting.at >= timeout_ms
     assert isinstance(waiting.value, AcquireTimeout)
@@ -181,7 +181,7 @@ def test_a_late_grant_of_an_expired_session_is_not_held(ttl_ms: int) -> None:  #
     def fate(hop: Hop) -> Sequence[float]:
         if hop.client != client.number or hop.at > 2_600:
             return (1.0,)
-        results = [message.result for message in hop.messages if isinstance(message, Answer)]
+        results = [message.result for message in hop.messages if isinstance(message, Response)]
         if any(isinstance(result, ClaimStatus) for result in results):
             return (4_000.0,)  # over a stalled connection
         return (1.0,) if hop.at < 10 else ()
@@ -209,7 +209,7 @@ def test_a_late_expiry_answer_for_the_old_session_does_not_end_the_new_one() -> 
     words: list[Hop] = []
 
     def fate(hop: Hop) -> Sequence[float]:
-        results = [message.result for message in hop.messages if isinstance(message, Answer)]
+        results = [message.result for message in hop.messages if isinstance(message, Response)]
         if any(isinstance(result, Failed) for result in results):
             words.append(hop)
             return (1.0, 30.0, 200.0, 500.0)
@@ -228,7 +228,7 @@ def test_the_second_expiry_answer_for_a_dead_session_does_not_end_the_new_one() 
     world = World()
     client = world.client(session_timeout_ms=60_000)
     acquired(client, "warm")
-    world.service.state._end_session(world.service.state.sessions_open[1], "session_expired")
+    world.service.state._end_session(world.service.state.open_sessions[1], "session_expired")
     delays = iter([(300.0,), (1.0,)])
     world.fate = lambda hop: (1.0,) if hop.up else next(delays, (1.0,))
     calls = [client.call(Release(91))]
@@ -247,7 +247,7 @@ def test_ending_a_session_loses_its_leases_without_a_ttl() -> None:  # P8
     client = world.client(session_timeout_ms=60_000)
     kept, lost = acquired(client, "kept").lease, acquired(client, "lost", ttl_ms=0).lease
     world.broken.add(lost.token)
-    world.service.state._end_session(world.service.state.sessions_open[1], "session_expired")
+    world.service.state._end_session(world.service.state.open_sessions[1], "session_expired")
     world.finish(client.renew(kept))
     assert (lost.state, lost.reason) == (LeaseState.LOST, "the session ended")
     assert client.holds(kept)
@@ -391,7 +391,7 @@ def test_close_releases_all_leases_and_withdraws_all_waits() -> None:
 
 def test_close_without_an_answer_ends_at_its_deadline() -> None:
     """As docs/leases.md promises: two seconds for `close`, one at interpreter exit."""
-    assert (CLOSE_TIMEOUT_MS, END_TIMEOUT_MS) == (2_000, 1_000)
+    assert (CLOSE_TIMEOUT_MS, SHUTDOWN_TIMEOUT_MS) == (2_000, 1_000)
     world = World()
     client = world.client()
     acquired(client, "a", ttl_ms=60_000)

@@ -38,7 +38,7 @@ class RandomRun:
         """Do one random thing, as a user or to the service."""
         rng, world = self.rng, self.world
         client, node = rng.choice(world.clients), rng.choice(self.nodes)
-        held = client.believes()
+        held = client.held_leases()
         match rng.randrange(14):
             case 0 | 1 | 2:
                 timeout_ms = rng.choice([0, 0, 90, 900, 5_000])
@@ -53,10 +53,10 @@ class RandomRun:
             case 6 if held:
                 client.renew(rng.choice(held), rng.choice([0, 100, 4_000]))
             case 7 if world.up:
-                world.elect(rng.choice(sorted(world.up)), adopt=rng.random() < 0.5, tell=rng.random() < 0.7)
+                world.elect(rng.choice(sorted(world.up)), adopt=rng.random() < 0.5, notify=rng.random() < 0.7)
             case 8 if world.service.leader:
-                world.service.held_up = True
-            case 9 if world.service.leader and world.service.held_up:
+                world.service.commits_stalled = True
+            case 9 if world.service.leader and world.service.commits_stalled:
                 world.commit()
             case 10:
                 client.lose_connection(node)
@@ -69,7 +69,7 @@ class RandomRun:
             case 12 if rng.random() < 0.3:
                 world.depose()
             case 12:
-                world.stand_still(500)
+                world.pause_clock(500)
             case 13 if rng.random() < 0.3:
                 world.silent ^= {node}
             case _:
@@ -88,10 +88,10 @@ def run_random(seed: int) -> World:
     for client, outcome in life.waiting:
         client.abandon(outcome)
     for client in world.clients:
-        for lease in client.believes():
+        for lease in client.held_leases():
             client.release(lease)
     world.run(20_000)
-    assert world.claims() == [], world.story()
+    assert world.claims() == [], world.format_trace()
     tokens = [outcome.lease.token for outcome in world.acquires if isinstance(outcome.value, LeaseRecord)]
     assert len(tokens) == len(set(tokens)), "each grant is handed to one caller"  # P5
     assert all(outcome.done or outcome.acquire.finished for outcome in world.acquires if outcome.acquire)

@@ -4,14 +4,14 @@ from collections.abc import Callable
 
 import pytest
 
-from lessor.client.errors import readable, refusal
-from lessor.client.sansio.held_leases import NOT_HELD, why_gone
+from lessor.client.errors import expand_reasons, failure_to_error
+from lessor.client.sansio.held_leases import NOT_HELD, classify_loss
 from lessor.client.states import LeaseState, Loss
 from lessor.core.wire import causes
 from lessor.core.wire.commands import Break, Operation, Pin, Renew, Transact, Unpin
-from lessor.core.wire.reasons import ENDS
+from lessor.core.wire.reasons import CAUSE_MESSAGES
 from lessor.core.wire.requests import Notice
-from lessor.core.wire.results import NAMESPACE_EXISTS, ClaimPhase, ClaimStatus, Denied, Facts, Failed, NotHeld
+from lessor.core.wire.results import NAMESPACE_EXISTS, ClaimPhase, ClaimStatus, Denied, Details, Failed, NotHeld
 
 from ..support.fake_service import FakeClient, Outcome, World
 
@@ -26,7 +26,7 @@ def ask(client: FakeClient, operation: Operation) -> Outcome:
 
 
 def gone(cause: str = "", why: str = "", by: int = 0) -> ClaimStatus:
-    return ClaimStatus(1, ClaimPhase.GONE, 1, 0, 0, why=why, cause=cause, by=by)
+    return ClaimStatus(1, ClaimPhase.GONE, 1, 0, 0, reason=why, cause=cause, taken_over_by=by)
 
 
 # --- why a lease ended -----------------------------------------------------------------------------------------------
@@ -45,7 +45,7 @@ def gone(cause: str = "", why: str = "", by: int = 0) -> ClaimStatus:
         (gone(why="it was taken over by session 7"), Loss.TAKEN_OVER, "it was taken over by session 7"),
         (gone(causes.HELD_TOO_LONG), Loss.MAX_HOLD, "it was held for as long as it may be"),
         (gone(why="it was held for as long as it may be"), Loss.MAX_HOLD, "it was held for as long as it may be"),
-        (gone(causes.UNPINNED), Loss.EXPIRED, ENDS[causes.UNPINNED]),
+        (gone(causes.UNPINNED), Loss.EXPIRED, CAUSE_MESSAGES[causes.UNPINNED]),
         (gone(causes.SESSION_ENDED), Loss.BROKEN, "an operator ended its session"),
         (gone(causes.NAMESPACE_DROPPED), Loss.BROKEN, "its namespace was dropped"),
         (gone(causes.RELEASED), Loss.ENDED, NOT_HELD),
@@ -57,7 +57,7 @@ def gone(cause: str = "", why: str = "", by: int = 0) -> ClaimStatus:
 def test_the_loss_is_read_from_the_cause_or_from_an_older_nodes_text(
     told: ClaimStatus | NotHeld, loss: Loss, reason: str
 ) -> None:
-    assert why_gone(told) == (loss, reason)
+    assert classify_loss(told) == (loss, reason)
 
 
 def test_a_lease_broken_with_the_reason_expired_counts_as_broken() -> None:
@@ -72,11 +72,11 @@ def test_a_lease_broken_with_the_reason_expired_counts_as_broken() -> None:
 
 
 def test_codes_from_the_service_become_readable_messages() -> None:
-    facts = (Facts("namespace_exists", ("jobs",)),)
-    assert str(refusal(Failed(NAMESPACE_EXISTS, "", facts))) == "namespace 'jobs' exists"
-    assert str(refusal(Failed(NAMESPACE_EXISTS, "as an older node says"))) == "as an older node says"
-    denied = readable(Denied("", 0, 0, "", "default", (("a", "b"),)))
-    assert denied.why == "something below 'a/b' in namespace 'default' is held or waited for"
+    facts = (Details("namespace_exists", ("jobs",)),)
+    assert str(failure_to_error(Failed(NAMESPACE_EXISTS, "", facts))) == "namespace 'jobs' exists"
+    assert str(failure_to_error(Failed(NAMESPACE_EXISTS, "as an older node says"))) == "as an older node says"
+    denied = expand_reasons(Denied("", 0, 0, "", "default", (("a", "b"),)))
+    assert denied.reason == "something below 'a/b' in namespace 'default' is held or waited for"
 
 
 # --- extensions ------------------------------------------------------------------------------------------------------
@@ -108,7 +108,7 @@ def test_a_renewal_by_any_route_extends_the_lease_for_its_holder(
     extend(client, other, lease.lease.token)
     assert client.protocol.safe_until_ms(lease.lease) > client.now_ms + 50_000
     world.run(50_000)
-    assert client.believes() == [lease.lease]
+    assert client.held_leases() == [lease.lease]
     world.run(20_000)
     assert lease.lease.loss is Loss.EXPIRED
 
@@ -124,11 +124,11 @@ def test_an_outdated_notice_neither_shortens_nor_revives_a_lease() -> None:
     client.protocol._on_notice(Notice(record.session, 0, older))
     assert client.protocol.safe_until_ms(record) == until_ms
     world.run(5_000)
-    assert record.over
+    assert record.has_ended
     later = ClaimStatus(record.claim, ClaimPhase.HELD, record.token, record.expires_at_ms + 60_000, 0, 3_000)
     client.protocol._on_notice(Notice(record.session, 0, later))
-    assert record.over
-    assert not client.believes()
+    assert record.has_ended
+    assert not client.held_leases()
 
 
 # --- pins ------------------------------------------------------------------------------------------------------------
@@ -141,7 +141,7 @@ def test_a_pinned_lease_is_renewed_until_it_is_unpinned() -> None:
     world.finish(lease)
     ask(operator, Pin("default", ("x",), "maintenance"))
     world.run(20_000)
-    assert client.believes() == [lease.lease]
+    assert client.held_leases() == [lease.lease]
     assert lease.lease.state is LeaseState.HELD
     ask(operator, Unpin("default", ("x",), "maintenance"))
     world.run(4_000)
@@ -162,7 +162,7 @@ def test_a_disconnected_holder_loses_a_pinned_lease_but_the_name_stays_held() ->
     assert lease.lease.loss is Loss.UNREACHABLE
     world.heal()
     world.run(10_000)
-    assert not client.believes()
-    assert world.service.state.claims.granted(lease.lease.token) is not None, "its pin keeps the name"
+    assert not client.held_leases()
+    assert world.service.state.claims.find_grant(lease.lease.token) is not None, "its pin keeps the name"
     ask(operator, Unpin("default", ("x",), "maintenance"))
-    assert world.service.state.claims.granted(lease.lease.token) is None
+    assert world.service.state.claims.find_grant(lease.lease.token) is None

@@ -10,7 +10,7 @@ from lessor.client.sansio.endpoint_probes import CONNECT_WAIT_MS, RESPONSE_WAIT_
 from lessor.client.sansio.protocol import Protocol
 from lessor.client.sansio.records import LeaseRecord
 from lessor.client.states import Loss
-from lessor.core.effects import Connection
+from lessor.core.effects import ClientConnection
 from lessor.core.wire.commands import FOREVER, Claim, Release, Validate
 from lessor.core.wire.requests import StatusRequest
 from lessor.core.wire.resources import Resource
@@ -30,7 +30,7 @@ def cluster(identity: int, leader: int) -> Service:
     if leader:
         service.elect(leader, 0, adopt=False)
     for node, gateway in service.gateways.items():
-        service.believe(node, leader)
+        service.announce_leader(node, leader)
         gateway.summary = replace(gateway.summary, cluster=identity)
     return service
 
@@ -62,7 +62,7 @@ class Network:
         self.responses = [response for response in self.responses if response[1] != endpoint]
         if endpoint in self.sockets:
             self.sockets[endpoint] = self.now + 20
-            self.protocol.disconnected(endpoint, self.now)
+            self.protocol.handle_disconnect(endpoint, self.now)
 
     def run(self, ms: int, until: list[Any] | None = None) -> None:
         for _ in range(ms):
@@ -83,7 +83,9 @@ class Network:
         attempts = [endpoint for endpoint, at in self.sockets.items() if at is not None and at <= self.now]
         for endpoint in attempts:
             self.sockets[endpoint] = None if endpoint in self.at else self.now + 100
-            (self.protocol.connected if endpoint in self.at else self.protocol.disconnected)(endpoint, self.now)
+            (self.protocol.handle_connect if endpoint in self.at else self.protocol.handle_disconnect)(
+                endpoint, self.now
+            )
         return bool(due or attempts)
 
     def _tick(self) -> bool:
@@ -97,11 +99,11 @@ class Network:
         for packet in self.protocol.take_output():
             endpoint = packet.endpoint
             if self.sockets.setdefault(endpoint, self.now + self.connect_ms[endpoint]) is not None:
-                self.protocol.not_sent(packet)
+                self.protocol.handle_send_failure(packet)
                 continue
             self.probes[endpoint] += any(isinstance(one, StatusRequest) for one in decode_packet(packet.frame))
             node = ENDPOINTS.index(endpoint) + 1
-            self._respond(endpoint, self.at[endpoint].handle(node, Connection(b"1"), packet.frame, self.now))
+            self._respond(endpoint, self.at[endpoint].handle(node, ClientConnection(b"1"), packet.frame, self.now))
         for endpoint in self.protocol.take_unused():
             del self.sockets[endpoint]
 
@@ -196,11 +198,11 @@ def test_a_lease_outlives_a_leader_that_comes_back_as_another_cluster() -> None:
     ours, other = cluster(7, 1), cluster(8, 1)
     network = Network(a=ours, b=ours, c=ours)
     lease = network.acquire()
-    ours.believe(2, 0), ours.believe(3, 0)
+    ours.announce_leader(2, 0), ours.announce_leader(3, 0)
     network.put(A, other)
     network.run(3_000)  # long enough that the client tries every endpoint
     ours.elect(2, network.now, adopt=False)
-    ours.believe(2, 2), ours.believe(3, 2)
+    ours.announce_leader(2, 2), ours.announce_leader(3, 2)
     network.run(20_000)
     assert not lease.over
     assert is_conflict(network.acquire("y"), A, B)
@@ -237,15 +239,15 @@ def test_a_response_from_an_earlier_connection_does_not_count() -> None:
     probes = EndpointProbes([A, B])
     probes.start(0)
     late = {endpoint: decode_packet(frame)[-1].number for endpoint, frame in probes.take_output(0)}
-    probes.disconnected(B)
-    probes.connected(B, 1)
+    probes.handle_disconnect(B)
+    probes.handle_connect(B, 1)
     for endpoint, identity in ((A, 7), (B, 8)):
-        probes.status(endpoint, cluster(identity, 1).gateways[1].status(late[endpoint]), 0, 2)
-    assert (probes.conflict(), probes.agree(2)) == ("", False)
+        probes.handle_status(endpoint, cluster(identity, 1).gateways[1].status(late[endpoint]), 0, 2)
+    assert (probes.find_conflict(), probes.can_send(2)) == ("", False)
 
 
 def test_a_single_endpoint_is_not_probed() -> None:
     probes = EndpointProbes([A, A])
     probes.start(0)
-    probes.connected(A, 0)
-    assert (probes.take_output(0), probes.agree(0)) == ([], True)
+    probes.handle_connect(A, 0)
+    assert (probes.take_output(0), probes.can_send(0)) == ([], True)

@@ -4,15 +4,23 @@ import pytest
 
 import lessor
 from lessor.client import errors as refusals
-from lessor.client.errors import BadRequest, LessorError, Refused, ServiceBusy, Unavailable, expect, refusal
-from lessor.core.wire.results import FAILURES, STALE_NUMBER, TOO_MANY, Failed, NotHeld, Released, VersionDiffers
+from lessor.client.errors import BadRequest, LessorError, Refused, ServiceBusy, Unavailable, expect, failure_to_error
+from lessor.core.wire.results import (
+    FAILURE_MESSAGES,
+    STALE_NUMBER,
+    TOO_MANY,
+    Failed,
+    NotHeld,
+    Released,
+    VersionMismatch,
+)
 
 BUSY = {TOO_MANY, STALE_NUMBER}
 
 
-@pytest.mark.parametrize("code", [code for code in FAILURES if code not in BUSY])
+@pytest.mark.parametrize("code", [code for code in FAILURE_MESSAGES if code not in BUSY])
 def test_every_failure_code_has_a_definite_error(code: str) -> None:
-    error = refusal(Failed(code, "the detail"))
+    error = failure_to_error(Failed(code, "the detail"))
     assert isinstance(error, Refused | BadRequest)
     assert not error.indefinite
     assert str(error) == "the detail"
@@ -20,12 +28,12 @@ def test_every_failure_code_has_a_definite_error(code: str) -> None:
 
 @pytest.mark.parametrize("code", [*sorted(BUSY), "one that is not known yet"])
 def test_limits_and_unknown_codes_mean_service_busy(code: str) -> None:
-    assert type(refusal(Failed(code, ""))) is ServiceBusy
+    assert type(failure_to_error(Failed(code, ""))) is ServiceBusy
 
 
-@pytest.mark.parametrize("code", FAILURES)
+@pytest.mark.parametrize("code", FAILURE_MESSAGES)
 def test_a_refusal_after_an_unanswered_request_is_indefinite(code: str) -> None:  # P9
-    error = refusal(Failed(code, "the detail"), doubtful=True)
+    error = failure_to_error(Failed(code, "the detail"), doubtful=True)
     assert isinstance(error, Unavailable)
     assert error.indefinite
 
@@ -35,10 +43,10 @@ def test_refusals_are_raised_and_other_results_returned() -> None:
     with pytest.raises(refusals.NotHeldError):
         expect(NotHeld(), Released)
     with pytest.raises(refusals.VersionConflict, match="has version 7") as caught:
-        expect(VersionDiffers(7), Released)
+        expect(VersionMismatch(7), Released)
     assert caught.value.version == 7
     with pytest.raises(refusals.VersionConflict, match="no such register"):
-        expect(VersionDiffers(0), Released)
+        expect(VersionMismatch(0), Released)
 
 
 def test_every_refusal_is_exported() -> None:
@@ -49,5 +57,5 @@ def test_every_refusal_is_exported() -> None:
 
 def test_a_result_of_the_wrong_type_is_an_indefinite_error() -> None:
     with pytest.raises(Unavailable, match="unexpected response") as caught:
-        expect(Released(), VersionDiffers)
+        expect(Released(), VersionMismatch)
     assert caught.value.indefinite

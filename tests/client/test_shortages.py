@@ -31,8 +31,8 @@ class Shortage:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.left = 0
-        self._open = sockets.watched_dealer
-        monkeypatch.setattr(sockets, "watched_dealer", self)
+        self._open = sockets.connect_monitored_dealer
+        monkeypatch.setattr(sockets, "connect_monitored_dealer", self)
 
     def __call__(self, *arguments: Any, **options: Any) -> Any:
         if self.left:

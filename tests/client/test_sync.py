@@ -21,9 +21,9 @@ from lessor.client.states import LeaseState
 from lessor.client.sync.connection import PendingResult
 from lessor.core.wire.commands import Release
 
-from ..support.children import as_from_a_terminal
+from ..support.children import default_signal_handling
 from ..support.clients import clients
-from ..support.patience import Since, longer, outlives, timed_out
+from ..support.patience import Stopwatch, escalating_timeouts, outlives, timed_out
 from ..support.progress import without_progress
 from ..support.sockets import free_port
 from ..support.waiting import until
@@ -55,14 +55,14 @@ def waiting(client: Client, name: str) -> int:
 
 
 def test_a_lock_yields_the_lease_and_releases_it_on_exit(make: Callable[..., Client]) -> None:
-    client, since = make(holder="me"), Since()
+    client, since = make(holder="me"), Stopwatch()
     with client.lock("x", ttl=30, data=b"data") as lease:
         assert isinstance(lease, lessor.Lease)
         assert lease.held
         [seen] = client.describe("x")
         assert (seen.holder, seen.token, seen.data, seen.waiting, seen.ttl) == ("me", lease.token, b"data", False, 30.0)
-        assert since.left(30, lease.remaining)
-        assert since.left(30, lambda: seen.expires_in)
+        assert since.has_remaining(30, lease.remaining)
+        assert since.has_remaining(30, lambda: seen.expires_in)
     assert client.describe("x") == []
     assert (lease.held, lease.lost_reason) == (False, "")
 
@@ -138,7 +138,7 @@ def test_a_lease_is_renewed_in_the_background(make: Callable[..., Client]) -> No
         lease = client.acquire("x", ttl=ttl)
         return outlives(lease, ttl) and [view.token for view in client.describe("x")] == [lease.token]
 
-    assert any(lives_on(ttl) for ttl in longer(0.4))
+    assert any(lives_on(ttl) for ttl in escalating_timeouts(0.4))
 
 
 def test_a_lease_without_auto_renew_expires_at_its_deadline(make: Callable[..., Client]) -> None:  # P8
@@ -153,12 +153,12 @@ def test_a_lease_without_auto_renew_expires_at_its_deadline(make: Callable[..., 
 
 def test_a_renewal_extends_and_never_shortens_a_lease(make: Callable[..., Client]) -> None:  # P4
     lease = make().acquire("x", ttl=10)
-    since = Since()
+    since = Stopwatch()
     lease.renew(ttl=60)
-    assert since.left(60, lease.remaining)
+    assert since.has_remaining(60, lease.remaining)
     lease.renew(ttl=1)
     lease.renew()
-    assert since.left(60, lease.remaining)
+    assert since.has_remaining(60, lease.remaining)
 
 
 def test_a_lease_released_by_another_client_is_lost_at_once(make: Callable[..., Client]) -> None:  # P8
@@ -198,7 +198,7 @@ def test_a_released_lease_cannot_be_renewed(make: Callable[..., Client]) -> None
 
 
 def test_a_lease_without_a_ttl_is_kept_by_its_client(make: Callable[..., Client]) -> None:
-    leases = (make(session_timeout=timeout).acquire("x", ttl=None) for timeout in longer(0.5))
+    leases = (make(session_timeout=timeout).acquire("x", ttl=None) for timeout in escalating_timeouts(0.5))
     lease = next(lease for lease in leases if outlives(lease, 0.4))  # kept by its pings
     with pytest.raises(lessor.BadRequest, match="no ttl"):
         lease.renew()
@@ -364,7 +364,7 @@ def test_a_closed_client_refuses_every_call(make: Callable[..., Client], *, used
 def test_close_fails_a_call_to_an_unreachable_service() -> None:
     client = lessor.connect(unused_endpoint(), request_timeout=60)
     asked = in_thread(lambda: client.describe("x"))
-    until(client._connection.protocol._requests.under_way, "it has asked")
+    until(client._connection.protocol._requests.list_pending, "it has asked")
     client.close()
     assert isinstance(asked.exception(timeout=50), ClientClosed)
 
@@ -469,7 +469,7 @@ print(lease.token, flush=True)
 
 
 def run(program: str, *arguments: str) -> str:
-    with as_from_a_terminal():
+    with default_signal_handling():
         ended = subprocess.run(
             [sys.executable, "-W", "error", "-c", program, *arguments],
             capture_output=True,
@@ -513,7 +513,7 @@ def test_held_can_be_read_while_the_session_ends(make: Callable[..., Client], mo
             patched.setattr(manager, "__class__", Ending)
             readings.append(lease.held)
 
-    client._connection.do(read_held)
+    client._connection.run_step(read_held)
     assert readings == [True]
 
 

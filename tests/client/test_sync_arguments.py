@@ -15,7 +15,7 @@ import pytest
 
 import lessor
 from lessor import BadRequest, Client, Lease
-from lessor.client.durations import milliseconds
+from lessor.client.durations import to_milliseconds
 from lessor.client.sansio.protocol import Protocol
 from lessor.client.sansio.records import LeaseRecord
 from lessor.client.sync.connection import BlockingConnection
@@ -355,7 +355,7 @@ def test_an_unknown_option_is_named() -> None:
 
 def test_seconds_are_converted_to_exact_milliseconds() -> None:
     """P4: 2.3 * 1000 is a little less than 2300."""
-    assert [milliseconds(seconds) for seconds in (2.3, 1.001, 0.57, 8.2)] == [2300, 1001, 570, 8200]
+    assert [to_milliseconds(seconds) for seconds in (2.3, 1.001, 0.57, 8.2)] == [2300, 1001, 570, 8200]
 
 
 def test_a_lock_of_names_from_an_iterator_can_be_entered_twice() -> None:

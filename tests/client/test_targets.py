@@ -6,8 +6,8 @@ import pytest
 
 from lessor.client.errors import Unavailable
 from lessor.client.sansio.cluster import LeaderLocator
-from lessor.client.sansio.requests import BROKEN_MS, RETRY_MS_MAX, SILENCE_MS, UNREACHED_MS
-from lessor.core.gateway import Gateway, NodeFacts
+from lessor.client.sansio.requests import CONNECT_TIMEOUT_MS, FAILURE_COOLDOWN_MS, RESPONSE_TIMEOUT_MS, RETRY_MS_MAX
+from lessor.core.gateway import Gateway, NodeSettings
 
 from ..support.fake_service import LATENCY_MS, FakeClient, World
 from .test_protocol_network import asked
@@ -20,8 +20,8 @@ def world_behind_ports(leader: int) -> World:
     """Return a world whose nodes name addresses that no client can reach."""
     world = World(leader=leader)
     for node in world.service.gateways:
-        world.service.gateways[node] = Gateway(NodeFacts(node, "fake", "0", INSIDE))
-        world.believe(node, leader)
+        world.service.gateways[node] = Gateway(NodeSettings(node, "fake", "0", INSIDE))
+        world.set_known_leader(node, leader)
     return world
 
 
@@ -75,11 +75,13 @@ def test_a_silent_endpoint_does_not_hide_a_reachable_leader(connects: bool) -> N
         world.fate = lambda hop: () if hop.node == 2 else (LATENCY_MS,)
     else:
         world.silent.add(2)
-    world.finish(client.acquire(), within_ms=SILENCE_MS + 2 * RETRY_MS_MAX)
+    world.finish(client.acquire(), within_ms=RESPONSE_TIMEOUT_MS + 2 * RETRY_MS_MAX)
     assert client.protocol.target == world.service.endpoints[3]
 
 
-@pytest.mark.parametrize("dead_for_ms", [0, BROKEN_MS // 2, BROKEN_MS, 3 * BROKEN_MS, 30 * BROKEN_MS])
+@pytest.mark.parametrize(
+    "dead_for_ms", [0, FAILURE_COOLDOWN_MS // 2, FAILURE_COOLDOWN_MS, 3 * FAILURE_COOLDOWN_MS, 30 * FAILURE_COOLDOWN_MS]
+)
 def test_an_endpoint_that_died_does_not_hide_a_leader_that_only_the_nodes_name(dead_for_ms: int) -> None:
     """The client was given nodes 1 and 2. It alternated between them for ever, since node 1 had died too long ago."""
     world = World(leader=2)
@@ -90,7 +92,7 @@ def test_an_endpoint_that_died_does_not_hide_a_leader_that_only_the_nodes_name(d
     world.kill(1)
     world.run(dead_for_ms)
     world.elect(3)
-    world.finish(client.acquire(), within_ms=2 * UNREACHED_MS)
+    world.finish(client.acquire(), within_ms=2 * CONNECT_TIMEOUT_MS)
 
 
 @pytest.mark.parametrize("connects", [True, False], ids=["accepts connections", "accepts nothing"])
@@ -113,7 +115,7 @@ def test_the_client_does_not_wait_for_a_killed_leader_at_its_unreachable_address
     nodes_asked(world, client)
     world.kill(1)
     taken = client.acquire()
-    world.run(UNREACHED_MS - 2 * RETRY_MS_MAX)
+    world.run(CONNECT_TIMEOUT_MS - 2 * RETRY_MS_MAX)
     assert {2, 3} <= set(asked(world, world.now - RETRY_MS_MAX * 1.25))
     world.elect(3)
     world.finish(taken, within_ms=2 * RETRY_MS_MAX)
@@ -128,7 +130,7 @@ def test_a_leader_whose_connection_keeps_failing_is_still_tried() -> None:
     leader = world.service.endpoints[2]
     targets = []
     for _ in range(200):
-        client.protocol.disconnected(leader, client.now_ms)
+        client.protocol.handle_disconnect(leader, client.now_ms)
         world.run(20)
         targets.append(client.protocol.target)
     assert leader in targets[100:]
@@ -146,11 +148,11 @@ def test_the_successor_of_a_leader_that_stands_still_is_found_soon(seed: int) ->
         hung, leader = leader, random.choice([node for node in (1, 2, 3) if node != leader])
         world.fate = lambda hop, hung=hung: () if hop.node == hung else (LATENCY_MS,)
         taken = client.acquire(f"at {world.now}")
-        world.run(random.randrange(SILENCE_MS, 2 * SILENCE_MS))
+        world.run(random.randrange(RESPONSE_TIMEOUT_MS, 2 * RESPONSE_TIMEOUT_MS))
         world.elect(leader)
-        world.finish(taken, within_ms=2 * UNREACHED_MS)
+        world.finish(taken, within_ms=2 * CONNECT_TIMEOUT_MS)
         world.fate = lambda _: (LATENCY_MS,)
-        world.run(random.randrange(SILENCE_MS))
+        world.run(random.randrange(RESPONSE_TIMEOUT_MS))
 
 
 # --- LeaderLocator ---------------------------------------------------------------------------------------------------
@@ -161,53 +163,53 @@ def none_broken(_: str) -> bool:
 
 
 def test_an_address_among_the_endpoints_is_used_directly() -> None:
-    assert LeaderLocator([A, B, C]).of_leader(3, C, A, is_broken=none_broken) == C
+    assert LeaderLocator([A, B, C]).locate(3, C, A, is_broken=none_broken) == C
 
 
 def test_broken_endpoints_are_skipped() -> None:
-    assert LeaderLocator([A, B, C]).of_leader(3, INSIDE[3], A, is_broken=lambda endpoint: endpoint == B) == C
-    assert LeaderLocator([A, B]).of_leader(3, INSIDE[3], A, is_broken=lambda endpoint: endpoint == B) == INSIDE[3]
+    assert LeaderLocator([A, B, C]).locate(3, INSIDE[3], A, is_broken=lambda endpoint: endpoint == B) == C
+    assert LeaderLocator([A, B]).locate(3, INSIDE[3], A, is_broken=lambda endpoint: endpoint == B) == INSIDE[3]
 
 
 def test_a_wrongly_learned_endpoint_is_forgotten_when_its_node_denies_it() -> None:
     targets = LeaderLocator([A, B, C])
-    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken) == B
-    targets.answered(B)  # it has just become the leader itself
-    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken) == B
-    assert targets.of_leader(3, INSIDE[3], B, is_broken=none_broken) == C
-    targets.answered(C)
-    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken) == C
+    assert targets.locate(3, INSIDE[3], A, is_broken=none_broken) == B
+    targets.confirm(B)  # it has just become the leader itself
+    assert targets.locate(3, INSIDE[3], A, is_broken=none_broken) == B
+    assert targets.locate(3, INSIDE[3], B, is_broken=none_broken) == C
+    targets.confirm(C)
+    assert targets.locate(3, INSIDE[3], A, is_broken=none_broken) == C
 
 
 def test_a_leader_outside_the_endpoints_is_remembered() -> None:
     targets = LeaderLocator([A, B])
-    assert [targets.of_leader(3, INSIDE[3], each, is_broken=none_broken) for each in (A, B)] == [B, INSIDE[3]]
-    targets.answered(INSIDE[3])
-    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken) == INSIDE[3]
+    assert [targets.locate(3, INSIDE[3], each, is_broken=none_broken) for each in (A, B)] == [B, INSIDE[3]]
+    targets.confirm(INSIDE[3])
+    assert targets.locate(3, INSIDE[3], A, is_broken=none_broken) == INSIDE[3]
 
 
 def test_the_search_for_a_missing_leader_starts_over() -> None:
     targets = LeaderLocator([A, B])
-    told = [targets.of_leader(3, INSIDE[3], each, is_broken=none_broken) for each in (A, B, A, B)]
+    told = [targets.locate(3, INSIDE[3], each, is_broken=none_broken) for each in (A, B, A, B)]
     assert told == [B, INSIDE[3], B, INSIDE[3]]
 
 
 def test_a_silent_endpoint_is_skipped_for_one_round() -> None:
     targets = LeaderLocator([A, B, C])
-    targets.silent(B)  # no leader is being searched for
-    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken) == B
-    targets.silent(B)
-    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken) == C
-    assert targets.of_leader(3, INSIDE[3], C, is_broken=none_broken) == INSIDE[3]
-    targets.silent(INSIDE[3])
-    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken) == B
+    targets.exclude(B)  # no leader is being searched for
+    assert targets.locate(3, INSIDE[3], A, is_broken=none_broken) == B
+    targets.exclude(B)
+    assert targets.locate(3, INSIDE[3], A, is_broken=none_broken) == C
+    assert targets.locate(3, INSIDE[3], C, is_broken=none_broken) == INSIDE[3]
+    targets.exclude(INSIDE[3])
+    assert targets.locate(3, INSIDE[3], A, is_broken=none_broken) == B
 
 
 def test_a_newly_elected_node_is_not_mistaken_for_the_leader_being_located() -> None:
     targets = LeaderLocator([A, B, C])
-    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken) == B
-    targets.answered(C)  # the client went there by itself, and that node leads now
-    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken) == B
+    assert targets.locate(3, INSIDE[3], A, is_broken=none_broken) == B
+    targets.confirm(C)  # the client went there by itself, and that node leads now
+    assert targets.locate(3, INSIDE[3], A, is_broken=none_broken) == B
 
 
 def test_silent_endpoints_come_last() -> None:
@@ -215,13 +217,13 @@ def test_silent_endpoints_come_last() -> None:
         return endpoint == B
 
     targets = LeaderLocator([A, B, C])
-    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken, is_silent=silent) == C
-    assert targets.of_leader(3, INSIDE[3], C, is_broken=none_broken, is_silent=silent) == B
-    targets.answered(B)
-    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken, is_silent=silent) == C
+    assert targets.locate(3, INSIDE[3], A, is_broken=none_broken, is_unresponsive=silent) == C
+    assert targets.locate(3, INSIDE[3], C, is_broken=none_broken, is_unresponsive=silent) == B
+    targets.confirm(B)
+    assert targets.locate(3, INSIDE[3], A, is_broken=none_broken, is_unresponsive=silent) == C
 
 
 def test_the_node_that_has_moved_to_the_address_of_the_leader_is_followed() -> None:
     targets = LeaderLocator([A])
-    assert targets.of_leader(3, INSIDE[3], A, is_broken=none_broken) == INSIDE[3]
-    assert targets.of_leader(3, INSIDE[2], INSIDE[3], is_broken=none_broken) == INSIDE[2]
+    assert targets.locate(3, INSIDE[3], A, is_broken=none_broken) == INSIDE[3]
+    assert targets.locate(3, INSIDE[2], INSIDE[3], is_broken=none_broken) == INSIDE[2]

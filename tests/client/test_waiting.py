@@ -82,6 +82,6 @@ def test_waiting_is_current_for_more_claims_than_one_ping_holds() -> None:
     assert not any(wait.done for wait in [before, *waits])
     other.abandon(before)
     world.run(50)
-    told = client.begin(lambda done: client.protocol.waiting(on_done=done))
+    told = client.begin(lambda done: client.protocol.list_waiting(on_done=done))
     world.finish(told)
     assert places(told.value) == [(name, 0, 1) for name in names]

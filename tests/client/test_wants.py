@@ -5,11 +5,11 @@ from typing import Any
 import pytest
 
 from lessor.client.errors import BadRequest
-from lessor.client.resources import all_resources, path_of, read, resources_of, units, write
+from lessor.client.resources import flatten_resources, read, to_path, to_resources, units, write
 from lessor.core import limits
 from lessor.core.wire.commands import Claim
 from lessor.core.wire.resources import Mode, Resource
-from lessor.core.wire.validation import check
+from lessor.core.wire.validation import check_operation
 
 X = Resource(("x",), Mode.WRITE)
 
@@ -32,26 +32,26 @@ X = Resource(("x",), Mode.WRITE)
     ],
 )
 def test_each_notation_yields_its_resources(want: Any, resources: tuple[Resource, ...]) -> None:
-    assert resources_of(want) == resources
+    assert to_resources(want) == resources
 
 
 @pytest.mark.parametrize("want", [None, 7, b"x", ("x", 7), ["x", None], [X, "x"], ["x", X], {"x": 1}.items()])
 def test_an_invalid_resource_is_refused(want: Any) -> None:  # P11
     with pytest.raises(BadRequest):
-        resources_of(want)
+        to_resources(want)
 
 
 @pytest.mark.parametrize("want", [["a", "b"], (name for name in ("a", "b"))])
 def test_a_list_of_names_is_refused_outside_lock_all(want: Any) -> None:
     """`lock_all` takes such a list as two names, so no other call may read it as the path a/b."""
     with pytest.raises(BadRequest, match="lock_all"):
-        resources_of(want)
+        to_resources(want)
 
 
 @pytest.mark.parametrize("name", [None, 7, b"x", ["x", b"y"], {"x"}])
 def test_an_invalid_name_is_refused(name: Any) -> None:
     with pytest.raises(BadRequest, match="a name must be a string"):
-        path_of(name)
+        to_path(name)
 
 
 @pytest.mark.parametrize(
@@ -84,16 +84,16 @@ def test_invalid_units_are_refused(count: Any, limit: Any, text: str) -> None:
 )
 def test_an_invalid_claim_is_refused_before_it_is_sent(want: Any) -> None:
     with pytest.raises(BadRequest):
-        check(Claim("default", resources_of(want), "me", b"", 0, 0, detached=False))
+        check_operation(Claim("default", to_resources(want), "me", b"", 0, 0, detached=False))
 
 
 @pytest.mark.parametrize("nothing", [[], (), iter(())], ids=["list", "tuple", "iterator"])
 def test_an_empty_list_does_not_mean_the_whole_namespace(nothing: Any) -> None:
     with pytest.raises(BadRequest, match="no name given"):
-        resources_of(nothing)
+        to_resources(nothing)
 
 
 def test_lock_all_refuses_a_single_text() -> None:
     with pytest.raises(BadRequest, match="must be a list, got 'ledger'"):
-        all_resources("ledger")
-    assert [one.path for one in all_resources(["ledger", ("a", "b")])] == [("ledger",), ("a", "b")]
+        flatten_resources("ledger")
+    assert [one.path for one in flatten_resources(["ledger", ("a", "b")])] == [("ledger",), ("a", "b")]

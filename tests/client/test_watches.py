@@ -13,7 +13,7 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 from lessor.client.operations import Events
-from lessor.client.sansio.watch import LOOK_AGAIN_S, Missed, WatchState
+from lessor.client.sansio.watch import POLL_INTERVAL_MAX_S, Missed, WatchState
 from lessor.core import limits
 from lessor.core.limits import EVENT_PAGE_MAX, LIST_SEARCH_MAX
 from lessor.core.wire.events import DATA_CHANGED, DELETED, OWNERS_CHANGED, Event
@@ -55,71 +55,71 @@ def event(revision: int, *path: str) -> Event:
 
 
 def drained(state: WatchState) -> list[Any]:
-    return list(iter(state.next, None))
+    return list(iter(state.pop_event, None))
 
 
 def test_a_watch_without_since_starts_now() -> None:
     state = WatchState("n", "x", None, below=False)
-    state.take(Events((), 41, 0))
-    assert (state.revision, state.due, drained(state)) == (41, False, [])
+    state.handle_page(Events((), 41, 0))
+    assert (state.revision, state.is_poll_due, drained(state)) == (41, False, [])
 
 
 def test_only_events_of_the_watched_name_cause_a_request() -> None:
     state = WatchState("n", ("a", "b"), None, below=False)
-    state.take(Events((), 10, 0))
+    state.handle_page(Events((), 10, 0))
     state.hint([event(11, "a"), event(12, "a", "c"), event(13, "a", "b", "c")])
-    before = state.due
+    before = state.is_poll_due
     state.hint([event(14, "a", "b")])
-    assert (before, state.due) == (False, True)
-    state.take(Events((event(14, "a", "b"),), 14, 0))
-    after = state.due
+    assert (before, state.is_poll_due) == (False, True)
+    state.handle_page(Events((event(14, "a", "b"),), 14, 0))
+    after = state.is_poll_due
     assert not after, "one request per event"
     assert drained(state) == [event(14, "a", "b")]
 
 
 def test_a_gap_is_reported_before_the_events_after_it() -> None:
     state = WatchState("n", "x", 5, below=False)
-    state.take(Events((event(30),), 31, 20))
+    state.handle_page(Events((event(30),), 31, 20))
     assert drained(state) == [Missed(6, 20), event(30)]
 
 
 def test_the_revision_is_that_of_the_last_event_handed_out() -> None:
     """A reader that stops early can resume with the next event."""
     state = WatchState("n", "x", 5, below=False)
-    state.take(Events((event(7), event(9)), 11, 0))
+    state.handle_page(Events((event(7), event(9)), 11, 0))
     assert state.revision == 5
-    state.next()
+    state.pop_event()
     assert state.revision == 7
-    state.next()
-    assert (state.next(), state.revision) == (None, 11)
+    state.pop_event()
+    assert (state.pop_event(), state.revision) == (None, 11)
 
 
 @pytest.mark.parametrize("page", [tuple(event(n) for n in range(1, EVENT_PAGE_MAX + 1)), ()])
 def test_a_full_page_is_followed_by_the_next_request(page: tuple[Event, ...]) -> None:
     """A page is also full when the service has searched LIST_SEARCH_MAX events of other names."""
     state = WatchState("n", "x", None, below=False)
-    state.take(Events((), 0, 0))
-    state.look()
-    state.take(Events(page, len(page) or LIST_SEARCH_MAX, 0))
-    before = state.due
-    state.take(Events((), LIST_SEARCH_MAX + 1, 0))
-    assert (before, state.due) == (True, False)
+    state.handle_page(Events((), 0, 0))
+    state.request_poll()
+    state.handle_page(Events(page, len(page) or LIST_SEARCH_MAX, 0))
+    before = state.is_poll_due
+    state.handle_page(Events((), LIST_SEARCH_MAX + 1, 0))
+    assert (before, state.is_poll_due) == (True, False)
 
 
 def test_a_new_cluster_is_read_from_its_start() -> None:
     state = WatchState("n", "x", 500, below=False)
-    state.take(Events((), 2, 0))
-    state.take(Events((event(2),), 2, 0))
+    state.handle_page(Events((), 2, 0))
+    state.handle_page(Events((event(2),), 2, 0))
     assert drained(state) == [event(2)]
 
 
 def test_polling_slows_down_but_never_stops() -> None:
     """P10: a watch must not poll fast."""
     state = WatchState("n", "x", None, below=False)
-    looks = [state.look_after() for _ in range(20)]
+    looks = [state.next_poll_interval() for _ in range(20)]
     assert looks == sorted(looks)
     assert sum(looks[:5]) > 2
-    assert looks[-1] == LOOK_AGAIN_S
+    assert looks[-1] == POLL_INTERVAL_MAX_S
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -132,16 +132,20 @@ def test_each_event_is_delivered_once_whatever_the_feed_loses(seed: int) -> None
             history.append(event(len(history) + 1, chance.choice("xy")))
         state.hint([each for each in history[-5:] if chance.random() < 0.3])
         if chance.random() < 0.1:
-            state.look()
-        if state.due:
-            after = state._read or 0
+            state.request_poll()
+        if state.is_poll_due:
+            after = state._cursor or 0
             span = history[after : after + chance.choice((1, 3, 600))]
-            state.take(Events(tuple(e for e in span if e.path == ("x",)), span[-1].revision if span else after, 0))
+            state.handle_page(
+                Events(tuple(e for e in span if e.path == ("x",)), span[-1].revision if span else after, 0)
+            )
         told += drained(state) if chance.random() < 0.5 else []
-    state.look()
-    while state.due:
-        rest = history[state._read or 0 :][:600]
-        state.take(Events(tuple(e for e in rest if e.path == ("x",)), rest[-1].revision if rest else len(history), 0))
+    state.request_poll()
+    while state.is_poll_due:
+        rest = history[state._cursor or 0 :][:600]
+        state.handle_page(
+            Events(tuple(e for e in rest if e.path == ("x",)), rest[-1].revision if rest else len(history), 0)
+        )
     assert told + drained(state) == [each for each in history if each.path == ("x",)]
 
 
@@ -352,7 +356,7 @@ def test_events_survive_a_restart_of_the_node(tmp_path: Path) -> None:
 
 def test_discarded_events_are_reported_as_missed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also after a restart."""
-    monkeypatch.setattr(limits, "EVENTS_KEPT", 4)
+    monkeypatch.setattr(limits, "EVENTS_RETAINED", 4)
     port = free_port()
     with lessor.embedded(tmp_path, port) as node, lessor.connect(node.endpoints) as client:
         for _ in range(4):

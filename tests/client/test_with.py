@@ -11,8 +11,8 @@ import pytest
 import lessor
 from lessor import LockMisused
 from lessor.actors.embedded import Embedded
-from lessor.client.shared.with_statement import With
-from lessor.client.sync.lock import Entered
+from lessor.client.shared.with_statement import WithStatement
+from lessor.client.sync.lock import Acquisition
 
 from ..support.waiting import until
 from . import loops
@@ -169,14 +169,14 @@ def test_an_exit_that_fits_several_entries_is_refused_and_releases_nothing(clien
 
 
 def test_of_two_exits_for_one_entry_one_is_refused(client: lessor.Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    lock, both, take_end = client.lock("x"), threading.Barrier(2), Entered.take_end
+    lock, both, take_end = client.lock("x"), threading.Barrier(2), Acquisition.claim_exit
     refused: list[str] = []
 
-    def meet(entered: Entered, this: With) -> bool:
+    def meet(entered: Acquisition, this: WithStatement) -> bool:
         both.wait(60)  # each thread has found the entry before either takes it
         return take_end(entered, this)
 
-    monkeypatch.setattr(Entered, "claim_exit", meet)
+    monkeypatch.setattr(Acquisition, "claim_exit", meet)
     lease = lock.__enter__()
     in_threads(*[lambda: leave(lock, refused)] * 2)
     assert not lease.held

@@ -3,8 +3,8 @@
 from collections.abc import Generator
 from typing import Any, TypeVar
 
-from lessor.client.resources import Name, path_of
-from lessor.core.state.machine import LeaseState
+from lessor.client.resources import Name, to_path
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire import events
 from lessor.core.wire.commands import (
     ATTACH_STEP,
@@ -43,10 +43,10 @@ from lessor.core.wire.results import (
     Result,
     SessionOpened,
 )
-from lessor.core.wire.validation import check
+from lessor.core.wire.validation import check_operation
 from lessor.storage.lease_tables import LeaseTables
 
-from ..support.leases import Leases, check_consistent, check_nothing_overdue, replayed
+from ..support.leases import StateDriver, check_consistent, check_nothing_overdue, replay_log
 
 WAYS = ("plain", "restarted", "new leader")
 """What happens after each command: nothing, a restart of all nodes from their files, or a new leader."""
@@ -64,29 +64,29 @@ class Service:
     def __init__(self, way: str, tables: LeaseTables | None = None) -> None:
         self.way = way
         self._tables = tables
-        self._leases = Leases(tables.load() if tables is not None else None)
+        self._leases = StateDriver(tables.load() if tables is not None else None)
         if tables is not None:
             self._leases.lead()
         self._users = 0
 
     @property
-    def state(self) -> LeaseState:
+    def state(self) -> StateMachine:
         return self._leases.state
 
     @property
-    def leftovers(self) -> int:
+    def count_rows(self) -> int:
         """Return the number of rows in the state, sessions excluded."""
         return sum(len(table.records()) for kind, table in self.state.tables.items() if kind != "sessions")
 
     # --- operations --------------------------------------------------------------------------------------------------
 
-    def ask(self, session: int, operation: Operation, number: int = 0) -> Any:
+    def execute(self, session: int, operation: Operation, number: int = 0) -> Any:
         """Execute an operation as the gateway would, then restart or elect as configured."""
-        check(operation)
-        result = self._leases.ask(session, operation, number)
+        check_operation(operation)
+        result = self._leases.execute(session, operation, number)
         self._after_command()
         if isinstance(result, Failed):
-            raise Refused(f"{result.code}: {result.detail}")
+            raise Refused(f"{result.code}: {result.message}")
         return result
 
     def in_one_batch(self, *requests: "tuple[User, Operation]") -> list[Result]:
@@ -97,7 +97,7 @@ class Service:
 
     def wait(self, seconds: float) -> None:
         """Advance the lease clock."""
-        self._leases.after(round(seconds * 1000))
+        self._leases.advance(round(seconds * 1000))
         self._after_command()
 
     def user(
@@ -110,7 +110,7 @@ class Service:
 
     def notices(self, user: "User") -> list[ClaimStatus]:
         """Return the notices pushed to a user's session since the last call."""
-        return self._leases.told(user.session)
+        return self._leases.pop_notices(user.session)
 
     def _after_command(self) -> None:
         leases = self._leases
@@ -120,14 +120,14 @@ class Service:
             leases.state = self._tables.load()
             leases.lead()
         elif self.way == "new leader":
-            leases.after(1)
+            leases.advance(1)
             leases.lead()
-            leases.after(1)
+            leases.advance(1)
 
     def check(self) -> None:
         """Check that another node reaches the same state from the log alone (P1)."""
         check_consistent(self.state)
-        assert replayed(self._leases.log).snapshot() == self.state.snapshot()
+        assert replay_log(self._leases.log).snapshot() == self.state.snapshot()
 
 
 class User:
@@ -142,7 +142,7 @@ class User:
         self.namespace = namespace
         self.attached = 0
         self._last_number = 0
-        opened = service.ask(0, OpenSession(key, round(timeout * 1000), description, namespace))
+        opened = service.execute(0, OpenSession(key, round(timeout * 1000), description, namespace))
         assert isinstance(opened, SessionOpened)
         self.session = opened.session
 
@@ -151,15 +151,15 @@ class User:
         self._last_number += 1
         return self.attached * ATTACH_STEP + self._last_number
 
-    def ask(self, operation: Operation, number: int = 0) -> Any:
-        return self.service.ask(self.session, operation, number or self.number())
+    def execute(self, operation: Operation, number: int = 0) -> Any:
+        return self.service.execute(self.session, operation, number or self.number())
 
     def run(self, steps: Generator[Operation, Any, T]) -> T:
         """Run a client call that consists of several operations."""
         try:
             operation = next(steps)
             while True:
-                operation = steps.send(self.ask(operation))
+                operation = steps.send(self.execute(operation))
         except StopIteration as end:
             value: T = end.value
             return value
@@ -169,19 +169,19 @@ class User:
     def attach(self, attach: int, *, key: bytes = b"", timeout: float = 60.0, description: str = "") -> SessionOpened:
         """Take over the session, with its key or another one."""
         operation = AttachSession(self.session, key or self.key, attach, round(timeout * 1000), description)
-        opened = self.service.ask(0, operation)
+        opened = self.service.execute(0, operation)
         assert isinstance(opened, SessionOpened)
         self.attached = opened.attach
         return opened
 
     def ping(self, *claims: int) -> Pong:
-        pong = self.ask(Ping(claims))
+        pong = self.execute(Ping(claims))
         assert isinstance(pong, Pong)
         return pong
 
     def stop(self) -> int:
         """End the session and return the number of leases that this released."""
-        released: int = self.ask(CloseSession()).released
+        released: int = self.execute(CloseSession()).released
         return released
 
     @property
@@ -190,21 +190,21 @@ class User:
 
     # --- claims ------------------------------------------------------------------------------------------------------
 
-    def lock(self, *wants: Name | Resource, wait: float = -1, **how: Any) -> "Turn":
+    def lock(self, *wants: Name | Resource, wait: float = -1, **how: Any) -> "ClaimHandle":
         """Claim all resources atomically, waiting indefinitely by default."""
         turn = self.try_lock(*wants, wait=wait, **how)
         assert turn is not None, "this was denied"
         return turn
 
-    def try_lock(self, *wants: Name | Resource, wait: float = 0, **how: Any) -> "Turn | None":
+    def try_lock(self, *wants: Name | Resource, wait: float = 0, **how: Any) -> "ClaimHandle | None":
         """Claim all resources atomically, without waiting."""
-        response = self.ask(self.claim(*wants, wait=wait, **how))
+        response = self.execute(self.claim(*wants, wait=wait, **how))
         if isinstance(response, Denied):
             return None
         if isinstance(response, DeadlockDetected):
-            raise Refused(f"deadlock: {[link.holder for link in response.circle]}")
+            raise Refused(f"deadlock: {[link.holder for link in response.cycle]}")
         assert isinstance(response, ClaimStatus)
-        return Turn(self, response)
+        return ClaimHandle(self, response)
 
     def claim(
         self,
@@ -217,7 +217,7 @@ class User:
         chain: int = 0,
         holder: str = "",
     ) -> Claim:
-        resources = [want if isinstance(want, Resource) else Resource(path_of(want)) for want in wants]
+        resources = [want if isinstance(want, Resource) else Resource(to_path(want)) for want in wants]
         return Claim(
             self.namespace,
             tuple(resources),
@@ -230,20 +230,20 @@ class User:
             chain,
         )
 
-    def wait_until_free(self, name: Name, wait: float = -1) -> "Turn":
+    def wait_until_free(self, name: Name, wait: float = -1) -> "ClaimHandle":
         """Wait until the present holders are gone (Juju's WaitUntilExpired)."""
-        return self.lock(Resource(path_of(name), Mode.OBSERVE), wait=wait)
+        return self.lock(Resource(to_path(name), Mode.OBSERVE), wait=wait)
 
     def release(self, token: int) -> bool:
-        return isinstance(self.ask(Release(token)), Released)
+        return isinstance(self.execute(Release(token)), Released)
 
     def renew(self, token: int, ttl: float = 0) -> bool:
-        return isinstance(self.ask(Renew(token, round(ttl * 1000))), Renewed)
+        return isinstance(self.execute(Renew(token, round(ttl * 1000))), Renewed)
 
     # --- describing --------------------------------------------------------------------------------------------------
 
     def describe(self, *path: str, namespace: str = "") -> ClaimPage:
-        page = self.service.ask(0, Describe(namespace or self.namespace, path))
+        page = self.service.execute(0, Describe(namespace or self.namespace, path))
         assert isinstance(page, ClaimPage)
         return page
 
@@ -259,11 +259,11 @@ class User:
         return owners[0].holder if owners else ""
 
     def leases(self, namespace: str | None = None) -> list[ClaimInfo]:
-        page = self.service.ask(0, ListClaims(self.namespace if namespace is None else namespace, 0, 500))
+        page = self.service.execute(0, ListClaims(self.namespace if namespace is None else namespace, 0, 500))
         return [claim for claim in page.claims if claim.token]
 
     def listed(self, kind: str, namespace: str = "") -> list[Any]:
-        page = self.service.ask(0, ListRecords(kind, namespace, 0, 500))
+        page = self.service.execute(0, ListRecords(kind, namespace, 0, 500))
         assert isinstance(page, RecordPage)
         return list(page.records)
 
@@ -271,7 +271,7 @@ class User:
         return Watch(self, path, below=below)
 
 
-class Turn:
+class ClaimHandle:
     """A handle to a user's claim, whether waiting, held or ended. Its status is fetched on every access."""
 
     def __init__(self, user: User, status: ClaimStatus) -> None:
@@ -322,15 +322,15 @@ class Turn:
 
     def cancel(self) -> ClaimPhase:
         """Withdraw the claim and return its phase at that time."""
-        cancelled = self.user.ask(Cancel(self.number))
+        cancelled = self.user.execute(Cancel(self.number))
         assert isinstance(cancelled, Cancelled)
-        return ClaimPhase(cancelled.was)
+        return ClaimPhase(cancelled.previous_phase)
 
     def amend(
         self, *, count: int = KEEP, to_read: bool = False, wait: float | None = None, data: bytes | None = None
     ) -> Any:
         wait_ms = KEEP if wait is None else FOREVER if wait < 0 else round(wait * 1000)
-        return self.user.ask(Amend(self.number, count, to_read, wait_ms, data is not None, data or b""))
+        return self.user.execute(Amend(self.number, count, to_read, wait_ms, data is not None, data or b""))
 
 
 class Watch:
@@ -342,10 +342,10 @@ class Watch:
         self._below = below
         self._revision = user.service.state.revision
 
-    def seen(self) -> set[str]:
+    def poll(self) -> set[str]:
         """Return which of data, owners and deleted changed, or only "lost" if changes may have been missed."""
         user = self._user
-        page = user.service.ask(0, ReadEvents(user.namespace, self._path, self._below, self._revision, 500))
+        page = user.service.execute(0, ReadEvents(user.namespace, self._path, self._below, self._revision, 500))
         assert isinstance(page, EventPage)
         missed = page.missed_upto > self._revision
         assert not missed or user.service.way == "restarted", "only a restarted node may miss events"

@@ -7,7 +7,7 @@ import pytest
 
 from lessor.client import holders
 from lessor.client.errors import NotHeldError, ServiceBusy
-from lessor.client.holders import ClaimDenied, Held
+from lessor.client.holders import ClaimDenied, HeldLease
 from lessor.core.errors import BadRequest
 from lessor.core.wire.commands import (
     ANY_VERSION,
@@ -36,11 +36,11 @@ def juju(service: Service) -> User:
     return service.user("juju", timeout=1800.0)
 
 
-def claim(user: User, name: str, holder: str, seconds: float, namespace: str = "default") -> Held:
+def claim(user: User, name: str, holder: str, seconds: float, namespace: str = "default") -> HeldLease:
     return user.run(holders.claim(namespace, (name,), holder, round(seconds * 1000)))
 
 
-def extend(user: User, name: str, holder: str, seconds: float) -> Held:
+def extend(user: User, name: str, holder: str, seconds: float) -> HeldLease:
     return user.run(holders.extend("default", (name,), holder, round(seconds * 1000)))
 
 
@@ -54,12 +54,12 @@ def left(user: User, name: str) -> float:
 
 
 def pin(user: User, name: str, entity: str) -> bool:
-    done: Done = user.ask(Pin("default", (name,), entity))
+    done: Done = user.execute(Pin("default", (name,), entity))
     return done.changed
 
 
 def unpin(user: User, name: str, entity: str) -> bool:
-    done: Done = user.ask(Unpin("default", (name,), entity))
+    done: Done = user.execute(Unpin("default", (name,), entity))
     return done.changed
 
 
@@ -129,7 +129,7 @@ class Interrupted:
         self.operation = next(steps)
 
     def step(self) -> None:
-        self.operation = self.steps.send(self.user.ask(self.operation))
+        self.operation = self.steps.send(self.user.execute(self.operation))
 
     def end(self) -> Any:
         try:
@@ -326,7 +326,7 @@ def test_wait_until_expired_ends_with_the_lease(service: Service, juju: User, en
         revoke(juju, "redis", "redis/0")
     assert all(wait.gone for wait in waits), "all wake together: nobody of them stands in line"
     [notice] = waits[0].user.notices
-    assert (notice.claim, notice.phase, notice.why) == (waits[0].number, ClaimPhase.GONE, "it is free")
+    assert (notice.claim, notice.phase, notice.reason) == (waits[0].number, ClaimPhase.GONE, "it is free")
     assert not juju.owners("redis")
 
 
@@ -334,7 +334,7 @@ def test_wait_until_expired_of_an_unheld_lease_ends_at_once(juju: User) -> None:
     """Juju's original rule; the later one, never at once, was meant to prevent loops on a stale replica."""
     wait = juju.wait_until_free("redis")
     assert wait.number == 0
-    assert juju.service.leftovers == 0
+    assert juju.service.count_rows == 0
 
 
 def test_wait_until_expired_is_not_woken_by_an_extension(service: Service, juju: User) -> None:
@@ -358,7 +358,7 @@ def test_wait_until_expired_wakes_even_if_the_lease_is_claimed_again_at_once(
     held.release()
     assert successor.held
     assert wait.gone
-    assert [notice.why for notice in juju.notices] == ["it is free"]
+    assert [notice.reason for notice in juju.notices] == ["it is free"]
 
 
 def test_wait_until_expired_waits_for_leases_above_and_below_the_path(service: Service, anna: User, ben: User) -> None:
@@ -376,9 +376,9 @@ def test_wait_until_expired_waits_for_leases_above_and_below_the_path(service: S
 def test_a_cancelled_wait_leaves_nothing_behind(juju: User, service: Service) -> None:
     claim(juju, "redis", "redis/0", 30)
     wait = service.user().wait_until_free("redis")
-    rows = service.leftovers
+    rows = service.count_rows
     assert wait.cancel() == ClaimPhase.WAITING
-    assert service.leftovers == rows - 1
+    assert service.count_rows == rows - 1
     brief = juju.wait_until_free("redis", wait=5)
     service.wait(6)
     assert brief.gone
@@ -441,7 +441,7 @@ def test_a_tracker_that_claims_twice_the_duration_always_leads_for_one_more(serv
 
 def write_if_holder(user: User, holder: str, token: int, data: bytes) -> Any:
     write = PutRegister("default", ("note",), token, ANY_VERSION, data)
-    return user.ask(Transact((HeldBy("default", ("redis",), holder),), (write,)))
+    return user.execute(Transact((HeldBy("default", ("redis",), holder),), (write,)))
 
 
 def test_a_transaction_succeeds_while_the_lease_is_held_despite_an_extension(service: Service, juju: User) -> None:
@@ -507,7 +507,7 @@ def test_a_pin_on_an_absent_lease_applies_to_the_next_holder(service: Service, j
     service.wait(60)
     assert juju.holder("redis") == "redis/0"
     unpin(juju, "redis", "machine-1")
-    assert service.leftovers == 1, "the lapsed lease, for those who want to read it"
+    assert service.count_rows == 1, "the lapsed lease, for those who want to read it"
 
 
 def test_unpinning_a_lease_before_its_expiry_does_not_end_it(service: Service, juju: User) -> None:
@@ -526,7 +526,7 @@ def test_pinned_lists_every_pin_and_its_entities(juju: User) -> None:
         pin(juju, name, entity)
     listed = [(info.path, info.entities) for info in juju.listed("pins", "default")]
     assert listed == [(("redis",), ("machine-1", "machine-2")), (("store",), ("machine-1",))]
-    assert juju.describe("redis").about[0].pins == ("machine-1", "machine-2")
+    assert juju.describe("redis").path_info[0].pins == ("machine-1", "machine-2")
 
 
 # --- listings --------------------------------------------------------------------------------------------------------
@@ -563,16 +563,16 @@ def test_invalid_arguments_are_refused_with_the_limit_and_change_nothing(
 ) -> None:
     with pytest.raises(BadRequest, match=text):
         juju.run(holders.claim("default", (name,), holder, ttl_ms))
-    assert service.leftovers == 0
+    assert service.count_rows == 0
 
 
 def test_a_namespace_can_limit_the_ttl(service: Service, juju: User) -> None:
     """Juju's leadership facade allows 5 s to 5 minutes; here, the namespace sets the maximum."""
-    juju.ask(CreateNamespace("leadership", NamespaceConfig(ttl_max_ms=300_000)))
+    juju.execute(CreateNamespace("leadership", NamespaceConfig(ttl_max_ms=300_000)))
     with pytest.raises(Refused, match=r"ttl_too_long.* 300 s, not 301 s"):
         claim(juju, "redis", "redis/0", 301, "leadership")
     held = claim(juju, "redis", "redis/0", 300, "leadership")
-    juju.ask(AlterNamespace("leadership", NamespaceConfig(KEEP, 60_000, KEEP, KEEP, KEEP)))
+    juju.execute(AlterNamespace("leadership", NamespaceConfig(KEEP, 60_000, KEEP, KEEP, KEEP)))
     with pytest.raises(Refused, match="ttl_too_long"):
         juju.renew(held.token, 61)
 
@@ -583,6 +583,6 @@ def test_an_unknown_namespace_is_refused_in_strict_mode(service: Service, juju: 
     command = Command(1, juju.session, juju.number(), 0, operation, strict=True)
     [refused] = service._leases.batch(command)
     assert refused.code == "no_such_namespace"  # type: ignore[union-attr]
-    juju.ask(CreateNamespace("default", NamespaceConfig()))
+    juju.execute(CreateNamespace("default", NamespaceConfig()))
     [granted] = service._leases.batch(Command(1, juju.session, juju.number(), 0, operation, strict=True))
     assert granted.phase == ClaimPhase.HELD  # type: ignore[union-attr]

@@ -11,7 +11,7 @@ from lessor.core.wire.commands import Break, Cancel
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimPhase
 
-from .service import Service, Turn, User
+from .service import ClaimHandle, Service, User
 
 
 @pytest.fixture
@@ -237,7 +237,7 @@ def test_withdrawing_a_waiting_claim_unblocks_those_behind_it(anna: User, ben: U
 def test_a_claim_of_another_user_cannot_be_cancelled(anna: User, ben: User) -> None:
     held, waiting = anna.lock("a"), ben.lock("a")
     for turn, other in ((held, ben), (waiting, anna)):
-        assert other.ask(Cancel(turn.number)).was == ClaimPhase.GONE
+        assert other.execute(Cancel(turn.number)).was == ClaimPhase.GONE
     assert (held.held, waiting.waiting) == (True, True)
 
 
@@ -312,11 +312,11 @@ def test_a_stuck_holder_is_ended_by_max_hold_or_by_an_operator(service: Service,
         anna.ping()
     assert (turn.gone, waiter.held) == (True, True)
     [notice] = anna.notices
-    assert notice.why == "it was held for as long as it may be"
+    assert notice.reason == "it was held for as long as it may be"
     behind = anna.lock("a")
-    service.user("operator").ask(Break(waiter.token, "it hangs"))
+    service.user("operator").execute(Break(waiter.token, "it hangs"))
     assert behind.held
-    assert [notice.why for notice in ben.notices if notice.phase == ClaimPhase.GONE] == ["it hangs"]
+    assert [notice.reason for notice in ben.notices if notice.phase == ClaimPhase.GONE] == ["it hangs"]
 
 
 # --- describing ------------------------------------------------------------------------------------------------------
@@ -344,7 +344,7 @@ def test_released_locks_leave_nothing_behind(service: Service, anna: User, ben: 
         turns = [anna.lock(("a", str(number)), ("b", str(number))), ben.lock(("a",))]
         for turn in turns:
             turn.release()
-    assert service.leftovers == 0
+    assert service.count_rows == 0
     assert not service.state.claims.queues
 
 
@@ -368,7 +368,7 @@ def test_an_invalid_set_is_refused_with_the_limit(
 ) -> None:
     with pytest.raises(BadRequest, match=text):
         anna.lock(*wants)
-    assert service.leftovers == 0
+    assert service.count_rows == 0
     assert limits.RESOURCES_PER_CLAIM_MAX == 64
 
 
@@ -388,7 +388,7 @@ def test_random_sets_never_conflict_overtake_or_wait_needlessly(rng: random.Rand
     that it must wait for.
     """
     users = [service.user(timeout=1800) for _ in range(4)]
-    alive: list[tuple[Turn, tuple[Resource, ...]]] = []
+    alive: list[tuple[ClaimHandle, tuple[Resource, ...]]] = []
     for _ in range(60):
         if len(alive) < 8 and rng.random() < 0.6:
             wants = tuple(
@@ -408,4 +408,4 @@ def test_random_sets_never_conflict_overtake_or_wait_needlessly(rng: random.Rand
             assert held[turn.number] == (not must_wait), f"{wants} behind {earlier}"
     for turn, _ in alive:
         turn.cancel()
-    assert service.leftovers == 0
+    assert service.count_rows == 0

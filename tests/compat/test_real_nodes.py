@@ -89,9 +89,9 @@ def test_a_session_can_be_resumed_with_its_key_after_its_process_died(tmp_path: 
     """As in YDB, leases and waits carry over. A wrong key is rejected, as are the dead process's requests."""
     with lessor.embedded(tmp_path) as node:
         with Wire(node.endpoints, key("other")).open() as other, Wire(node.endpoints, key("one")).open() as one:
-            held = one.ask(claim(write("a")))
-            other.ask(claim(write("b")))
-            waiting = one.ask(claim(write("b")))
+            held = one.execute(claim(write("a")))
+            other.execute(claim(write("b")))
+            waiting = one.execute(claim(write("b")))
             session = one.session
         endpoints = node.endpoints
         with Wire(endpoints, key("another")) as thief:
@@ -102,7 +102,7 @@ def test_a_session_can_be_resumed_with_its_key_after_its_process_died(tmp_path: 
             assert isinstance(again.attach(session, 1), SessionOpened)
             assert (again.status(held.claim).phase, again.status(held.claim).token) == (HELD, held.token)
             assert again.status(waiting.claim).phase == WAITING
-            assert isinstance(again.ask(CloseSession()), SessionClosed)
+            assert isinstance(again.execute(CloseSession()), SessionClosed)
 
 
 def test_the_owner_of_a_session_is_notified_when_it_is_taken_over(tmp_path: Path) -> None:
@@ -111,10 +111,10 @@ def test_the_owner_of_a_session_is_notified_when_it_is_taken_over(tmp_path: Path
         Wire(node.endpoints, key("one")).open() as old,
         Wire(node.endpoints, key("one")) as new,
     ):
-        token = old.ask(claim(write("a"))).token
+        token = old.execute(claim(write("a"))).token
         assert isinstance(new.attach(old.session, 1), SessionOpened)
         until(lambda: [events for events in old.listen() if isinstance(events, SessionStolen)], "the news of the theft")
-        refused = old.ask(Release(token))
+        refused = old.execute(Release(token))
         assert isinstance(refused, Failed)
         assert refused.code == SESSION_STOLEN
         assert new.status(1).phase == HELD
@@ -123,9 +123,9 @@ def test_the_owner_of_a_session_is_notified_when_it_is_taken_over(tmp_path: Path
 def test_the_session_of_a_dead_process_ends_at_its_timeout_with_its_leases_and_waits(tmp_path: Path) -> None:
     with lessor.embedded(tmp_path) as node, Wire(node.endpoints, key("other")).open() as other:
         with Wire(node.endpoints, key("dead"), timeout_ms=500).open() as dead:
-            dead.ask(claim(write("a"), read("b")))
+            dead.execute(claim(write("a"), read("b")))
             session = dead.session
-        waiting = other.ask(claim(write("a")))
+        waiting = other.execute(claim(write("a")))
         until(lambda: other.status(waiting.claim).phase == HELD, "the end of the dead session")
         with Wire(node.endpoints, key("dead")) as late:
             refused = late.attach(session, 1)
@@ -137,35 +137,35 @@ def test_the_queue_order_survives_the_death_of_the_leader(cluster: Cluster) -> N
     """P7: waiters keep their positions, and later arrivals queue behind them."""
     wires = [Wire(cluster.endpoints, key(f"wire-{number}")).open() for number in range(4)]
     try:
-        holder = wires[0].ask(claim(write("job")))
-        early = [wire.ask(claim(write("job"))) for wire in wires[1:3]]
+        holder = wires[0].execute(claim(write("job")))
+        early = [wire.execute(claim(write("job"))) for wire in wires[1:3]]
         cluster.kill_leader()
-        late = wires[3].ask(claim(write("job")))
+        late = wires[3].execute(claim(write("job")))
         order = [(wires[1], early[0].claim), (wires[2], early[1].claim), (wires[3], late.claim)]
         assert [wire.status(number).waiters_ahead for wire, number in order] == [0, 1, 2]
         token = holder.token
         released_by = wires[0]
         for place, (wire, number) in enumerate(order):
-            released_by.ask(Release(token))
+            released_by.execute(Release(token))
             phases = [other.status(another).phase for other, another in order[place:]]
             assert phases == [HELD] + [WAITING] * (2 - place)
             assert wire.status(number).token > token
             token, released_by = wire.status(number).token, wire
     finally:
         for wire in wires:
-            wire.vanish()
+            wire.abort()
 
 
 def test_a_partitioned_leader_does_not_serve_describe(cluster: Cluster) -> None:
     """Its state could be stale, because the majority may have granted the lock again."""
     with Wire(cluster.endpoints, key("one")).open() as one:
-        one.ask(claim(write("job")))
+        one.execute(claim(write("job")))
         old = cluster.wait_for_leader()
         cluster.partition(old, clients=False)
         with lessor.connect(cluster.endpoint_of(old), request_timeout=0.5) as naive, pytest.raises(lessor.Unavailable):
             naive.describe("job")
         assert cluster.wait_for_leader(other_than=old)
-        [info] = one.ask(Describe("default", ("job",))).claims
+        [info] = one.execute(Describe("default", ("job",))).claims
         assert info.holder == "holder"
 
 
@@ -175,9 +175,9 @@ def test_a_grant_is_pushed_to_the_waiter(tmp_path: Path) -> None:
         Wire(node.endpoints, key("one")).open() as one,
         Wire(node.endpoints, key("two")).open() as two,
     ):
-        held = one.ask(claim(write("a", "b")))
-        waiting = two.ask(claim(write("a")))
-        one.ask(Release(held.token))
+        held = one.execute(claim(write("a", "b")))
+        waiting = two.execute(claim(write("a")))
+        one.execute(Release(held.token))
         events = until(lambda: [each for each in two.listen() if isinstance(each, Notice)], "the news of the grant")
         assert (events[0].status.claim, events[0].status.phase) == (waiting.claim, HELD)
 
@@ -195,9 +195,9 @@ def restarted(first: Callable[[Wire], int], data: Path) -> Iterator[tuple[Wire, 
 
 def test_semaphore_units_are_correct_after_a_restart(tmp_path: Path) -> None:
     def first(one: Wire) -> int:
-        assert one.ask(CreateSemaphore("default", ("sem",), 10, b"what for")) == Done(changed=True)
-        one.ask(claim(units("sem", 4)))
-        waits = one.ask(claim(units("sem", 7)))
+        assert one.execute(CreateSemaphore("default", ("sem",), 10, b"what for")) == Done(changed=True)
+        one.execute(claim(units("sem", 4)))
+        waits = one.execute(claim(units("sem", 7)))
         assert waits.phase == WAITING
         number: int = waits.claim
         return number
@@ -213,7 +213,7 @@ def test_semaphore_units_are_correct_after_a_restart(tmp_path: Path) -> None:
 
 def test_path_conflicts_survive_a_restart(tmp_path: Path) -> None:
     def first(one: Wire) -> int:
-        token: int = one.ask(claim(write("users", "42"), read("audit"))).token
+        token: int = one.execute(claim(write("users", "42"), read("audit"))).token
         return token
 
     with restarted(first, tmp_path) as (wire, token, node), lessor.connect(node.endpoints) as client:
@@ -221,23 +221,23 @@ def test_path_conflicts_survive_a_restart(tmp_path: Path) -> None:
             assert client.try_acquire(resource) is None
         for resource in (write("users", "43"), read("audit", "log")):
             assert client.try_acquire(resource) is not None
-        wire.ask(Release(token))
+        wire.execute(Release(token))
         assert client.try_acquire(write("users", "42")) is not None
 
 
 def test_pins_registers_and_namespaces_survive_a_restart(tmp_path: Path) -> None:
     def first(one: Wire) -> int:
-        one.ask(CreateNamespace("jobs", NamespaceConfig(lock_delay_ms=60_000)))
-        one.ask(Pin("default", ("redis",), "machine-1"))
-        token: int = one.ask(claim(write("redis"), ttl_ms=100)).token
-        one.ask(PutRegister("default", ("redis",), token, ANY_VERSION, b"state"))
+        one.execute(CreateNamespace("jobs", NamespaceConfig(lock_delay_ms=60_000)))
+        one.execute(Pin("default", ("redis",), "machine-1"))
+        token: int = one.execute(claim(write("redis"), ttl_ms=100)).token
+        one.execute(PutRegister("default", ("redis",), token, ANY_VERSION, b"state"))
         return token
 
     with restarted(first, tmp_path) as (wire, token, node), lessor.connect(node.endpoints) as client:
         assert [(pin.name, pin.entities) for pin in client.pins()] == [("redis", ("machine-1",))]
         found = client.read_register("redis")
         assert found.data == b"state"
-        written = wire.ask(PutRegister("default", ("redis",), token, found.version, b"more"))
+        written = wire.execute(PutRegister("default", ("redis",), token, found.version, b"more"))
         assert written.version > found.version
         with lessor.connect(node.endpoints, "jobs") as worker:
             lease = worker.acquire("x")
@@ -262,10 +262,10 @@ def test_leases_by_holder_name_survive_the_death_of_the_leader(cluster: Cluster)
 
 def test_a_register_refuses_a_holder_that_lost_its_lease(cluster: Cluster) -> None:
     with Wire(cluster.endpoints, key("old")).open() as old, Wire(cluster.endpoints, key("new")).open() as new:
-        before = old.ask(claim(write("job"), ttl_ms=500)).token
-        waiting = new.ask(claim(write("job")))
+        before = old.execute(claim(write("job"), ttl_ms=500)).token
+        waiting = new.execute(claim(write("job")))
         until(lambda: new.status(waiting.claim).phase == HELD, "the end of the old lease")
-        assert old.ask(PutRegister("default", ("job",), before, ANY_VERSION, b"too late")) == NotHeld()
+        assert old.execute(PutRegister("default", ("job",), before, ANY_VERSION, b"too late")) == NotHeld()
         after = new.status(waiting.claim).token
-        assert new.ask(PutRegister("default", ("job",), after, 0, b"in time")).token == after
-        assert old.ask(Ping(())).claims == ()
+        assert new.execute(PutRegister("default", ("job",), after, 0, b"in time")).token == after
+        assert old.execute(Ping(())).claims == ()

@@ -1,7 +1,7 @@
 """TrexLock semantics, also with a restart or an election after each command."""
 
 from lessor.core.wire.commands import ANY_VERSION, CreateNamespace, NamespaceConfig, PutRegister, Release, Renew
-from lessor.core.wire.results import ClaimStatus, Denied, NotHeld, Released, Renewed, VersionDiffers
+from lessor.core.wire.results import ClaimStatus, Denied, NotHeld, Released, Renewed, VersionMismatch
 
 from .service import Service, User
 
@@ -78,19 +78,19 @@ def test_an_expired_lock_stays_readable_until_it_is_acquired_again(service: Serv
     service.wait(30)
     page = ben.describe("job")
     assert not page.claims
-    [entry] = page.about[0].lapsed
-    assert (entry.holder, entry.token, entry.why) == ("anna", lock.token, "expired")
+    [entry] = page.path_info[0].tombstones
+    assert (entry.holder, entry.token, entry.reason) == ("anna", lock.token, "expired")
     assert 30_000 <= entry.ended_at_ms - entry.since_ms < 30_100
     ben.lock("job", ttl=30)
-    assert not ben.describe("job").about[0].lapsed
+    assert not ben.describe("job").path_info[0].tombstones
 
 
 def test_the_record_of_an_expired_lock_is_deleted_after_a_minute(service: Service, anna: User) -> None:
     anna.lock("job", ttl=1, detached=True)
     service.wait(1)
-    assert service.leftovers == 1
+    assert service.count_rows == 1
     service.wait(61)
-    assert service.leftovers == 0
+    assert service.count_rows == 0
 
 
 def test_tokens_grow_across_locks_releases_and_expiries(service: Service, anna: User) -> None:
@@ -104,13 +104,13 @@ def test_tokens_grow_across_locks_releases_and_expiries(service: Service, anna: 
 def test_a_repeated_request_gets_the_same_token(anna: User, ben: User) -> None:
     """TrexLock re-sends a command with the same id without checking for an earlier execution; here it runs once."""
     number = anna.number()
-    first = anna.ask(anna.claim("job", ttl=30), number)
+    first = anna.execute(anna.claim("job", ttl=30), number)
     assert isinstance(first, ClaimStatus)
-    assert anna.ask(anna.claim("job", ttl=30), number) == first
+    assert anna.execute(anna.claim("job", ttl=30), number) == first
     late = anna.number()
-    assert anna.ask(Release(first.token), late) == Released()
+    assert anna.execute(Release(first.token), late) == Released()
     new = ben.lock("job", ttl=30)
-    assert anna.ask(Release(first.token), late) == Released(), "the first answer"
+    assert anna.execute(Release(first.token), late) == Released(), "the first answer"
     assert new.held
 
 
@@ -155,7 +155,7 @@ def test_two_locks_expiring_in_the_same_millisecond_do_not_affect_later_holders(
 
 def test_a_lock_delay_blocks_the_name_after_an_expiry(service: Service, anna: User) -> None:
     """TrexLock accepts a safety gap but ignores it; here it is the namespace's lock-delay."""
-    anna.ask(CreateNamespace("gap", NamespaceConfig(lock_delay_ms=10_000)))
+    anna.execute(CreateNamespace("gap", NamespaceConfig(lock_delay_ms=10_000)))
     holder, other = service.user("holder", namespace="gap"), service.user("other", namespace="gap")
     holder.lock("job", ttl=30, detached=True)
     service.wait(31)
@@ -171,13 +171,15 @@ def test_a_lock_delay_blocks_the_name_after_an_expiry(service: Service, anna: Us
 def test_the_token_of_a_lost_lock_cannot_write_to_its_register(service: Service, anna: User, ben: User) -> None:
     """The lock itself does not protect the resource; the fenced register refuses old tokens."""
     old = anna.lock("job", ttl=30)
-    first = anna.ask(PutRegister("default", ("job",), old.token, ANY_VERSION, b"anna was here")).version
+    first = anna.execute(PutRegister("default", ("job",), old.token, ANY_VERSION, b"anna was here")).version
     service.wait(31)
     new = ben.lock("job", ttl=30)
-    assert anna.ask(PutRegister("default", ("job",), old.token, ANY_VERSION, b"anna again")) == NotHeld()
+    assert anna.execute(PutRegister("default", ("job",), old.token, ANY_VERSION, b"anna again")) == NotHeld()
     for version in (0, first + 1):
-        assert ben.ask(PutRegister("default", ("job",), new.token, version, b"on a guess")) == VersionDiffers(first)
-    written = ben.ask(PutRegister("default", ("job",), new.token, first, b"ben now"))
+        assert ben.execute(PutRegister("default", ("job",), new.token, version, b"on a guess")) == VersionMismatch(
+            first
+        )
+    written = ben.execute(PutRegister("default", ("job",), new.token, first, b"ben now"))
     assert (written.version > first, written.token) == (True, new.token)
 
 
@@ -185,6 +187,6 @@ def test_another_process_can_renew_with_the_token(service: Service, anna: User, 
     lock = anna.lock("job", ttl=30, detached=True)
     anna.stop()
     service.wait(20)
-    assert isinstance(ben.ask(Renew(lock.token, 0)), Renewed)
+    assert isinstance(ben.execute(Renew(lock.token, 0)), Renewed)
     service.wait(20)
     assert ben.holder("job") == "anna"

@@ -10,20 +10,20 @@ from lessor.core.wire.commands import CreateSemaphore, DeleteSemaphore, UpdateSe
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import ClaimPhase, Done
 
-from .service import Refused, Service, Turn, User
+from .service import ClaimHandle, Refused, Service, User
 
 S = "default", ("sem",)
 
 
 def create(user: User, limit: int, data: bytes = b"") -> None:
-    user.ask(CreateSemaphore(*S, limit, data))
+    user.execute(CreateSemaphore(*S, limit, data))
 
 
-def acquire(user: User, count: int, **how: Any) -> Turn:
+def acquire(user: User, count: int, **how: Any) -> ClaimHandle:
     return user.lock(units("sem", count), **how)
 
 
-def try_acquire(user: User, count: int) -> Turn | None:
+def try_acquire(user: User, count: int) -> ClaimHandle | None:
     return user.try_lock(units("sem", count))
 
 
@@ -40,7 +40,7 @@ def shared(name: str = "sem") -> Resource:
 
 def test_create_semaphore_with_a_limit_and_data(anna: User) -> None:
     create(anna, 5, b"what it is for")
-    about = anna.describe("sem").about[0]
+    about = anna.describe("sem").path_info[0]
     assert (about.limit, about.data, about.units, about.ephemeral) == (5, b"what it is for", 0, False)
     [info] = anna.listed("semaphores", "default")
     assert (info.path, info.limit, info.units, info.waiting) == (("sem",), 5, 0, 0)
@@ -50,7 +50,7 @@ def test_creating_an_existing_semaphore_is_refused_and_changes_nothing(anna: Use
     create(anna, 5, b"first")
     with pytest.raises(Refused, match="semaphore_exists"):
         create(ben, 7, b"second")
-    about = anna.describe("sem").about[0]
+    about = anna.describe("sem").path_info[0]
     assert (about.limit, about.data) == (5, b"first")
 
 
@@ -62,12 +62,12 @@ def test_creating_a_semaphore_over_an_ephemeral_one_is_refused(anna: User) -> No
 
 def test_semaphore_data_can_be_replaced_by_anyone(anna: User, ben: User) -> None:
     create(anna, 1, b"old")
-    assert ben.ask(UpdateSemaphore(*S, b"new")) == Done(changed=True)
-    assert ben.ask(UpdateSemaphore(*S, b"new")) == Done(changed=False)
-    about = anna.describe("sem").about[0]
+    assert ben.execute(UpdateSemaphore(*S, b"new")) == Done(changed=True)
+    assert ben.execute(UpdateSemaphore(*S, b"new")) == Done(changed=False)
+    about = anna.describe("sem").path_info[0]
     assert (about.data, about.limit) == (b"new", 1)
     with pytest.raises(Refused, match="no_such_semaphore"):
-        ben.ask(UpdateSemaphore("default", ("other",), b"new"))
+        ben.execute(UpdateSemaphore("default", ("other",), b"new"))
 
 
 def test_delete_semaphore_fails_while_it_has_owners_or_waiters(anna: User, ben: User) -> None:
@@ -75,24 +75,24 @@ def test_delete_semaphore_fails_while_it_has_owners_or_waiters(anna: User, ben: 
     owner = acquire(anna, 1)
     waiter = acquire(ben, 1)
     with pytest.raises(Refused, match="semaphore_in_use"):
-        anna.ask(DeleteSemaphore(*S, force=False))
+        anna.execute(DeleteSemaphore(*S, force=False))
     assert (owner.held, waiter.waiting) == (True, True)
     waiter.cancel()
     owner.release()
-    anna.ask(DeleteSemaphore(*S, force=False))
+    anna.execute(DeleteSemaphore(*S, force=False))
     with pytest.raises(Refused, match="no_such_semaphore"):
-        anna.ask(DeleteSemaphore(*S, force=False))
+        anna.execute(DeleteSemaphore(*S, force=False))
 
 
 def test_force_deleting_a_semaphore_notifies_owners_and_waiters(service: Service, anna: User, ben: User) -> None:
     """YDB drops the owners without notice."""
     create(anna, 1)
     owner, waiter = acquire(anna, 1), acquire(ben, 1)
-    service.user().ask(DeleteSemaphore(*S, force=True))
+    service.user().execute(DeleteSemaphore(*S, force=True))
     assert owner.gone
     assert waiter.gone
     notices = [anna.notices, ben.notices]
-    assert [[status.why for status in batch] for batch in notices] == [["the semaphore was deleted"]] * 2
+    assert [[status.reason for status in batch] for batch in notices] == [["the semaphore was deleted"]] * 2
     with pytest.raises(Refused, match="no_such_semaphore"):
         try_acquire(ben, 1)
 
@@ -105,7 +105,7 @@ def test_acquire_semaphore_never_exceeds_the_limit(service: Service) -> None:
     create(users[0], 10)
     turns = [acquire(user, 4) for user in users]
     assert [turn.held for turn in turns] == [True, True, False, False, False, False]
-    assert users[0].describe("sem").about[0].units == 8
+    assert users[0].describe("sem").path_info[0].units == 8
     turns[0].release()
     assert [turn.held for turn in turns[1:]] == [True, True, False, False, False]
     assert turns[2].token > turns[1].token
@@ -249,7 +249,7 @@ def test_reducing_the_count_frees_units_for_the_queue(anna: User, ben: User) -> 
     assert behind.waiting
     turn.amend(count=5)
     assert (turn.held, behind.held) == (True, True)
-    assert anna.describe("sem").about[0].units == 10
+    assert anna.describe("sem").path_info[0].units == 10
 
 
 def test_increasing_the_count_is_refused_and_changes_nothing(anna: User) -> None:
@@ -358,14 +358,14 @@ def test_an_ephemeral_semaphore_exists_from_its_first_to_its_last_claim(
     service: Service, anna: User, ben: User
 ) -> None:
     one, two = anna.lock(units("eph", 2, limit=3)), ben.lock(units("eph", 2, limit=3))
-    about = anna.describe("eph").about[0]
+    about = anna.describe("eph").path_info[0]
     assert (about.limit, about.ephemeral, about.units) == (3, True, 2)
     one.release()
     assert two.held
     with pytest.raises(Refused, match="no_such_semaphore"):
-        anna.ask(UpdateSemaphore("default", ("eph",), b"data"))
+        anna.execute(UpdateSemaphore("default", ("eph",), b"data"))
     two.release()
-    assert service.leftovers == 0
+    assert service.count_rows == 0
     assert anna.lock(units("eph", 7, limit=7)).held
 
 
@@ -388,7 +388,7 @@ def test_exclusive_takes_all_units_of_a_semaphore_and_shared_takes_one(anna: Use
     acquire(anna, 2)
     assert ben.lock(shared()).held
     assert ben.try_lock(shared()) is None
-    assert ben.describe("sem").about[0].units == 3
+    assert ben.describe("sem").path_info[0].units == 3
 
 
 # --- describe and watch ----------------------------------------------------------------------------------------------
@@ -409,12 +409,17 @@ def test_describe_lists_owners_and_waiters_with_data_count_and_order(anna: User,
         ("carl", carl.session, b"c", 1, False),
     ]
     assert [info.claim for info in page.claims] == sorted(info.claim for info in page.claims)
-    assert (page.waiting, page.about[0].units, page.about[0].limit, page.about[0].data) == (2, 6, 10, b"about it")
+    assert (page.waiting, page.path_info[0].units, page.path_info[0].limit, page.path_info[0].data) == (
+        2,
+        6,
+        10,
+        b"about it",
+    )
 
 
 def test_describing_a_missing_semaphore_shows_no_limit(anna: User) -> None:
     page = anna.describe("sem")
-    assert (page.claims, page.about[0].limit) == ((), 0)
+    assert (page.claims, page.path_info[0].limit) == ((), 0)
 
 
 def reported(seen: set[str], *words: str) -> bool:
@@ -425,26 +430,26 @@ def reported(seen: set[str], *words: str) -> bool:
 def test_a_watch_reports_changes_of_data_and_owners_and_the_deletion(anna: User, ben: User) -> None:
     create(anna, 2)
     watch = ben.watch("sem")
-    anna.ask(UpdateSemaphore(*S, b"new"))
-    assert reported(watch.seen(), "data")
+    anna.execute(UpdateSemaphore(*S, b"new"))
+    assert reported(watch.poll(), "data")
     turn = acquire(anna, 1)
-    assert reported(watch.seen(), "owners")
+    assert reported(watch.poll(), "owners")
     turn.amend(data=b"of the owner")
-    assert reported(watch.seen(), "owners")
+    assert reported(watch.poll(), "owners")
     turn.release()
-    assert reported(watch.seen(), "owners")
-    anna.ask(DeleteSemaphore(*S, force=True))
-    assert reported(watch.seen(), "deleted")
+    assert reported(watch.poll(), "owners")
+    anna.execute(DeleteSemaphore(*S, force=True))
+    assert reported(watch.poll(), "deleted")
 
 
 def test_a_watch_does_not_report_unchanged_data_or_other_names(anna: User, ben: User) -> None:
     create(anna, 1, b"same")
     acquire(anna, 1)
     watch = ben.watch("sem")
-    anna.ask(UpdateSemaphore(*S, b"same"))
+    anna.execute(UpdateSemaphore(*S, b"same"))
     acquire(ben, 1)
     ben.lock("another")
-    assert reported(watch.seen())
+    assert reported(watch.poll())
 
 
 def test_a_watch_reports_every_change(service: Service, anna: User, ben: User) -> None:
@@ -453,16 +458,16 @@ def test_a_watch_reports_every_change(service: Service, anna: User, ben: User) -
     watch = ben.watch("sem")
     for number in range(3):
         acquire(anna, 1).release()
-        anna.ask(UpdateSemaphore(*S, b"%d" % number))
-        assert reported(watch.seen(), "owners", "data")
-    assert service.way == "restarted" or watch.seen() == set()
+        anna.execute(UpdateSemaphore(*S, b"%d" % number))
+        assert reported(watch.poll(), "owners", "data")
+    assert service.way == "restarted" or watch.poll() == set()
 
 
 def test_a_watch_of_a_prefix_reports_changes_below_it(anna: User, ben: User) -> None:
     watch, other = ben.watch("jobs", below=True), ben.watch("jobs")
     anna.lock(("jobs", "night"))
-    assert reported(watch.seen(), "owners")
-    assert reported(other.seen())
+    assert reported(watch.poll(), "owners")
+    assert reported(other.poll())
 
 
 # --- bounds ----------------------------------------------------------------------------------------------------------
@@ -483,8 +488,8 @@ def test_an_invalid_semaphore_is_refused_with_the_limit(
     service: Service, anna: User, operation: Any, text: str
 ) -> None:
     with pytest.raises(BadRequest, match=text):
-        anna.ask(operation)
-    assert service.leftovers == 0
+        anna.execute(operation)
+    assert service.count_rows == 0
 
 
 def test_a_wait_is_limited_to_a_day_or_unbounded(anna: User) -> None:
@@ -531,9 +536,9 @@ def test_election_example_campaigns_proclaims_observes_and_resigns(
     leader, successor = anna.lock(exclusive(), data=b"anna:1"), ben.lock(exclusive(), data=b"ben:1")
     observer = carl.watch("sem")
     leader.amend(data=b"anna:2")
-    assert reported(observer.seen(), "owners")
+    assert reported(observer.poll(), "owners")
     assert [info.data for info in carl.owners("sem")] == [b"anna:2"]
     leader.release()
-    assert reported(observer.seen(), "owners")
+    assert reported(observer.poll(), "owners")
     assert successor.held
     assert [info.data for info in carl.owners("sem")] == [b"ben:1"]

@@ -27,9 +27,9 @@ from lessor.core.wire.commands import (
     Renew,
     Unpin,
     UpdateSemaphore,
-    proof_of,
+    derive_proof,
 )
-from lessor.core.wire.results import KeptAlive
+from lessor.core.wire.results import KeepAliveResult
 
 from .service import Refused, Service, User
 
@@ -41,45 +41,45 @@ KEY = b"another key, 16 b"[:16]
 
 def test_coordination_node_lifecycle(anna: User) -> None:
     config = NamespaceConfig(default_ttl_ms=30_000, session_grace_ms=10_000)
-    anna.ask(CreateNamespace("jobs", config))
-    described = anna.ask(DescribeNamespace("jobs"))
+    anna.execute(CreateNamespace("jobs", config))
+    described = anna.execute(DescribeNamespace("jobs"))
     assert (described.created, described.config, described.claims) == (True, config, 0)
-    anna.ask(DropNamespace("jobs", force=False))
-    assert not anna.ask(DescribeNamespace("jobs")).created
+    anna.execute(DropNamespace("jobs", force=False))
+    assert not anna.execute(DescribeNamespace("jobs")).created
     with pytest.raises(Refused, match="no_such_namespace"):
-        anna.ask(DropNamespace("jobs", force=False))
+        anna.execute(DropNamespace("jobs", force=False))
 
 
 def test_creating_an_existing_namespace_is_refused_and_changes_nothing(anna: User) -> None:
     config = NamespaceConfig(default_ttl_ms=30_000)
-    anna.ask(CreateNamespace("jobs", config))
+    anna.execute(CreateNamespace("jobs", config))
     with pytest.raises(Refused, match="namespace_exists"):
-        anna.ask(CreateNamespace("jobs", NamespaceConfig()))
-    assert anna.ask(DescribeNamespace("jobs")).config == config
+        anna.execute(CreateNamespace("jobs", NamespaceConfig()))
+    assert anna.execute(DescribeNamespace("jobs")).config == config
 
 
 def test_alter_namespace_keeps_omitted_settings(anna: User) -> None:
-    anna.ask(CreateNamespace("jobs", NamespaceConfig(default_ttl_ms=30_000, claims_max=5)))
-    anna.ask(AlterNamespace("jobs", NamespaceConfig(KEEP, 60_000, KEEP, KEEP, KEEP)))
-    described = anna.ask(DescribeNamespace("jobs"))
+    anna.execute(CreateNamespace("jobs", NamespaceConfig(default_ttl_ms=30_000, claims_max=5)))
+    anna.execute(AlterNamespace("jobs", NamespaceConfig(KEEP, 60_000, KEEP, KEEP, KEEP)))
+    described = anna.execute(DescribeNamespace("jobs"))
     assert described.config == NamespaceConfig(default_ttl_ms=30_000, ttl_max_ms=60_000, claims_max=5)
     with pytest.raises(Refused, match="no_such_namespace"):
-        anna.ask(AlterNamespace("others", NamespaceConfig()))
+        anna.execute(AlterNamespace("others", NamespaceConfig()))
 
 
 def test_dropping_a_namespace_in_use_needs_force(service: Service, anna: User) -> None:
-    anna.ask(CreateNamespace("jobs", NamespaceConfig()))
+    anna.execute(CreateNamespace("jobs", NamespaceConfig()))
     user = service.user(namespace="jobs")
     with pytest.raises(Refused, match="namespace_in_use"):
-        anna.ask(DropNamespace("jobs", force=False))
+        anna.execute(DropNamespace("jobs", force=False))
     turn = user.lock("x")
-    anna.ask(DropNamespace("jobs", force=True))
+    anna.execute(DropNamespace("jobs", force=True))
     assert turn.gone
-    assert [notice.why for notice in user.notices] == ["its namespace was dropped"]
+    assert [notice.reason for notice in user.notices] == ["its namespace was dropped"]
 
 
 def test_namespace_settings_apply_only_to_its_own_claims(service: Service, anna: User) -> None:
-    anna.ask(CreateNamespace("jobs", NamespaceConfig(default_ttl_ms=5000, claims_max=2)))
+    anna.execute(CreateNamespace("jobs", NamespaceConfig(default_ttl_ms=5000, claims_max=2)))
     user = service.user(namespace="jobs")
     by_default, longer = user.lock("x"), user.lock("y", ttl=30)
     with pytest.raises(Refused, match="too_many: there are 2 claims in namespace 'jobs'"):
@@ -92,9 +92,9 @@ def test_namespace_settings_apply_only_to_its_own_claims(service: Service, anna:
 
 def test_invalid_namespace_settings_are_refused(anna: User) -> None:
     with pytest.raises(BadRequest, match="session grace must be between 0 s and 60 s"):
-        anna.ask(CreateNamespace("jobs", NamespaceConfig(session_grace_ms=60_001)))
+        anna.execute(CreateNamespace("jobs", NamespaceConfig(session_grace_ms=60_001)))
     with pytest.raises(BadRequest, match="default ttl is longer"):
-        anna.ask(CreateNamespace("jobs", NamespaceConfig(default_ttl_ms=2000, ttl_max_ms=1000)))
+        anna.execute(CreateNamespace("jobs", NamespaceConfig(default_ttl_ms=2000, ttl_max_ms=1000)))
 
 
 # --- starting and resuming -------------------------------------------------------------------------------------------
@@ -151,8 +151,8 @@ def test_the_former_owner_of_a_session_is_refused_every_request(service: Service
     thief.attach(1)
     for operation in (Ping(()), Release(lock.token), CloseSession()):
         with pytest.raises(Refused, match="session_stolen"):
-            anna.ask(operation)
-    assert service._leases.ask(0, KeepAlive((anna.session, 99, 0, proof_of(anna.key)))) == KeptAlive((1,))
+            anna.execute(operation)
+    assert service._leases.execute(0, KeepAlive((anna.session, 99, 0, derive_proof(anna.key)))) == KeepAliveResult((1,))
     assert thief.release(lock.token)
 
 
@@ -208,9 +208,9 @@ def test_one_command_keeps_many_sessions_alive(service: Service) -> None:
     users = [service.user(timeout=10.0) for _ in range(3)]
     users[2].stop()
     service.wait(8)
-    pings = [number for user in users for number in (user.session, user.number(), 0, proof_of(user.key))]
-    retained = service._leases.ask(0, KeepAlive(tuple(pings)))
-    assert isinstance(retained, KeptAlive)
+    pings = [number for user in users for number in (user.session, user.number(), 0, derive_proof(user.key))]
+    retained = service._leases.execute(0, KeepAlive(tuple(pings)))
+    assert isinstance(retained, KeepAliveResult)
     assert [bool(at) for at in retained.expires_at_ms] == [True, True, False]
     service.wait(8)
     assert users[0].ping().expires_at_ms > service.state.clock_ms
@@ -220,7 +220,7 @@ def test_one_command_keeps_many_sessions_alive(service: Service) -> None:
 
 def test_a_new_leader_extends_sessions_by_the_namespaces_grace(service: Service, anna: User) -> None:
     """With a grace, each session gets its whole timeout plus the grace from the new leader."""
-    anna.ask(CreateNamespace("jobs", NamespaceConfig(session_grace_ms=10_000)))
+    anna.execute(CreateNamespace("jobs", NamespaceConfig(session_grace_ms=10_000)))
     user = service.user(namespace="jobs", timeout=60.0)
     lock = user.lock("x")
     service.wait(50)
@@ -282,9 +282,9 @@ def test_every_operation_of_a_dead_session_fails(service: Service, anna: User, b
     anna.stop()
     held = ben.lock("x")
     with pytest.raises(Refused, match="session_expired"):
-        anna.ask(operation)
+        anna.execute(operation)
     assert held.held
-    assert service.leftovers == 1
+    assert service.count_rows == 1
 
 
 def test_a_session_timeout_above_the_maximum_is_refused(anna: User) -> None:
@@ -303,5 +303,5 @@ def test_a_session_timeout_above_the_maximum_is_refused(anna: User) -> None:
 )
 def test_an_invalid_session_is_refused_with_the_limit(service: Service, operation: Operation, text: str) -> None:
     with pytest.raises(BadRequest, match=text):
-        service.ask(0, operation)
+        service.execute(0, operation)
     assert service.state.sessions == 0

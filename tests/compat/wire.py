@@ -4,8 +4,8 @@ import time
 from types import TracebackType
 from typing import Any, Self
 
-from lessor.core.wire.commands import ATTACH_STEP, AttachSession, OpenSession, Operation, Ping, proof_of
-from lessor.core.wire.requests import Answer, Busy, Notice, Redirect, Request, SessionStolen
+from lessor.core.wire.commands import ATTACH_STEP, AttachSession, OpenSession, Operation, Ping, derive_proof
+from lessor.core.wire.requests import Busy, Notice, Redirect, Request, Response, SessionStolen
 from lessor.core.wire.results import ClaimStatus, SessionOpened
 from lessor.transport import sockets
 from lessor.transport.packets import decode_packet, encode_packet
@@ -25,29 +25,29 @@ class Wire:
         self.notices: list[Notice | SessionStolen] = []
         self._number = 0
         self._context = sockets.make_context()
-        self._sockets = {item: sockets.dealer(self._context, item) for item in endpoints.split(",")}
+        self._sockets = {item: sockets.connect_dealer(self._context, item) for item in endpoints.split(",")}
         self._target = next(iter(self._sockets))
 
     def open(self) -> Self:
         """Open a session, or find the one already opened with this key."""
-        opened = self.ask(OpenSession(self.key, self.timeout_ms, "wire"))
+        opened = self.execute(OpenSession(self.key, self.timeout_ms, "wire"))
         assert isinstance(opened, SessionOpened)
         self.session = opened.session
         return self
 
     def attach(self, session: int, attach: int) -> Any:
         """Take over a session with its number and key."""
-        response = self.ask(AttachSession(session, self.key, attach, self.timeout_ms, "wire"))
+        response = self.execute(AttachSession(session, self.key, attach, self.timeout_ms, "wire"))
         if isinstance(response, SessionOpened):
             self.session = session
             self._number = attach * ATTACH_STEP
         return response
 
-    def ask(self, operation: Operation) -> Any:
+    def execute(self, operation: Operation) -> Any:
         """Execute an operation and return its result. It takes effect once, however often it is retried."""
         self._number += 1
         session = 0 if isinstance(operation, OpenSession | AttachSession) else self.session
-        request = encode_packet([Request(session, self._number, self._number, operation, proof_of(self.key))])
+        request = encode_packet([Request(session, self._number, self._number, operation, derive_proof(self.key))])
         deadline = time.monotonic() + TIMEOUT_S
         sent_at = 0.0
         while time.monotonic() < deadline:
@@ -58,8 +58,8 @@ class Wire:
                 if not sent_at:
                     self._next()
             self._sockets[self._target].poll(POLL_MS)
-            for message in self._heard():
-                if isinstance(message, Answer) and message.number == self._number:
+            for message in self._receive():
+                if isinstance(message, Response) and message.number == self._number:
                     return message.result
                 if isinstance(message, Redirect | Busy) and message.number == self._number:
                     leader = getattr(message, "endpoint", "")
@@ -69,16 +69,16 @@ class Wire:
 
     def status(self, claim: int) -> ClaimStatus:
         """Return the status of a claim of this session."""
-        status: ClaimStatus = self.ask(Ping((claim,))).claims[0]
+        status: ClaimStatus = self.execute(Ping((claim,))).claims[0]
         return status
 
     def listen(self) -> list[Notice | SessionStolen]:
         """Return the notices since the last call."""
-        self._heard()
+        self._receive()
         notices, self.notices = self.notices, []
         return notices
 
-    def vanish(self) -> None:
+    def abort(self) -> None:
         """Drop the connections abruptly, like a killed process."""
         self._context.destroy(linger=0)
 
@@ -88,13 +88,13 @@ class Wire:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self.vanish()
+        self.abort()
 
     def _next(self) -> None:
         names = list(self._sockets)
         self._target = names[(names.index(self._target) + 1) % len(names)]
 
-    def _heard(self) -> list[Any]:
+    def _receive(self) -> list[Any]:
         messages = [
             message
             for socket in self._sockets.values()

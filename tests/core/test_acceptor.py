@@ -19,10 +19,10 @@ from lessor.core.wire.messages import (
     Fetched,
     Installed,
     Learn,
+    Nack,
     Prepare,
     Progress,
     Promise,
-    Refuse,
     SnapshotNeeded,
     Tick,
     Truncate,
@@ -73,7 +73,7 @@ def only_if(*items: tuple[bool, Any]) -> list[Any]:
 
 def refusal(ballot: Ballot, promised: Ballot) -> Effects:
     """Return the effects of a rejection: no writes, and a nack that reports the promised ballot."""
-    return Effects([], [Send(Address(ballot.node, Role.PROPOSER), Refuse(ballot, ME, promised))])
+    return Effects([], [Send(Address(ballot.node, Role.PROPOSER), Nack(ballot, ME, promised))])
 
 
 def subsets(slots: range) -> Iterator[tuple[int, ...]]:

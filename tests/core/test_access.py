@@ -8,16 +8,16 @@ from typing import Any
 import pytest
 
 from lessor.core import limits, permissions
-from lessor.core.effects import Connection
+from lessor.core.effects import ClientConnection
 from lessor.core.paxos.learner import Summary
-from lessor.core.permissions import Need, allows
-from lessor.core.state.machine import LeaseState
+from lessor.core.permissions import Requirement, is_satisfied
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, Grant, KeyPage, ListKeys, Quota, Revoke, Right
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import (
+    AUDITED_OPERATIONS,
     FOREVER,
-    MANAGING,
     Break,
     Claim,
     Command,
@@ -55,7 +55,7 @@ from lessor.core.wire.results import (
 )
 
 from ..support.gateways import OWN_BALLOT, GatewayHarness, request
-from ..support.leases import Leases, replayed, sample_history
+from ..support.leases import StateDriver, replay_log, sample_history
 from .test_commands import ALL_OPERATIONS
 
 KEY, OTHER_KEY = b"k" * 32, b"l" * 32
@@ -63,22 +63,22 @@ OWN_SESSION = {"CloseSession", "Ping", "Cancel", "KeepAlive"}
 LISTINGS = {"ListClaims", "ListRecords", "ReadEvents", "Validate"}
 
 
-class Service(Leases):
+class Service(StateDriver):
     """A state in which `ann` may hold paths under (a, b) in namespace n, and `eve` has no rights."""
 
-    def __init__(self, state: LeaseState | None = None) -> None:
+    def __init__(self, state: StateMachine | None = None) -> None:
         super().__init__(state, version=versions.LATEST)
         self.admin = self.session(timeout_ms=600_000)
         self.allow("ann", Right.HOLD, "n", "a", "b")
-        self.ask(self.admin, Allow("eve", OTHER_KEY, ()))
+        self.execute(self.admin, Allow("eve", OTHER_KEY, ()))
 
     def allow(self, name: str, right: Right, namespace: str, *path: str) -> Any:
-        return self.ask(self.admin, Allow(name, KEY, (Grant(right, namespace, path),)))
+        return self.execute(self.admin, Allow(name, KEY, (Grant(right, namespace, path),)))
 
     def execute_as(self, key_name: str, operation: Operation, session: int = 0, number: int = 0) -> Any:
         """Execute an operation with the key of a client that is subject to a rule."""
         command = self.command(session or self.admin, operation, number)
-        return self.batch(replace(command, who=key_name, limited=True))[0]
+        return self.batch(replace(command, key_name=key_name, limited=True))[0]
 
 
 def claim(*path: str, namespace: str = "n", mode: Mode = Mode.WRITE) -> Claim:
@@ -102,9 +102,9 @@ def test_a_right_covers_a_path_and_everything_below_it() -> None:
             Grant(rng.randint(1, 4), namespace, rng.choice(paths) if namespace else ())
             for namespace in rng.choices(("", *names), k=rng.randrange(3))
         ]
-        need = Need(Right(rng.randint(1, 4)), rng.choice(names), rng.choice(paths), rng.random() < 0.2)
+        need = Requirement(Right(rng.randint(1, 4)), rng.choice(names), rng.choice(paths), rng.random() < 0.2)
 
-        def covers(grant: Grant, need: Need = need) -> bool:
+        def covers(grant: Grant, need: Requirement = need) -> bool:
             if grant.namespace and grant.namespace != need.namespace:
                 return False
             if need.anywhere or not grant.path:
@@ -112,7 +112,7 @@ def test_a_right_covers_a_path_and_everything_below_it() -> None:
             return "/".join((*need.path, "")).startswith("/".join((*grant.path, "")))
 
         expected = any(covers(grant) and grant.right >= need.right for grant in grants)
-        assert allows(grants, need) is expected
+        assert is_satisfied(grants, need) is expected
         outcomes.add(expected)
     assert outcomes == {True, False}
 
@@ -120,13 +120,13 @@ def test_a_right_covers_a_path_and_everything_below_it() -> None:
 @pytest.mark.parametrize("operation", ALL_OPERATIONS, ids=lambda operation: type(operation).__name__)
 def test_without_a_right_no_operation_reads_or_changes_anything(operation: Operation) -> None:
     service = Service()
-    held = service.ask(service.admin, replace(claim("nightly", namespace="default"), ttl_ms=60_000))
+    held = service.execute(service.admin, replace(claim("nightly", namespace="default"), ttl_ms=60_000))
     assert held.token == 1
     revision = service.state.revision
     rules = service.state.access
     name = type(operation).__name__
-    refusal = rules.refusal("eve", operation)
-    assert rules.refusal("nobody", operation) == refusal
+    refusal = rules.authorize("eve", operation)
+    assert rules.authorize("nobody", operation) == refusal
     if name in OWN_SESSION | LISTINGS:
         assert refusal is None, "it concerns only the client's own session, or shows only what it may see"
     else:
@@ -143,7 +143,7 @@ def test_the_authorization_tests_cover_every_operation() -> None:
 @pytest.mark.parametrize("right", Right)
 def test_each_right_implies_the_lower_ones(right: Right) -> None:
     service = Service()
-    token = service.ask(service.admin, claim("x")).token
+    token = service.execute(service.admin, claim("x")).token
     service.allow("bob", right, "" if right == Right.OPERATE else "n")
     operations = {
         Right.SEE: Describe("n", ("x",)),
@@ -160,7 +160,7 @@ def test_each_right_implies_the_lower_ones(right: Right) -> None:
 
 def test_the_paths_of_a_lease_decide_who_may_end_it() -> None:
     service = Service()
-    inside, outside = (service.ask(service.admin, claim(*path)).token for path in (("a", "b", "c"), ("z",)))
+    inside, outside = (service.execute(service.admin, claim(*path)).token for path in (("a", "b", "c"), ("z",)))
     assert is_refused(service.execute_as("ann", Renew(outside, 60_000)))
     assert is_refused(service.execute_as("ann", Release(outside)))
     assert is_refused(service.execute_as("ann", Break(inside, "")))
@@ -169,12 +169,12 @@ def test_the_paths_of_a_lease_decide_who_may_end_it() -> None:
     assert service.execute_as("ann", Release(inside)) == NotHeld()
     several = replace(claim("a", "b"), resources=(Resource(("a", "b", "x")), Resource(("z2",))))
     assert is_refused(service.execute_as("ann", several)), "all of its paths are needed"
-    assert service.state.claims.granted(outside)
+    assert service.state.claims.find_grant(outside)
 
 
 def test_ending_a_session_requires_the_manage_right_on_its_namespace() -> None:
     service = Service()
-    other = service.ask(0, OpenSession(b"o" * 16, 60_000, "", "n"))
+    other = service.execute(0, OpenSession(b"o" * 16, 60_000, "", "n"))
     assert isinstance(other, SessionOpened)
     assert is_refused(service.execute_as("ann", EndSession(other.session)))
     service.allow("ann", Right.MANAGE, "n")
@@ -183,7 +183,7 @@ def test_ending_a_session_requires_the_manage_right_on_its_namespace() -> None:
 
 def test_a_transaction_needs_the_right_for_each_of_its_parts() -> None:
     service = Service()
-    token = service.ask(service.admin, claim("a", "b")).token
+    token = service.execute(service.admin, claim("a", "b")).token
     write = PutRegister("n", ("a", "b"), token, 0, b"x")
     assert not is_refused(service.execute_as("ann", Transact((HeldBy("n", ("a", "b"), "h"),), (write,))))
     assert is_refused(service.execute_as("ann", Transact((HeldBy("n", ("z",), "h"),), (write,))))
@@ -195,7 +195,7 @@ def test_a_retry_gets_its_cached_response_after_the_right_is_revoked() -> None: 
     number = service.last_number + 1_000
     first = service.execute_as("ann", claim("a", "b"), number=number)
     assert isinstance(first, ClaimStatus)
-    service.ask(service.admin, Revoke("ann", b"", ()), number=number + 1)
+    service.execute(service.admin, Revoke("ann", b"", ()), number=number + 1)
     assert service.execute_as("ann", claim("a", "b"), number=number) == first
     assert is_refused(service.execute_as("ann", claim("a", "b"), number=number + 2))
 
@@ -206,9 +206,9 @@ def test_a_retry_gets_its_cached_response_after_the_right_is_revoked() -> None: 
 def test_listings_show_only_what_the_client_may_see() -> None:
     service = Service()
     for path in (("a", "b"), ("a", "c"), ("z",)):
-        held = service.ask(service.admin, claim(*path))
-        service.ask(service.admin, PutRegister("n", path, held.token, 0, b"x"))
-    service.ask(service.admin, claim("a", "b", namespace="m"))
+        held = service.execute(service.admin, claim(*path))
+        service.execute(service.admin, PutRegister("n", path, held.token, 0, b"x"))
+    service.execute(service.admin, claim("a", "b", namespace="m"))
     claims = service.execute_as("ann", ListClaims("", 0, 100)).claims
     assert [(info.namespace, info.path) for info in claims] == [("n", ("a", "b"))]
     registers = service.execute_as("ann", ListRecords("registers", "", 0, 100)).records
@@ -219,8 +219,10 @@ def test_listings_show_only_what_the_client_may_see() -> None:
     assert {(event.namespace, event.path) for event in events} == {("n", ("a", "b"))}
     assert [service.execute_as("ann", Validate(token)) == NotHeld() for token in (1, 2)] == [False, True]
     assert service.execute_as("eve", ListClaims("", 0, 100)).claims == ()
-    assert len(service.ask(0, ListClaims("", 0, 100)).claims) == 4
-    assert len(service.ask(0, ListRecords("registers", "", 0, 100)).records) == 3, "rules are no registers to clients"
+    assert len(service.execute(0, ListClaims("", 0, 100)).claims) == 4
+    assert len(service.execute(0, ListRecords("registers", "", 0, 100)).records) == 3, (
+        "rules are no registers to clients"
+    )
 
 
 # --- managing rules --------------------------------------------------------------------------------------------------
@@ -229,24 +231,24 @@ def test_listings_show_only_what_the_client_may_see() -> None:
 def test_rules_are_replicated_snapshotted_and_counted_in_the_state_size() -> None:  # P1
     service = Service()
     service.allow("ann", Right.SEE, "m")
-    twin = LeaseState.restore(service.state.snapshot())
+    twin = StateMachine.restore(service.state.snapshot())
     assert twin.access.rules == service.state.access.rules
     assert twin.snapshot() == service.state.snapshot()
     assert twin.context.size.total_bytes == service.state.context.size.total_bytes
-    assert replayed(service.log, answering=False).snapshot() == service.state.snapshot()
+    assert replay_log(service.log, answering=False).snapshot() == service.state.snapshot()
 
 
 def test_keys_and_rights_are_added_and_removed_one_by_one() -> None:
     service = Service()
     admin = service.admin
     grant = Grant(Right.SEE, "m", ())
-    assert service.ask(admin, Allow("ann", OTHER_KEY, (grant,))) == Done(changed=True)
-    assert service.ask(admin, Allow("ann", OTHER_KEY, (grant,))) == Done(changed=False)
+    assert service.execute(admin, Allow("ann", OTHER_KEY, (grant,))) == Done(changed=True)
+    assert service.execute(admin, Allow("ann", OTHER_KEY, (grant,))) == Done(changed=False)
     assert service.state.access.rules["ann"].keys == (KEY, OTHER_KEY)
-    assert service.ask(admin, Revoke("ann", KEY, ())) == Done(changed=True)
+    assert service.execute(admin, Revoke("ann", KEY, ())) == Done(changed=True)
     assert service.state.access.rules["ann"].keys == (OTHER_KEY,)
     assert len(service.state.access.rules["ann"].grants) == 2
-    assert service.ask(admin, Revoke("ann", b"", (grant,))) == Done(changed=True)
+    assert service.execute(admin, Revoke("ann", b"", (grant,))) == Done(changed=True)
     assert len(service.state.access.rules["ann"].grants) == 1
     assert service.execute(admin, Revoke("ann", b"", ())) == Done(changed=True)
     assert service.execute(admin, Revoke("ann", b"", ())) == Done(changed=False)
@@ -257,11 +259,11 @@ def test_rules_are_limited_and_listed_in_pages(monkeypatch: pytest.MonkeyPatch) 
     service = Service()
     monkeypatch.setattr(limits, "KEY_NAMES_MAX", 5)
     monkeypatch.setattr(limits, "KEYS_PAGE_MAX", 2)
-    done = [service.ask(service.admin, Allow(f"c{number}", KEY, ())) for number in range(4)]
+    done = [service.execute(service.admin, Allow(f"c{number}", KEY, ())) for number in range(4)]
     assert [isinstance(item, Failed) for item in done] == [False, False, False, True]
     listed, after = [], 0
     while True:
-        page = service.ask(0, ListKeys(after, 100))
+        page = service.execute(0, ListKeys(after, 100))
         assert isinstance(page, KeyPage)
         listed += [info.name for info in page.keys]
         after = page.upto
@@ -269,7 +271,7 @@ def test_rules_are_limited_and_listed_in_pages(monkeypatch: pytest.MonkeyPatch) 
             break
     assert listed == ["ann", "eve", "c0", "c1", "c2"]
     grants = tuple(Grant(Right.SEE, f"n{number}", ()) for number in range(limits.GRANTS_PER_KEY_MAX))
-    assert isinstance(service.ask(service.admin, Allow("ann", b"", grants)), Failed)
+    assert isinstance(service.execute(service.admin, Allow("ann", b"", grants)), Failed)
 
 
 MUTANTS = {
@@ -289,8 +291,8 @@ def test_the_checks_above_catch_a_rule_that_allows_too_much(mutant: str, monkeyp
 
 def test_a_command_without_a_key_encodes_to_the_same_size_as_before() -> None:
     command = Command(1, 2, 3, 4, Ping(()))
-    assert encode(command) == encode(replace(command, who="", limited=False))
-    assert len(encode(replace(command, who="ann"))) > len(encode(command))
+    assert encode(command) == encode(replace(command, key_name="", limited=False))
+    assert len(encode(replace(command, key_name="ann"))) > len(encode(command))
     assert FOREVER
 
 
@@ -305,8 +307,8 @@ def make_gateway(version: int) -> GatewayHarness:
 
 def test_a_request_enters_the_log_with_the_rule_of_its_key() -> None:
     """This also holds if the request was deferred during an election."""
-    ann, admin = Connection(b"1", "ann", limited=True), Connection(b"2", "boss")
-    harness = make_gateway(versions.KEYS_HAVE_RIGHTS)
+    ann, admin = ClientConnection(b"1", "ann", limited=True), ClientConnection(b"2", "boss")
+    harness = make_gateway(versions.ACCESS_CONTROL)
     harness.step(Leadership("candidate", OWN_BALLOT, 3), Leadership("candidate", OWN_BALLOT, 0))
     harness.send_requests(request(1), connection=ann)
     assert harness.submitted == []
@@ -314,7 +316,7 @@ def test_a_request_enters_the_log_with_the_rule_of_its_key() -> None:
     harness.send_requests(request(2), connection=admin)
     harness.send_requests(request(3))
     commands = [command for _, command in harness.submitted]
-    assert [(item.number, item.who, item.limited) for item in commands] == [
+    assert [(item.number, item.key_name, item.limited) for item in commands] == [
         (1, "ann", True),
         (2, "boss", False),
         (3, "", False),
@@ -323,19 +325,21 @@ def test_a_request_enters_the_log_with_the_rule_of_its_key() -> None:
 
 def test_every_audited_event_records_the_client_address(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only some commands carry an address."""
-    original = Leases.command
+    original = StateDriver.command
 
     def command(*operations: Any) -> Command:
         made = original(*operations)
-        return replace(made, who="ann", address="192.0.2.7" if isinstance(made.operation, MANAGING) else "")
+        return replace(
+            made, key_name="ann", address="192.0.2.7" if isinstance(made.operation, AUDITED_OPERATIONS) else ""
+        )
 
-    monkeypatch.setattr(Leases, "command", command)
+    monkeypatch.setattr(StateDriver, "command", command)
     events = sample_history().events
     assert {event.kind for event in events if event.address} >= set(AUDITED)
     assert [event for event in events if event.kind in AUDITED and not event.address] == []
     assert any(event.kind == "granted" and not event.address for event in events)
-    ann = Connection(b"1", "ann", address="192.0.2.7")
-    harness = make_gateway(versions.KEYS_HAVE_RIGHTS)
+    ann = ClientConnection(b"1", "ann", address="192.0.2.7")
+    harness = make_gateway(versions.ACCESS_CONTROL)
     harness.step(Leadership("leader", OWN_BALLOT, 2))
     harness.send_requests(request(1, operation=Break(1, "it hangs")), request(2), connection=ann)
     assert [each.address for _, each in harness.submitted] == ["192.0.2.7", ""]
@@ -343,19 +347,19 @@ def test_every_audited_event_records_the_client_address(monkeypatch: pytest.Monk
 
 def test_a_limited_client_waits_until_all_nodes_support_access_control() -> None:
     """Without its rule in the log, the client would be unrestricted."""
-    harness = make_gateway(versions.KEYS_HAVE_RIGHTS - 1)
+    harness = make_gateway(versions.ACCESS_CONTROL - 1)
     harness.step(Leadership("leader", OWN_BALLOT, 2))
-    assert harness.send_requests(request(1), connection=Connection(b"1", "ann", limited=True))[0][1] == Busy(1)
+    assert harness.send_requests(request(1), connection=ClientConnection(b"1", "ann", limited=True))[0][1] == Busy(1)
     assert harness.send_requests(request(2, operation=Allow("ann", KEY, ())))[0][1] == Busy(2)
-    harness.send_requests(request(3), connection=Connection(b"2", "boss"))
-    assert [command.who for _, command in harness.submitted] == [""]
+    harness.send_requests(request(3), connection=ClientConnection(b"2", "boss"))
+    assert [command.key_name for _, command in harness.submitted] == [""]
 
 
 def test_a_repeated_request_number_does_not_reveal_a_hidden_holder() -> None:
     service = Service()
     service.allow("ann", Right.SEE, "m")
     own = service.execute_as("ann", OpenSession(b"s" * 16, 9_000, "", "n")).session
-    service.ask(service.admin, replace(claim("a"), holder="secret"))
+    service.execute(service.admin, replace(claim("a"), holder="secret"))
     first = service.execute_as("ann", claim("a", "b"), own)
     assert not first.holder
     assert service.execute_as("ann", claim("q", namespace="m"), own, service.last_number) == first
@@ -364,9 +368,9 @@ def test_a_repeated_request_number_does_not_reveal_a_hidden_holder() -> None:
 def test_a_pin_requires_rights_on_all_paths_of_the_leases_it_keeps_alive() -> None:
     service = Service()
     service.allow("bob", Right.MANAGE, "n", "x")
-    both = service.ask(service.admin, replace(claim("x"), resources=(Resource(("x",)), Resource(("y",)))))
+    both = service.execute(service.admin, replace(claim("x"), resources=(Resource(("x",)), Resource(("y",)))))
     assert is_refused(service.execute_as("bob", Pin("n", ("x",), "e")))
-    service.ask(service.admin, Release(both.token))
+    service.execute(service.admin, Release(both.token))
     assert service.execute_as("bob", Pin("n", ("x",), "e")) == Done(changed=True)
 
 
@@ -381,6 +385,6 @@ def test_a_key_with_only_the_see_right_observes_without_data() -> None:
 def test_a_key_with_any_quota_leaves_sessions_for_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "SESSIONS_MAX", 8)
     service = Service()
-    service.ask(service.admin, Allow("ann", b"", (), Quota(0, 100, 0)))
+    service.execute(service.admin, Allow("ann", b"", (), Quota(0, 100, 0)))
     opened = [service.execute_as("ann", OpenSession(bytes([key]) * 16, 9_000, "", "n")) for key in range(100, 103)]
     assert [type(result) for result in opened] == [SessionOpened, SessionOpened, Failed]

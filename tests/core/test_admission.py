@@ -6,11 +6,11 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.ballot import Ballot
-from lessor.core.paxos.admission import ESTABLISHED, JOINING, Admission, NodeFacts, Origin, Verdict
+from lessor.core.paxos.admission import ESTABLISHED, JOINING, Admission, NodeSettings, Origin, SenderKind
 from lessor.core.paxos.membership import resolve_membership
 from lessor.core.state.records import StateHeader
 from lessor.core.wire.entries import Members, Voter
-from lessor.core.wire.messages import Accepted, Fetch, FetchSnapshot, HeartbeatAnswer, Promise
+from lessor.core.wire.messages import Accepted, Fetch, FetchSnapshot, HeartbeatResponse, Promise
 
 ENDPOINTS = {1: "tcp://a:1", 2: "tcp://b:1", 3: "tcp://c:1"}
 RECORDED = Members(0, tuple(Voter(node, "", 11 * node) for node in ENDPOINTS))
@@ -18,7 +18,7 @@ OURS = 5
 
 
 def node1(members=None, *, roster=None, joined=False, cluster=OURS, endpoints=ENDPOINTS):
-    admission = Admission(NodeFacts(1, "test", "0", endpoints, incarnation=11, joined=joined), roster)
+    admission = Admission(NodeSettings(1, "test", "0", endpoints, incarnation=11, joined=joined), roster)
     admission.cluster = cluster
     admission.change_members(resolve_membership(members or Members(), tuple(endpoints), 1, 11, joined=joined))
     return admission
@@ -30,41 +30,41 @@ def test_only_the_recorded_data_directory_counts_as_a_member_regardless_of_first
         range(5), (0, 11, 22, 23), (0, OURS, 6), *[(False, True)] * 2
     ):
         verdict = admission.judge(Origin(node, incarnation, cluster, joined, alike))
-        assert (verdict is Verdict.MEMBER) == ((node, incarnation) == (2, 22) and cluster != 6)
-        assert verdict in (Verdict.MEMBER, Verdict.STRANGER, Verdict.FOREIGN)
+        assert (verdict is SenderKind.MEMBER) == ((node, incarnation) == (2, 22) and cluster != 6)
+        assert verdict in (SenderKind.MEMBER, SenderKind.STRANGER, SenderKind.FOREIGN)
 
 
 def test_first_contact_counts_only_for_a_founder_that_is_not_on_record():
     roster = {}
     admission = node1(roster=roster, cluster=0)
-    assert admission.judge(Origin(2, 22, joined=True)) is Verdict.STRANGER, "it waits to be admitted"
-    assert admission.judge(Origin(2, 22, alike=False)) is Verdict.FOREIGN
-    assert admission.judge(Origin(2, 0)) is Verdict.STRANGER
-    assert admission.judge(Origin(2, 22)) is Verdict.FIRST_CONTACT
+    assert admission.judge(Origin(2, 22, joined=True)) is SenderKind.STRANGER, "it waits to be admitted"
+    assert admission.judge(Origin(2, 22, same_config=False)) is SenderKind.FOREIGN
+    assert admission.judge(Origin(2, 0)) is SenderKind.STRANGER
+    assert admission.judge(Origin(2, 22)) is SenderKind.FIRST_CONTACT
     roster[2] = 22
-    assert [admission.judge(Origin(2, item)) for item in (22, 23)] == [Verdict.MEMBER, Verdict.STRANGER]
+    assert [admission.judge(Origin(2, item)) for item in (22, 23)] == [SenderKind.MEMBER, SenderKind.STRANGER]
 
 
 def test_the_new_node_of_a_planned_change_may_copy_the_log_but_not_vote():
     admission, new = node1(RECORDED), Origin(2, 77, joined=True)
     admission.plan(Members(1, (Voter(1, "tcp://a:1", 11), Voter(2, "tcp://d:1", 77, 1))))
-    assert admission.judge(new) is Verdict.CANDIDATE
-    assert admission.judge(Origin(2, 22)) is Verdict.MEMBER
-    assert admission.judge(Origin(2, 77, cluster=6, joined=True)) is Verdict.FOREIGN
+    assert admission.judge(new) is SenderKind.CANDIDATE
+    assert admission.judge(Origin(2, 22)) is SenderKind.MEMBER
+    assert admission.judge(Origin(2, 77, cluster=6, joined=True)) is SenderKind.FOREIGN
     ballot = Ballot(1, 1)
-    votes = (Accepted(ballot, 2, 1), Promise(ballot, 2, 1, (), 0, 0), HeartbeatAnswer(ballot, 2, 0))
-    assert not any(map(Verdict.CANDIDATE.allows, votes))
-    assert all(map(Verdict.CANDIDATE.allows, (Fetch(2, 1), FetchSnapshot(2, 0, 0))))
+    votes = (Accepted(ballot, 2, 1), Promise(ballot, 2, 1, (), 0, 0), HeartbeatResponse(ballot, 2, 0))
+    assert not any(map(SenderKind.CANDIDATE.allows, votes))
+    assert all(map(SenderKind.CANDIDATE.allows, (Fetch(2, 1), FetchSnapshot(2, 0, 0))))
     admission.plan(Members())
-    assert admission.judge(new) is Verdict.STRANGER
+    assert admission.judge(new) is SenderKind.STRANGER
 
 
 def test_a_joining_node_stays_bound_to_the_first_cluster_across_a_restart():
     admission = node1(joined=True, cluster=0)
-    assert admission.judge(Origin(2, 22)) is Verdict.UNFOUNDED
-    assert admission.judge(Origin(7, 77, OURS, alike=False)) is Verdict.SOURCE
-    assert admission.judge(Origin(2, 22, 6)) is Verdict.FOREIGN
-    assert node1(joined=True, cluster=0, roster={JOINING: OURS}).judge(Origin(2, 22, 6)) is Verdict.FOREIGN
+    assert admission.judge(Origin(2, 22)) is SenderKind.UNFOUNDED
+    assert admission.judge(Origin(7, 77, OURS, same_config=False)) is SenderKind.SOURCE
+    assert admission.judge(Origin(2, 22, 6)) is SenderKind.FOREIGN
+    assert node1(joined=True, cluster=0, roster={JOINING: OURS}).judge(Origin(2, 22, 6)) is SenderKind.FOREIGN
 
 
 def test_packets_go_to_the_stored_and_the_configured_address_of_members_only():
@@ -103,14 +103,14 @@ def test_no_message_from_a_non_member_stops_an_established_cluster(members, join
 def test_a_removed_node_may_still_copy_the_change_that_removed_it():
     admission = node1(RECORDED)
     admission.change_members(resolve_membership(Members(1, RECORDED.voters[:2]), (), 1, 11, joined=False))
-    assert [admission.judge(Origin(3, item, OURS)) for item in (33, 34)] == [Verdict.CANDIDATE, Verdict.FOREIGN]
+    assert [admission.judge(Origin(3, item, OURS)) for item in (33, 34)] == [SenderKind.CANDIDATE, SenderKind.FOREIGN]
 
 
 @pytest.mark.parametrize(
     ("header", "gives_way"),
     [
         pytest.param(StateHeader(version=4, last_token=2**60), True, id="lessor init"),
-        pytest.param(StateHeader(version=4, last_session=limits.NUMBERS_SKIPPED), False, id="restored"),
+        pytest.param(StateHeader(version=4, last_session=limits.RESTORE_COUNTER_GAP), False, id="restored"),
         pytest.param(StateHeader(version=3), False, id="of an earlier release"),
     ],
 )
@@ -122,6 +122,10 @@ def test_a_newly_initialized_single_node_also_yields(header, gives_way):
 
 def test_a_founder_without_an_identity_accepts_a_known_peer_whose_membership_has_changed():
     admission = node1(roster={2: 22}, cluster=0)
-    assert admission.judge(Origin(2, 22, OURS, alike=False)) is Verdict.MEMBER
-    for other in (Origin(2, 22, alike=False), Origin(2, 23, OURS, alike=False), Origin(3, 33, OURS, alike=False)):
-        assert admission.judge(other) is Verdict.FOREIGN
+    assert admission.judge(Origin(2, 22, OURS, same_config=False)) is SenderKind.MEMBER
+    for other in (
+        Origin(2, 22, same_config=False),
+        Origin(2, 23, OURS, same_config=False),
+        Origin(3, 33, OURS, same_config=False),
+    ):
+        assert admission.judge(other) is SenderKind.FOREIGN

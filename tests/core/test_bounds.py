@@ -4,12 +4,12 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot
-from lessor.core.effects import Address, Connection, Role
+from lessor.core.effects import Address, ClientConnection, Role
 from lessor.core.errors import Malformed
-from lessor.core.gateway import FromClient, Gateway, NodeFacts
+from lessor.core.gateway import ClientMessage, Gateway, NodeSettings
 from lessor.core.paxos.acceptor import Acceptor
 from lessor.core.paxos.proposer import Proposer
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.codec import INT_MAX, decode, encode
 from lessor.core.wire.commands import FOREVER, ListClaims, Ping, Release
@@ -17,30 +17,30 @@ from lessor.core.wire.messages import Accept, Leadership, Prepare, Progress, Pro
 from lessor.core.wire.requests import Rejected, Request
 from lessor.core.wire.results import ClaimPage, ClaimStatus, Pong
 
-from ..support.leases import Leases
+from ..support.leases import StateDriver
 
 
 @pytest.mark.parametrize("number", [0, INT_MAX])
 def test_the_gateway_refuses_a_request_number_without_a_successor(number: int) -> None:
-    gateway = Gateway(NodeFacts(1, "lessor", "0", {1: "tcp://h:1"}))
+    gateway = Gateway(NodeSettings(1, "lessor", "0", {1: "tcp://h:1"}))
     gateway.step(Leadership("leader", Ballot(1, 1), 1))
-    listed = gateway.step(FromClient(Connection(b"c"), Request(1, number, 0, Release(1)))).sends
+    listed = gateway.step(ClientMessage(ClientConnection(b"c"), Request(1, number, 0, Release(1)))).sends
     assert [type(send.message) for send in listed] == [Rejected]
 
 
 def test_a_state_with_the_largest_numbers_can_be_stored() -> None:
-    leases = Leases()
+    leases = StateDriver()
     session = leases.session()
     for number in (*range(1, limits.REPLIES_PER_SESSION_MAX + 1), INT_MAX):
         leases.batch(leases.command(session, Release(INT_MAX), number=number, acked_below=0))
-    assert LeaseState.restore(leases.state.snapshot()).snapshot() == leases.state.snapshot()
+    assert StateMachine.restore(leases.state.snapshot()).snapshot() == leases.state.snapshot()
 
 
 def test_a_listing_examines_a_bounded_number_of_claims_per_page_and_terminates(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limits, "LIST_SEARCH_MAX", 4)
-    leases = Leases()
+    leases = StateDriver()
     session = leases.session()
     for number in range(20):
         leases.claim(session, f"x{number}", namespace="here" if number % 7 == 0 else "elsewhere")
@@ -57,7 +57,7 @@ def test_a_ping_counts_a_limited_number_of_queue_positions_even_if_it_repeats_cl
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limits, "WAITERS_COUNTED_MAX", 5)
-    leases = Leases()
+    leases = StateDriver()
     session = leases.session()
     claims = [leases.claim(session, "x", wait_ms=FOREVER).claim for _ in range(6)]
     listed = leases.batch(leases.command(session, Ping((claims[4], claims[4], claims[3], claims[5]))))[0]
@@ -85,7 +85,7 @@ def test_an_accept_far_ahead_of_the_applied_slots_is_dropped() -> None:
 
 
 def test_a_later_page_of_a_listing_does_not_examine_earlier_claims() -> None:
-    leases = Leases()
+    leases = StateDriver()
     last = leases.claim(leases.session(), "x").claim
     listed = leases.batch(leases.command(0, ListClaims("", last, 10)))[0]
     assert listed == ClaimPage((), 0, 0)

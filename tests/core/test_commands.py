@@ -14,8 +14,8 @@ from lessor.core.wire.codec import INT_MAX, decode, encode
 from lessor.core.wire.commands import (
     ANY_VERSION,
     FOREVER,
+    IDEMPOTENT,
     KEEP,
-    REPEATABLE,
     SESSIONLESS,
     Adopt,
     AlterNamespace,
@@ -60,7 +60,7 @@ from lessor.core.wire.commands import (
 )
 from lessor.core.wire.requests import Request
 from lessor.core.wire.resources import ALL_FREE, Mode, Resource
-from lessor.core.wire.validation import check, check_holder, in_seconds
+from lessor.core.wire.validation import check_holder, check_operation, format_seconds
 
 KEY = b"k" * limits.SESSION_KEY_BYTES
 OPEN = OpenSession(KEY, 10_000, "a client")
@@ -109,7 +109,7 @@ def range_case_id(case: Any) -> str:
 def test_a_number_within_its_limits_is_accepted(case: tuple[Any, str, int, int]) -> None:
     operation, name, low, high = case
     for value in (low, low + 1, (low + high) // 2, high - 1, high):
-        check(replace(operation, **{name: value}))
+        check_operation(replace(operation, **{name: value}))
 
 
 @pytest.mark.parametrize("case", RANGES, ids=range_case_id)
@@ -119,49 +119,49 @@ def test_a_number_out_of_range_is_refused_with_both_limits_in_the_error(case: tu
         if value == 0 and name == "ttl_ms":
             continue  # has a special meaning, tested below
         with pytest.raises(BadRequest) as refused:
-            check(replace(operation, **{name: value}))
-        named = [in_seconds(item) if name.endswith("_ms") else str(item) for item in (low, high, value)]
+            check_operation(replace(operation, **{name: value}))
+        named = [format_seconds(item) if name.endswith("_ms") else str(item) for item in (low, high, value)]
         assert "between {} and {}, got {}".format(*named) in str(refused.value)
 
 
 def test_a_lease_without_a_ttl_lives_as_long_as_its_session() -> None:
-    check(replace(CLAIM, ttl_ms=0))
+    check_operation(replace(CLAIM, ttl_ms=0))
 
 
 def test_a_claim_for_all_free_units_must_be_alone_and_must_not_wait() -> None:
     free = Resource(("s",), Mode.COUNT, ALL_FREE)
-    check(replace(CLAIM, resources=(free,)))
+    check_operation(replace(CLAIM, resources=(free,)))
     for wrong in (replace(CLAIM, resources=(free,), wait_ms=1), replace(CLAIM, resources=(Resource(("x",)), free))):
         with pytest.raises(BadRequest, match="all free units must have one resource and must not wait"):
-            check(wrong)
+            check_operation(wrong)
 
 
 def test_a_detached_lease_without_a_ttl_is_refused() -> None:
     with pytest.raises(BadRequest, match="needs a ttl"):
-        check(replace(DETACHED, ttl_ms=0))
+        check_operation(replace(DETACHED, ttl_ms=0))
 
 
 def test_a_renewal_may_omit_the_ttl() -> None:
-    check(replace(RENEW, ttl_ms=0))
+    check_operation(replace(RENEW, ttl_ms=0))
 
 
 def test_waiting_forever_has_a_sentinel_value() -> None:
-    check(replace(CLAIM, wait_ms=FOREVER))
+    check_operation(replace(CLAIM, wait_ms=FOREVER))
     with pytest.raises(BadRequest, match="wait must be between"):
-        check(replace(CLAIM, wait_ms=FOREVER - 1))
+        check_operation(replace(CLAIM, wait_ms=FOREVER - 1))
 
 
 @pytest.mark.parametrize("size", [0, limits.SESSION_KEY_BYTES - 1, limits.SESSION_KEY_BYTES + 1])
 def test_a_session_key_must_have_the_exact_size(size: int) -> None:
-    check(OPEN)
+    check_operation(OPEN)
     with pytest.raises(BadRequest, match=f"must have {limits.SESSION_KEY_BYTES} bytes, got {size}"):
-        check(replace(OPEN, key=b"k" * size))
+        check_operation(replace(OPEN, key=b"k" * size))
 
 
 def test_data_may_reach_its_limit_but_not_exceed_it() -> None:
-    check(replace(CLAIM, data=b"x" * limits.DATA_BYTES_MAX))
+    check_operation(replace(CLAIM, data=b"x" * limits.DATA_BYTES_MAX))
     with pytest.raises(BadRequest, match=f"at most {limits.DATA_BYTES_MAX} bytes, got {limits.DATA_BYTES_MAX + 1}"):
-        check(replace(CLAIM, data=b"x" * (limits.DATA_BYTES_MAX + 1)))
+        check_operation(replace(CLAIM, data=b"x" * (limits.DATA_BYTES_MAX + 1)))
 
 
 # --- names -----------------------------------------------------------------------------------------------------------
@@ -186,7 +186,7 @@ def test_a_string_may_reach_its_limit_in_utf_8(case: tuple[str, Any, int]) -> No
         "x" * (bound % 2) + "é" * (bound // 2),
         "😀" * (bound // 4),
     ):
-        check(operation(text))
+        check_operation(operation(text))
 
 
 @EACH_TEXT
@@ -196,14 +196,14 @@ def test_a_string_above_its_limit_is_refused_with_the_limit_in_the_error(case: t
         with pytest.raises(
             BadRequest, match=f"{field} must have at most {bound} bytes in UTF-8, got {len(text.encode())}"
         ):
-            check(operation(text))
+            check_operation(operation(text))
 
 
 @EACH_TEXT
 def test_a_string_must_not_be_empty(case: tuple[str, Any, int]) -> None:
     field, operation, _ = case
     with pytest.raises(BadRequest, match=f"{field} must not be empty"):
-        check(operation(""))
+        check_operation(operation(""))
 
 
 @EACH_TEXT
@@ -211,19 +211,19 @@ def test_a_string_must_not_be_empty(case: tuple[str, Any, int]) -> None:
 def test_a_string_must_be_printable(case: tuple[str, Any, int], text: str) -> None:
     field, operation, _ = case
     with pytest.raises(BadRequest, match=f"{field} must be printable"):
-        check(operation(text))
+        check_operation(operation(text))
 
 
 @EACH_TEXT
 def test_a_string_must_be_valid_unicode(case: tuple[str, Any, int]) -> None:
     field, operation, _ = case
     with pytest.raises(BadRequest, match=f"{field} must be valid Unicode"):
-        check(operation("half a pair \ud83d"))
+        check_operation(operation("half a pair \ud83d"))
 
 
 @pytest.mark.parametrize("text", ["with space", "a/b.c$d#e", "größe", "名前", "🔒", "-", ".."])
 def test_a_name_may_have_any_printable_characters(text: str) -> None:  # Juju refused . $ # and spaces
-    check(named(text))
+    check_operation(named(text))
     check_holder(text)
 
 
@@ -236,7 +236,7 @@ def test_a_holder_name_on_its_own_is_validated_the_same_way() -> None:
 
 def test_an_error_never_echoes_a_long_string() -> None:
     with pytest.raises(BadRequest) as refused:
-        check(named("\n" * limits.NAME_BYTES_MAX))
+        check_operation(named("\n" * limits.NAME_BYTES_MAX))
     assert len(str(refused.value)) < 200
 
 
@@ -250,7 +250,7 @@ def operations_at(path: tuple[str, ...]) -> list[Any]:
 @pytest.mark.parametrize("path", [(), ("a", "b"), ("a",) * limits.PATH_SEGMENTS_MAX, ("x" * 1024,) * 4])
 def test_a_path_may_reach_its_limits(path: tuple[str, ...]) -> None:
     for operation in operations_at(path):
-        check(operation)
+        check_operation(operation)
 
 
 @pytest.mark.parametrize(
@@ -267,7 +267,7 @@ def test_a_path_may_reach_its_limits(path: tuple[str, ...]) -> None:
 def test_a_path_above_its_limits_is_refused_with_the_limit_in_the_error(path: tuple[str, ...], field: str) -> None:
     for operation in operations_at(path):
         with pytest.raises(BadRequest, match=field):
-            check(operation)
+            check_operation(operation)
 
 
 def claim_for(*resources: Resource) -> Claim:
@@ -276,9 +276,9 @@ def claim_for(*resources: Resource) -> Claim:
 
 @pytest.mark.parametrize("count", [0, limits.RESOURCES_PER_CLAIM_MAX + 1])
 def test_a_claim_needs_at_least_one_resource_and_not_too_many(count: int) -> None:
-    check(claim_for(*(Resource((str(number),)) for number in range(limits.RESOURCES_PER_CLAIM_MAX))))
+    check_operation(claim_for(*(Resource((str(number),)) for number in range(limits.RESOURCES_PER_CLAIM_MAX))))
     with pytest.raises(BadRequest, match=f"1 to {limits.RESOURCES_PER_CLAIM_MAX} resources, got {count}"):
-        check(claim_for(*(Resource((str(number),)) for number in range(count))))
+        check_operation(claim_for(*(Resource((str(number),)) for number in range(count))))
 
 
 MOST = limits.SEMAPHORE_LIMIT_MAX
@@ -303,14 +303,14 @@ A = ("a",)
 )
 def test_an_impossible_claim_is_refused(resources: list[Resource], field: str) -> None:
     with pytest.raises(BadRequest, match=field):
-        check(claim_for(*resources))
+        check_operation(claim_for(*resources))
 
 
 def test_a_claim_may_name_a_resource_that_another_one_covers() -> None:  # Locktopus: duplicates bring no deadlock
-    check(claim_for(Resource(A), Resource(A)))
-    check(claim_for(Resource(A, Mode.COUNT, 1, 3), Resource(())))
-    check(claim_for(Resource(A, Mode.COUNT, 1, 3), Resource(("b",), Mode.COUNT, 1, 3)))
-    check(claim_for(Resource(A, Mode.COUNT, MOST, MOST), Resource(("b",), Mode.READ)))
+    check_operation(claim_for(Resource(A), Resource(A)))
+    check_operation(claim_for(Resource(A, Mode.COUNT, 1, 3), Resource(())))
+    check_operation(claim_for(Resource(A, Mode.COUNT, 1, 3), Resource(("b",), Mode.COUNT, 1, 3)))
+    check_operation(claim_for(Resource(A, Mode.COUNT, MOST, MOST), Resource(("b",), Mode.READ)))
 
 
 # --- namespaces, transactions, listings ------------------------------------------------------------------------------
@@ -328,17 +328,19 @@ CONFIGS = [
 @pytest.mark.parametrize(("name", "low", "high", "field"), CONFIGS)
 def test_each_setting_of_a_namespace_has_limits(name: str, low: int, high: int, field: str) -> None:
     for value in (0, KEEP, low, high):
-        check(CreateNamespace("n", NamespaceConfig(**{name: value})))
+        check_operation(CreateNamespace("n", NamespaceConfig(**{name: value})))
     for value in (-1, high + 1):
-        named = [in_seconds(operation) if name.endswith("_ms") else str(operation) for operation in (low, high, value)]
+        named = [
+            format_seconds(operation) if name.endswith("_ms") else str(operation) for operation in (low, high, value)
+        ]
         with pytest.raises(BadRequest, match=re.escape("{} {} and {}, got {}".format(field, *named))):
-            check(AlterNamespace("n", NamespaceConfig(**{name: value})))
+            check_operation(AlterNamespace("n", NamespaceConfig(**{name: value})))
 
 
 def test_a_default_ttl_is_no_longer_than_the_maximum() -> None:
-    check(CreateNamespace("n", NamespaceConfig(default_ttl_ms=500, ttl_max_ms=500)))
+    check_operation(CreateNamespace("n", NamespaceConfig(default_ttl_ms=500, ttl_max_ms=500)))
     with pytest.raises(BadRequest, match="the default ttl is longer than the maximum ttl"):
-        check(CreateNamespace("n", NamespaceConfig(default_ttl_ms=501, ttl_max_ms=500)))
+        check_operation(CreateNamespace("n", NamespaceConfig(default_ttl_ms=501, ttl_max_ms=500)))
 
 
 @pytest.mark.parametrize(
@@ -360,11 +362,13 @@ def test_a_default_ttl_is_no_longer_than_the_maximum() -> None:
 )
 def test_an_invalid_transaction_is_refused(checks: Any, steps: Any, field: str) -> None:
     with pytest.raises(BadRequest, match=field):
-        check(Transact(checks, steps))
+        check_operation(Transact(checks, steps))
 
 
 def test_steps_that_change_different_things_can_be_combined() -> None:
-    check(Transact((), (PUT, Release(1), Renew(2, 0), Pin("n", A, "e"), Unpin("n", A, "f"), Pin("n", (), "e"))))
+    check_operation(
+        Transact((), (PUT, Release(1), Renew(2, 0), Pin("n", A, "e"), Unpin("n", A, "f"), Pin("n", (), "e")))
+    )
 
 
 @pytest.mark.parametrize(
@@ -397,7 +401,7 @@ def test_steps_that_change_different_things_can_be_combined() -> None:
 )
 def test_every_other_limit_has_a_clear_error(operation: Any, field: str) -> None:
     with pytest.raises(BadRequest, match=field):
-        check(operation)
+        check_operation(operation)
 
 
 # --- all operations --------------------------------------------------------------------------------------------------
@@ -405,7 +409,7 @@ def test_every_other_limit_has_a_clear_error(operation: Any, field: str) -> None
 
 @pytest.mark.parametrize("operation", ALL_OPERATIONS, ids=lambda operation: type(operation).__name__)
 def test_a_valid_operation_is_accepted_and_can_be_encoded(operation: Operation) -> None:
-    check(operation)
+    check_operation(operation)
     assert decode(encode(operation)) == operation
     assert decode(encode(Request(1, 2, 3, operation))).operation == operation
     assert decode(encode(Command(1, 2, 3, 4, operation))).operation == operation
@@ -413,7 +417,7 @@ def test_a_valid_operation_is_accepted_and_can_be_encoded(operation: Operation) 
 
 def test_these_tests_cover_every_kind_of_operation() -> None:
     assert {type(operation) for operation in ALL_OPERATIONS} | {KeepAlive} == set(typing.get_args(Operation))
-    assert set(SESSIONLESS) <= set(REPEATABLE) <= set(typing.get_args(Operation))
+    assert set(SESSIONLESS) <= set(IDEMPOTENT) <= set(typing.get_args(Operation))
 
 
 LONG = "x" * 2000
@@ -454,7 +458,7 @@ def test_an_operation_that_cannot_be_encoded_is_refused_by_the_check(operation: 
     with pytest.raises((Malformed, UnicodeEncodeError)):
         decode(encode(operation))
     with pytest.raises(BadRequest):
-        check(operation)
+        check_operation(operation)
 
 
 def test_a_bad_request_is_definite_and_a_value_error() -> None:  # P9

@@ -10,20 +10,20 @@ from lessor.core.wire.commands import FOREVER, Adopt, Claim
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimPhase, ClaimStatus, DeadlockDetected
 
-from ..support.leases import Leases, check_consistent
+from ..support.leases import StateDriver, check_consistent
 
 
 class Tasks:
     """Sessions whose tasks (`chain`) acquire one name after another and wait indefinitely."""
 
     def __init__(self, count: int) -> None:
-        self.leases = Leases()
+        self.leases = StateDriver()
         self.sessions = [self.leases.session(timeout_ms=600_000) for _ in range(count)]
 
     def acquire(self, index: int, *resources: Any, chain: int = 1, ttl_ms: int = 0, wait_ms: int = FOREVER) -> Any:
         wanted = tuple(resource if isinstance(resource, Resource) else Resource((resource,)) for resource in resources)
         request = Claim("n", wanted, f"flow {index}", b"", ttl_ms, wait_ms, False, 0, chain)
-        response = self.leases.ask(self.sessions[index], request)
+        response = self.leases.execute(self.sessions[index], request)
         check_consistent(self.leases.state)
         return response
 
@@ -35,7 +35,7 @@ def phase(response: Any) -> ClaimPhase:
 
 def cycle_links(response: Any) -> list[tuple[str, str]]:
     assert isinstance(response, DeadlockDetected)
-    return [(link.holder, link.path[0]) for link in response.circle]
+    return [(link.holder, link.path[0]) for link in response.cycle]
 
 
 @pytest.mark.parametrize("ttl_ms", [0, 5000])
@@ -132,7 +132,7 @@ def test_after_a_deadlock_is_resolved_the_same_claim_may_wait() -> None:
     tasks.leases.cancel(tasks.sessions[0], waiting.claim)
     assert phase(tasks.acquire(1, "a")) == ClaimPhase.WAITING
     tasks.leases.release(tasks.sessions[0], held.token)
-    assert tasks.leases.told(tasks.sessions[1])[-1].phase == ClaimPhase.HELD
+    assert tasks.leases.pop_notices(tasks.sessions[1])[-1].phase == ClaimPhase.HELD
 
 
 def test_an_observer_waits_for_grants_and_not_for_waiting_claims() -> None:
@@ -147,7 +147,7 @@ def test_an_observer_waits_for_grants_and_not_for_waiting_claims() -> None:
 def test_an_adopted_lease_belongs_to_no_task() -> None:
     tasks = Tasks(3)
     held = tasks.acquire(0, "a")
-    tasks.leases.ask(tasks.sessions[2], Adopt(held.token))
+    tasks.leases.execute(tasks.sessions[2], Adopt(held.token))
     tasks.acquire(1, "b")
     assert phase(tasks.acquire(1, "a")) == ClaimPhase.WAITING
     assert phase(tasks.acquire(2, "b")) == ClaimPhase.WAITING, "which of its flows has a is not known"
@@ -159,9 +159,9 @@ def test_a_retry_gets_the_same_deadlock_response() -> None:  # P6
     tasks.acquire(1, "b")
     tasks.acquire(0, "b")
     request = Claim("n", (Resource(("a",)),), "flow 1", b"", 0, FOREVER, False, 0, 1)
-    first = tasks.leases.ask(tasks.sessions[1], request, number=500)
+    first = tasks.leases.execute(tasks.sessions[1], request, number=500)
     tasks.leases.close(tasks.sessions[0])
-    assert tasks.leases.ask(tasks.sessions[1], request, number=500) == first
+    assert tasks.leases.execute(tasks.sessions[1], request, number=500) == first
 
 
 def test_the_search_for_a_deadlock_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
@@ -203,10 +203,10 @@ def test_a_task_with_many_claims_is_searched_once_within_the_limit(
     tasks.acquire(1, "r")
     requester = 1 if "way" in waiting else 0
     claims = tasks.leases.state.claims
-    claims.all = CountingDict(claims.all)
+    claims.by_number = CountingDict(claims.by_number)
     request = Claim("n", (Resource(("p" if requester else "q",)),), "flow", b"", 0, FOREVER, False, 0, 1)
-    assert phase(tasks.leases.ask(tasks.sessions[requester], request)) == ClaimPhase.WAITING
-    assert claims.all.lookups <= 2 * 25 + 10, "each claim is looked at for itself, and as one that is in the way"
+    assert phase(tasks.leases.execute(tasks.sessions[requester], request)) == ClaimPhase.WAITING
+    assert claims.by_number.lookups <= 2 * 25 + 10, "each claim is looked at for itself, and as one that is in the way"
 
 
 def test_a_deadlock_through_a_task_with_many_blocking_claims_is_found() -> None:

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from lessor.core import limits, permissions
-from lessor.core.effects import Connection
-from lessor.core.gateway import FromClient
+from lessor.core.effects import ClientConnection
+from lessor.core.gateway import ClientMessage
 from lessor.core.wire import commands as c
 from lessor.core.wire import requests, versions
 from lessor.core.wire.access import Allow, Grant, ListKeys, Revoke, Right
@@ -61,7 +61,7 @@ def case_id(case: Any) -> str:
 
 def test_the_tables_cover_every_message_and_each_has_a_declaration() -> None:
     kinds = {*typing.get_args(c.Operation), *typing.get_args(c.Check)}
-    kinds |= {*typing.get_args(typing.get_type_hints(FromClient)["message"])}
+    kinds |= {*typing.get_args(typing.get_type_hints(ClientMessage)["message"])}
     tested = {type(part) for one, _ in OPERATIONS + MESSAGES for part in (one, *getattr(one, "checks", ()))}
     assert tested == kinds == set(permissions.DECLARATIONS)
 
@@ -75,9 +75,9 @@ def test_an_operation_needs_its_right_on_what_it_touches(operation: Any, needed:
         scopes.append(("n", ("y",)))
     for grant in GRANTS:
         service = Service()
-        service.ask(0, c.OpenSession(SESSION_KEY, 9_000, "", "n"))
-        service.ask(2, replace(claim("x"), detached=True))
-        service.ask(service.admin, Allow("bob", KEY, (grant,)))
+        service.execute(0, c.OpenSession(SESSION_KEY, 9_000, "", "n"))
+        service.execute(2, replace(claim("x"), detached=True))
+        service.execute(service.admin, Allow("bob", KEY, (grant,)))
         revision = service.state.revision
         allowed = needed is None or (grant.right >= needed and (grant.namespace, grant.path) in scopes)
         assert is_refused(service.execute_as("bob", operation, 2)) != allowed, grant
@@ -87,7 +87,9 @@ def test_an_operation_needs_its_right_on_what_it_touches(operation: Any, needed:
 @pytest.mark.parametrize(("message", "needed"), MESSAGES, ids=case_id)
 def test_a_message_to_a_node_needs_its_right(message: Any, needed: Right | None) -> None:
     for grant in GRANTS:
-        assert (permissions.missing((grant,), message) is None) == (needed is None or grant.right >= needed), grant
+        assert (permissions.find_unmet_requirement((grant,), message) is None) == (
+            needed is None or grant.right >= needed
+        ), grant
 
 
 def test_a_command_without_a_declaration_is_refused_whatever_the_rights(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -102,9 +104,9 @@ def test_no_command_reaches_a_lease_outside_the_scope_indirectly() -> None:
     service = Service()
     service.allow("bob", MANAGE, "default")
     service.allow("bob", MANAGE, "n", "s")
-    service.ask(service.admin, c.CreateSemaphore("n", ("s",), 2, b""))
+    service.execute(service.admin, c.CreateSemaphore("n", ("s",), 2, b""))
     both = replace(claim("a"), resources=(Resource(("a",)), Resource(("s",), Mode.COUNT, 1)))
-    token = service.ask(service.admin, both).token
+    token = service.execute(service.admin, both).token
     assert is_refused(service.execute_as("bob", c.EndSession(service.admin)))
     assert is_refused(service.execute_as("bob", c.DeleteSemaphore("n", ("s",), force=True)))
     assert is_refused(service.execute_as("ann", c.PutRegister("n", ("a", "b"), token, 0, b"x")))
@@ -112,34 +114,34 @@ def test_no_command_reaches_a_lease_outside_the_scope_indirectly() -> None:
 
 def test_under_version_3_a_log_is_applied_as_before_and_the_gateway_refuses() -> None:
     service = Service()
-    service.state.header.version = versions.KEYS_HAVE_RIGHTS
-    service.ask(service.admin, replace(claim("x"), detached=True))
+    service.state.header.version = versions.ACCESS_CONTROL
+    service.execute(service.admin, replace(claim("x"), detached=True))
     assert isinstance(service.execute_as("eve", c.Amend(1, to_read=True)), ClaimStatus)
-    harness = make_gateway(versions.KEYS_HAVE_RIGHTS)
+    harness = make_gateway(versions.ACCESS_CONTROL)
     harness.step(Leadership("leader", OWN_BALLOT, 2))
-    eve = Connection(b"1", "eve", limited=True)
+    eve = ClientConnection(b"1", "eve", limited=True)
     for operation in (c.Amend(1), c.PurgeRegisters(*AT, below=True), Allow("ann", b"", (), bytes_max=9)):
         assert harness.send_requests(request(1, operation=operation), connection=eve) == [(eve, requests.Busy(1))]
     assert harness.send_requests(request(2, operation=c.Amend(1))) == []
 
 
-@pytest.mark.parametrize("version", [versions.KEYS_HAVE_RIGHTS, versions.LATEST])
+@pytest.mark.parametrize("version", [versions.ACCESS_CONTROL, versions.LATEST])
 def test_responses_reveal_nothing_hidden(version: int) -> None:
     service = Service()
     service.state.header.version = version
-    service.ask(service.admin, c.CreateNamespace("n", c.NamespaceConfig(lock_delay_ms=5_000)))
+    service.execute(service.admin, c.CreateNamespace("n", c.NamespaceConfig(lock_delay_ms=5_000)))
     own = service.execute_as("ann", c.OpenSession(SESSION_KEY, 9_000, "", "n")).session
-    hidden = service.ask(service.admin, claim("secret"))
+    hidden = service.execute(service.admin, claim("secret"))
     assert service.execute_as("ann", replace(claim("a", "b", "c"), chain=1), own).token
     assert service.execute_as("ann", claim("a", "b", "c"), own).holder == "h", "what it may see is still named"
-    above = service.ask(service.admin, replace(claim("a"), holder="secret", wait_ms=c.FOREVER, chain=1))
+    above = service.execute(service.admin, replace(claim("a"), holder="secret", wait_ms=c.FOREVER, chain=1))
     waiter = service.execute_as("ann", claim("a", "b", "d"), own)
     cycle = service.execute_as("ann", replace(claim("a", "b", "d"), wait_ms=c.FOREVER, chain=1), own)
     service.execute_as("ann", c.Release(2), own)
     holder = service.execute_as("ann", claim("a", "b"), own)
     number = service.last_number
     refusal = service.execute_as("ann", c.Release(hidden.token), own)
-    service.ask(service.admin, c.Break(3, "secret"))
+    service.execute(service.admin, c.Break(3, "secret"))
     closed, retry = (
         service.execute_as("ann", claim("a", "b"), own),
         service.execute_as("ann", claim("a", "b"), own, number),

@@ -8,13 +8,13 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.ballot import Ballot
-from lessor.core.diagnostics.conditions import Kind, prevents_readiness, why_unavailable
+from lessor.core.diagnostics.conditions import ConditionKind, find_outage, prevents_readiness
 from lessor.core.diagnostics.diagnosis import Observations, Vitals, diagnose_cluster, diagnose_node
 from lessor.core.effects import Role
 from lessor.core.wire import versions
 from lessor.core.wire.codec import decode, encode, to_list
-from lessor.core.wire.compat import as_first_release
-from lessor.core.wire.requests import Counter, Member, StatusAnswer
+from lessor.core.wire.compat import downgrade_to_v1
+from lessor.core.wire.requests import Counter, MemberStatus, StatusResponse
 
 from ..support.project import ROOT
 
@@ -23,13 +23,13 @@ HUNG = Vitals(unresponsive=((Role.ACCEPTOR, 7),))
 EMPTY: dict[str, Any] = {"joined_as": 99, "incarnation": 99, "applied_upto": 0, "identity": 0, "epoch": 0, "leader": 0}
 
 
-def status(node: int = 1, *, size: int = 3, unheard: tuple[int, ...] = (), **changes: Any) -> StatusAnswer:
+def status(node: int = 1, *, size: int = 3, unheard: tuple[int, ...] = (), **changes: Any) -> StatusResponse:
     """Return the status of a healthy member, with overrides for fields, observations and counters."""
-    members = tuple(Member(n, f"tcp://h{n}:1", n not in unheard, (), 10 + n, 10 + n) for n in range(1, size + 1))
-    fields = {name: changes.pop(name) for name in list(changes) if hasattr(StatusAnswer, name)}
+    members = tuple(MemberStatus(n, f"tcp://h{n}:1", n not in unheard, (), 10 + n, 10 + n) for n in range(1, size + 1))
+    fields = {name: changes.pop(name) for name in list(changes) if hasattr(StatusResponse, name)}
     observed = Observations(**{name: changes.pop(name) for name in list(changes) if hasattr(Observations, name)})
     counters = tuple(Counter(*item) for item in ({"uptime_us": 60_000_000} | changes).items())
-    healthy = StatusAnswer(
+    healthy = StatusResponse(
         1, node, "lessor", "0", "follower", Ballot(3, 1), 1, "", 70, 70, 1_000, 0, 0, 0, 0, counters,
         identity=77, members=members, joined_as=10 + node, incarnation=10 + node, epoch=1,
     )  # fmt: skip
@@ -37,7 +37,7 @@ def status(node: int = 1, *, size: int = 3, unheard: tuple[int, ...] = (), **cha
     return replace(changed, conditions=diagnose_node(changed, observed))
 
 
-def cluster_conditions(*statuses: StatusAnswer | None) -> list[tuple[str, int]]:
+def cluster_conditions(*statuses: StatusResponse | None) -> list[tuple[str, int]]:
     responses = {f"tcp://h{number}:1": each for number, each in enumerate(statuses, 1)}
     return [(condition.name, condition.node) for condition in diagnose_cluster(responses)]
 
@@ -134,8 +134,8 @@ def test_conditions_that_only_show_across_several_nodes() -> None:
 
 def test_a_waiting_node_explains_an_outage_only_if_no_member_answers() -> None:
     waits = status(2, **EMPTY, contacted=True)
-    assert why_unavailable(diagnose_cluster({"a": waits}), leader=0) == waits.conditions[0]
-    assert why_unavailable(diagnose_cluster({"a": waits, "b": status(unheard=(2,))}), leader=1) is None
+    assert find_outage(diagnose_cluster({"a": waits}), leader=0) == waits.conditions[0]
+    assert find_outage(diagnose_cluster({"a": waits, "b": status(unheard=(2,))}), leader=1) is None
 
 
 def test_older_clients_get_no_conditions() -> None:
@@ -143,7 +143,7 @@ def test_older_clients_get_no_conditions() -> None:
     bare = replace(full, conditions=())
     assert full.for_version(versions.LATEST) == full
     assert to_list(full.for_version(versions.INCARNATIONS - 1)) == to_list(bare.for_version(versions.INCARNATIONS - 1))
-    assert len(to_list(as_first_release(full))) == 22
+    assert len(to_list(downgrade_to_v1(full))) == 22
 
 
 def test_a_node_of_an_older_release_is_diagnosed_from_its_counters() -> None:
@@ -155,4 +155,4 @@ def test_every_condition_is_documented_with_its_level_and_readiness() -> None:
     text = (ROOT / "docs/conditions.md").read_text(encoding="utf-8")
     rows = re.findall(r"^\| `(\w+)` \| (fault|warning) \| (\w*) ?\|", text, re.MULTILINE)
     documented = {name: (level, ready == "no") for name, level, ready in rows}
-    assert documented == {kind: (kind.level, prevents_readiness(kind.of(1, "", ""))) for kind in Kind}
+    assert documented == {kind: (kind.level, prevents_readiness(kind.create(1, "", ""))) for kind in ConditionKind}

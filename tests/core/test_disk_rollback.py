@@ -14,25 +14,25 @@ from lessor.core.paxos.learner import Learner
 from lessor.core.paxos.proposer import Proposer, Stage
 from lessor.core.paxos.rollback import (
     RANDOM_RANGE,
-    UNKNOWN_MARK,
+    UNKNOWN_POSITION,
     ComparingAcceptor,
     JournalRolledBack,
     PeerJournals,
-    next_life,
+    next_boot,
 )
 from lessor.core.wire import versions
 from lessor.core.wire.entries import Voter
 from lessor.core.wire.messages import (
     Accept,
-    Compare,
-    Comparison,
-    JournalMark,
+    ExpiryDue,
+    InboundPositionQuery,
+    JournalPosition,
     Membership,
-    Nudge,
     PeerLost,
+    PositionQuery,
+    PositionReport,
     Prepare,
     Progress,
-    Remembered,
     Tick,
     Vote,
 )
@@ -61,7 +61,7 @@ class Cluster:
         self.rng = random.Random(seed)
         self.now_ms = 0
         self.nodes = {number: Node() for number in range(1, size + 1)}
-        self.in_flight: list[tuple[int, JournalMark, Address, Any]] = []
+        self.in_flight: list[tuple[int, JournalPosition, Address, Any]] = []
         self.partitioned: set[int] = set()  # disconnected from all others
         self.stalled: set[int] = set()  # stalled processes
         self.chosen: dict[int, bytes] = {}
@@ -75,7 +75,7 @@ class Cluster:
         disk.life = 0
         node.peer_journals = PeerJournals()
         for peer, journal_position in disk.heard:
-            node.peer_journals.hear(peer, journal_position)
+            node.peer_journals.observe(peer, journal_position)
         acceptor = ComparingAcceptor(
             number,
             members,
@@ -84,8 +84,8 @@ class Cluster:
             disk.truncated_upto,
             disk.watermark,
             state.applied_upto,
-            life=next_life(disk.lives, self.rng.random()),
-            lives=disk.lives,
+            boot=next_boot(disk.lives, self.rng.random()),
+            boots=disk.lives,
             position=disk.position,
             peers=node.peer_journals,
             version=state.header.version,
@@ -121,7 +121,7 @@ class Cluster:
             to = send.to
             if isinstance(to, Address) and to.role in self.nodes[number].cores:
                 votes = disk.life and not self.core(number, Role.ACCEPTOR).comparing
-                journal_position = JournalMark(disk.life, disk.position) if votes else UNKNOWN_MARK
+                journal_position = JournalPosition(disk.life, disk.position) if votes else UNKNOWN_POSITION
                 self.in_flight.append((number, journal_position, to, send.message))
 
     def run(self, for_ms: int, until: Callable[[], bool] = lambda: False) -> int:
@@ -134,9 +134,9 @@ class Cluster:
                 node = self.nodes[to.node]
                 if not node.up or (sender != to.node and {sender, to.node} & self.partitioned):
                     continue
-                current = sender == to.node or node.peer_journals.hear((sender, 0), journal_position)
-                if isinstance(message, Compare):
-                    node.inboxes[to.role].append(Comparison(sender, 0, message.life))
+                current = sender == to.node or node.peer_journals.observe((sender, 0), journal_position)
+                if isinstance(message, PositionQuery):
+                    node.inboxes[to.role].append(InboundPositionQuery(sender, 0, message.boot))
                 elif current:
                     node.inboxes[to.role].append(message)
             for number, node in self.nodes.items():
@@ -153,7 +153,7 @@ class Cluster:
             cut = self.partitioned if number not in self.partitioned else self.nodes.keys()
             node.cores[role].connected = [other for other, peer in self.nodes.items() if peer.up and other not in cut]
         if role is Role.PROPOSER and self.now_ms % 50 == 0:
-            batch.append(Nudge())
+            batch.append(ExpiryDue())
         writes, sends = [], []
         try:
             for message in (*batch, Tick(self.now_ms, self.rng.random())):
@@ -247,7 +247,7 @@ def test_the_node_can_restart_with_its_newest_disk(cluster: Cluster) -> None:
 def test_without_the_comparison_two_values_are_chosen(monkeypatch: pytest.MonkeyPatch) -> None:
     """Demonstrate the failure that the tests above guard against."""
     monkeypatch.setattr(ComparingAcceptor, "_on_remembered", lambda *_: None)
-    monkeypatch.setattr(limits, "COMPARE_MS", 0)
+    monkeypatch.setattr(limits, "POSITION_QUERY_TIMEOUT_MS", 0)
     monkeypatch.setattr(ComparingAcceptor, "comparing", property(lambda _: False, lambda *_: None), raising=False)
     conflicts = 0
     for seed in range(2):
@@ -279,7 +279,7 @@ def test_a_node_waits_for_a_briefly_stalled_peer(cluster: Cluster) -> None:  # P
     cluster.partitioned = set()
     cluster.stalled = {leader}
     cluster.start(other)
-    cluster.run(limits.COMPARE_CONNECTED_MS - 100)
+    cluster.run(limits.POSITION_QUERY_CONNECTED_TIMEOUT_MS - 100)
     assert cluster.core(other, Role.ACCEPTOR).comparing
     cluster.stalled = set()
     cluster.run(100)
@@ -339,7 +339,7 @@ def test_a_peer_that_answers_late_still_stops_the_node(cluster: Cluster) -> None
     cluster.run(300)
     assert cluster.nodes[other].up
     cluster.start(leader)
-    cluster.run(limits.COMPARE_AGAIN_MS + 100)
+    cluster.run(limits.POSITION_QUERY_RETRY_MS + 100)
     assert cluster.nodes[other].stopped
 
 
@@ -369,41 +369,43 @@ def test_comparing_does_not_delay_nodes_that_start_together(
 # --- one acceptor ----------------------------------------------------------------------------------------------------
 
 
-def acceptor(*boots: JournalMark, version: int = versions.LATEST, members: tuple[int, ...] = (1, 2, 3)) -> Any:
+def acceptor(*boots: JournalPosition, version: int = versions.LATEST, members: tuple[int, ...] = (1, 2, 3)) -> Any:
     """Return the acceptor of node 1 after the given earlier boots."""
-    boot = next_life(boots, 0.5)
-    return ComparingAcceptor(1, members, life=boot, lives=boots, position=9, peers=PeerJournals(), version=version)
+    boot = next_boot(boots, 0.5)
+    return ComparingAcceptor(1, members, boot=boot, boots=boots, position=9, peers=PeerJournals(), version=version)
 
 
 def queried_nodes(effects: Effects) -> list[int]:
     """Return the nodes that are sent a position query."""
     return [
-        send.to.node for send in effects.sends if isinstance(send.message, Compare) and isinstance(send.to, Address)
+        send.to.node
+        for send in effects.sends
+        if isinstance(send.message, PositionQuery) and isinstance(send.to, Address)
     ]
 
 
 def test_requests_deferred_during_the_comparison_are_answered_afterwards() -> None:
-    one = acceptor(JournalMark(RANDOM_RANGE, 0))
+    one = acceptor(JournalPosition(RANDOM_RANGE, 0))
     assert one.recover().writes
     assert queried_nodes(one.step(Tick(0))) == [2, 3]
     assert not one.step(Prepare(Ballot(5, 2), 1)).sends
     assert not one.step(Accept(Ballot(5, 2), 1, b"x", 0)).writes
-    assert not one.step(Remembered(2, one.life, (JournalMark(RANDOM_RANGE, 9),))).sends
-    effects = one.step(Remembered(3, one.life, ()))
+    assert not one.step(PositionReport(2, one.life, (JournalPosition(RANDOM_RANGE, 9),))).sends
+    effects = one.step(PositionReport(3, one.life, ()))
     assert effects.writes
     assert {type(send.message).__name__ for send in effects.sends} >= {"Promise", "Accepted"}
     assert one.wake_at_ms is None
 
 
 def test_a_response_for_an_earlier_boot_is_ignored() -> None:  # a forged or late message must not stop a node
-    one = acceptor(JournalMark(RANDOM_RANGE, 0))
+    one = acceptor(JournalPosition(RANDOM_RANGE, 0))
     one.recover()
     one.step(Tick(0))
-    one.step(Remembered(2, one.life + 1, (JournalMark(99 * RANDOM_RANGE, 9),)))
-    one.step(Remembered(7, one.life, (JournalMark(99 * RANDOM_RANGE, 9),)))
+    one.step(PositionReport(2, one.life + 1, (JournalPosition(99 * RANDOM_RANGE, 9),)))
+    one.step(PositionReport(7, one.life, (JournalPosition(99 * RANDOM_RANGE, 9),)))
     assert one.comparing
     with pytest.raises(JournalRolledBack, match="node 2 remembers more"):
-        one.step(Remembered(2, one.life, (JournalMark(99 * RANDOM_RANGE, 9),)))
+        one.step(PositionReport(2, one.life, (JournalPosition(99 * RANDOM_RANGE, 9),)))
 
 
 def membership(epoch: int, *voters: tuple[int, int], votes: bool = True) -> Membership:
@@ -414,7 +416,7 @@ def membership(epoch: int, *voters: tuple[int, int], votes: bool = True) -> Memb
 
 def test_a_starting_node_queries_the_current_members() -> None:  # P1
     """Its `--cluster` option may be long out of date."""
-    one = acceptor(JournalMark(RANDOM_RANGE, 0))
+    one = acceptor(JournalPosition(RANDOM_RANGE, 0))
     one.promised = first_ballot(3)  # its journal knows the last change
     one.step(membership(3, (1, 0), (4, 1), (5, 3)))
     one.recover()
@@ -433,45 +435,45 @@ def test_a_newly_admitted_node_queries_all_members_before_it_votes() -> None:  #
     assert one.step(membership(2, (1, 2), (2, 0), (3, 0))).writes
     assert queried_nodes(one.step(Tick(5))) == [2, 3]
     assert not one.step(Accept(Ballot(2 * EPOCH_STEP + 1, 2), 1, b"x", 0)).writes
-    one.step(Remembered(2, one.life, ()))
+    one.step(PositionReport(2, one.life, ()))
     assert not one.is_remembered
     with pytest.raises(JournalRolledBack, match="node 3 remembers more"):
-        one.step(Remembered(3, one.life, (JournalMark(2 * RANDOM_RANGE, 9),)))
-    assert one.step(Remembered(3, one.life, ())).writes
+        one.step(PositionReport(3, one.life, (JournalPosition(2 * RANDOM_RANGE, 9),)))
+    assert one.step(PositionReport(3, one.life, ())).writes
     assert one.is_remembered
 
 
 def test_a_node_queries_new_members_before_it_votes_with_them() -> None:  # P1
     """They may have joined before its disk was restored."""
-    one = acceptor(JournalMark(RANDOM_RANGE, 0))
+    one = acceptor(JournalPosition(RANDOM_RANGE, 0))
     one.recover()
     one.step(Tick(0))
-    one.step(Remembered(2, one.life, ()))
-    one.step(Remembered(3, one.life, ()))
+    one.step(PositionReport(2, one.life, ()))
+    one.step(PositionReport(3, one.life, ()))
     assert one.is_remembered
     one.step(membership(1, (1, 0), (2, 0), (3, 1)))
     assert queried_nodes(one.step(Tick(5_000))) == [3]
     assert not one.step(Prepare(Ballot(EPOCH_STEP + 1, 2), 1)).sends
-    assert one.step(Remembered(3, one.life, ())).sends
+    assert one.step(PositionReport(3, one.life, ())).sends
 
 
 def test_an_unreachable_new_member_delays_the_others_only_briefly() -> None:
-    one = acceptor(JournalMark(RANDOM_RANGE, 0))
+    one = acceptor(JournalPosition(RANDOM_RANGE, 0))
     one.recover()
     one.step(Tick(0))
-    one.step(Remembered(2, one.life, ()))
+    one.step(PositionReport(2, one.life, ()))
     one.step(Tick(1))  # a majority has answered
-    one.step(Remembered(3, one.life, ()))
+    one.step(PositionReport(3, one.life, ()))
     one.step(membership(1, (1, 0), (2, 0), (3, 0), (4, 1)))
     one.step(Tick(5_000))
-    one.step(Tick(4_999 + limits.COMPARE_MS))
+    one.step(Tick(4_999 + limits.POSITION_QUERY_TIMEOUT_MS))
     assert one.comparing
-    one.step(Tick(5_000 + limits.COMPARE_MS))
+    one.step(Tick(5_000 + limits.POSITION_QUERY_TIMEOUT_MS))
     assert not one.comparing
 
 
 def test_a_single_node_votes_without_comparing() -> None:
-    one = acceptor(JournalMark(RANDOM_RANGE, 0), members=(1,))
+    one = acceptor(JournalPosition(RANDOM_RANGE, 0), members=(1,))
     one.recover()
     assert one.step(Prepare(Ballot(5, 1), 1)).sends
     assert not queried_nodes(one.step(Tick(0)))
@@ -490,8 +492,8 @@ def test_with_nodes_of_older_releases_a_node_votes_without_comparing() -> None:
 
 
 def test_the_number_of_deferred_messages_is_bounded() -> None:  # P10
-    one = acceptor(JournalMark(RANDOM_RANGE, 0))
+    one = acceptor(JournalPosition(RANDOM_RANGE, 0))
     one.recover()
     for slot in range(1, 1_000):
         one.step(Accept(Ballot(5, 2), slot, b"x", 0))
-    assert len(one._deferred) == limits.HELD_BACK_MAX
+    assert len(one._deferred) == limits.DEFERRED_MESSAGES_MAX

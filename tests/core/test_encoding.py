@@ -28,7 +28,7 @@ from lessor.core.wire.codec import (
 from lessor.core.wire.commands import Claim, Command
 from lessor.core.wire.entries import Batch, NoOp
 from lessor.core.wire.messages import Accept, Prepare
-from lessor.core.wire.requests import Answer, Busy
+from lessor.core.wire.requests import Busy, Response
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import Cancelled, ClaimPhase, ClaimStatus
 
@@ -64,16 +64,16 @@ PINNED = """
 5 Accepted ballot node slot
 6 Nack ballot node promised
 7 PreVote ballot node
-8 PreVoteAnswer ballot node granted highest
+8 PreVoteResponse ballot node granted highest
 9 Heartbeat ballot chosen_upto steps_down successor
-10 HeartbeatAnswer ballot node applied_upto
+10 HeartbeatResponse ballot node applied_upto
 11 Fetch node from_slot
 12 Fetched node votes truncated_upto
 13 FetchSnapshot node slot offset
 14 SnapshotChunk node slot offset total data
 15 LostJournal node incarnation
-16 KnownVersion node version
-17 JournalMark boot commits
+16 SupportedVersion node version
+17 JournalPosition boot commits
 18 PositionQuery node boot
 19 PositionReport node boot positions
 20 Greeting cluster_name to_node to_incarnation age_ms incarnation settings obstacle
@@ -107,7 +107,8 @@ PINNED = """
 59 Pin namespace path entity
 60 SessionOpened session expires_at_ms attach claims upto
 61 SessionClosed released
-62 ClaimStatus claim phase token expires_at_ms waiters_ahead ttl_ms hold_until_ms reason cause taken_over_by pinned units
+62 ClaimStatus claim phase token expires_at_ms waiters_ahead ttl_ms hold_until_ms reason cause taken_over_by pinned \
+units
 63 Pong expires_at_ms claims
 64 Denied holder token expires_at_ms reason namespace paths tombstones
 65 Cancelled previous_phase
@@ -128,7 +129,7 @@ cause who address
 115 Notice session clock_ms status cluster
 116 StatusRequest number
 117 Counter name value
-118 StatusAnswer number node cluster version role ballot leader leader_endpoint chosen_upto applied_upto clock_ms \
+118 StatusResponse number node cluster version role ballot leader leader_endpoint chosen_upto applied_upto clock_ms \
 sessions held waiting revision counters namespaces semaphores pins registers lapsed state_version identity members \
 joined_as epoch refusal incarnation last_token progress conditions
 119 SessionStolen session attach
@@ -147,12 +148,12 @@ hold_until_ms chain watermark owner
 129 Announce version
 131 Tombstone claim holder token since_ms ended_at_ms closed_until_ms reason cause
 132 PathInfo limit ephemeral units data version pins tombstones
-133 KeptAlive expires_at_ms
+133 KeepAliveResult expires_at_ms
 134 Done changed
 135 ChainLink holder namespace path token
 136 DeadlockDetected cycle omitted
 137 Register version token data
-138 VersionDiffers version
+138 VersionMismatch version
 139 Valid claim
 140 NamespaceInfo number name created config claims sessions
 141 SessionInfo number namespace description timeout_ms expires_at_ms attach held waiting
@@ -207,9 +208,10 @@ hold_until_ms chain watermark owner
 """Codes used on disk and on the wire. Lines may be added, but a released code never changes its meaning."""
 
 RELEASED = {
-    "StateHeader": 9, "Batch": 3, "Event": 13, "Command": 7, "Request": 5, "Response": 3, "Notice": 3, "StatusAnswer": 21,
+    "StateHeader": 9, "Batch": 3, "Event": 13, "Command": 7, "Request": 5, "Response": 3, "Notice": 3,
+    "StatusResponse": 21,
     "ClaimStatus": 8, "Failed": 2, "Denied": 4, "Declined": 3, "TombstoneRecord": 10, "SessionRecord": 10,
-    "ClaimRecord": 15, "Tombstone": 7, "ClaimInfo": 14, "SessionOpened": 5, "PathInfo": 7, "HeartbeatAnswer": 3,
+    "ClaimRecord": 15, "Tombstone": 7, "ClaimInfo": 14, "SessionOpened": 5, "PathInfo": 7, "HeartbeatResponse": 3,
     "Heartbeat": 2, "Redirect": 4,
 }  # fmt: skip
 """The number of fields in the first release, for types that have grown since or may grow."""
@@ -232,7 +234,7 @@ def test_the_bytes_of_known_messages_have_not_changed() -> None:
         Batch(Ballot(3, 1), 1500, (b"a", b"")): "84181e8203011905dc82416140",
         Command(7, 2, 9, 8, claim): "88183207020908"
         "8a182c6764656661756c748185182b81676e696768746c7900000064686f737441011975301b7ffffffffffffffff40000f400",
-        Answer(9, 1200, ClaimStatus(1, 2, 5, 31_200, 0)): "84186f091904b089183e0102051979e000000060",
+        Response(9, 1200, ClaimStatus(1, 2, 5, 31_200, 0)): "84186f091904b089183e0102051979e000000060",
         NoOp(): "811820",
     }
     for message, data in known.items():

@@ -7,8 +7,8 @@ import pytest
 
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Address, Effects, Role, Send
-from lessor.core.expiry_timer import RENUDGE_MS, ExpiryTimer
-from lessor.core.wire.messages import Leadership, NextDeadline, Nudge, Tick
+from lessor.core.expiry_timer import EXPIRY_RETRY_MS, ExpiryTimer
+from lessor.core.wire.messages import ExpiryDue, Leadership, NextDeadline, Tick
 
 NODE = 2
 OWN_BALLOT = Leadership("leader", Ballot(3, NODE), NODE)
@@ -16,7 +16,7 @@ CANDIDATE = Leadership("candidate", NO_BALLOT, 0)
 LEADERLESS = Leadership("follower", NO_BALLOT, 0)
 OTHERS = Leadership("follower", Ballot(4, 1), 1)
 NOT_MINE = (CANDIDATE, LEADERLESS, OTHERS)
-EXPIRY_DUE = Effects([], [Send(Address(NODE, Role.PROPOSER), Nudge())])
+EXPIRY_DUE = Effects([], [Send(Address(NODE, Role.PROPOSER), ExpiryDue())])
 SILENCE = Effects()
 START_MS = 70_000  # the node's clock, independent of the lease clock
 
@@ -48,7 +48,7 @@ def test_the_timer_requests_a_batch_at_the_deadline_and_retries_until_one_is_app
     clock_ms: int, left_ms: int
 ) -> None:
     first_ms = max(left_ms, 0)  # a deadline in the past is due immediately
-    expected = list(range(first_ms, 200, RENUDGE_MS))
+    expected = list(range(first_ms, 200, EXPIRY_RETRY_MS))
     assert fire_times(timer(OWN_BALLOT, NextDeadline(clock_ms, clock_ms + left_ms)), 200) == expected
 
 
@@ -82,7 +82,7 @@ def test_the_timer_is_active_only_on_the_leader_whatever_the_order_of_messages()
             assert core.step(message) == SILENCE, f"{messages}"
             if ticks:
                 core.step(Tick(START_MS))
-        expected = [] if not leads or left_ms is None else list(range(left_ms, 12, RENUDGE_MS))
+        expected = [] if not leads or left_ms is None else list(range(left_ms, 12, EXPIRY_RETRY_MS))
         assert fire_times(core, 12) == expected, f"{messages}, with{'' if ticks else 'out'} ticks between"
         assert (core.wake_at_ms is not None) == bool(expected), f"{messages}: sleeps until it is told"
 
@@ -125,7 +125,7 @@ def test_a_late_tick_requests_only_one_batch() -> None:
     core = timer(OWN_BALLOT, NextDeadline(100, 110), Tick(START_MS))
     assert core.step(Tick(START_MS + 60_000)) == EXPIRY_DUE
     assert core.step(Tick(START_MS + 60_000)) == SILENCE
-    assert core.wake_at_ms == START_MS + 60_000 + RENUDGE_MS
+    assert core.wake_at_ms == START_MS + 60_000 + EXPIRY_RETRY_MS
 
 
 def test_a_repeated_leadership_message_changes_nothing() -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.ballot import quorum
-from lessor.core.wire.messages import Accept, HandOver, Nudge, Progress
+from lessor.core.wire.messages import Accept, ExpiryDue, HandOver, Progress
 
 from ..support.proposers import NODE, leader
 
@@ -23,7 +23,7 @@ def recipients(sends):
 
 
 def propose(proposer, after_ms=1):
-    return recipients(proposer.run(Nudge()) + proposer.tick(after_ms))
+    return recipients(proposer.run(ExpiryDue()) + proposer.tick(after_ms))
 
 
 def choose(proposer, *voters):

@@ -7,7 +7,7 @@ import pytest
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Address, Role, Send
 from lessor.core.paxos.proposer import Stage
-from lessor.core.wire.messages import Heartbeat, HeartbeatAnswer, LivenessCheck, PeerLost, Progress, Tick, Watermark
+from lessor.core.wire.messages import Heartbeat, HeartbeatResponse, LivenessCheck, PeerLost, Progress, Tick, Watermark
 
 from ..support.proposers import (
     APPLIED,
@@ -90,7 +90,7 @@ def test_an_idle_follower_answers_at_least_three_times_a_second() -> None:
     responses = []
     for _ in range(30):
         responses.append(
-            to_proposer(LEADER_BALLOT.node, HeartbeatAnswer(LEADER_BALLOT, NODE, APPLIED)) in proposer.run(IDLE)
+            to_proposer(LEADER_BALLOT.node, HeartbeatResponse(LEADER_BALLOT, NODE, APPLIED)) in proposer.run(IDLE)
         )
         proposer.tick(100)
     assert responses[1:] == [number % 3 == 0 for number in range(1, 30)]
@@ -103,7 +103,7 @@ def test_a_follower_that_has_applied_something_answers_the_next_heartbeat() -> N
     for slot in range(APPLIED + 1, APPLIED + 5):
         proposer.run(Progress(slot, 0, LEADER_BALLOT))
         assert proposer.run(Heartbeat(LEADER_BALLOT, slot)) == [
-            to_proposer(LEADER_BALLOT.node, HeartbeatAnswer(LEADER_BALLOT, NODE, slot))
+            to_proposer(LEADER_BALLOT.node, HeartbeatResponse(LEADER_BALLOT, NODE, slot))
         ]
         assert proposer.run(Heartbeat(LEADER_BALLOT, slot)) == []
 

@@ -4,10 +4,10 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.errors import BadRequest
-from lessor.core.paxos.admission import Admission, NodeFacts
-from lessor.core.paxos.founding import Founding, first_state
+from lessor.core.paxos.admission import Admission, NodeSettings
+from lessor.core.paxos.founding import Founding, initial_state
 from lessor.core.paxos.learner import Learner
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire.entries import Voter
 from lessor.core.wire.messages import ReplaceState
 
@@ -20,23 +20,23 @@ def nodes(*, cut=(), **third):
     found = {}
     for node in ENDPOINTS:
         settings = {"cluster": "test", "endpoints": ENDPOINTS, "joined": True} | (third if node == 3 else {})
-        found[node] = Founding(Admission(NodeFacts(node, version="0", incarnation=11 * node, **settings)))
+        found[node] = Founding(Admission(NodeSettings(node, version="0", incarnation=11 * node, **settings)))
     for _ in range(2):
         for sender, founding in found.items():
             for receiver in set(found) - {sender}:
                 if (sender, receiver) not in cut:
-                    found[receiver].hear(sender, founding.greeting(receiver, 0), 0)
+                    found[receiver].receive(sender, founding.greeting(receiver, 0), 0)
     return found
 
 
 def test_the_initial_state_lists_every_data_directory_and_is_written_once():
     found = nodes()[1].found(500, 0, LONG)
     assert found.members.voters == tuple(Voter(node, at, 11 * node, 1) for node, at in ENDPOINTS.items())
-    assert LeaseState.restore(first_state(found).snapshot()).header.last_token == 500
-    learner = Learner(1, (1, 2, 3), LeaseState(), 11, joined=True)
-    assert not learner.membership.votes
+    assert StateMachine.restore(initial_state(found).snapshot()).header.last_token == 500
+    learner = Learner(1, (1, 2, 3), StateMachine(), 11, joined=True)
+    assert not learner.membership.is_voter
     assert learner.step(found).writes == [ReplaceState()]
-    assert learner.membership.votes
+    assert learner.membership.is_voter
     assert learner.step(nodes()[1].found(0, 0, LONG)).writes == []
     assert learner.state.header.last_token == 500
 
@@ -73,7 +73,7 @@ def test_only_the_lowest_node_founds_and_only_within_the_limit():
 
 
 def test_a_node_contacted_by_an_existing_cluster_does_not_found_another():
-    admission = Admission(NodeFacts(1, "test", "0", {1: "tcp://a:1"}, incarnation=11, joined=True))
+    admission = Admission(NodeSettings(1, "test", "0", {1: "tcp://a:1"}, incarnation=11, joined=True))
     admission.bind(5)
     with pytest.raises(BadRequest, match="lessor member replace 1"):
         Founding(admission).found(0, 0, LONG)

@@ -8,9 +8,9 @@ from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.errors import Malformed
 from lessor.core.state import restore
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import StateHeader
-from lessor.core.state.restore import longest_ms, new_cluster
+from lessor.core.state.restore import build_initial_state, max_lease_lifetime_ms
 from lessor.core.wire import versions
 from lessor.core.wire.codec import INT_MAX
 from lessor.core.wire.commands import (
@@ -25,14 +25,14 @@ from lessor.core.wire.commands import (
     Transact,
     Unheld,
 )
-from lessor.core.wire.entries import NO_CHANGE, Members, Voter
+from lessor.core.wire.entries import INITIAL_MEMBERS, Members, Voter
 from lessor.core.wire.events import Event
-from lessor.core.wire.reasons import in_words
+from lessor.core.wire.reasons import format_reason
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimPhase, Declined, Denied
 
-from ..support.lease_tales import Tale
-from ..support.leases import Leases
+from ..support.lease_tales import HistoryGenerator
+from ..support.leases import StateDriver
 
 WALL_MS = 1_798_000_000_000
 SEEDS = (*range(12), 46)  # in the last seed, only a lease recorded in the backup keeps a name closed
@@ -46,28 +46,28 @@ def overlap(one: Resource, other: Resource) -> bool:
 
 def check_restore(seed: int, after_ms: int) -> int:
     """Keep running after a backup, then restore it and run the new cluster. Return the new cluster's grant count."""
-    old = Tale(seed, versions.LATEST)
-    old.whole(60)
+    old = HistoryGenerator(seed, versions.LATEST)
+    old.generate(60)
     backup = old.state.snapshot()
     for _ in range(old.rng.randrange(40)):
         old.append(old.entry())
     clock_ms = old.state.clock_ms
     held = {claim.token: claim for claim in old.state.claims.records() if claim.token}
     left_ms = {token: old.state.claims.expires_at_ms(claim) - clock_ms for token, claim in held.items()}
-    unknown = [left_ms[token] for token in held if token > LeaseState.restore(backup).header.last_token]
-    new = Tale(seed + 1, versions.FIRST)
-    restored = LeaseState.restore(backup)
+    unknown = [left_ms[token] for token in held if token > StateMachine.restore(backup).header.last_token]
+    new = HistoryGenerator(seed + 1, versions.FIRST)
+    restored = StateMachine.restore(backup)
     started_ms = restored.clock_ms
-    new.state = new_cluster(restored, 5, WALL_MS, max(unknown, default=0) + after_ms)
+    new.state = build_initial_state(restored, 5, WALL_MS, max(unknown, default=0) + after_ms)
     first = new.state.header.last_token
     assert first > max(old.state.header.last_token, old.state.revision)
-    again = LeaseState.restore(new.state.snapshot())
+    again = StateMachine.restore(new.state.snapshot())
     events: list[Event] = []
     for _ in range(60):
         entry = new.lead() if new.term == Ballot(0, 1) else new.entry()
         events += new.state.apply(new.state.applied_upto + 1, entry).events
         again.apply(again.applied_upto + 1, entry)
-        again = LeaseState.restore(again.snapshot())  # as after a restart, or on a node that caught up
+        again = StateMachine.restore(again.snapshot())  # as after a restart, or on a node that caught up
         assert again.snapshot() == new.state.snapshot()
     grants = [event for event in events if event.kind == "granted"]
     claims = {claim.claim: claim for claim in new.state.claims.records()}
@@ -88,8 +88,8 @@ def test_no_name_is_granted_before_the_leases_of_the_old_cluster_have_ended() ->
 @pytest.mark.parametrize(
     ("module", "name", "wrong"),
     [
-        pytest.param(restore, "_above", lambda number, _: number, id="tokens repeat"),
-        pytest.param(restore, "_lasts_ms", lambda *_: 0, id="known leases are forgotten"),
+        pytest.param(restore, "_safe_counter_start", lambda number, _: number, id="tokens repeat"),
+        pytest.param(restore, "_max_lifetime_ms", lambda *_: 0, id="known leases are forgotten"),
         pytest.param(restore, "ALL_NAMESPACES", "elsewhere", id="unknown leases are forgotten"),
     ],
 )
@@ -100,23 +100,23 @@ def test_this_search_finds_known_bugs(module: Any, name: str, wrong: Any, monkey
 
 
 def test_a_second_restore_of_the_same_backup_repeats_no_token_of_the_first() -> None:
-    leases = Leases()
+    leases = StateDriver()
     leases.claim(leases.session(), "x")
     backup = leases.state.snapshot()
-    first = Leases(new_cluster(LeaseState.restore(backup), 5, WALL_MS, 0))
+    first = StateDriver(build_initial_state(StateMachine.restore(backup), 5, WALL_MS, 0))
     first.lead()
     session = first.session()
     tokens = [first.claim(session, f"name {number}").token for number in range(100)]
-    second = new_cluster(LeaseState.restore(backup), 6, WALL_MS + 1, 0)
+    second = build_initial_state(StateMachine.restore(backup), 6, WALL_MS + 1, 0)
     assert second.header.last_token > max(tokens)
-    wrong_clock = new_cluster(LeaseState.restore(first.state.snapshot()), 7, 0, 0)
-    assert wrong_clock.header.last_token > max(tokens) + limits.NUMBERS_SKIPPED // 2
+    wrong_clock = build_initial_state(StateMachine.restore(first.state.snapshot()), 7, 0, 0)
+    assert wrong_clock.header.last_token > max(tokens) + limits.RESTORE_COUNTER_GAP // 2
 
 
-def restored(closed_ms: int, leases: Leases | None = None) -> Leases:
+def restored(closed_ms: int, leases: StateDriver | None = None) -> StateDriver:
     """Return a cluster restored from a backup of `leases`, under its first leader."""
-    state = (leases or Leases()).state
-    new = Leases(new_cluster(LeaseState.restore(state.snapshot()), 5, WALL_MS, closed_ms))
+    state = (leases or StateDriver()).state
+    new = StateDriver(build_initial_state(StateMachine.restore(state.snapshot()), 5, WALL_MS, closed_ms))
     new.lead()
     return new
 
@@ -126,37 +126,37 @@ def test_all_names_start_closed_and_claims_are_then_granted_in_order() -> None:
     session = leases.session(600_000)
     denied = leases.claim(session, "x")
     assert isinstance(denied, Denied)
-    assert in_words(denied) == (
+    assert format_reason(denied) == (
         "the whole namespace 'default' stays closed for a while: the cluster was restored from a backup, and leases of "
         "the old one may still be held"
     )
     first, second = [leases.claim(session, "x", wait_ms=FOREVER) for _ in range(2)]
     assert (first.phase, second.phase) == (ClaimPhase.WAITING, ClaimPhase.WAITING)
-    leases.after(4_999)
+    leases.advance(4_999)
     assert leases.state.held == 0
-    leases.after(1)
+    leases.advance(1)
     assert [claim.claim for claim in leases.state.claims.records() if claim.token] == [first.claim]
-    leases.after(limits.LAPSED_KEPT_MS)
-    assert len(leases.state.ended_leases) == 0
+    leases.advance(limits.TOMBSTONE_RETENTION_MS)
+    assert len(leases.state.tombstones) == 0
 
 
 def test_a_namespace_unused_since_the_restore_counts_as_closed() -> None:
     leases = restored(5_000)
     session = leases.session()
-    declined = leases.ask(session, Transact((Unheld("never used", ("x",)),), ()))
+    declined = leases.execute(session, Transact((Unheld("never used", ("x",)),), ()))
     assert isinstance(declined, Declined)
-    (about,) = leases.ask(0, Describe("never used", ())).about
-    assert about.lapsed[0].closed_until_ms == 5_000
-    leases.after(5_000)
-    assert not isinstance(leases.ask(session, Transact((Unheld("never used", ("x",)),), ())), Declined)
+    (about,) = leases.execute(0, Describe("never used", ())).path_info
+    assert about.tombstones[0].closed_until_ms == 5_000
+    leases.advance(5_000)
+    assert not isinstance(leases.execute(session, Transact((Unheld("never used", ("x",)),), ())), Declined)
 
 
 def test_a_lease_known_to_last_longer_keeps_its_own_name_closed_for_longer() -> None:
-    old = Leases()
+    old = StateDriver()
     session = old.session(30_000)
     old.claim(session, "long", ttl_ms=60_000)
     old.claim(session, "of the session")
-    assert longest_ms(old.state) == 60_000
+    assert max_lease_lifetime_ms(old.state) == 60_000
     leases = restored(1_000, old)
     session = leases.session(120_000)
     for name in ("long", "of the session", "free"):
@@ -164,7 +164,7 @@ def test_a_lease_known_to_last_longer_keeps_its_own_name_closed_for_longer() -> 
     at_ms: dict[str, int] = {}
     start_ms = leases.state.clock_ms
     for _ in range(61):
-        leases.after(1_000)
+        leases.advance(1_000)
         for event in leases.events:
             if event.kind == "granted":
                 at_ms.setdefault(event.path[0], event.clock_ms - start_ms)
@@ -172,7 +172,7 @@ def test_a_lease_known_to_last_longer_keeps_its_own_name_closed_for_longer() -> 
 
 
 def test_records_that_outlive_sessions_are_restored() -> None:
-    leases = Leases(version=versions.LATEST)
+    leases = StateDriver(version=versions.LATEST)
     session, path = leases.session(), ("x",)
     token = leases.claim(session, "x").token
     for operation in (
@@ -181,7 +181,7 @@ def test_records_that_outlive_sessions_are_restored() -> None:
         PutRegister("default", path, token, ANY_VERSION, b"data"),
         CreateNamespace("made", NamespaceConfig(lock_delay_ms=50)),
     ):
-        leases.ask(session, operation)
+        leases.execute(session, operation)
     old, new = leases.state, restored(0, leases).state
     for kind in ("semaphores", "pins", "registers", "namespaces"):
         assert len(old.tables[kind].records()) == 1
@@ -191,10 +191,10 @@ def test_records_that_outlive_sessions_are_restored() -> None:
 
 
 def test_the_new_cluster_has_the_members_it_was_started_with() -> None:
-    changed = LeaseState(StateHeader(version=versions.LATEST, members=Members(3, (Voter(7, "tcp://a:1", 5, 2),))))
-    assert new_cluster(changed, 1, WALL_MS, 0).header.members == NO_CHANGE
+    changed = StateMachine(StateHeader(version=versions.LATEST, members=Members(3, (Voter(7, "tcp://a:1", 5, 2),))))
+    assert build_initial_state(changed, 1, WALL_MS, 0).header.members == INITIAL_MEMBERS
 
 
 def test_counters_without_headroom_are_refused() -> None:
     with pytest.raises(Malformed, match="leave no room"):
-        new_cluster(LeaseState(StateHeader(last_token=INT_MAX - 1)), 5, WALL_MS, 0)
+        build_initial_state(StateMachine(StateHeader(last_token=INT_MAX - 1)), 5, WALL_MS, 0)

@@ -7,8 +7,8 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot
-from lessor.core.effects import Connection
-from lessor.core.gateway import FromClient
+from lessor.core.effects import ClientConnection
+from lessor.core.gateway import ClientMessage
 from lessor.core.paxos.learner import Summary
 from lessor.core.paxos.membership import Membership
 from lessor.core.wire import versions
@@ -28,11 +28,11 @@ from lessor.core.wire.entries import Voter
 from lessor.core.wire.messages import Leadership, Submit, Tick
 from lessor.core.wire.requests import (
     Announce,
-    Answer,
     Busy,
     Notice,
     Redirect,
     Rejected,
+    Response,
     SessionStolen,
 )
 from lessor.core.wire.resources import ALL_FREE, Mode, Resource
@@ -60,16 +60,16 @@ def leader() -> GatewayHarness:
 
 def test_a_request_is_submitted_at_the_end_of_its_batch_and_its_outcome_returned(leader: GatewayHarness) -> None:
     requests = request(3, operation=claim(), acked_below=2)
-    assert leader.step(FromClient(ALICE, requests), tick=False) == []
+    assert leader.step(ClientMessage(ALICE, requests), tick=False) == []
     assert leader.submitted == [], "other arrived requests join it"
     leader.step()
     assert leader.submitted == [(OWN_BALLOT, Command(leader.last_tag(), 7, 3, 2, claim()))]
-    assert leader.apply([(leader.last_tag(), status(1))]) == [(ALICE, Answer(3, 4_000, status(1)))]
-    assert leader.gateway.answered == 1
+    assert leader.apply([(leader.last_tag(), status(1))]) == [(ALICE, Response(3, 4_000, status(1)))]
+    assert leader.gateway.response_count == 1
 
 
 def test_requests_of_one_batch_are_submitted_together_in_order(leader: GatewayHarness) -> None:
-    effects = [leader.gateway.step(FromClient(ALICE, request(number))) for number in range(1, 6)]
+    effects = [leader.gateway.step(ClientMessage(ALICE, request(number))) for number in range(1, 6)]
     assert not any(item.sends for item in effects)
     [submit] = leader.gateway.step(Tick(1)).sends
     assert isinstance(submit.message, Submit)
@@ -109,19 +109,19 @@ def test_an_idle_client_is_redirected_once_after_a_leader_change(
 
 def test_a_redirect_names_the_members_to_clients_that_can_read_it(leader: GatewayHarness) -> None:
     voters = (Voter(1, "tcp://new:1", 5, 1), Voter(2, "tcp://h2:7411"))
-    leader.step(Membership(1, (1, 2), votes=True, voters=voters), Leadership("follower", Ballot(6, 1), 1))
+    leader.step(Membership(1, (1, 2), is_voter=True, voters=voters), Leadership("follower", Ballot(6, 1), 1))
     plain = Redirect(3, 1, "tcp://new:1", indefinite=False)
     for version, expected in (
         (2, plain),
         (3, dataclasses.replace(plain, epoch=1, members=("tcp://new:1", "tcp://h2:7411", "tcp://h1:7411"))),
     ):
-        leader.step(FromClient(ALICE, Announce(version)))
+        leader.step(ClientMessage(ALICE, Announce(version)))
         assert leader.send_requests(request(3)) == [(ALICE, expected)]
 
 
 def test_a_node_that_has_moved_to_the_stored_address_of_the_leader_does_not_redirect_to_itself(leader) -> None:
     swapped = (Voter(1, "tcp://h2:7411", 5), Voter(2, "tcp://h1:7411", 6))
-    leader.step(Membership(1, (1, 2), votes=True, voters=swapped), Leadership("follower", Ballot(6, 1), 1))
+    leader.step(Membership(1, (1, 2), is_voter=True, voters=swapped), Leadership("follower", Ballot(6, 1), 1))
     assert leader.send_requests(request(3)) == [(ALICE, Redirect(3, 1, "tcp://h1:7411", indefinite=False))]
     assert leader.gateway.status(1).leader_endpoint == "tcp://h1:7411"
 
@@ -138,15 +138,15 @@ def test_a_retry_during_the_first_request_is_also_answered_over_its_own_connecti
     assert (first.session, first.number) == (second.session, second.number)
     assert first.tag != second.tag
     assert leader.apply([(second.tag, Released()), (first.tag, Released())]) == [
-        (BOB, Answer(3, 4_000, Released())),
-        (ALICE, Answer(3, 4_000, Released())),
+        (BOB, Response(3, 4_000, Released())),
+        (ALICE, Response(3, 4_000, Released())),
     ]
 
 
 def test_a_request_repeated_within_one_batch_is_answered_as_often_as_it_was_sent(leader: GatewayHarness) -> None:
     leader.send_requests(*[request(3)] * 3)
     responses = leader.apply([(command.tag, Released()) for _, command in leader.submitted])
-    assert responses == [(ALICE, Answer(3, 4_000, Released()))] * 3
+    assert responses == [(ALICE, Response(3, 4_000, Released()))] * 3
 
 
 def test_two_clients_with_the_same_request_numbers_get_their_own_responses(leader: GatewayHarness) -> None:
@@ -154,15 +154,15 @@ def test_two_clients_with_the_same_request_numbers_get_their_own_responses(leade
     leader.send_requests(request(1, session=8), connection=BOB)
     first, second = [command.tag for _, command in leader.submitted]
     assert leader.apply([(first, Released()), (second, NotHeld())]) == [
-        (ALICE, Answer(1, 4_000, Released())),
-        (BOB, Answer(1, 4_000, NotHeld())),
+        (ALICE, Response(1, 4_000, Released())),
+        (BOB, Response(1, 4_000, NotHeld())),
     ]
 
 
 def test_every_request_is_answered_exactly_once_in_random_runs(chance: random.Random) -> None:
     """A request is pending until it is answered; a final leader change flushes the remaining ones."""
     harness = GatewayHarness()
-    asked: list[tuple[Connection, int]] = []
+    asked: list[tuple[ClientConnection, int]] = []
     leading = NO_BALLOT
     old: list[tuple[Ballot, int]] = []  # submitted commands, to be answered late, repeatedly, or under another ballot
     for turn in range(1, 1500):
@@ -183,13 +183,13 @@ def test_every_request_is_answered_exactly_once_in_random_runs(chance: random.Ra
                 connection = chance.choice((ALICE, BOB))
                 numbers = [len(asked) + more for more in range(1, chance.randrange(1, 5))]
                 asked += [(connection, number) for number in numbers]
-                requests = [FromClient(connection, request(number)) for number in numbers]
+                requests = [ClientMessage(connection, request(number)) for number in numbers]
                 harness.step(*requests, tick=chance.random() < 0.8)
         old = [(ballot, command.tag) for ballot, command in harness.submitted[-20:]]
     harness.step(Leadership("follower", Ballot(10_000, 3), 3))
     answered = [(to, number) for to, message in harness.sent if (number := getattr(message, "number", 0))]
     assert sorted(answered, key=repr) == sorted(asked, key=repr)
-    assert {type(message) for _, message in harness.sent} == {Answer, Redirect}
+    assert {type(message) for _, message in harness.sent} == {Response, Redirect}
     assert harness.gateway._pending == {}
     assert harness.gateway._pending_bytes == 0
 
@@ -242,7 +242,7 @@ def test_a_leader_change_redirects_all_requests_in_flight_as_indefinite(
 
 
 def test_requests_not_yet_submitted_are_dropped_at_a_leader_change(leader: GatewayHarness) -> None:
-    leader.step(FromClient(ALICE, request(3)), tick=False)
+    leader.step(ClientMessage(ALICE, request(3)), tick=False)
     [(_, response)] = leader.step(Leadership("leader", Ballot(6, 2), 2))
     assert isinstance(response, Redirect)
     assert leader.submitted == []
@@ -251,7 +251,7 @@ def test_requests_not_yet_submitted_are_dropped_at_a_leader_change(leader: Gatew
 def test_a_repeated_message_about_the_same_leader_changes_nothing(leader: GatewayHarness) -> None:
     leader.send_requests(request(3))
     assert leader.step(Leadership("leader", OWN_BALLOT, 2)) == []
-    assert leader.apply([(leader.last_tag(), Released())]) == [(ALICE, Answer(3, 4_000, Released()))]
+    assert leader.apply([(leader.last_tag(), Released())]) == [(ALICE, Response(3, 4_000, Released()))]
 
 
 def test_tags_of_an_old_ballot_are_never_answered(leader: GatewayHarness) -> None:
@@ -264,7 +264,7 @@ def test_tags_of_an_old_ballot_are_never_answered(leader: GatewayHarness) -> Non
     for ballot in (OWN_BALLOT, NO_BALLOT, Ballot(7, 2), Ballot(6, 1)):
         assert leader.apply([(old_tag, Released()), (new_tag, Released())], ballot) == []
     assert leader.apply([(old_tag, Released())], Ballot(6, 2)) == []
-    assert leader.apply([(new_tag, NotHeld())], Ballot(6, 2)) == [(ALICE, Answer(4, 4_000, NotHeld()))]
+    assert leader.apply([(new_tag, NotHeld())], Ballot(6, 2)) == [(ALICE, Response(4, 4_000, NotHeld()))]
     assert len(leader.sent) == sent + 1
 
 
@@ -280,7 +280,7 @@ def test_too_many_requests_in_flight_are_answered_busy_until_others_finish(
     assert [command.number for _, command in leader.submitted] == [1, 2, 3]
     leader.apply([(leader.submitted[0][1].tag, Released())])
     assert leader.send_requests(request(4), request(5)) == [(ALICE, Busy(5))]
-    assert leader.gateway.busy == 3
+    assert leader.gateway.busy_count == 3
 
 
 def test_too_many_bytes_in_flight_are_answered_busy_but_smaller_requests_are_accepted(
@@ -300,7 +300,7 @@ def test_requests_that_an_older_member_cannot_read_are_busy_until_all_members_ca
     free = dataclasses.replace(claim(), resources=(Resource(("s",), Mode.COUNT, ALL_FREE),), wait_ms=0)
     requests = [request(1, operation=ResizeSemaphore("default", ("s",), 2)), request(2, operation=free)]
     assert leader.send_requests(*requests) == [(ALICE, Busy(1)), (ALICE, Busy(2))]
-    leader.step(Summary(1, 1, 1, 0, 0, 0, 0, version=versions.UNITS_VARY))
+    leader.step(Summary(1, 1, 1, 0, 0, 0, 0, version=versions.RESIZABLE_SEMAPHORES))
     assert leader.send_requests(*requests) == []
     assert len(leader.submitted) == 2
 
@@ -391,7 +391,10 @@ def test_pushes_follow_an_attached_session_and_its_former_client_is_notified(lea
     leader.bind_session(7, ALICE)
     attach = AttachSession(7, bytes(limits.SESSION_KEY_BYTES), 1, 10_000, "the heir")
     opened = SessionOpened(7, 14_000, 1)
-    for sent in ([(BOB, Answer(1, 4_000, opened)), (ALICE, SessionStolen(7, 1))], [(BOB, Answer(1, 4_000, opened))]):
+    for sent in (
+        [(BOB, Response(1, 4_000, opened)), (ALICE, SessionStolen(7, 1))],
+        [(BOB, Response(1, 4_000, opened))],
+    ):
         leader.send_requests(request(1, session=0, operation=attach), connection=BOB)
         assert leader.apply([(leader.last_tag(), opened)]) == sent, "told exactly once"
     notice = Notice(7, 4_000, status(7))
@@ -402,7 +405,7 @@ def test_a_push_follows_the_responses_of_its_batch(leader: GatewayHarness) -> No
     leader.send_requests(request(1))
     notice = Notice(7, 4_000, status(9))
     responses = leader.apply([(leader.last_tag(), Released())], notices=[notice])
-    assert responses == [(ALICE, Answer(1, 4_000, Released())), (ALICE, notice)]
+    assert responses == [(ALICE, Response(1, 4_000, Released())), (ALICE, notice)]
 
 
 def test_a_push_for_a_session_without_a_known_connection_is_dropped(leader: GatewayHarness) -> None:

@@ -7,18 +7,18 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot
-from lessor.core.effects import Connection, Send
-from lessor.core.gateway import Counters, FromClient
+from lessor.core.effects import ClientConnection, Send
+from lessor.core.gateway import ClientMessage, StatusUpdate
 from lessor.core.paxos.learner import Applied, Summary
 from lessor.core.wire.messages import HandOver, Leadership
 from lessor.core.wire.requests import (
     Announce,
-    Answer,
     Counter,
-    Member,
+    MemberStatus,
     Notice,
-    StatusAnswer,
+    Response,
     StatusRequest,
+    StatusResponse,
     TransferLeadership,
 )
 from lessor.core.wire.results import (
@@ -39,11 +39,11 @@ def leader() -> GatewayHarness:
 
 
 def test_the_status_contains_what_the_node_knows_about_itself(leader: GatewayHarness) -> None:
-    leader.step(Summary(40, 39, 5_000, 3, 2, 1, 17, 9, 8, 7, 6, 5), Counters((Counter("packets_malformed", 4),)))
-    assert leader.step(FromClient(BOB, StatusRequest(12))) == [
+    leader.step(Summary(40, 39, 5_000, 3, 2, 1, 17, 9, 8, 7, 6, 5), StatusUpdate((Counter("packets_malformed", 4),)))
+    assert leader.step(ClientMessage(BOB, StatusRequest(12))) == [
         (
             BOB,
-            StatusAnswer(
+            StatusResponse(
                 number=12,
                 node=2,
                 cluster="test",
@@ -72,7 +72,7 @@ def test_the_status_contains_what_the_node_knows_about_itself(leader: GatewayHar
 
 
 def test_a_leadership_transfer_request_is_forwarded_and_answered_with_the_status(leader: GatewayHarness) -> None:
-    effects = leader.gateway.step(FromClient(BOB, TransferLeadership(12, 3)))
+    effects = leader.gateway.step(ClientMessage(BOB, TransferLeadership(12, 3)))
     assert effects.sends[1:] == [Send(PROPOSER, HandOver(3))]
 
 
@@ -81,23 +81,23 @@ def test_followers_and_busy_nodes_also_answer_status_requests(
 ) -> None:
     monkeypatch.setattr(limits, "GATEWAY_IN_FLIGHT_MAX", 0)
     leader.step(Leadership("follower", Ballot(9, 1), 1))
-    [(_, response)] = leader.step(FromClient(ALICE, StatusRequest(1)))
-    assert isinstance(response, StatusAnswer)
+    [(_, response)] = leader.step(ClientMessage(ALICE, StatusRequest(1)))
+    assert isinstance(response, StatusResponse)
     assert (response.role, response.leader, response.leader_endpoint) == ("follower", 1, "tcp://h1:7411")
     leader.step(Leadership("candidate", NO_BALLOT, 0))
-    [(_, response)] = leader.step(FromClient(ALICE, StatusRequest(2)))
-    assert isinstance(response, StatusAnswer)
+    [(_, response)] = leader.step(ClientMessage(ALICE, StatusRequest(2)))
+    assert isinstance(response, StatusResponse)
     assert (response.role, response.leader, response.leader_endpoint) == ("candidate", 0, "")
 
 
 def test_the_same_messages_have_the_same_effects() -> None:
-    def run() -> list[tuple[Connection, object]]:
+    def run() -> list[tuple[ClientConnection, object]]:
         rng = random.Random(5)
         harness = GatewayHarness()
         for turn in range(200):
             harness.step(
                 Leadership("leader", Ballot(turn // 20, 2), 2),
-                *[FromClient(rng.choice((ALICE, BOB)), request(rng.randrange(50))) for _ in range(3)],
+                *[ClientMessage(rng.choice((ALICE, BOB)), request(rng.randrange(50))) for _ in range(3)],
             )
             harness.apply([(rng.randrange(600), Released())], Ballot(turn // 20, 2))
         return harness.sent
@@ -109,7 +109,7 @@ def test_the_same_messages_have_the_same_effects() -> None:
 
 
 def test_only_clients_that_have_announced_their_version_get_newer_fields(leader: GatewayHarness) -> None:
-    leader.step(FromClient(BOB, Announce(2)), Summary(1, 1, 1, 0, 0, 0, 0, version=2, cluster=77))
+    leader.step(ClientMessage(BOB, Announce(2)), Summary(1, 1, 1, 0, 0, 0, 0, version=2, cluster=77))
     leader.send_requests(request(1, session=7))
     leader.send_requests(request(2, session=8), connection=BOB)
     notices = tuple(Notice(session, 4_000, status(session)) for session in (7, 8))
@@ -117,15 +117,15 @@ def test_only_clients_that_have_announced_their_version_get_newer_fields(leader:
     leader.step(Applied(OWN_BALLOT, 4_000, tuple((tag, Released()) for tag in tags), (), 77))
     sent = leader.step(Applied(OWN_BALLOT, 4_000, (), notices, 77))
     assert sent == [(ALICE, notices[0]), (BOB, dataclasses.replace(notices[1], cluster=77))]
-    leader.step(Counters((), heard=(3,), unreached=((1, (2, 3)),)))
+    leader.step(StatusUpdate((), recent_peers=(3,), unreachable_roles=((1, (2, 3)),)))
     for connection, identity in ((ALICE, 0), (BOB, 77)):
-        ((_, response),) = leader.step(FromClient(connection, StatusRequest(1)))
-        assert isinstance(response, StatusAnswer)
+        ((_, response),) = leader.step(ClientMessage(connection, StatusRequest(1)))
+        assert isinstance(response, StatusResponse)
         assert response.identity == identity
         members = (
-            Member(1, "tcp://h1:7411", heard=False, unreached=(2, 3)),
-            Member(2, "tcp://h2:7411", heard=True),
-            Member(3, "tcp://h3:7411", heard=True),
+            MemberStatus(1, "tcp://h1:7411", heard=False, unreached=(2, 3)),
+            MemberStatus(2, "tcp://h2:7411", heard=True),
+            MemberStatus(3, "tcp://h3:7411", heard=True),
         )
         assert response.members == (members if identity else ())
 
@@ -133,17 +133,17 @@ def test_only_clients_that_have_announced_their_version_get_newer_fields(leader:
 def test_responses_contain_the_cluster_identity_for_clients_that_have_announced_their_version(
     leader: GatewayHarness,
 ) -> None:
-    leader.step(FromClient(BOB, Announce(2)))
+    leader.step(ClientMessage(BOB, Announce(2)))
     leader.send_requests(request(1))
     leader.send_requests(request(2), connection=BOB)
     responses = tuple((command.tag, Released()) for _, command in leader.submitted)
     sent = leader.step(Applied(OWN_BALLOT, 4_000, responses, (), 77))
-    assert sent == [(ALICE, Answer(1, 4_000, Released())), (BOB, Answer(2, 4_000, Released(), 77))]
+    assert sent == [(ALICE, Response(1, 4_000, Released())), (BOB, Response(2, 4_000, Released(), 77))]
 
 
 def test_announcements_are_forgotten_beyond_a_limit(
     leader: GatewayHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P10
     monkeypatch.setattr(limits, "CONNECTIONS_TRACKED_MAX", 10)
-    leader.step(*[FromClient(Connection(bytes([number])), Announce(2)) for number in range(11)])
+    leader.step(*[ClientMessage(ClientConnection(bytes([number])), Announce(2)) for number in range(11)])
     assert len(leader.gateway._announced) == 10

@@ -6,8 +6,8 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot
-from lessor.core.effects import Address, Connection, Role, Send
-from lessor.core.gateway import FromClient, Gateway, NodeFacts
+from lessor.core.effects import Address, ClientConnection, Role, Send
+from lessor.core.gateway import ClientMessage, Gateway, NodeSettings
 from lessor.core.wire.commands import DescribeNamespace, PutRegister
 from lessor.core.wire.messages import Leadership, Submit, Tick
 from lessor.core.wire.requests import Redirect, Request
@@ -16,15 +16,15 @@ ENDPOINTS = {1: "tcp://h1:1", 2: "tcp://h2:1"}
 ELECTION = Leadership("candidate", NO_BALLOT, 0)
 
 
-def request(number: int, data: bytes = b"") -> FromClient:
+def request(number: int, data: bytes = b"") -> ClientMessage:
     operation = PutRegister("n", ("a",), 0, 0, data) if data else DescribeNamespace("n")
-    return FromClient(Connection(b"%d" % number), Request(0, number, 0, operation))
+    return ClientMessage(ClientConnection(b"%d" % number), Request(0, number, 0, operation))
 
 
 @pytest.fixture
 def gateway() -> Gateway:
     """Return the gateway of a follower whose leader, node 2, has just died."""
-    gateway = Gateway(NodeFacts(1, "c", "0", ENDPOINTS))
+    gateway = Gateway(NodeSettings(1, "c", "0", ENDPOINTS))
     gateway.step(Leadership("follower", Ballot(1, 2), 2))
     gateway.step(ELECTION)
     gateway.step(Tick(1_000))
@@ -56,20 +56,20 @@ def test_deferred_requests_are_served_if_this_node_becomes_leader(gateway: Gatew
 def test_in_a_long_election_every_client_gets_a_definite_response(gateway: Gateway) -> None:
     """P9: an unanswered request is indefinite, so it must not be deferred until its client gives up."""
     gateway.step(request(1))
-    assert gateway.wake_at_ms == 1_000 + limits.REQUEST_HELD_MS
+    assert gateway.wake_at_ms == 1_000 + limits.REQUEST_DEFERRAL_MS
     assert redirects(gateway, Tick(gateway.wake_at_ms - 1)) == []
-    assert redirects(gateway, Tick(1_000 + limits.REQUEST_HELD_MS)) == [(1, 0)]
+    assert redirects(gateway, Tick(1_000 + limits.REQUEST_DEFERRAL_MS)) == [(1, 0)]
     assert redirects(gateway, request(2)) == [(2, 0)]
     assert gateway.wake_at_ms is None
 
 
 def test_deferred_requests_are_bounded(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "HELD_REQUESTS_MAX", 2)
-    assert redirects(gateway, request(1, bytes(limits.HELD_DATA_BYTES_MAX + 1))) == [(1, 0)]
-    assert redirects(gateway, request(2)) == redirects(gateway, request(3, bytes(limits.HELD_DATA_BYTES_MAX))) == []
+    monkeypatch.setattr(limits, "DEFERRED_REQUESTS_MAX", 2)
+    assert redirects(gateway, request(1, bytes(limits.DEFERRED_DATA_BYTES_MAX + 1))) == [(1, 0)]
+    assert redirects(gateway, request(2)) == redirects(gateway, request(3, bytes(limits.DEFERRED_DATA_BYTES_MAX))) == []
     assert redirects(gateway, request(4)) == [(4, 0)]
 
 
 def test_a_node_that_has_never_had_a_leader_defers_nothing() -> None:
-    gateway = Gateway(NodeFacts(1, "c", "0", ENDPOINTS))
+    gateway = Gateway(NodeSettings(1, "c", "0", ENDPOINTS))
     assert redirects(gateway, request(1)) == [(1, 0)]

@@ -11,7 +11,7 @@ from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Address, Effects, Role, Send
 from lessor.core.errors import Corrupt
 from lessor.core.paxos.learner import Applied, Events, Learner, Summary
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import Command, OpenSession
 from lessor.core.wire.entries import Batch, Lead, NoOp
@@ -22,7 +22,7 @@ from lessor.core.wire.messages import (
     Learn,
     NextDeadline,
     Progress,
-    SaveSome,
+    SaveSlice,
     SaveState,
     Tick,
     Vote,
@@ -222,7 +222,7 @@ def test_slots_already_in_the_state_are_never_applied_again() -> None:
 @pytest.mark.parametrize("data", [b"", b"\xff", b"\x80", encode(vote(1)), encode(Accepted(TERM, 1, 1))], ids=repr)
 def test_a_chosen_entry_that_cannot_be_read_stops_the_node(data: bytes) -> None:
     """Guessing is unsafe, because all nodes would have to guess the same way."""
-    learner = Learner(ME, MEMBERS, LeaseState())
+    learner = Learner(ME, MEMBERS, StateMachine())
     with pytest.raises(Corrupt, match="slot 1"):
         learner.step(Chosen(Vote(1, TERM, data)))
 
@@ -281,7 +281,7 @@ def test_events_after_the_first_are_batched_and_published_once_in_order() -> Non
         if not sent and published and published[-1][1] < revision:
             wake = learner.core.wake_at_ms
             assert wake is not None
-            assert wake <= published[-1][0] + limits.EVENTS_COLLECTED_MS
+            assert wake <= published[-1][0] + limits.EVENT_BATCH_MS
     published += [
         (0, event.revision) for events in learner.step_and_collect(Tick(10_000), Events) for event in events.events
     ]
@@ -361,7 +361,7 @@ def test_many_changes_are_saved_in_slices_and_reported_only_when_complete(monkey
     """P2: the acceptor may delete only what a complete save covers, however long it takes."""
     monkeypatch.setattr(limits, "SAVE_SLICE_RECORDS", 2)
     monkeypatch.setattr(limits, "SAVE_EVERY_SLOTS", 10)
-    learner = Learner(ME, MEMBERS, LeaseState())
+    learner = Learner(ME, MEMBERS, StateMachine())
     now, slots, saved_upto = limits.SAVE_EVERY_MS, 0, 0
     written: list[type] = []
 
@@ -378,7 +378,7 @@ def test_many_changes_are_saved_in_slices_and_reported_only_when_complete(monkey
         effects = learner.step(Tick(now))
         for write in effects.writes:
             written.append(type(write))
-            if isinstance(write, SaveSome):
+            if isinstance(write, SaveSlice):
                 learner.state.take_changes(write.count)
         saved = SaveState in map(type, effects.writes)
         sent = [send for send in effects.sends if send.to.role is Role.ACCEPTOR and isinstance(send.message, Progress)]
@@ -391,17 +391,17 @@ def test_many_changes_are_saved_in_slices_and_reported_only_when_complete(monkey
         assert learner.wake_at_ms is not None
         assert learner.wake_at_ms > now, "the learner can do other work between two slices"
         now = learner.wake_at_ms
-    assert written == [SaveSome] * 3 + [SaveState]
-    learner.state.forget_changes()
+    assert written == [SaveSlice] * 3 + [SaveState]
+    learner.state.clear_changes()
     written.clear()
     saved_upto = slots
     while True:  # repeatedly more changes than fit in a slice; the save must still finish
         choose(5)
-        now += limits.SAVE_SLICE_EVERY_MS
+        now += limits.SAVE_SLICE_INTERVAL_MS
         if tick():
             break
-    assert slots - saved_upto <= limits.SAVE_SLICED_TIMES * limits.SAVE_EVERY_SLOTS + 5
-    assert SaveSome in written
+    assert slots - saved_upto <= limits.SAVE_LAG_FACTOR * limits.SAVE_EVERY_SLOTS + 5
+    assert SaveSlice in written
 
 
 def test_the_summary_reports_the_chosen_and_the_applied_slot() -> None:
@@ -416,7 +416,7 @@ def test_the_summary_reports_the_chosen_and_the_applied_slot() -> None:
 
 def test_summary_updates_to_the_gateway_are_rate_limited() -> None:
     """P10, for every pattern and interval of changes. A delayed summary is sent once it is due."""
-    every = limits.SUMMARY_EVERY_MS
+    every = limits.SUMMARY_INTERVAL_MS
     for changes, pause in product(product((None, "mark", "slot"), repeat=4), (0, 1, every - 1, every, 3 * every)):
         learner, now, sent, sent_at = CheckedLearner.at(), 1000, (0, 0), -every
         for change in changes:

@@ -58,7 +58,7 @@ def needing_snapshot(upto: int = 9, now_ms: int = 1000) -> CheckedLearner:
 
 def installed(slot: int) -> Effects:
     """Return the effects of installing a snapshot."""
-    members = Membership(0, (1, 2, 3), votes=True)
+    members = Membership(0, (1, 2, 3), is_voter=True)
     sends = [Send(Address(ME, role), Installed(slot, members)) for role in (Role.ACCEPTOR, Role.PROPOSER)]
     return Effects([ReplaceState()], [*sends, Send(Address(ME, Role.GATEWAY), members)])
 
@@ -230,13 +230,13 @@ def test_a_snapshot_that_no_peer_fetches_is_dropped(size: int, monkeypatch: pyte
     learner = CheckedLearner.at(2)
     learner.step(FetchSnapshot(PEER, 0, 0))
     learner.step(Tick(50_000))
-    done = (limits.SNAPSHOT_KEPT_DONE_MS, limits.JOURNAL_HELD_MS)
-    for retention_ms in (limits.SNAPSHOT_KEPT_MS,) if size == 10 else done:
+    done = (limits.SNAPSHOT_LINGER_MS, limits.JOURNAL_HOLD_MS)
+    for retention_ms in (limits.SNAPSHOT_RETENTION_MS,) if size == 10 else done:
         assert learner.core.wake_at_ms == 50_001 + retention_ms
         learner.step(Tick(50_000 + retention_ms))
         assert learner.core._snapshot_sender
         learner.step(Tick(50_001 + retention_ms))
-        assert not learner.core._snapshot_sender or not learner.core._snapshot_sender.kept
+        assert not learner.core._snapshot_sender or not learner.core._snapshot_sender.retained
     assert learner.core._snapshot_sender is None
     assert learner.core.wake_at_ms is None
 
@@ -244,11 +244,11 @@ def test_a_snapshot_that_no_peer_fetches_is_dropped(size: int, monkeypatch: pyte
 def test_the_journal_retains_the_slots_that_a_peer_needs_after_a_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the peer would need another snapshot for the slots it missed meanwhile. P10: retention is bounded."""
     for maximum, held in ((10**9, True), (100, False)):
-        monkeypatch.setattr(limits, "JOURNAL_HELD_BYTES_MAX", maximum)
+        monkeypatch.setattr(limits, "JOURNAL_HOLD_BYTES_MAX", maximum)
         learner, now, sent = CheckedLearner.at(2), 50_000, []
         learner.step(FetchSnapshot(PEER, 0, 0))
         learner.step(Tick(now))
-        while now <= 50_000 + limits.JOURNAL_HELD_MS + limits.SAVE_EVERY_MS:
+        while now <= 50_000 + limits.JOURNAL_HOLD_MS + limits.SAVE_EVERY_MS:
             now += limits.SAVE_EVERY_MS
             learner.step(Chosen(vote(learner.applied_upto + 1)))
             progress = [send.message for send in learner.step(Tick(now)) if send.to == Address(ME, Role.ACCEPTOR)]
@@ -540,7 +540,7 @@ def test_a_large_snapshot_arrives_while_the_state_changes(monkeypatch: pytest.Mo
     sender, follower, now = CheckedLearner.at(40, node=PEER), needing_snapshot(), 1000
     assert sender.step(FetchSnapshot(ME, 0, 0)) == []
     while not follower.applied_upto:
-        now += limits.SNAPSHOT_SLICE_EVERY_MS
+        now += limits.SNAPSHOT_SLICE_INTERVAL_MS
         assert now < 2000
         sender.step(Chosen(vote(sender.applied_upto + 1)))
         for chunk in sender.step_and_collect(Tick(now), SnapshotChunk):

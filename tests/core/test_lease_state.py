@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from lessor.core import limits
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.state.size import reply_bytes
 from lessor.core.wire.codec import INT_MAX, encode
 from lessor.core.wire.commands import FOREVER, Cancel, Claim, CloseSession, OpenSession, Operation, Ping, Release, Renew
@@ -28,15 +28,15 @@ from lessor.core.wire.results import (
     SessionOpened,
 )
 
-from ..support.leases import Leases, claim
+from ..support.leases import StateDriver, claim
 
 HELD, WAITING, GONE = ClaimPhase.HELD, ClaimPhase.WAITING, ClaimPhase.GONE
 
 
 def test_a_free_name_is_granted_at_once_with_a_token_and_a_deadline() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session()
-    leases.after(400)
+    leases.advance(400)
     assert leases.claim(anna, "x", ttl_ms=1000) == ClaimStatus(1, HELD, 1, 1400, 0, ttl_ms=1000)
     held = leases.holder("x")
     assert held is not None
@@ -44,16 +44,16 @@ def test_a_free_name_is_granted_at_once_with_a_token_and_a_deadline() -> None:
 
 
 def test_a_non_blocking_claim_on_a_held_name_is_denied_with_its_holder_and_expiry() -> None:  # P9
-    leases = Leases()
+    leases = StateDriver()
     anna, ben = leases.session(), leases.session()
     leases.claim(anna, "x", ttl_ms=1000)
     before = leases.state.snapshot()
     assert leases.claim(ben, "x") == Denied("holder of x", token=1, expires_at_ms=1000)
-    assert LeaseState.restore(before).claims.records() == leases.state.claims.records()
+    assert StateMachine.restore(before).claims.records() == leases.state.claims.records()
 
 
 def test_two_claims_of_one_session_exclude_each_other() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session()
     leases.claim(anna, "x")
     assert isinstance(leases.claim(anna, "x"), Denied)
@@ -61,14 +61,14 @@ def test_two_claims_of_one_session_exclude_each_other() -> None:
 
 
 def test_one_name_in_two_namespaces_is_two_resources() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session()
     assert leases.claim(anna, "x", namespace="one").phase == HELD
     assert leases.claim(anna, "x", namespace="two").phase == HELD
 
 
 def test_waiting_claims_are_granted_in_order_and_notified() -> None:  # P7
-    leases = Leases()
+    leases = StateDriver()
     sessions = [leases.session() for _ in range(6)]
     claims = [leases.claim(session, "x", wait_ms=FOREVER) for session in sessions]
     assert [status.waiters_ahead for status in claims] == [0, 0, 1, 2, 3, 4]
@@ -77,12 +77,12 @@ def test_waiting_claims_are_granted_in_order_and_notified() -> None:  # P7
         following = sessions[position + 1] if position < 5 else 0
         leases.release(session, position + 1)
         granted = ClaimStatus(position + 2, HELD, position + 2, leases.state.clock_ms + 10_000, 0)
-        assert leases.told(following) == ([granted] if following else [])
+        assert leases.pop_notices(following) == ([granted] if following else [])
     assert leases.state.held == leases.state.waiting == 0
 
 
 def test_a_non_blocking_claim_does_not_overtake_waiters() -> None:  # P7
-    leases = Leases()
+    leases = StateDriver()
     anna, ben, carl = leases.session(), leases.session(), leases.session()
     leases.claim(anna, "x")
     leases.claim(ben, "x", wait_ms=FOREVER)
@@ -92,23 +92,23 @@ def test_a_non_blocking_claim_does_not_overtake_waiters() -> None:  # P7
 
 
 def test_a_wait_times_out_exactly_and_later_claims_move_up() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna, ben, carl = leases.session(), leases.session(), leases.session()
     leases.claim(anna, "x")
     impatient = leases.claim(ben, "x", wait_ms=300).claim
     patient = leases.claim(carl, "x", wait_ms=FOREVER).claim
-    leases.after(299)
+    leases.advance(299)
     assert leases.ping(ben, impatient).claims[0].phase == WAITING
-    leases.after(1)
-    assert leases.told(ben) == [ClaimStatus(impatient, GONE, 0, 0, 0, why="timed_out")]
+    leases.advance(1)
+    assert leases.pop_notices(ben) == [ClaimStatus(impatient, GONE, 0, 0, 0, reason="timed_out")]
     assert leases.ping(ben, impatient).claims[0].phase == GONE
     assert leases.ping(carl, patient).claims[0].waiters_ahead == 0
-    leases.after(5000)
+    leases.advance(5000)
     assert leases.ping(carl, patient).claims[0].phase == WAITING
 
 
 def test_a_claim_that_is_cancelled_while_it_waits_is_never_granted() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna, ben, carl = leases.session(), leases.session(), leases.session()
     leases.claim(anna, "x")
     waiting = leases.claim(ben, "x", wait_ms=FOREVER).claim
@@ -121,7 +121,7 @@ def test_a_claim_that_is_cancelled_while_it_waits_is_never_granted() -> None:
 
 
 def test_cancelling_a_granted_claim_releases_it() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna, ben = leases.session(), leases.session()
     leases.claim(anna, "x")
     waiting = leases.claim(ben, "x", wait_ms=FOREVER).claim
@@ -132,7 +132,7 @@ def test_cancelling_a_granted_claim_releases_it() -> None:
 
 
 def test_nobody_can_cancel_the_claim_of_another_session() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna, ben = leases.session(), leases.session()
     leases.claim(anna, "x")
     assert leases.cancel(ben, 1) == Cancelled(GONE)
@@ -140,7 +140,7 @@ def test_nobody_can_cancel_the_claim_of_another_session() -> None:
 
 
 def test_a_queue_position_survives_a_leader_change() -> None:  # P7
-    leases = Leases()
+    leases = StateDriver()
     anna, ben, carl = leases.session(), leases.session(), leases.session()
     leases.claim(anna, "x")
     leases.claim(ben, "x", wait_ms=FOREVER)
@@ -151,14 +151,14 @@ def test_a_queue_position_survives_a_leader_change() -> None:  # P7
 
 
 def test_tokens_increase_across_releases_leaders_and_restarts() -> None:  # P5
-    leases = Leases()
+    leases = StateDriver()
     tokens = []
     for _ in range(3):
         anna = leases.session()
         tokens.append(leases.claim(anna, "x").token)
         tokens.append(leases.claim(anna, "y").token)
         leases.close(anna)  # no held lease is left to show which tokens were used
-        leases = Leases(LeaseState.restore(leases.state.snapshot()))
+        leases = StateDriver(StateMachine.restore(leases.state.snapshot()))
         leases.lead()
     assert tokens == sorted(set(tokens))
     assert len(tokens) == 6
@@ -168,27 +168,27 @@ def test_tokens_increase_across_releases_leaders_and_restarts() -> None:  # P5
 
 
 def test_renew_counts_from_now_and_defaults_to_the_original_ttl() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session()
     leases.claim(anna, "x", ttl_ms=1000)
-    leases.after(600)
+    leases.advance(600)
     assert leases.renew(anna, 1) == Renewed(1600)
     assert leases.renew(anna, 1, ttl_ms=3000) == Renewed(3600)
 
 
 def test_renew_never_shortens() -> None:  # P4; Juju's current SQL store does shorten
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session()
     leases.claim(anna, "x", ttl_ms=5000)
     assert leases.renew(anna, 1, ttl_ms=100) == Renewed(5000)
-    leases.after(4999)
+    leases.advance(4999)
     assert leases.holding_token("x") == 1
-    leases.after(1)
+    leases.advance(1)
     assert leases.holder("x") is None
 
 
 def test_a_lease_without_a_ttl_cannot_be_renewed() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session()
     leases.claim(anna, "x")
     response = leases.renew(anna, 1, ttl_ms=1000)
@@ -197,21 +197,21 @@ def test_a_lease_without_a_ttl_cannot_be_renewed() -> None:
 
 
 def test_a_renewed_lease_is_not_ended_by_its_old_deadline() -> None:  # P4; in TrexLock, a stale index entry ends it
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session()
     leases.claim(anna, "x", ttl_ms=1000)
-    leases.after(999)
+    leases.advance(999)
     leases.renew(anna, 1)
     for _ in range(9):
-        leases.after(111)
+        leases.advance(111)
         assert leases.holding_token("x") == 1
-    leases.after(1)
+    leases.advance(1)
     assert leases.holder("x") is None
-    assert leases.told(anna) == [ClaimStatus(1, GONE, 1, 0, 0, why="expired")]
+    assert leases.pop_notices(anna) == [ClaimStatus(1, GONE, 1, 0, 0, reason="expired")]
 
 
 def test_a_renewal_at_exactly_the_deadline_is_too_late() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session()
     leases.claim(anna, "x", ttl_ms=1000)
     leases.elapsed_ms = 1000
@@ -221,7 +221,7 @@ def test_a_renewal_at_exactly_the_deadline_is_too_late() -> None:
 @pytest.mark.parametrize("ended", ["released", "expired", "cancelled"])
 @pytest.mark.parametrize("late", [Renew(1, 5000), Release(1)])
 def test_a_late_renew_or_release_cannot_touch_the_next_holder(ended: str, late: Operation) -> None:  # P6
-    leases = Leases()
+    leases = StateDriver()
     anna, ben = leases.session(), leases.session()
     leases.claim(anna, "x", ttl_ms=1000)
     leases.claim(ben, "x", ttl_ms=2000, wait_ms=FOREVER)
@@ -229,19 +229,19 @@ def test_a_late_renew_or_release_cannot_touch_the_next_holder(ended: str, late: 
         case "released":
             leases.release(anna, 1)
         case "expired":
-            leases.after(1000)
+            leases.advance(1000)
         case _:
             leases.cancel(anna, 1)
     before = leases.holder("x")
     assert before is not None
     assert before.session == ben
-    assert leases.ask(anna, late) == NotHeld()
+    assert leases.execute(anna, late) == NotHeld()
     assert leases.holder("x") == before
 
 
 @pytest.mark.parametrize("token", [0, 1, 2, 99])
 def test_a_token_that_was_never_granted_is_not_held(token: int) -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session()
     leases.claim(anna, "y")
     leases.release(anna, 1)
@@ -270,7 +270,7 @@ def test_a_token_that_was_never_granted_is_not_held(token: int) -> None:
     ids=str,
 )
 def test_a_retried_command_has_one_effect_and_one_response(operation: Operation) -> None:  # P6
-    leases = Leases()
+    leases = StateDriver()
     anna, ben = leases.session(), leases.session()
     leases.claim(anna, "x", ttl_ms=9000)
     leases.claim(ben, "x", ttl_ms=9000, wait_ms=FOREVER)
@@ -278,14 +278,14 @@ def test_a_retried_command_has_one_effect_and_one_response(operation: Operation)
     first = leases.batch(command)
     after_first, revision = leases.state.claims.records(), leases.state.revision
     leases.lead()  # the retry may reach another leader much later
-    leases.after(700)
+    leases.advance(700)
     assert leases.batch(command, command) == first * 2
     assert leases.state.claims.records() == after_first
     assert leases.state.revision == revision
 
 
 def test_a_retried_release_gets_its_old_response_even_when_the_name_is_held_again() -> None:  # P6
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session()
     leases.claim(anna, "x")
     release = leases.command(anna, Release(1))
@@ -296,67 +296,67 @@ def test_a_retried_release_gets_its_old_response_even_when_the_name_is_held_agai
 
 
 def test_request_numbers_of_two_sessions_are_independent() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna, ben = leases.session(), leases.session()
-    assert leases.ask(anna, claim("x"), number=7) == ClaimStatus(1, HELD, 1, 10_000, 0)
-    assert isinstance(leases.ask(ben, claim("x"), number=7), Denied)
+    assert leases.execute(anna, claim("x"), number=7) == ClaimStatus(1, HELD, 1, 10_000, 0)
+    assert isinstance(leases.execute(ben, claim("x"), number=7), Denied)
 
 
 def test_acknowledged_responses_are_dropped_and_their_numbers_refused() -> None:  # P10
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session()
     for number in range(1, 11):
-        leases.ask(anna, claim(f"x{number}"), number=number)
-    leases.ask(anna, Ping(()), acked_below=8)
-    record = leases.state.sessions_open.record(anna)
+        leases.execute(anna, claim(f"x{number}"), number=number)
+    leases.execute(anna, Ping(()), acked_below=8)
+    record = leases.state.open_sessions.record(anna)
     assert record is not None
     assert [reply.number for reply in record.replies] == [8, 9, 10]
-    response = leases.ask(anna, claim("y"), number=7)
+    response = leases.execute(anna, claim("y"), number=7)
     assert isinstance(response, Failed)
     assert response.code == STALE_NUMBER
     assert leases.holder("y") is None
-    assert leases.ask(anna, claim("x8"), number=8).phase == HELD  # type: ignore[union-attr]  # the stored response
+    assert leases.execute(anna, claim("x8"), number=8).phase == HELD  # type: ignore[union-attr]  # the stored response
 
 
 def test_a_client_with_too_many_unacknowledged_responses_is_refused_until_it_acknowledges(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:  # P10
     monkeypatch.setattr(limits, "REPLIES_PER_SESSION_MAX", 3)
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session()
     for number in (1, 2, 3):
-        leases.ask(anna, claim(f"x{number}"), number=number)
-    refused = leases.ask(anna, claim("y"), number=4)
+        leases.execute(anna, claim(f"x{number}"), number=number)
+    refused = leases.execute(anna, claim("y"), number=4)
     assert isinstance(refused, Failed)
     assert refused.code == TOO_MANY
     assert leases.holder("y") is None
-    assert leases.ask(anna, claim("x1"), number=1) == ClaimStatus(1, HELD, 1, 10_000, 0)
-    assert leases.ask(anna, claim("y"), number=5, acked_below=3) == ClaimStatus(4, HELD, 4, 10_000, 0)
+    assert leases.execute(anna, claim("x1"), number=1) == ClaimStatus(1, HELD, 1, 10_000, 0)
+    assert leases.execute(anna, claim("y"), number=5, acked_below=3) == ClaimStatus(4, HELD, 4, 10_000, 0)
 
 
 def test_a_client_with_too_many_unacknowledged_bytes_is_refused_until_it_acknowledges(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:  # P10
     monkeypatch.setattr(limits, "REPLIES_BYTES_PER_SESSION_MAX", 3000)
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session()
     too_long = Claim("n", (Resource(("p" * 900,), Mode.COUNT, 1),), "h", b"", 0, 0, detached=False)
-    responses = [leases.ask(anna, too_long, number=number) for number in range(1, 5)]
+    responses = [leases.execute(anna, too_long, number=number) for number in range(1, 5)]
     assert all(isinstance(response, Failed) and response.code == NO_SUCH_SEMAPHORE for response in responses)
-    refused = leases.ask(anna, claim("y"), number=5)
+    refused = leases.execute(anna, claim("y"), number=5)
     assert isinstance(refused, Failed)
     assert refused.code == TOO_MANY
-    cached_bytes = leases.state.sessions_open[anna].kept_bytes
+    cached_bytes = leases.state.open_sessions[anna].cached_bytes
     assert 3000 < sum(len(encode(response)) for response in responses) <= cached_bytes
-    assert LeaseState.restore(leases.state.snapshot()).sessions_open[anna].kept_bytes == cached_bytes, (
+    assert StateMachine.restore(leases.state.snapshot()).open_sessions[anna].cached_bytes == cached_bytes, (
         "on every node (P1)"
     )
-    assert leases.ask(anna, too_long, number=2) == responses[1], "stored answers are still sent (P6)"
-    assert leases.ask(anna, claim("y"), number=5).code == TOO_MANY  # type: ignore[union-attr]
-    granted: Any = leases.ask(anna, claim("y"), number=6, acked_below=5)
+    assert leases.execute(anna, too_long, number=2) == responses[1], "stored answers are still sent (P6)"
+    assert leases.execute(anna, claim("y"), number=5).code == TOO_MANY  # type: ignore[union-attr]
+    granted: Any = leases.execute(anna, claim("y"), number=6, acked_below=5)
     assert granted.phase == HELD
-    leases.ask(anna, Ping(()), acked_below=7)
-    assert leases.state.sessions_open[anna].kept_bytes == 0
+    leases.execute(anna, Ping(()), acked_below=7)
+    assert leases.state.open_sessions[anna].cached_bytes == 0
 
 
 def test_typical_responses_hit_the_count_limit_before_the_size_limit() -> None:
@@ -368,13 +368,13 @@ def test_a_late_copy_of_a_refused_command_has_no_effect(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:  # P6, P9: the client was told "no effect", so nobody would hold a lock granted now
     monkeypatch.setattr(limits, "REPLIES_PER_SESSION_MAX", 3)
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session()
     for number in (1, 2, 3):
-        leases.ask(anna, claim(f"x{number}"), number=number)
+        leases.execute(anna, claim(f"x{number}"), number=number)
     refused = leases.command(anna, claim("y"), number=4)
     assert isinstance(leases.batch(refused)[0], Failed)
-    leases.ask(anna, Ping(()), acked_below=3)
+    leases.execute(anna, Ping(()), acked_below=3)
     assert isinstance(leases.batch(refused)[0], Failed)
     assert leases.holder("y") is None
 
@@ -383,7 +383,7 @@ def test_a_late_copy_of_a_refused_command_has_no_effect(
 
 
 def test_the_end_of_a_session_ends_leases_without_ttl_and_waiting_claims_at_once() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna, ben = leases.session(timeout_ms=1000), leases.session()
     leases.claim(anna, "x")
     leases.claim(ben, "y")
@@ -392,7 +392,7 @@ def test_the_end_of_a_session_ends_leases_without_ttl_and_waiting_claims_at_once
     leases.elapsed_ms = 999
     leases.ping(ben)
     assert leases.state.sessions == 2
-    leases.after(1)
+    leases.advance(1)
     assert leases.state.sessions == 1
     assert leases.holder("x") is None
     leases.release(ben, 2)
@@ -401,10 +401,10 @@ def test_the_end_of_a_session_ends_leases_without_ttl_and_waiting_claims_at_once
 
 
 def test_a_grant_with_a_ttl_outlives_its_session_until_its_deadline() -> None:  # P4
-    leases = Leases()
+    leases = StateDriver()
     anna, ben = leases.session(timeout_ms=1000), leases.session()
     leases.claim(anna, "x", ttl_ms=5000)
-    leases.after(1000)
+    leases.advance(1000)
     assert leases.state.sessions == 1
     held = leases.holder("x")
     assert held is not None
@@ -412,12 +412,12 @@ def test_a_grant_with_a_ttl_outlives_its_session_until_its_deadline() -> None:  
     assert leases.renew(ben, 1) == Renewed(6000), "any client with the token can renew it"
     leases.elapsed_ms = 5999
     assert leases.holding_token("x") == 1
-    leases.after(1)
+    leases.advance(1)
     assert leases.holder("x") is None
 
 
 def test_closing_a_session_releases_its_leases_and_withdraws_its_waiting_claims() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna, ben = leases.session(), leases.session()
     leases.claim(anna, "x")
     leases.claim(anna, "x", wait_ms=FOREVER)
@@ -425,20 +425,20 @@ def test_closing_a_session_releases_its_leases_and_withdraws_its_waiting_claims(
     leases.claim(ben, "x", wait_ms=FOREVER)
     leases.claim(ben, "y", wait_ms=FOREVER)
     assert leases.close(anna) == SessionClosed(released=2)
-    assert [status.phase for status in leases.told(ben)] == [HELD, HELD]
+    assert [status.phase for status in leases.pop_notices(ben)] == [HELD, HELD]
     assert leases.state.held == 2
     assert leases.state.waiting == 0
 
 
 @pytest.mark.parametrize("end", ["close", "expiry"])
 def test_a_detached_lease_survives_its_session_and_any_session_can_keep_or_release_it(end: str) -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna, ben = leases.session(timeout_ms=1000), leases.session(timeout_ms=20_000)
     leases.claim(anna, "x", ttl_ms=3000, detached=True)
     if end == "close":
         assert leases.close(anna) == SessionClosed(released=0)
     else:
-        leases.after(1000)
+        leases.advance(1000)
     assert leases.state.sessions == 1
     leases.elapsed_ms = 2999
     assert leases.renew(ben, 1) == Renewed(5999)
@@ -446,33 +446,33 @@ def test_a_detached_lease_survives_its_session_and_any_session_can_keep_or_relea
 
 
 def test_every_command_except_a_query_keeps_its_session_alive() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session(timeout_ms=1000)
     for operation in (Ping(()), claim("x"), claim("x"), Cancel(9), Renew(1, 1000), Release(9)):
         leases.elapsed_ms += 999
-        assert leases.ask(anna, operation) != Failed(SESSION_EXPIRED, "")
+        assert leases.execute(anna, operation) != Failed(SESSION_EXPIRED, "")
         assert leases.ping(anna).expires_at_ms == leases.state.clock_ms + 1000
     leases.elapsed_ms += 500
     leases.describe("x")
     leases.list_claims()
-    leases.after(500)
+    leases.advance(500)
     assert leases.state.sessions == 0
 
 
 def test_opening_a_session_again_with_its_key_attaches_to_it_and_keeps_it_alive() -> None:
-    leases = Leases()
+    leases = StateDriver()
     key = b"k" * limits.SESSION_KEY_BYTES
     anna = leases.session(timeout_ms=1000, key=key)
     leases.claim(anna, "x")
-    leases.after(900)
+    leases.advance(900)
     assert leases.session(timeout_ms=1000, key=key) == anna
-    leases.after(999)
+    leases.advance(999)
     assert leases.ping(anna, 1).claims[0].phase == HELD
     assert leases.pop_event_kinds().count("session_opened") == 1
 
 
 def test_the_key_of_a_session_that_ended_opens_a_new_one_with_a_new_number() -> None:
-    leases = Leases()
+    leases = StateDriver()
     key = b"k" * limits.SESSION_KEY_BYTES
     anna = leases.session(key=key)
     leases.claim(anna, "x")
@@ -485,24 +485,24 @@ def test_the_key_of_a_session_that_ended_opens_a_new_one_with_a_new_number() -> 
 @pytest.mark.parametrize("operation", [Ping(()), CloseSession(), claim("x"), Cancel(1), Renew(1, 1000), Release(1)])
 @pytest.mark.parametrize("session", [0, 1, 99])
 def test_commands_of_an_unknown_or_ended_session_are_refused(operation: Operation, session: int) -> None:
-    leases = Leases()
+    leases = StateDriver()
     assert leases.session() == 1
     other = leases.session()
     leases.claim(other, "x", ttl_ms=9000)
     leases.close(1)
     revision = leases.state.revision
-    response = leases.ask(session, operation)
+    response = leases.execute(session, operation)
     assert isinstance(response, Failed)
     assert response.code == SESSION_EXPIRED
     assert leases.state.revision == revision
 
 
 def test_a_retry_after_the_end_of_its_session_is_refused_even_if_the_first_copy_took_effect() -> None:  # P9
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session(timeout_ms=1000)
     command = leases.command(anna, claim("x", ttl_ms=30_000))
     leases.batch(command)  # its response is lost
-    leases.after(1000)
+    leases.advance(1000)
     refused = leases.batch(command)[0]
     assert isinstance(refused, Failed)
     assert refused.code == SESSION_EXPIRED
@@ -510,7 +510,7 @@ def test_a_retry_after_the_end_of_its_session_is_refused_even_if_the_first_copy_
 
 
 def test_a_ping_returns_the_status_of_the_claims_of_its_own_session() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna, ben = leases.session(), leases.session()
     leases.claim(ben, "x", ttl_ms=700)
     leases.claim(anna, "y")
@@ -527,7 +527,7 @@ def test_a_ping_returns_the_status_of_the_claims_of_its_own_session() -> None:
 
 def test_queue_positions_are_counted_up_to_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
     monkeypatch.setattr(limits, "WAITERS_COUNTED_MAX", 3)
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session()
     ahead = [leases.claim(anna, "x", wait_ms=FOREVER).waiters_ahead for _ in range(8)]
     assert ahead == [0, 0, 1, 2, 3, 3, 3, 3]
@@ -538,7 +538,7 @@ def test_queue_positions_are_counted_up_to_a_limit(monkeypatch: pytest.MonkeyPat
 
 def test_one_session_too_many_is_refused_until_another_ends(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
     monkeypatch.setattr(limits, "SESSIONS_MAX", 2)
-    leases = Leases()
+    leases = StateDriver()
     anna, _ = leases.session(key=b"a" * 16), leases.session(key=b"b" * 16)
     open_third = leases.command(0, OpenSession(b"c" * 16, 1000, ""))
     refused = leases.batch(open_third)[0]
@@ -552,7 +552,7 @@ def test_one_session_too_many_is_refused_until_another_ends(monkeypatch: pytest.
 @pytest.mark.parametrize("wait_ms", [0, 1000, FOREVER])
 def test_one_claim_too_many_is_refused_until_another_ends(monkeypatch: pytest.MonkeyPatch, wait_ms: int) -> None:  # P10
     monkeypatch.setattr(limits, "CLAIMS_MAX", 2)
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session()
     leases.claim(anna, "x")
     leases.claim(anna, "x", wait_ms=FOREVER)

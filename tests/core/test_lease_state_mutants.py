@@ -11,17 +11,17 @@ from lessor.core import limits
 from lessor.core.state.claims import Claims
 from lessor.core.state.context import Context
 from lessor.core.state.history import History
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.state.pins import Pins
 from lessor.core.state.queues import Queues
 from lessor.core.state.sessions import Session, Sessions
-from lessor.core.state.tombstones import EndedLeases
+from lessor.core.state.tombstones import Tombstones
 from lessor.core.wire.entries import Lead
 from lessor.core.wire.resources import Mode
 
 from ..sim.swarm import MUTANTS as SIMULATOR_MUTANTS
 from ..support.lease_histories import find_failure, run_with_model, run_with_restored_nodes
-from ..support.lease_tales import Tale
+from ..support.lease_tales import HistoryGenerator
 
 pytestmark = pytest.mark.mutants
 
@@ -68,19 +68,19 @@ def multi_resource_release_grants_nothing(
         serve(self, namespace, resources, **kwargs)
 
 
-@patches(Claims, "_join_chain")
+@patches(Claims, "_index_by_task")
 def task_index_not_updated(_: Around, *__: Any) -> None:
     return None
 
 
-@patches(Claims, "end_of_session")
+@patches(Claims, "end_session_claims")
 def session_end_always_expires(end: Around, self: Claims, session: Session, _: str, **__: Any) -> Any:
     return end(self, session, "session_expired")
 
 
 @patches(Claims, "adopt")
 def previous_owner_keeps_adopted_lease(adopt: Around, self: Claims, token: int, session: Session) -> Any:
-    claim = self.granted(token)
+    claim = self.find_grant(token)
     before = self._sessions.get(claim.session) if claim is not None else None
     done = adopt(self, token, session)
     if claim is not None and before is not None:
@@ -88,40 +88,40 @@ def previous_owner_keeps_adopted_lease(adopt: Around, self: Claims, token: int, 
     return done
 
 
-@patches(Queues, "ready")
+@patches(Queues, "is_ready")
 def queue_head_overtaken(ready: Around, self: Queues, claim: int, resources: Any) -> bool:
     return ready(self, 0, resources) if claim % 3 == 0 else bool(ready(self, claim, resources))
 
 
-@patches(Queues, "_ready_on")
+@patches(Queues, "_is_ready_on")
 def readers_exclude_each_other(passes: Around, self: Queues, claim: int, resource: Any) -> bool:
     node = self._find(resource.path)
     excluded = node is not None and node.held and resource.mode == Mode.READ
     return not excluded and bool(passes(self, claim, resource))
 
 
-@patches(Queues, "ahead")
+@patches(Queues, "count_ahead")
 def queue_position_off_by_one(ahead: Around, self: Queues, *args: Any) -> Any:
     return ahead(self, *args) + 1
 
 
-@patches(Sessions, "kept")
+@patches(Sessions, "find_reply")
 def refusal_forgotten(find_reply: Around, self: Sessions, session: Session, number: int) -> Any:
     session.record.refused_below = 0
     return find_reply(self, session, number)
 
 
-@patches(Pins, "pinned")
+@patches(Pins, "is_pinned")
 def pins_ignored(_: Around, *__: Any) -> bool:
     return False
 
 
-@patches(EndedLeases, "opened")
+@patches(Tombstones, "reopen")
 def closed_name_never_reopens(_: Around, *__: Any) -> None:
     return None
 
 
-@patches(EndedLeases, "forget")
+@patches(Tombstones, "clear_paths")
 def tombstone_survives_new_grant(_: Around, *__: Any) -> None:
     return None
 
@@ -131,34 +131,34 @@ def events_of_current_batch_missed(page: Around, self: History, query: Any, late
     return page(self, query, latest, 0, *kwargs[1:])
 
 
-@patches(LeaseState, "_add_grace")
-def clock_resets_on_leader_change(_: Around, self: LeaseState) -> None:
+@patches(StateMachine, "_add_grace")
+def clock_resets_on_leader_change(_: Around, self: StateMachine) -> None:
     self.header.base_ms = 0
 
 
-@patches(LeaseState, "apply")
-def stale_leader_accepted(apply: Around, self: LeaseState, slot: int, entry: Any, **kwargs: Any) -> Any:
+@patches(StateMachine, "apply")
+def stale_leader_accepted(apply: Around, self: StateMachine, slot: int, entry: Any, **kwargs: Any) -> Any:
     if isinstance(entry, Lead) and entry.ballot != self.header.term:
         self.header.term = entry.ballot._replace(counter=0)
     return apply(self, slot, entry, **kwargs)
 
 
-@patches(LeaseState, "_execute")
-def responding_changes_state(execute: Around, self: LeaseState, command: Any, answering: bool) -> Any:  # noqa: FBT001
-    session = self.sessions_open.get(command.session)
+@patches(StateMachine, "_execute")
+def responding_changes_state(execute: Around, self: StateMachine, command: Any, answering: bool) -> Any:  # noqa: FBT001
+    session = self.open_sessions.get(command.session)
     if answering and session is not None:
         session.record.description = "answered"
     return execute(self, command, answering)
 
 
-@patches(LeaseState, "_restore_claims")
-def restore_resets_tokens(restore: Around, self: LeaseState, claims: Any, tombstones: Any) -> None:
+@patches(StateMachine, "_restore_claims")
+def restore_resets_tokens(restore: Around, self: StateMachine, claims: Any, tombstones: Any) -> None:
     self.header.last_token = max((record.token for record in (*claims, *tombstones)), default=0)
     restore(self, claims, tombstones)
 
 
-@patches(LeaseState, "_restore_claims")
-def restore_reorders_holders(restore: Around, self: LeaseState, claims: Any, tombstones: Any) -> None:
+@patches(StateMachine, "_restore_claims")
+def restore_reorders_holders(restore: Around, self: StateMachine, claims: Any, tombstones: Any) -> None:
     restore(self, claims, tombstones)
     for queues in self.claims.queues.values():
         for child in queues._root.children.values():
@@ -166,10 +166,10 @@ def restore_reorders_holders(restore: Around, self: LeaseState, claims: Any, tom
                 child.held.move_to_end(number)
 
 
-@patches(LeaseState, "_restore_claims")
-def restore_drops_cached_replies(restore: Around, self: LeaseState, claims: Any, tombstones: Any) -> None:
+@patches(StateMachine, "_restore_claims")
+def restore_drops_cached_replies(restore: Around, self: StateMachine, claims: Any, tombstones: Any) -> None:
     restore(self, claims, tombstones)
-    for session in self.sessions_open.every():
+    for session in self.open_sessions.in_order():
         session.replies.clear()
 
 
@@ -183,7 +183,7 @@ def assert_caught(bug: Callable[[], AbstractContextManager[Any]]) -> None:
     for seeds in (range(10), range(10, 250)):
         for run in (run_with_model, run_with_restored_nodes):  # the second takes five times as long
             for seed in seeds:
-                entries = Tale(seed).whole(60)
+                entries = HistoryGenerator(seed).generate(60)
                 with bug():
                     if find_failure(entries, run):
                         return
@@ -193,7 +193,7 @@ def assert_caught(bug: Callable[[], AbstractContextManager[Any]]) -> None:
 @pytest.fixture(autouse=True)
 def small_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "REPLIES_PER_SESSION_MAX", 20)
-    monkeypatch.setattr(limits, "LAPSED_KEPT_MS", 3000)
+    monkeypatch.setattr(limits, "TOMBSTONE_RETENTION_MS", 3000)
 
 
 @pytest.mark.parametrize("name", MUTANTS)

@@ -13,16 +13,16 @@ from typing import Final
 import pytest
 
 from lessor.core import limits
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.access import ACCESS_COMMANDS
 from lessor.core.wire.commands import Operation
 from lessor.core.wire.events import KINDS
-from lessor.core.wire.results import FAILURES, NOT_ALLOWED
+from lessor.core.wire.results import FAILURE_MESSAGES, NOT_ALLOWED
 
 from ..support.lease_histories import Run, find_failure, format_entry, run_with_model, run_with_restored_nodes, shrink
-from ..support.lease_tales import Tale
-from ..support.leases import Leases
+from ..support.lease_tales import HistoryGenerator
+from ..support.leases import StateDriver
 
 HISTORIES = int(os.environ.get("LESSOR_HISTORIES", "300"))
 ONLY = os.environ.get("LESSOR_SEED")
@@ -32,8 +32,8 @@ ONLY = os.environ.get("LESSOR_SEED")
 def low_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     """Lower the limits so that short histories reach them."""
     monkeypatch.setattr(limits, "REPLIES_PER_SESSION_MAX", 20)
-    monkeypatch.setattr(limits, "LAPSED_MAX", 3)
-    monkeypatch.setattr(limits, "LAPSED_KEPT_MS", 3000)
+    monkeypatch.setattr(limits, "TOMBSTONES_MAX", 3)
+    monkeypatch.setattr(limits, "TOMBSTONE_RETENTION_MS", 3000)
 
 
 SMALL: Final[dict[str, tuple[int, ...]]] = {
@@ -41,8 +41,8 @@ SMALL: Final[dict[str, tuple[int, ...]]] = {
     "DEADLOCK_LINKS_MAX": (1, 2),
     "CLAIMS_MAX": (3, 8),
     "DEADLOCK_SEARCH_MAX": (0, 1, 2, 3, 5, 8),
-    "LAPSED_KEPT_MS": (1, 300),
-    "LAPSED_MAX": (0, 1),
+    "TOMBSTONE_RETENTION_MS": (1, 300),
+    "TOMBSTONES_MAX": (0, 1),
     "NAMESPACES_MAX": (1,),
     "PINS_MAX": (1,),
     "PINS_PER_NAME_MAX": (1,),
@@ -70,7 +70,7 @@ def test_a_restored_node_decides_like_the_others_at_every_limit(
         with monkeypatch.context() as patch:
             for name in rng.sample(list(SMALL), 3):
                 patch.setattr(limits, name, rng.choice(SMALL[name]))
-            error = find_failure(Tale(seed, version).whole(60), run_with_restored_nodes)
+            error = find_failure(HistoryGenerator(seed, version).generate(60), run_with_restored_nodes)
         assert error is None, f"LESSOR_SEED={seed}: {error!r}"
 
 
@@ -82,9 +82,9 @@ def test_random_histories_match_the_model(run: Run, version: int) -> None:  # P1
     counts: Counter[str] = Counter()
     histories = HISTORIES if run is run_with_model else HISTORIES // 5  # restoring before every entry is slow
     for seed in range(histories) if ONLY is None else [int(ONLY)]:
-        generator = Tale(seed, version)
+        generator = HistoryGenerator(seed, version)
         try:
-            run(generator.whole(60), LeaseState, counts)  # type: ignore[call-arg]
+            run(generator.generate(60), StateMachine, counts)  # type: ignore[call-arg]
         except Exception as error:  # noqa: BLE001 - report any exception with the command that reproduces it
             minimal = shrink(generator.entries, run)
             lines = "\n  ".join(map(format_entry, minimal))
@@ -97,27 +97,40 @@ def test_random_histories_match_the_model(run: Run, version: int) -> None:  # P1
 def check_coverage(counts: Counter[str], version: int) -> None:
     # the model covers neither access control nor membership: see test_access.py and test_members.py
     operations = [f"requested {cls.__name__}" for cls in typing.get_args(Operation) if cls not in ACCESS_COMMANDS]
-    responses = ("Denied", "DeadlockDetected", "Transacted", "Declined", "VersionDiffers", "KeptAlive", "Register")
-    failures = [f"Failed {code}" for code in FAILURES if code != NOT_ALLOWED]
+    responses = (
+        "Denied",
+        "DeadlockDetected",
+        "Transacted",
+        "Declined",
+        "VersionMismatch",
+        "KeepAliveResult",
+        "Register",
+    )
+    failures = [f"Failed {code}" for code in FAILURE_MESSAGES if code != NOT_ALLOWED]
     kinds = [kind for kind in KINDS if not kind.startswith(("key_", "members_"))]
     expected = [*kinds, *failures, *operations, *responses, "notice", "straggler", "deep queue position"]
-    too_new = ("requested PurgeRegisters", "registers_purged") if version < versions.SPACE_IS_RECOVERABLE else ()
+    too_new = ("requested PurgeRegisters", "registers_purged") if version < versions.SPACE_RECLAMATION else ()
     rare = {name: counts[name] for name in expected if counts[name] < 5 and name not in too_new}
     assert not rare, f"too rare: {rare}"
 
 
 def test_after_everything_is_released_the_state_is_as_small_as_before() -> None:  # P10
-    empty = len(LeaseState().snapshot())
+    empty = len(StateMachine().snapshot())
     for seed in range(100):
-        generator = Tale(seed)
-        generator.whole(60)
-        leases = Leases(generator.state)
+        generator = HistoryGenerator(seed)
+        generator.generate(60)
+        leases = StateDriver(generator.state)
         leases.lead()
         leases.release_everything()
         state = leases.state
         assert (state.held, state.waiting, state.sessions, state.claims.queues) == (0, 0, 0, {})
-        indexes = (state.sessions_open._by_key, state.claims.chains, state.claims._tokens, state.namespaces.claims)
-        assert not any((*indexes, state.ended_leases._by_key, state.ended_leases._by_claim))
+        indexes = (
+            state.open_sessions._by_key,
+            state.claims.by_task,
+            state.claims._tokens,
+            state.namespaces.claim_counts,
+        )
+        assert not any((*indexes, state.tombstones._by_key, state.tombstones._by_claim))
         assert state.next_deadline_ms() == 0
         assert not state._deadlines
         assert len(state.snapshot()) <= empty + 40, "only numbers have grown"

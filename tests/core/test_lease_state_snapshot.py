@@ -11,7 +11,7 @@ import pytest
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.errors import Malformed
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import StateHeader
 from lessor.core.wire.codec import dumps, encode, loads, to_list
 from lessor.core.wire.commands import (
@@ -28,9 +28,9 @@ from lessor.core.wire.commands import (
 )
 from lessor.core.wire.entries import Batch, Entry, Lead
 from lessor.core.wire.resources import Mode, Resource
-from lessor.core.wire.results import About, ClaimPage, ClaimPhase, ClaimStatus, NotHeld, Register
+from lessor.core.wire.results import ClaimPage, ClaimPhase, ClaimStatus, NotHeld, PathInfo, Register
 
-from ..support.leases import Leases, check_consistent, claim, replayed, sample_history
+from ..support.leases import StateDriver, check_consistent, claim, replay_log, sample_history
 
 HELD, WAITING = ClaimPhase.HELD, ClaimPhase.WAITING
 
@@ -39,7 +39,7 @@ HELD, WAITING = ClaimPhase.HELD, ClaimPhase.WAITING
 
 
 def test_describe_shows_the_holder_first_and_then_the_waiters_in_their_order() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna, ben = leases.session(), leases.session()
     for session in (anna, ben, anna):
         leases.claim(session, "x", ttl_ms=1000, wait_ms=FOREVER)
@@ -53,16 +53,16 @@ def test_describe_shows_the_holder_first_and_then_the_waiters_in_their_order() -
 
 
 def test_describe_of_a_free_name_is_empty() -> None:
-    leases = Leases()
+    leases = StateDriver()
     leases.claim(leases.session(), "x")
     for page in (leases.describe("y"), leases.describe("x", "other")):
-        nothing = About(0, ephemeral=False, units=0, data=b"", version=0, pins=(), lapsed=())
+        nothing = PathInfo(0, ephemeral=False, units=0, data=b"", version=0, pins=(), tombstones=())
         assert page == ClaimPage((), 0, 0, leases.state.revision, (nothing,))
 
 
 def test_describe_of_a_long_queue_counts_all_waiters_and_reports_truncation(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "LIST_PAGE_MAX", 3)
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session()
     for _ in range(5):
         leases.claim(anna, "x", wait_ms=FOREVER)
@@ -73,7 +73,7 @@ def test_describe_of_a_long_queue_counts_all_waiters_and_reports_truncation(monk
 @pytest.mark.parametrize("limit", [1, 2, 3, 10, 11])
 @pytest.mark.parametrize("namespace", ["", "even", "odd", "none"])
 def test_a_paginated_listing_shows_every_claim_once(limit: int, namespace: str) -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session()
     for number in range(1, 11):
         leases.claim(anna, f"x{number // 3}", wait_ms=FOREVER, namespace="odd" if number % 2 else "even")
@@ -94,62 +94,62 @@ def test_a_paginated_listing_shows_every_claim_once(limit: int, namespace: str) 
 
 def test_a_restored_state_has_the_same_bytes_and_behaviour_at_every_slot() -> None:  # P1
     log: list[Entry] = sample_history().log
-    there = LeaseState()
+    there = StateMachine()
     for slot, entry in enumerate(log, start=1):
         there.apply(slot, entry)
-        here = LeaseState.restore(there.snapshot())
+        here = StateMachine.restore(there.snapshot())
         assert here.snapshot() == there.snapshot()
         check_consistent(here)
         rest = list(enumerate(log[slot:], start=slot + 1))
-        twin = replayed(log[:slot])
+        twin = replay_log(log[:slot])
         for later, following in rest:
             assert here.apply(later, following) == twin.apply(later, following)
         assert here.snapshot() == twin.snapshot()
 
 
 def test_a_retry_finds_its_response_after_a_restore() -> None:  # P6
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session()
     command = leases.command(anna, claim("x"))
     response = leases.batch(command)
-    restored = Leases(LeaseState.restore(leases.state.snapshot()))
+    restored = StateDriver(StateMachine.restore(leases.state.snapshot()))
     assert restored.batch(command) == response
     assert restored.state.held == 1
 
 
 def test_a_change_is_marked_for_saving_and_a_restored_state_has_none() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna, ben = leases.session(), leases.session()
     leases.claim(anna, "x")
     leases.claim(ben, "x", wait_ms=FOREVER)
-    leases.state.sessions_open.changed.clear()
+    leases.state.open_sessions.changed.clear()
     leases.state.claims.changed.clear()
     leases.close(anna)
-    assert list(leases.state.sessions_open.changed) == [anna]
+    assert list(leases.state.open_sessions.changed) == [anna]
     assert sorted(leases.state.claims.changed) == [1, 2]
-    assert leases.state.sessions_open.record(anna) is None
+    assert leases.state.open_sessions.record(anna) is None
     assert leases.state.claims.record(1) is None
-    restored = LeaseState.restore(leases.state.snapshot())
-    assert not restored.sessions_open.changed
+    restored = StateMachine.restore(leases.state.snapshot())
+    assert not restored.open_sessions.changed
     assert not restored.claims.changed
 
 
 def test_the_saved_changes_add_up_to_the_state() -> None:  # this is how the lease tables are written
     sessions: dict[int, bytes] = {}
     claims: dict[int, bytes] = {}
-    state = LeaseState()
+    state = StateMachine()
     for slot, entry in enumerate(sample_history().log, start=1):
         state.apply(slot, entry)
-        for number in state.sessions_open.changed:
-            session = state.sessions_open.record(number)
+        for number in state.open_sessions.changed:
+            session = state.open_sessions.record(number)
             sessions[number] = encode(session) if session else b""
         for number in state.claims.changed:
             record = state.claims.record(number)
             claims[number] = encode(record) if record else b""
-        state.sessions_open.changed.clear()
+        state.open_sessions.changed.clear()
         state.claims.changed.clear()
         assert [row for _, row in sorted(sessions.items()) if row] == [
-            encode(row) for row in state.sessions_open.records()
+            encode(row) for row in state.open_sessions.records()
         ]
         assert [row for _, row in sorted(claims.items()) if row] == [encode(row) for row in state.claims.records()]
 
@@ -157,11 +157,11 @@ def test_the_saved_changes_add_up_to_the_state() -> None:  # this is how the lea
 # --- restoring invalid records ---------------------------------------------------------------------------------------
 
 
-def populated_state() -> LeaseState:
+def populated_state() -> StateMachine:
     """Return a state with every kind of record: cached replies, and held, waiting, closed, observing, pinned and
     overdue claims.
     """
-    leases = Leases()
+    leases = StateDriver()
     gone, anna, ben = leases.session(timeout_ms=500), leases.session(), leases.session(timeout_ms=90_000)
     leases.claim(gone, "left", ttl_ms=60_000)
     leases.claim(anna, "x", ttl_ms=30_000)
@@ -170,21 +170,23 @@ def populated_state() -> LeaseState:
     leases.claim(ben, "detached", ttl_ms=40_000, detached=True)
     leases.claim(ben, "y")
     leases.claim(anna, "y")
-    leases.ask(anna, CreateNamespace("n", NamespaceConfig(lock_delay_ms=20_000)))
-    leases.ask(anna, CreateSemaphore("n", ("s",), 3, b"s"))
+    leases.execute(anna, CreateNamespace("n", NamespaceConfig(lock_delay_ms=20_000)))
+    leases.execute(anna, CreateSemaphore("n", ("s",), 3, b"s"))
     several = (Resource(("s",), Mode.COUNT, 2), Resource(("e",), Mode.COUNT, 1, 4), Resource(("r",), Mode.READ))
-    held = leases.ask(ben, Claim("n", several, "h", b"d", 0, 0, False, 50_000, 1))
+    held = leases.execute(ben, Claim("n", several, "h", b"d", 0, 0, False, 50_000, 1))
     assert isinstance(held, ClaimStatus)
-    leases.ask(ben, Claim("n", (Resource(("s",), Mode.COUNT, 2), Resource(("r", "w"))), "w", b"", 0, FOREVER, False))
-    leases.ask(ben, Claim("n", (Resource(("s",), Mode.OBSERVE),), "o", b"", 0, FOREVER, False))
+    leases.execute(
+        ben, Claim("n", (Resource(("s",), Mode.COUNT, 2), Resource(("r", "w"))), "w", b"", 0, FOREVER, False)
+    )
+    leases.execute(ben, Claim("n", (Resource(("s",), Mode.OBSERVE),), "o", b"", 0, FOREVER, False))
     leases.claim(anna, "broken", namespace="n")
-    leases.ask(ben, Break(leases.state.header.last_token, "it hung"))
+    leases.execute(ben, Break(leases.state.header.last_token, "it hung"))
     leases.claim(anna, "short", ttl_ms=200)
-    leases.ask(anna, Pin("default", ("short",), "e"))
-    written = leases.ask(anna, PutRegister("default", ("x",), 2, 0, b"r"))
+    leases.execute(anna, Pin("default", ("short",), "e"))
+    written = leases.execute(anna, PutRegister("default", ("x",), 2, 0, b"r"))
     assert isinstance(written, Register)
     leases.describe("x")
-    leases.after(600)
+    leases.advance(600)
     assert (leases.state.sessions, leases.state.held, leases.state.waiting) == (2, 6, 4)
     assert all(len(table) for table in leases.state.tables.values()), "a record of each kind"
     return leases.state
@@ -377,10 +379,10 @@ TAMPERED = [
 def test_inconsistent_records_are_refused(tamper: Callable[[Records], None]) -> None:  # P11
     state = populated_state()
     records = [state.header, *(table.records() for table in state.tables.values())]
-    assert LeaseState.restore(pack(records)).snapshot() == state.snapshot()
+    assert StateMachine.restore(pack(records)).snapshot() == state.snapshot()
     tamper(records)
     with pytest.raises(Malformed):
-        LeaseState.restore(pack(records))
+        StateMachine.restore(pack(records))
 
 
 @pytest.mark.parametrize(
@@ -404,7 +406,7 @@ def test_inconsistent_records_are_refused(tamper: Callable[[Records], None]) -> 
 )
 def test_anything_but_a_snapshot_is_refused(parts: Any) -> None:  # P11
     with pytest.raises(Malformed):
-        LeaseState.restore(dumps(parts))
+        StateMachine.restore(dumps(parts))
 
 
 def test_a_damaged_snapshot_is_malformed_or_another_valid_state() -> None:  # P11
@@ -428,7 +430,7 @@ def test_a_damaged_snapshot_is_malformed_or_another_valid_state() -> None:  # P1
                 case _:
                     damaged[at:at] = rng.randbytes(rng.randrange(1, 9))
         try:
-            LeaseState.restore(bytes(damaged))
+            StateMachine.restore(bytes(damaged))
         except Malformed:
             pass
         except BaseException as error:  # noqa: BLE001 - even a panic of the decoder is reported with its bytes
@@ -462,7 +464,7 @@ def test_a_state_restored_from_tampered_records_is_consistent() -> None:  # P11
             rows = rng.choice(parts[1:])
             del rows[rng.randrange(len(rows))]
         try:
-            state = LeaseState.restore(dumps(parts))
+            state = StateMachine.restore(dumps(parts))
         except Malformed:
             continue
         restored += 1
@@ -475,10 +477,10 @@ def test_a_state_restored_from_tampered_records_is_consistent() -> None:  # P11
     assert restored > 200, "not all of it is refused"
 
 
-def run_to_completion(state: LeaseState) -> None:
+def run_to_completion(state: StateMachine) -> None:
     """Let a new leader run until everything has ended."""
     term = Ballot(state.header.term.counter + 1, 1)
-    leases = Leases(state)
+    leases = StateDriver(state)
     leases.apply(Lead(term))
     listing = leases.command(0, ListClaims("", 0, 100))
     for elapsed_ms in (0, 10_000, 50_000, 10**9):
@@ -489,7 +491,7 @@ def run_to_completion(state: LeaseState) -> None:
 
 
 def test_restoring_and_discarding_a_state_creates_no_cyclic_garbage() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session()
     for number in range(20):
         leases.claim(anna, f"job {number % 10}", wait_ms=FOREVER)
@@ -497,9 +499,9 @@ def test_restoring_and_discarding_a_state_creates_no_cyclic_garbage() -> None:
     collects = gc.isenabled()
     gc.disable()
     try:
-        LeaseState.restore(data).discard()  # create one-off objects before counting
+        StateMachine.restore(data).discard()  # create one-off objects before counting
         gc.collect()
-        state = LeaseState.restore(data)
+        state = StateMachine.restore(data)
         assert gc.collect() == 0
         state.discard()
         del state
@@ -511,14 +513,16 @@ def test_restoring_and_discarding_a_state_creates_no_cyclic_garbage() -> None:
 
 def test_a_semaphore_with_fewer_units_than_are_held_can_be_restored() -> None:
     """A node must be able to restart after a semaphore's limit was lowered."""
-    leases, path = Leases(version=2), ("s",)
+    leases, path = StateDriver(version=2), ("s",)
     session = leases.session()
-    leases.ask(session, CreateSemaphore("default", path, 4, b""))
+    leases.execute(session, CreateSemaphore("default", path, 4, b""))
     for count in (3, 1):
-        leases.ask(session, Claim("default", (Resource(path, Mode.COUNT, count),), "ann", b"", 0, 0, detached=False))
-    leases.ask(session, ResizeSemaphore("default", path, 2))
+        leases.execute(
+            session, Claim("default", (Resource(path, Mode.COUNT, count),), "ann", b"", 0, 0, detached=False)
+        )
+    leases.execute(session, ResizeSemaphore("default", path, 2))
     waiting = Claim("default", (Resource(path, Mode.COUNT, 2),), "ben", b"", 0, FOREVER, detached=False)
-    leases.ask(session, waiting)
-    restored = LeaseState.restore(leases.state.snapshot())
+    leases.execute(session, waiting)
+    restored = StateMachine.restore(leases.state.snapshot())
     assert restored.snapshot() == leases.state.snapshot()
     assert (restored.held, restored.waiting) == (2, 1)

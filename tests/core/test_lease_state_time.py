@@ -5,7 +5,7 @@ import pytest
 from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.errors import Corrupt, InvariantBroken
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import FOREVER, Cancel, CloseSession, Operation, Ping, Release, Renew
 from lessor.core.wire.entries import Batch, Lead, NoOp
@@ -13,7 +13,7 @@ from lessor.core.wire.events import KINDS
 from lessor.core.wire.results import ClaimPhase, ClaimStatus
 
 from ..support import leases as leases_support
-from ..support.leases import Leases, check_consistent, check_nothing_overdue, claim, sample_history
+from ..support.leases import StateDriver, check_consistent, check_nothing_overdue, claim, sample_history
 
 HELD, GONE = ClaimPhase.HELD, ClaimPhase.GONE
 
@@ -22,7 +22,7 @@ HELD, GONE = ClaimPhase.HELD, ClaimPhase.GONE
 
 
 def test_deadlines_are_handled_in_order_and_before_the_commands_of_the_batch() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna, ben = leases.session(timeout_ms=2500), leases.session(timeout_ms=60_000)
     leases.claim(ben, "slow", ttl_ms=3000)
     leases.claim(ben, "fast", ttl_ms=1000)
@@ -43,41 +43,41 @@ def test_deadlines_are_handled_in_order_and_before_the_commands_of_the_batch() -
 
 
 def test_at_the_same_millisecond_a_lease_ends_before_a_wait_times_out() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna, ben = leases.session(), leases.session()
     leases.claim(anna, "x", ttl_ms=1000)
     waiting = leases.claim(ben, "x", wait_ms=1000).claim
-    leases.after(1000)
+    leases.advance(1000)
     assert leases.ping(ben, waiting).claims[0].phase == HELD
-    assert [status.phase for status in leases.told(ben)] == [HELD]
+    assert [status.phase for status in leases.pop_notices(ben)] == [HELD]
 
 
 def test_a_lease_granted_late_by_a_late_batch_counts_from_that_batch() -> None:  # P4
-    leases = Leases()
+    leases = StateDriver()
     anna, ben = leases.session(), leases.session()
     leases.claim(anna, "x", ttl_ms=1000)
     leases.claim(ben, "x", ttl_ms=1000, wait_ms=FOREVER)
-    leases.after(5000)
-    assert leases.told(ben) == [ClaimStatus(2, HELD, 2, 6000, 0, ttl_ms=1000)]
+    leases.advance(5000)
+    assert leases.pop_notices(ben) == [ClaimStatus(2, HELD, 2, 6000, 0, ttl_ms=1000)]
 
 
 def test_a_chain_of_deadlines_passed_at_once_leaves_nothing_overdue() -> None:
-    leases = Leases()
+    leases = StateDriver()
     sessions = [leases.session(timeout_ms=500 + 10 * number) for number in range(20)]
     for session in sessions:
         leases.claim(session, "x", wait_ms=200 + 20 * session)
         leases.claim(session, f"x{session % 3}", ttl_ms=100 * session, wait_ms=FOREVER)
     for _ in range(12):
-        leases.after(150)
+        leases.advance(150)
         check_consistent(leases.state)
         check_nothing_overdue(leases.state)
-    leases.after(100_000)
+    leases.advance(100_000)
     assert leases.state.sessions == 0
     assert leases.state.waiting == 0
 
 
 def test_outdated_deadlines_are_skipped() -> None:
-    leases = Leases()
+    leases = StateDriver()
     assert leases.state.next_deadline_ms() == 0
     anna, ben = leases.session(timeout_ms=9000), leases.session(timeout_ms=8000)
     leases.claim(anna, "x", ttl_ms=1000)
@@ -96,9 +96,9 @@ def test_outdated_deadlines_are_skipped() -> None:
 
 @pytest.mark.deep
 def test_a_hundred_thousand_short_lived_names_leave_nothing_behind(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
-    monkeypatch.setattr(LeaseState, "_read", lambda _, commands: commands)  # the codec would take long
+    monkeypatch.setattr(StateMachine, "_decode_commands", lambda _, commands: commands)  # the codec would take long
     monkeypatch.setattr(leases_support, "encode", lambda command: command)
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session(timeout_ms=60_000)
     quiet = len(leases.state.snapshot())
     longest = 0
@@ -113,23 +113,23 @@ def test_a_hundred_thousand_short_lived_names_leave_nothing_behind(monkeypatch: 
         leases.events.clear()
         leases.notices.clear()
     leases.elapsed_ms += 100
-    leases.ask(anna, Ping(()), acked_below=leases.last_number + 1)
+    leases.execute(anna, Ping(()), acked_below=leases.last_number + 1)
     assert leases.state.header.last_token == 100_000
     assert longest < 4000
-    assert len(leases.state.claims.queues) == len(leases.state.claims.all) == leases.state.held == 0
-    assert len(leases.state.ended_leases) == limits.LAPSED_MAX, "recently ended leases stay readable for a while"
-    leases.after(limits.LAPSED_KEPT_MS)
+    assert len(leases.state.claims.queues) == len(leases.state.claims.by_number) == leases.state.held == 0
+    assert len(leases.state.tombstones) == limits.TOMBSTONES_MAX, "recently ended leases stay readable for a while"
+    leases.advance(limits.TOMBSTONE_RETENTION_MS)
     assert len(leases.state.snapshot()) < quiet + 50
 
 
 def test_repeated_renewals_do_not_grow_the_state() -> None:  # P10
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session(timeout_ms=60_000)
     leases.claim(anna, "x", ttl_ms=1000)
     for _ in range(5000):
         leases.elapsed_ms += 10
         number = leases.last_number + 1
-        leases.ask(anna, Renew(1, 0), acked_below=number)
+        leases.execute(anna, Renew(1, 0), acked_below=number)
     assert len(leases.state._deadlines) <= 3
     assert leases.holding_token("x") == 1
 
@@ -137,7 +137,7 @@ def test_repeated_renewals_do_not_grow_the_state() -> None:  # P10
 # --- terms in the log ------------------------------------------------------------------------------------------------
 
 
-def straggler(leases: Leases, term: Ballot, elapsed_ms: int) -> Batch:
+def straggler(leases: StateDriver, term: Ballot, elapsed_ms: int) -> Batch:
     """Return a batch from another term that claims everything."""
     operations: list[Operation] = [claim("free", ttl_ms=100), Release(1), Renew(1, 90_000), Cancel(1), CloseSession()]
     return Batch(term, elapsed_ms, tuple(encode(leases.command(1, operation)) for operation in operations))
@@ -146,34 +146,34 @@ def straggler(leases: Leases, term: Ballot, elapsed_ms: int) -> Batch:
 @pytest.mark.parametrize("term", [Ballot(1, 2), Ballot(2, 2), Ballot(3, 2), Ballot(3, 4), Ballot(4, 1), Ballot(9, 9)])
 @pytest.mark.parametrize("elapsed_ms", [0, 1500, 10**9])
 def test_a_batch_of_another_term_has_no_effect_at_all(term: Ballot, elapsed_ms: int) -> None:
-    leases = Leases()
+    leases = StateDriver()
     while leases.term != Ballot(3, 3):
         leases.lead()
     leases.claim(leases.session(), "x", ttl_ms=30_000)
-    leases.after(1000)
+    leases.advance(1000)
     before = leases.state.snapshot()
     outcome = leases.apply(straggler(leases, term, elapsed_ms))
     leases.state.header.applied_upto -= 1
     assert leases.state.snapshot() == before
-    assert (outcome.answers, outcome.events, outcome.notices) == ([], [], [])
+    assert (outcome.responses, outcome.events, outcome.notices) == ([], [], [])
 
 
 @pytest.mark.parametrize("ballot", [Ballot(0, 0), Ballot(2, 9), Ballot(3, 2), Ballot(3, 3)])
 def test_a_lower_or_repeated_lead_entry_has_no_effect(ballot: Ballot) -> None:
-    leases = Leases()
+    leases = StateDriver()
     while leases.term != Ballot(3, 3):
         leases.lead()
-    leases.after(1000)
+    leases.advance(1000)
     before = leases.state.snapshot()
     leases.apply(Lead(ballot))
     leases.state.header.applied_upto -= 1
     assert leases.state.snapshot() == before
-    leases.after(500)
+    leases.advance(500)
     assert leases.state.clock_ms == 1500, "the clock still counts from where the leader took over"
 
 
 def test_a_batch_before_the_first_leader_has_no_effect_at_all() -> None:
-    state = LeaseState()
+    state = StateMachine()
     empty = state.snapshot()
     state.apply(1, Batch(NO_BALLOT, 5000, ()))
     state.header.applied_upto = 0
@@ -181,7 +181,7 @@ def test_a_batch_before_the_first_leader_has_no_effect_at_all() -> None:
 
 
 def test_a_no_op_has_no_effect() -> None:
-    leases = Leases()
+    leases = StateDriver()
     leases.claim(leases.session(), "x")
     before = leases.state.snapshot()
     leases.apply(NoOp())
@@ -190,42 +190,42 @@ def test_a_no_op_has_no_effect() -> None:
 
 
 def test_the_clock_continues_across_three_leaders_and_no_ttl_restarts() -> None:  # P4
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session(timeout_ms=60_000)
     leases.claim(anna, "x", ttl_ms=3000)
-    leases.after(1000)
+    leases.advance(1000)
     leases.lead()
     assert leases.state.clock_ms == 1000, "a change of leader costs a lease nothing"
-    leases.after(900)
-    leases.after(100)
+    leases.advance(900)
+    leases.advance(100)
     leases.lead()
     leases.lead()
     leases.elapsed_ms = 999
     assert leases.ping(anna, 1).claims == (ClaimStatus(1, HELD, 1, 3000, 0, ttl_ms=3000),)
     assert leases.state.clock_ms == 2999
-    leases.after(1)
+    leases.advance(1)
     assert leases.holder("x") is None
 
 
 def test_a_leader_that_was_cut_off_cannot_make_the_clock_jump_when_its_batches_are_adopted() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session(timeout_ms=60_000)
     leases.claim(anna, "x", ttl_ms=10_000)
     old = leases.term
     leases.lead()
-    leases.after(2000)
+    leases.advance(2000)
     leases.apply(Batch(old, 50_000, ()))  # found after our own entries, and adopted by the next leader
     leases.lead()
-    leases.after(2000)
+    leases.advance(2000)
     assert leases.state.clock_ms == 4000
     assert leases.holding_token("x") == 1
 
 
 def test_a_lease_clock_going_backwards_stops_the_node() -> None:
-    leases = Leases()
-    leases.after(1000)
+    leases = StateDriver()
+    leases.advance(1000)
     leases.lead()
-    leases.after(500)
+    leases.advance(500)
     leases.elapsed_ms = 499
     with pytest.raises(InvariantBroken, match="1500 to 1499"):
         leases.batch()
@@ -233,8 +233,8 @@ def test_a_lease_clock_going_backwards_stops_the_node() -> None:
 
 @pytest.mark.parametrize("slot", [0, 1, 2, 4])
 def test_a_slot_out_of_order_stops_the_node(slot: int) -> None:
-    leases = Leases()
-    leases.after(0)
+    leases = StateDriver()
+    leases.advance(0)
     assert leases.state.applied_upto == 2
     with pytest.raises(InvariantBroken, match="cannot follow slot 2"):
         leases.state.apply(slot, NoOp())
@@ -242,7 +242,7 @@ def test_a_slot_out_of_order_stops_the_node(slot: int) -> None:
 
 @pytest.mark.parametrize("data", [b"", b"\xff", encode(NoOp()), encode(claim("x"))])
 def test_a_command_that_cannot_be_read_stops_the_node(data: bytes) -> None:
-    leases = Leases()
+    leases = StateDriver()
     with pytest.raises(Corrupt, match="slot 2"):
         leases.apply(Batch(leases.term, 0, (data,)))
 
@@ -310,7 +310,7 @@ def test_revisions_have_no_gaps_and_slots_and_clocks_never_decrease() -> None:
 
 
 def test_the_event_of_a_grant_has_holder_path_token_and_expiry() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session()
     leases.claim(anna, "x", ttl_ms=1000)
     leases.renew(anna, 1, 5000)
@@ -321,7 +321,7 @@ def test_the_event_of_a_grant_has_holder_path_token_and_expiry() -> None:
 
 
 def test_a_renewal_that_changes_nothing_causes_no_event() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session()
     leases.claim(anna, "x", ttl_ms=1000)
     leases.pop_event_kinds()
@@ -330,12 +330,12 @@ def test_a_renewal_that_changes_nothing_causes_no_event() -> None:
 
 
 def test_only_unrequested_changes_are_pushed() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna, ben = leases.session(), leases.session()
     leases.claim(anna, "x", ttl_ms=1000)
     leases.claim(ben, "x", ttl_ms=1000, wait_ms=FOREVER)
     assert leases.notices == [], "answered changes are not pushed"
-    leases.after(1000)
+    leases.advance(1000)
     leases.cancel(ben, 2)
     pushed = [(notice.session, notice.clock_ms, notice.status.claim, notice.status.phase) for notice in leases.notices]
     assert pushed == [(anna, 1000, 1, GONE), (ben, 1000, 2, HELD)]
@@ -344,11 +344,11 @@ def test_only_unrequested_changes_are_pushed() -> None:
 def test_a_node_that_does_not_respond_to_clients_reaches_the_same_state() -> None:  # P1
     history = sample_history()
     history.describe("x")
-    silent = LeaseState()
+    silent = StateMachine()
     events = []
     for slot, entry in enumerate(history.log, start=1):
-        outcome = silent.apply(slot, entry, answering=False)
-        assert outcome.answers == []
+        outcome = silent.apply(slot, entry, responding=False)
+        assert outcome.responses == []
         events += outcome.events
     assert silent.snapshot() == history.state.snapshot()
     assert events == history.events

@@ -6,7 +6,7 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.errors import BadRequest
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire.codec import decode, encode
 from lessor.core.wire.commands import (
     Claim,
@@ -21,10 +21,10 @@ from lessor.core.wire.commands import (
     UpdateSemaphore,
 )
 from lessor.core.wire.resources import Mode, Resource
-from lessor.core.wire.results import Declined, Failed, shortened
-from lessor.core.wire.validation import check
+from lessor.core.wire.results import Declined, Failed, truncate_detail
+from lessor.core.wire.validation import check_operation
 
-from ..support.leases import Leases
+from ..support.leases import StateDriver
 
 SEGMENT = "ß" * (limits.NAME_BYTES_MAX // 2)
 LONG = (SEGMENT,) * (limits.PATH_BYTES_MAX // limits.NAME_BYTES_MAX - 1)
@@ -50,25 +50,25 @@ def held(*resources: Resource) -> Claim:
 
 @pytest.mark.parametrize("operation", REFUSED.values(), ids=REFUSED)
 def test_p11_refusals_with_the_longest_names_can_be_decoded(operation: Any) -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session(timeout_ms=600_000)
-    leases.ask(anna, held(Resource(("h", *LONG))))
-    leases.ask(anna, CreateSemaphore("default", ("s", *LONG), 2, b""))
-    leases.ask(anna, held(Resource(("s", *LONG), Mode.COUNT, 1)))
-    check(operation)
-    response = leases.ask(anna, operation)
+    leases.execute(anna, held(Resource(("h", *LONG))))
+    leases.execute(anna, CreateSemaphore("default", ("s", *LONG), 2, b""))
+    leases.execute(anna, held(Resource(("s", *LONG), Mode.COUNT, 1)))
+    check_operation(operation)
+    response = leases.execute(anna, operation)
     assert isinstance(response, Failed | Declined)
     assert decode(encode(response)) == response
     # the response is cached for retries, so it ends up in every saved form of the state
     snapshot = leases.state.snapshot()
-    assert LeaseState.restore(snapshot).snapshot() == snapshot
+    assert StateMachine.restore(snapshot).snapshot() == snapshot
 
 
 def test_p11_the_refusal_of_a_namespace_with_the_longest_name_can_be_decoded() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna = leases.session()
-    leases.ask(anna, CreateNamespace(SPACE, NamespaceConfig()))
-    response = leases.ask(anna, CreateNamespace(SPACE, NamespaceConfig()))
+    leases.execute(anna, CreateNamespace(SPACE, NamespaceConfig()))
+    response = leases.execute(anna, CreateNamespace(SPACE, NamespaceConfig()))
     assert isinstance(response, Failed)
     assert decode(encode(response)) == response
 
@@ -76,8 +76,8 @@ def test_p11_the_refusal_of_a_namespace_with_the_longest_name_can_be_decoded() -
 def test_a_message_is_truncated_only_when_needed_and_on_a_character_boundary() -> None:
     for extra in range(4):
         fits = "a" * (limits.DETAIL_BYTES_MAX - 4 * extra) + "🙂" * extra
-        assert shortened(fits) == fits
-        cut = shortened("a" * extra + "🙂" * limits.DETAIL_BYTES_MAX)
+        assert truncate_detail(fits) == fits
+        cut = truncate_detail("a" * extra + "🙂" * limits.DETAIL_BYTES_MAX)
         assert limits.DETAIL_BYTES_MAX - 4 < len(cut.encode()) <= limits.DETAIL_BYTES_MAX
         assert cut.endswith("🙂…")
 
@@ -87,6 +87,6 @@ def test_p10_a_transaction_too_large_for_a_log_entry_is_refused() -> None:
         return Transact((), tuple(PutRegister("default", (str(at),), 1, 0, bytes(size)) for at in range(count)))
 
     room = limits.TRANSACTION_BYTES_MAX - len(encode(puts(4, 0))) - 4 * 4
-    check(puts(4, room // 4))
+    check_operation(puts(4, room // 4))
     with pytest.raises(BadRequest, match=f"a transaction must have at most {limits.TRANSACTION_BYTES_MAX} bytes, got"):
-        check(puts(4, room // 4 + 10))
+        check_operation(puts(4, room // 4 + 10))

@@ -11,12 +11,12 @@ from lessor.core.effects import Role
 from lessor.core.errors import BadRequest, InvariantBroken
 from lessor.core.paxos.acceptor import Acceptor
 from lessor.core.paxos.learner import Learner
-from lessor.core.paxos.membership import planned, recover_entries, resolve_membership
+from lessor.core.paxos.membership import plan_change, recover_entries, resolve_membership
 from lessor.core.paxos.proposer import Proposer, Stage
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.codec import INT_MAX, encode
-from lessor.core.wire.entries import Batch, Lead, Members, NoOp, Voter, changes_members
+from lessor.core.wire.entries import Batch, Lead, Members, NoOp, Voter, is_membership_change
 from lessor.core.wire.messages import (
     Accept,
     Accepted,
@@ -26,12 +26,12 @@ from lessor.core.wire.messages import (
     Installed,
     Learn,
     Membership,
+    Nack,
     Prepare,
     PreVote,
-    PreVoteAnswer,
+    PreVoteResponse,
     Progress,
     Promise,
-    Refuse,
     SaveState,
     SnapshotChunk,
     SnapshotNeeded,
@@ -39,7 +39,7 @@ from lessor.core.wire.messages import (
     Vote,
     WritePromise,
 )
-from lessor.core.wire.requests import Change, ChangeMember
+from lessor.core.wire.requests import ChangeKind, ChangeMember
 
 FOUNDERS = (1, 2, 3)
 REPLACED = (Voter(1, "tcp://a:1"), Voter(2, "tcp://b:1", 77, 1), Voter(3, "tcp://c:1"))
@@ -65,20 +65,22 @@ def test_every_ballot_of_a_new_epoch_is_higher_than_those_of_the_old_one() -> No
 
 
 def test_a_change_is_recognized_without_decoding_it() -> None:
-    assert changes_members(encode(CHANGE))
-    assert not any(changes_members(encode(entry)) for entry in (NoOp(), Lead(OLD), Batch(OLD, 173, (b"\x18\xad",))))
+    assert is_membership_change(encode(CHANGE))
+    assert not any(
+        is_membership_change(encode(entry)) for entry in (NoOp(), Lead(OLD), Batch(OLD, 173, (b"\x18\xad",)))
+    )
 
 
 def test_the_state_applies_changes_in_order_only() -> None:
-    state = LeaseState()
+    state = StateMachine()
     state.apply(1, CHANGE)
-    assert LeaseState.restore(state.snapshot()).header.members == CHANGE
+    assert StateMachine.restore(state.snapshot()).header.members == CHANGE
     with pytest.raises(InvariantBroken, match="epoch 3 cannot follow"):
         state.apply(2, Members(3, REPLACED))
 
 
 def test_a_membership_event_names_the_members_and_the_requester() -> None:
-    (event,) = LeaseState().apply(1, replace(CHANGE, who="ann", address="192.0.2.7")).events
+    (event,) = StateMachine().apply(1, replace(CHANGE, key_name="ann", address="192.0.2.7")).events
     assert (event.kind, event.path) == ("members_changed", tuple(str(voter.node) for voter in REPLACED))
     assert (event.who, event.address) == ("ann", "192.0.2.7")
 
@@ -101,7 +103,7 @@ RECORDED = Members(0, (Voter(1, "", 11), Voter(2, "", 22), Voter(3, "", 33)))
 def test_a_node_votes_only_with_the_data_directory_that_was_admitted(
     *, members: Members, incarnation: int, joined: bool, votes: bool
 ) -> None:
-    assert resolve_membership(members, FOUNDERS, 2, incarnation, joined=joined).votes is votes
+    assert resolve_membership(members, FOUNDERS, 2, incarnation, joined=joined).is_voter is votes
 
 
 def view(members: Members, node: int, joined_as: int) -> Membership:
@@ -118,30 +120,30 @@ def request_change(
 ) -> Any:
     """Return the members after the leader, node 1, has planned the requested change."""
     now = after or Members(0, PRESENT)
-    return planned(now.epoch, now.voters, ChangeMember(1, kind, node, endpoint, incarnation, now.epoch), 1)
+    return plan_change(now.epoch, now.voters, ChangeMember(1, kind, node, endpoint, incarnation, now.epoch), 1)
 
 
 def test_one_member_is_replaced_added_moved_or_removed() -> None:
-    assert request_change(Change.REPLACE, 2) == CHANGE
-    assert request_change(Change.REMOVE, 2).voters == (REPLACED[0], REPLACED[2])
-    assert request_change(Change.ADD, 4, "tcp://d:1").voters[-1] == Voter(4, "tcp://d:1", 77, 1)
-    assert request_change(Change.UPDATE, 2, "tcp://e:1", after=CHANGE).voters[1] == Voter(2, "tcp://e:1", 77, 1)
+    assert request_change(ChangeKind.REPLACE, 2) == CHANGE
+    assert request_change(ChangeKind.REMOVE, 2).voters == (REPLACED[0], REPLACED[2])
+    assert request_change(ChangeKind.ADD, 4, "tcp://d:1").voters[-1] == Voter(4, "tcp://d:1", 77, 1)
+    assert request_change(ChangeKind.UPDATE, 2, "tcp://e:1", after=CHANGE).voters[1] == Voter(2, "tcp://e:1", 77, 1)
 
 
 @pytest.mark.parametrize(
     ("kind", "node", "endpoint", "reason"),
     [
-        (Change.REMOVE, 1, "", "node 1 leads"),
-        (Change.REMOVE, 4, "", "node 4 is not a member"),
-        (Change.UPDATE, 4, "tcp://d:1", "node 4 is not a member"),
-        (Change.UPDATE, 2, "", "must look like tcp://HOST:PORT"),
-        (Change.ADD, 2, "tcp://d:1", "node 2 is a member already"),
-        (Change.ADD, 0, "tcp://d:1", "must be at least 1"),
-        (Change.ADD, 4, "", "cannot join without an endpoint"),
-        (Change.ADD, 4, "d:1", "must look like tcp://HOST:PORT"),
-        (Change.ADD, 4, "tcp://d:65535", "the port of an endpoint"),
-        (Change.ADD, 4, "tcp://*:1", "the host of an endpoint"),
-        (Change.ADD, 4, "tcp://b:3", "nodes 2 and 4 overlap"),
+        (ChangeKind.REMOVE, 1, "", "node 1 leads"),
+        (ChangeKind.REMOVE, 4, "", "node 4 is not a member"),
+        (ChangeKind.UPDATE, 4, "tcp://d:1", "node 4 is not a member"),
+        (ChangeKind.UPDATE, 2, "", "must look like tcp://HOST:PORT"),
+        (ChangeKind.ADD, 2, "tcp://d:1", "node 2 is a member already"),
+        (ChangeKind.ADD, 0, "tcp://d:1", "must be at least 1"),
+        (ChangeKind.ADD, 4, "", "cannot join without an endpoint"),
+        (ChangeKind.ADD, 4, "d:1", "must look like tcp://HOST:PORT"),
+        (ChangeKind.ADD, 4, "tcp://d:65535", "the port of an endpoint"),
+        (ChangeKind.ADD, 4, "tcp://*:1", "the host of an endpoint"),
+        (ChangeKind.ADD, 4, "tcp://b:3", "nodes 2 and 4 overlap"),
         (9, 4, "", "no change of kind 9"),
     ],
 )
@@ -152,32 +154,32 @@ def test_an_invalid_change_is_refused(kind: int, node: int, endpoint: str, reaso
 
 def test_a_repeated_request_changes_nothing() -> None:
     for request in (
-        (Change.REPLACE, 2),
-        (Change.ADD, 4, "tcp://d:1"),
-        (Change.REMOVE, 3),
-        (Change.UPDATE, 1, "tcp://e:1"),
+        (ChangeKind.REPLACE, 2),
+        (ChangeKind.ADD, 4, "tcp://d:1"),
+        (ChangeKind.REMOVE, 3),
+        (ChangeKind.UPDATE, 1, "tcp://e:1"),
     ):
         done = request_change(*request)
         assert request_change(*request, after=done) is None
-        assert request_change(*request, after=request_change(Change.ADD, 5, "tcp://f:1", 55, after=done)) is None, (
+        assert request_change(*request, after=request_change(ChangeKind.ADD, 5, "tcp://f:1", 55, after=done)) is None, (
             "also much later"
         )
 
 
 def test_a_request_based_on_stale_membership_is_refused() -> None:
     with pytest.raises(BadRequest, match="the members have changed meanwhile"):
-        planned(1, REPLACED, ChangeMember(1, Change.REMOVE, 2, "", 0, 0), 1)
+        plan_change(1, REPLACED, ChangeMember(1, ChangeKind.REMOVE, 2, "", 0, 0), 1)
 
 
 def test_a_directory_cannot_replace_itself_at_another_address() -> None:
     with pytest.raises(BadRequest, match="lessor member update 2"):
-        request_change(Change.REPLACE, 2, "tcp://e:1", after=CHANGE)
+        request_change(ChangeKind.REPLACE, 2, "tcp://e:1", after=CHANGE)
 
 
 def test_no_change_leads_to_ballots_that_nodes_would_refuse() -> None:
     assert first_ballot(limits.EPOCHS_MAX + 1).counter == limits.BALLOT_COUNTER_MAX
     with pytest.raises(BadRequest, match="which is the limit"):
-        request_change(Change.REMOVE, 2, after=Members(limits.EPOCHS_MAX, PRESENT))
+        request_change(ChangeKind.REMOVE, 2, after=Members(limits.EPOCHS_MAX, PRESENT))
 
 
 # --- a new leader recovers a change ----------------------------------------------------------------------------------
@@ -201,7 +203,7 @@ def test_an_acceptor_votes_only_in_the_epoch_of_its_lease_state() -> None:
     assert acceptor.step(Prepare(NEW, 1)).sends == [], "a node that does not know the change may still be needed"
     entered = acceptor.step(view(CHANGE, 3, 0))
     assert entered.writes == [WritePromise(first_ballot(1))]
-    assert sent(acceptor.step(Prepare(OLD, 1)), Refuse) == [Refuse(OLD, 3, first_ballot(1))]
+    assert sent(acceptor.step(Prepare(OLD, 1)), Nack) == [Nack(OLD, 3, first_ballot(1))]
     assert sent(acceptor.step(Prepare(NEW, 1)), Promise)
 
 
@@ -226,7 +228,7 @@ def test_an_acceptor_stores_no_fetched_votes_of_an_epoch_that_it_does_not_know()
 
 def test_a_change_is_persisted_and_reported_together_with_its_slot() -> None:
     """A proposer that knew the slot without the change could let the old members choose another value there."""
-    learner = Learner(1, FOUNDERS, LeaseState())
+    learner = Learner(1, FOUNDERS, StateMachine())
     learner.step(Tick(1))
     learner.step(Learn(Vote(1, OLD, encode(CHANGE))))
     learner.step(Accepted(OLD, 3, 1))
@@ -238,9 +240,9 @@ def test_a_change_is_persisted_and_reported_together_with_its_slot() -> None:
 
 
 def test_a_snapshot_is_reported_together_with_its_members() -> None:
-    state = LeaseState()
+    state = StateMachine()
     state.apply(1, CHANGE)
-    learner, data = Learner(1, FOUNDERS, LeaseState()), state.snapshot()
+    learner, data = Learner(1, FOUNDERS, StateMachine()), state.snapshot()
     learner.step(SnapshotNeeded(3))
     assert sent(learner.step(SnapshotChunk(3, 1, 0, len(data), data)), Installed) == 2 * [
         Installed(1, view(CHANGE, 1, 0))
@@ -256,7 +258,7 @@ def test_a_proposer_that_knows_the_slot_of_a_change_campaigns_only_among_the_new
 
 
 def test_votes_of_former_members_do_not_count_after_a_change() -> None:
-    learner = Learner(1, FOUNDERS, LeaseState())
+    learner = Learner(1, FOUNDERS, StateMachine())
     for slot, entry in ((1, encode(CHANGE)), (2, BATCH)):
         learner.step(Learn(Vote(slot, OLD, entry)))
         learner.step(Accepted(OLD, 3, slot))
@@ -322,7 +324,7 @@ def test_a_removed_node_never_campaigns() -> None:
 
 def test_a_node_that_missed_a_change_catches_up_from_whoever_refuses_it() -> None:
     proposer = leader()
-    effects = proposer.step(Refuse(proposer.ballot, 3, first_ballot(1)))
+    effects = proposer.step(Nack(proposer.ballot, 3, first_ballot(1)))
     assert sent(effects, CatchUpFrom) == [CatchUpFrom(3, INT_MAX, 1)]
 
 
@@ -334,4 +336,4 @@ def test_a_node_with_outdated_membership_catches_up_from_whoever_contacts_it(cal
     proposer.step(view(CHANGE, 2, 78))
     effects = proposer.step(call)
     assert [message.node for message in sent(effects, CatchUpFrom)] == [4]
-    assert not sent(effects, PreVoteAnswer)
+    assert not sent(effects, PreVoteResponse)

@@ -24,10 +24,10 @@ from lessor.core.wire.commands import (
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import ClaimPhase, ClaimStatus, Done, Failed, NamespaceInfo, RecordPage
 
-from ..support.leases import Leases, check_consistent, claim
+from ..support.leases import StateDriver, check_consistent, claim
 
 
-class Service(Leases):
+class Service(StateDriver):
     """A state driven by an operator's session."""
 
     def __init__(self, **config: int) -> None:
@@ -48,7 +48,7 @@ class Service(Leases):
         return self.do(claim(name, ttl_ms=ttl_ms, namespace="n"))
 
     def info(self, name: str = "n") -> Any:
-        return self.ask(0, DescribeNamespace(name))
+        return self.execute(0, DescribeNamespace(name))
 
 
 def error_code(response: Any) -> str:
@@ -102,7 +102,7 @@ def test_a_claim_without_a_ttl_gets_the_default_ttl() -> None:
     service = Service(default_ttl_ms=700)
     assert service.acquire("x").expires_at_ms == 700
     assert service.acquire("y", ttl_ms=900).expires_at_ms == 900
-    service.after(700)
+    service.advance(700)
     assert service.state.held == 1
 
 
@@ -134,7 +134,7 @@ def test_a_change_of_config_keeps_other_settings_and_existing_leases() -> None: 
     change = NamespaceConfig(default_ttl_ms=100, ttl_max_ms=500, session_grace_ms=KEEP, lock_delay_ms=KEEP)
     assert service.do(AlterNamespace("n", change)) == Done(changed=True)
     assert service.info().config == NamespaceConfig(100, 500, 0, 300, 0)
-    service.after(999)
+    service.advance(999)
     assert service.state.held == 1, "it was granted for a second"
 
 
@@ -178,13 +178,13 @@ def test_dropping_a_namespace_notifies_its_claims_and_grants_none() -> None:
     held = service.acquire("x")
     service.do(PutRegister("n", ("x",), held.token, 0, b"r"))
     request = Claim("n", (Resource(("x",)), Resource(("y",))), "ben", b"", 0, FOREVER, detached=False)
-    service.ask(ben, request)
+    service.execute(ben, request)
     service.pop_event_kinds()
     service.do(DropNamespace("n", force=True))
     assert service.pop_event_kinds() == ["cancelled", "broken", "namespace_dropped"]
     for session in (service.anna, ben):
-        [notices] = service.told(session)
-        assert (notices.phase, notices.why) == (ClaimPhase.GONE, "its namespace was dropped")
+        [notices] = service.pop_notices(session)
+        assert (notices.phase, notices.reason) == (ClaimPhase.GONE, "its namespace was dropped")
     assert len(service.state.registers.table) == 0
 
 
@@ -205,7 +205,7 @@ def test_the_limit_on_namespaces_is_enforced(monkeypatch: pytest.MonkeyPatch) ->
 def test_a_listing_shows_created_and_used_namespaces() -> None:
     service = Service(claims_max=5)
     service.claim(service.anna, "x", namespace="used")
-    page = service.ask(0, ListRecords("namespaces", "", 0, 10))
+    page = service.execute(0, ListRecords("namespaces", "", 0, 10))
     assert isinstance(page, RecordPage)
     assert [(info.name, info.created) for info in page.records] == [  # type: ignore[union-attr]
         ("n", True),
@@ -214,7 +214,7 @@ def test_a_listing_shows_created_and_used_namespaces() -> None:
     ]
     names, after = [], 0
     while True:
-        page = service.ask(0, ListRecords("namespaces", "", after, 1))
+        page = service.execute(0, ListRecords("namespaces", "", after, 1))
         assert isinstance(page, RecordPage)
         names += [info.name for info in page.records]  # type: ignore[union-attr]
         after = page.upto

@@ -5,15 +5,15 @@ from typing import Any
 import pytest
 
 from lessor.core import limits
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire.commands import Adopt, Claim, ListRecords, Pin, Unpin
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import Done, Failed, RecordPage
 
-from ..support.leases import Leases, check_consistent
+from ..support.leases import StateDriver, check_consistent
 
 
-class Service(Leases):
+class Service(StateDriver):
     """A state with helpers to pin and unpin a name, `x` by default."""
 
     def __init__(self) -> None:
@@ -21,15 +21,15 @@ class Service(Leases):
         self.anna, self.ben = self.session(timeout_ms=600_000), self.session(timeout_ms=600_000)
 
     def pin(self, entity: str, name: str = "x") -> Any:
-        return self.ask(self.anna, Pin("default", (name,), entity))
+        return self.execute(self.anna, Pin("default", (name,), entity))
 
     def unpin(self, entity: str, name: str = "x") -> Any:
-        done = self.ask(self.anna, Unpin("default", (name,), entity))
+        done = self.execute(self.anna, Unpin("default", (name,), entity))
         check_consistent(self.state)
         return done
 
-    def after(self, ms: int) -> None:
-        super().after(ms)
+    def advance(self, ms: int) -> None:
+        super().advance(ms)
         check_consistent(self.state)
 
 
@@ -38,22 +38,24 @@ def test_a_pinned_lease_does_not_expire_until_its_last_pin_is_gone() -> None:
     service.claim(service.ben, "x", ttl_ms=1000)
     assert service.pin("machine-1") == service.pin("machine-2") == Done(changed=True)
     assert service.pin("machine-1") == Done(changed=False)
-    service.after(5000)
+    service.advance(5000)
     service.unpin("machine-1")
     assert service.holding_token("x") == 1
     service.unpin("machine-2")
     assert service.holder("x") is None
-    assert [status.why for status in service.told(service.ben)] == ["it was overdue, and its last pin is gone"]
+    assert [status.reason for status in service.pop_notices(service.ben)] == [
+        "it was overdue, and its last pin is gone"
+    ]
 
 
 def test_a_lease_unpinned_in_time_lasts_until_its_deadline() -> None:  # P4
     service = Service()
     service.claim(service.ben, "x", ttl_ms=1000)
     service.pin("e")
-    service.after(900)
+    service.advance(900)
     service.unpin("e")
     assert service.holding_token("x") == 1
-    service.after(100)
+    service.advance(100)
     assert service.holder("x") is None
 
 
@@ -62,7 +64,7 @@ def test_a_pin_on_a_free_name_applies_to_all_later_holders() -> None:
     service.pin("e")
     for _ in range(2):
         token = service.claim(service.ben, "x", ttl_ms=1000).token
-        service.after(2000)
+        service.advance(2000)
         assert service.holding_token("x") == token
         service.release(service.ben, token)
 
@@ -71,12 +73,12 @@ def test_an_overdue_lease_can_be_renewed_and_then_ends_at_its_new_deadline() -> 
     service = Service()
     service.claim(service.ben, "x", ttl_ms=1000)
     service.pin("e")
-    service.after(3000)
+    service.advance(3000)
     service.renew(service.ben, 1)
     service.unpin("e")
-    service.after(999)
+    service.advance(999)
     assert service.holding_token("x") == 1
-    service.after(1)
+    service.advance(1)
     assert service.holder("x") is None
 
 
@@ -85,9 +87,9 @@ def test_a_pinned_lease_survives_its_session_and_can_be_adopted() -> None:
     gone = service.session(timeout_ms=1000)
     service.claim(gone, "x")
     service.pin("e")
-    service.after(1000)
+    service.advance(1000)
     assert service.holding_token("x") == 1
-    adopted: Any = service.ask(service.ben, Adopt(1))
+    adopted: Any = service.execute(service.ben, Adopt(1))
     assert adopted.expires_at_ms == service.state.clock_ms + 600_000, "as long as its new session"
     service.unpin("e")
     assert service.holding_token("x") == 1, "it is overdue no longer"
@@ -100,7 +102,7 @@ def test_a_pinned_lease_of_an_ended_session_ends_with_its_pin() -> None:
     gone = service.session(timeout_ms=1000)
     service.claim(gone, "x")
     service.pin("e")
-    service.after(1000)
+    service.advance(1000)
     service.unpin("e")
     assert service.holder("x") is None
 
@@ -109,9 +111,11 @@ def pinned_lease_of_an_ended_session() -> Service:
     """Return a service in which only a pin keeps `x` held: its maximum hold is an hour, but its session has expired."""
     service = Service()
     gone = service.session(timeout_ms=1000)
-    service.ask(gone, Claim("default", (Resource(("x",)),), "carl", b"", 0, 0, detached=False, max_hold_ms=3_600_000))
+    service.execute(
+        gone, Claim("default", (Resource(("x",)),), "carl", b"", 0, 0, detached=False, max_hold_ms=3_600_000)
+    )
     service.pin("machine-1")
-    service.after(5000)
+    service.advance(5000)
     assert service.holding_token("x") == 1
     return service
 
@@ -124,13 +128,13 @@ def test_a_pinned_lease_without_a_ttl_of_an_ended_session_ends_with_its_pin_befo
 
 def test_p1_an_adopted_pinned_lease_has_the_same_maximum_hold_on_a_restored_node() -> None:
     service = pinned_lease_of_an_ended_session()
-    twin = Leases(LeaseState.restore(service.state.snapshot()))
+    twin = StateDriver(StateMachine.restore(service.state.snapshot()))
     twin.last_number = service.last_number
     for leases in (service, twin):
-        leases.ask(service.ben, Adopt(1))
-        leases.ask(service.anna, Unpin("default", ("x",), "machine-1"))
+        leases.execute(service.ben, Adopt(1))
+        leases.execute(service.anna, Unpin("default", ("x",), "machine-1"))
         for _ in range(9):
-            leases.after(400_000)
+            leases.advance(400_000)
             leases.ping(service.ben)
     assert twin.state.snapshot() == service.state.snapshot()
     assert service.holder("x") is None, "an hour is over"
@@ -149,10 +153,10 @@ def test_a_pinned_lease_can_be_released() -> None:
 def test_a_claim_on_several_paths_is_kept_by_a_pin_on_any_of_them() -> None:
     service = Service()
     both = (Resource(("x",)), Resource(("y",)))
-    service.ask(service.ben, Claim("default", both, "h", b"", 1000, 0, detached=False))
+    service.execute(service.ben, Claim("default", both, "h", b"", 1000, 0, detached=False))
     service.pin("e", "x")
     service.pin("e", "y")
-    service.after(2000)
+    service.advance(2000)
     service.unpin("e", "x")
     assert service.holding_token("y") == 1
     service.unpin("e", "y")
@@ -163,10 +167,10 @@ def test_pins_are_listed_and_leave_nothing_behind() -> None:  # P10
     service = Service()
     service.pin("e")
     service.pin("f")
-    page = service.ask(0, ListRecords("pins", "default", 0, 10))
+    page = service.execute(0, ListRecords("pins", "default", 0, 10))
     assert isinstance(page, RecordPage)
     assert [(info.path, info.entities) for info in page.records] == [(("x",), ("e", "f"))]  # type: ignore[union-attr]
-    assert service.describe("x").about[0].pins == ("e", "f")
+    assert service.describe("x").path_info[0].pins == ("e", "f")
     for entity in "fe":
         assert service.unpin(entity) == Done(changed=True)
         assert service.unpin(entity) == Done(changed=False)

@@ -13,17 +13,17 @@ from lessor.core.effects import Address, Effects, Role, Send
 from lessor.core.paxos.proposer import Proposer, Stage
 from lessor.core.wire.messages import (
     CatchUpFrom,
+    ExpiryDue,
     Heartbeat,
-    HeartbeatAnswer,
+    HeartbeatResponse,
     Installed,
-    Nudge,
+    Nack,
     PeerLost,
     Prepare,
     PreVote,
-    PreVoteAnswer,
+    PreVoteResponse,
     Progress,
     Promise,
-    Refuse,
     Submit,
     Tick,
     Vote,
@@ -68,7 +68,7 @@ def heartbeats() -> Iterator[Any]:
 
 
 def heartbeat_responses() -> Iterator[Any]:
-    return (HeartbeatAnswer(ballot, node, APPLIED) for ballot in BALLOTS for node in SENDERS)
+    return (HeartbeatResponse(ballot, node, APPLIED) for ballot in BALLOTS for node in SENDERS)
 
 
 def pre_votes() -> Iterator[Any]:
@@ -77,7 +77,7 @@ def pre_votes() -> Iterator[Any]:
 
 def pre_vote_responses() -> Iterator[Any]:
     every = product(BALLOTS, SENDERS, (True, False), (NO_BALLOT, Ballot(4, 3), Ballot(8, 1)))
-    return (PreVoteAnswer(*fields) for fields in every)
+    return (PreVoteResponse(*fields) for fields in every)
 
 
 def promises() -> Iterator[Any]:
@@ -88,7 +88,7 @@ def promises() -> Iterator[Any]:
 
 
 def nacks() -> Iterator[Any]:
-    return (Refuse(*fields) for fields in product(BALLOTS, SENDERS, (NO_BALLOT, Ballot(4, 3), Ballot(8, 1))))
+    return (Nack(*fields) for fields in product(BALLOTS, SENDERS, (NO_BALLOT, Ballot(4, 3), Ballot(8, 1))))
 
 
 def submits() -> Iterator[Any]:
@@ -102,7 +102,7 @@ def progresses() -> Iterator[Any]:
 def local_messages() -> Iterator[Any]:
     yield from (Installed(slot) for slot in (0, APPLIED, APPLIED + 1, APPLIED + 50))
     yield from (PeerLost(node) for node in SENDERS)
-    yield Nudge()
+    yield ExpiryDue()
 
 
 class Rule:
@@ -134,7 +134,7 @@ class Rule:
         if message.ballot.node not in PEERS:
             return
         if message.ballot < self.leader or (self.preparing and message.ballot < self.ballot):
-            self.sends.append(to_proposer(message.ballot.node, Refuse(message.ballot, NODE, self.highest)))
+            self.sends.append(to_proposer(message.ballot.node, Nack(message.ballot, NODE, self.highest)))
             return
         self.see(message.ballot)
         is_new = self.stage is not Stage.FOLLOWER or self.leader != message.ballot
@@ -143,9 +143,9 @@ class Rule:
         if is_new or message.chosen_upto > self.applied:
             self.sends.append(Send(Address(NODE, Role.LEARNER), Watermark(message.ballot, message.chosen_upto)))
         if is_new or self.response_is_due:
-            self.sends.append(to_proposer(message.ballot.node, HeartbeatAnswer(message.ballot, NODE, self.applied)))
+            self.sends.append(to_proposer(message.ballot.node, HeartbeatResponse(message.ballot, NODE, self.applied)))
 
-    def heartbeatresponse(self, message: HeartbeatAnswer) -> None:
+    def heartbeatresponse(self, message: HeartbeatResponse) -> None:
         """It is only counted."""
 
     def prevote(self, message: PreVote) -> None:
@@ -158,10 +158,10 @@ class Rule:
         elif self.stage is Stage.PRE_CANDIDATE and message.ballot > self.ballot:
             granted = True
             self.follow()
-        response = PreVoteAnswer(message.ballot, NODE, granted, self.highest)
+        response = PreVoteResponse(message.ballot, NODE, granted, self.highest)
         self.sends.append(to_proposer(message.node, response))
 
-    def prevoteresponse(self, message: PreVoteAnswer) -> None:
+    def prevoteresponse(self, message: PreVoteResponse) -> None:
         """One grant makes two of three, and phase 1 starts with the local acceptor alone."""
         self.see(message.highest)
         if (
@@ -194,7 +194,7 @@ class Rule:
             self.stage, self.leader = Stage.LEADER, self.ballot
             self.sends += announcements("leader", self.ballot)
 
-    def nack(self, message: Refuse) -> None:
+    def nack(self, message: Nack) -> None:
         """A nack for the current ballot ends the attempt."""
         self.see(message.promised)
         if self.preparing and message.ballot == self.ballot:
@@ -267,16 +267,16 @@ def test_p1_messages_for_another_stage_have_no_effect(scenario: Scenario) -> Non
     idle: list[Any] = [PreVote(Ballot(9, NON_MEMBER), NON_MEMBER), PreVote(Ballot(9, NODE), NODE)]
     idle += [Heartbeat(Ballot(9, NON_MEMBER), 99), Heartbeat(Ballot(9, NODE), 99), PeerLost(NON_MEMBER), PeerLost(3)]
     idle += [Submit(ballot, (b"x",)) for ballot in others]
-    idle += [HeartbeatAnswer(ballot, node, 0) for ballot in others for node in SENDERS]
+    idle += [HeartbeatResponse(ballot, node, 0) for ballot in others for node in SENDERS]
     idle += [Promise(ballot, node, APPLIED + 1, (), 0, 99) for ballot in others for node in SENDERS]
-    idle += [Promise(own, NON_MEMBER, APPLIED + 1, (), 0, 99), PreVoteAnswer(own, NON_MEMBER, True, NO_BALLOT)]
-    idle += [PreVoteAnswer(own, node, False, NO_BALLOT) for node in SENDERS]
-    idle += [Refuse(ballot, node, NO_BALLOT) for ballot in others for node in SENDERS]
+    idle += [Promise(own, NON_MEMBER, APPLIED + 1, (), 0, 99), PreVoteResponse(own, NON_MEMBER, True, NO_BALLOT)]
+    idle += [PreVoteResponse(own, node, False, NO_BALLOT) for node in SENDERS]
+    idle += [Nack(ballot, node, NO_BALLOT) for ballot in others for node in SENDERS]
     idle += [Progress(0, 0, NO_BALLOT)]
     if scenario.stage not in (Stage.CANDIDATE, Stage.LEADER):
-        idle += [Installed(0), Refuse(own, 1, NO_BALLOT)]
+        idle += [Installed(0), Nack(own, 1, NO_BALLOT)]
     if scenario.stage is not Stage.LEADER:
-        idle += [Submit(own, (b"x",)), HeartbeatAnswer(own, 1, 0), Nudge()]
+        idle += [Submit(own, (b"x",)), HeartbeatResponse(own, 1, 0), ExpiryDue()]
     before = pickle.dumps(proposer.core)
     for message in idle:
         assert proposer.run(message) == [], f"{scenario.name}: {message}"
@@ -320,7 +320,7 @@ def test_a_pre_vote_changes_no_promise_and_is_resent_only_to_unresponsive_peers(
     assert proposer.tick(29) == []
     assert proposer.tick(1) == asked
     if quorum(size) > 2:
-        proposer.run(PreVoteAnswer(own, 1, True, NO_BALLOT), PreVoteAnswer(own, 3, False, NO_BALLOT))
+        proposer.run(PreVoteResponse(own, 1, True, NO_BALLOT), PreVoteResponse(own, 3, False, NO_BALLOT))
         assert proposer.tick(30) == asked[1:]
     start_ms = proposer.now_ms
     while proposer.core.stage is Stage.PRE_CANDIDATE:
@@ -341,7 +341,7 @@ def test_phase_1_begins_when_any_majority_has_granted_the_pre_vote(size: int) ->
         for peer, granted in zip(peers, given, strict=True):
             for _ in range(2):  # a repeated response counts once
                 if granted is not None:
-                    proposer.run(PreVoteAnswer(asked, peer, granted, NO_BALLOT))
+                    proposer.run(PreVoteResponse(asked, peer, granted, NO_BALLOT))
         won = 1 + given.count(True) >= quorum(size)
         assert proposer.core.stage is (Stage.CANDIDATE if won else Stage.PRE_CANDIDATE), f"{given}"
 
@@ -349,8 +349,8 @@ def test_phase_1_begins_when_any_majority_has_granted_the_pre_vote(size: int) ->
 def test_p1_the_ballot_of_phase_1_is_above_every_ballot_that_was_ever_seen() -> None:
     for seen, promised in product(BALLOTS, BALLOTS):
         for sent in (
-            PreVoteAnswer(NO_BALLOT, 1, False, seen),
-            Refuse(NO_BALLOT, 1, seen),
+            PreVoteResponse(NO_BALLOT, 1, False, seen),
+            Nack(NO_BALLOT, 1, seen),
             Progress(0, 0, seen),
             Heartbeat(seen, 0),
         ):
@@ -365,7 +365,7 @@ def test_p1_the_ballot_of_phase_1_is_above_every_ballot_that_was_ever_seen() -> 
 def test_p1_each_election_of_a_node_uses_a_new_ballot() -> None:
     proposer = CheckedProposer()
     used = []
-    for end in (Installed(0), Refuse, None) * 3:
+    for end in (Installed(0), Nack, None) * 3:
         prepare(proposer)
         used.append(proposer.core.ballot)
         assert proposer.tick(30) == [], "its own acceptor promises first each time"
@@ -373,7 +373,7 @@ def test_p1_each_election_of_a_node_uses_a_new_ballot() -> None:
         if end is None:
             proposer.tick(10_000)
         else:
-            proposer.run(end(used[-1], 1, NO_BALLOT) if end is Refuse else end)
+            proposer.run(end(used[-1], 1, NO_BALLOT) if end is Nack else end)
         assert proposer.core.stage is Stage.FOLLOWER
     assert used == sorted(set(used))
 
@@ -419,7 +419,7 @@ def test_after_a_granted_pre_vote_the_wait_counts_from_the_next_tick(gap_ms: int
     proposer.run(PreVote(Ballot(9, 3), 3))  # came `gap_ms` after the last tick
     proposer.tick(gap_ms, 0.999)
     assert proposer.core.stage is Stage.FOLLOWER, "competes with the node that it has just let go first"
-    assert proposer.core.wake_at_ms >= proposer.now_ms + limits.ELECTION_RETRY_SPREAD_MS
+    assert proposer.core.wake_at_ms >= proposer.now_ms + limits.ELECTION_RETRY_JITTER_MS
 
 
 def test_a_broken_connection_in_the_same_batch_does_not_shorten_that_wait() -> None:
@@ -440,7 +440,7 @@ def test_a_follower_that_slept_through_its_timeout_grants_the_repeated_pre_vote(
     asked = PreVote(Ballot(9, 3), 3)
     sent = proposer.run(asked)  # no message arrived for this long, so nothing woke it earlier
     sent += proposer.tick(silent_ms, 0.999) + proposer.run(asked)
-    assert sent[-1] == to_proposer(3, PreVoteAnswer(asked.ballot, NODE, True, LEADER_BALLOT))
+    assert sent[-1] == to_proposer(3, PreVoteResponse(asked.ballot, NODE, True, LEADER_BALLOT))
 
 
 @pytest.mark.parametrize("gap_ms", [0, 99, 5_000])
@@ -453,7 +453,7 @@ def test_after_a_failed_election_the_random_wait_counts_from_the_next_tick(
         stage(proposer)
         proposer.tick(0, random)
         rival = Ballot(proposer.core.ballot.counter, 3)
-        proposer.run(Refuse(proposer.core.ballot, 1, rival))  # came `gap_ms` after the last tick
+        proposer.run(Nack(proposer.core.ballot, 1, rival))  # came `gap_ms` after the last tick
         proposer.tick(gap_ms, random)
         assert proposer.core.stage is Stage.FOLLOWER, f"luck {random}: competes at once with the node that deposed it"
         assert proposer.core.wake_at_ms == proposer.now_ms + int((0.5 + random) * 150), f"luck {random}"
@@ -545,11 +545,11 @@ def test_each_change_of_role_is_announced_to_gateway_learner_and_timer(size: int
     own = proposer.core.ballot
     if size > 1:
         assert sent[:3] == announcements("candidate", node=1)
-        proposer.run(*[PreVoteAnswer(own, peer, True, NO_BALLOT) for peer in members[1:]])
+        proposer.run(*[PreVoteResponse(own, peer, True, NO_BALLOT) for peer in members[1:]])
     for node in members[: quorum(size)]:
         sent = proposer.run(promise(proposer, node))
     assert sent == announcements("leader", proposer.core.ballot, node=1)
-    sent = proposer.run(Refuse(proposer.core.ballot, 1, Ballot(9, 9)))
+    sent = proposer.run(Nack(proposer.core.ballot, 1, Ballot(9, 9)))
     assert sent == announcements("follower", node=1)
     if size > 1:
         above = Ballot(10, 2)
@@ -566,7 +566,7 @@ def test_the_wait_after_a_failed_election_doubles_with_each_ballot_that_chose_no
     proposer = CheckedProposer()
     prepare(proposer)
     rival = Ballot(proposer.core.ballot.counter + failed, 3)
-    proposer.run(Refuse(proposer.core.ballot, 1, rival))
+    proposer.run(Nack(proposer.core.ballot, 1, rival))
     proposer.tick(0, 0.5)
     assert proposer.core.wake_at_ms == proposer.now_ms + spread_ms
     proposer.run(Progress(1, 0, rival))

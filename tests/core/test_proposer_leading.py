@@ -14,15 +14,15 @@ from lessor.core.wire.codec import encode
 from lessor.core.wire.entries import Batch, Entry, Lead, NoOp
 from lessor.core.wire.messages import (
     Accept,
+    ExpiryDue,
     Heartbeat,
-    HeartbeatAnswer,
+    HeartbeatResponse,
     Installed,
-    Nudge,
+    Nack,
     Prepare,
     PreVote,
-    PreVoteAnswer,
+    PreVoteResponse,
     Progress,
-    Refuse,
     Submit,
     Tick,
     Vote,
@@ -253,9 +253,9 @@ def test_a_due_expiry_causes_one_batch_which_also_carries_commands() -> None:
         ballot = proposer.core.ballot
         if window_full:
             for _ in range(limits.WINDOW_SLOTS):
-                proposer.run(Nudge())
+                proposer.run(ExpiryDue())
                 proposer.tick()
-        proposer.run(*[Submit(ballot, (b"x",))] * before, Nudge(), Nudge(), *[Submit(ballot, (b"y",))] * after)
+        proposer.run(*[Submit(ballot, (b"x",))] * before, ExpiryDue(), ExpiryDue(), *[Submit(ballot, (b"y",))] * after)
         expected = Batch(ballot, 6, (b"x",) * before + (b"y",) * after)
         sent = list(entries(proposer.tick(7)).values())
         if window_full:
@@ -336,7 +336,7 @@ def test_a_leader_sends_a_heartbeat_at_once_and_then_every_hundred_milliseconds(
             f"after {proposer.now_ms - since_ms} ms"
         )
         apply(proposer, FIRST)
-        proposer.run(*[HeartbeatAnswer(ballot, peer, APPLIED) for peer in members[1:]])
+        proposer.run(*[HeartbeatResponse(ballot, peer, APPLIED) for peer in members[1:]])
         proposer.now_ms += 1
 
 
@@ -346,7 +346,7 @@ def test_a_leader_sends_a_heartbeat_at_once_and_then_every_hundred_milliseconds(
 def endings(ballot: Ballot) -> list[Any]:
     above = Ballot(ballot.counter, 3)
     return [
-        Refuse(ballot, 1, above),
+        Nack(ballot, 1, above),
         Progress(FIRST, 0, above),
         Progress(FIRST, 0, Ballot(ballot.counter + 9, 1)),
         Installed(FIRST),
@@ -362,11 +362,11 @@ def test_p1_a_leader_that_steps_down_sends_nothing_more_under_its_ballot(which: 
     ending = endings(ballot)[which]
     proposer.run(Submit(ballot, (b"x",)))
     proposer.tick()
-    proposer.run(Submit(ballot, (b"y",)), Nudge())
+    proposer.run(Submit(ballot, (b"y",)), ExpiryDue())
     successor = ending.ballot if isinstance(ending, Heartbeat) else NO_BALLOT
     assert proposer.run(ending)[:3] == announcements("follower", successor)
     for _ in range(12):
-        proposer.run(Submit(ballot, (b"z",)), Progress(FIRST, 0, ballot), HeartbeatAnswer(ballot, 1, 0))
+        proposer.run(Submit(ballot, (b"z",)), Progress(FIRST, 0, ballot), HeartbeatResponse(ballot, 1, 0))
         for send in proposer.tick(100):
             assert not isinstance(send.message, Accept | Heartbeat), f"{ending}: {send}"
     establish(proposer)
@@ -398,8 +398,8 @@ def test_p1_a_leader_that_loses_contact_with_the_majority_steps_down(size: int) 
         while proposer.now_ms - since_ms < 1_399:
             proposer.tick(min(100, 1_399 - (proposer.now_ms - since_ms)))
             # a response for another ballot, or from a non-member, does not count
-            proposer.run(*[HeartbeatAnswer(ballot, peer, 0) for peer in received], HeartbeatAnswer(ballot, 9, 0))
-            proposer.run(*[HeartbeatAnswer(Ballot(1, 1), peer, 0) for peer in members])
+            proposer.run(*[HeartbeatResponse(ballot, peer, 0) for peer in received], HeartbeatResponse(ballot, 9, 0))
+            proposer.run(*[HeartbeatResponse(Ballot(1, 1), peer, 0) for peer in members])
             assert proposer.core.stage is Stage.LEADER, "the timeout is the longest one of a follower"
         sent = proposer.tick(1, 0.3)
         if 1 + len(received) >= quorum(size):
@@ -414,7 +414,7 @@ def test_p1_after_stepping_down_only_the_next_phase_1_decides_what_is_proposed_a
     proposer = CheckedProposer()
     lead(proposer, [vote(FIRST + at, LOW, "low") for at in range(4)])
     proposer.tick()
-    proposer.run(Refuse(proposer.core.ballot, 1, NO_BALLOT))
+    proposer.run(Nack(proposer.core.ballot, 1, NO_BALLOT))
     lead(proposer, [vote(FIRST, HIGH, "high")])
     assert drain(proposer) == adopted(proposer.core.ballot, [vote(FIRST, HIGH, "high")])
 
@@ -422,7 +422,7 @@ def test_p1_after_stepping_down_only_the_next_phase_1_decides_what_is_proposed_a
 def test_p1_a_response_counts_from_the_tick_after_it_and_only_once() -> None:
     proposer = leader()
     proposer.tick(300)
-    proposer.run(HeartbeatAnswer(proposer.core.ballot, 3, 0))
+    proposer.run(HeartbeatResponse(proposer.core.ballot, 3, 0))
     proposer.tick(1)
     for left_ms in range(1_400, 0, -100):
         assert proposer.core.stage is Stage.LEADER, f"{left_ms} ms before the timeout"
@@ -446,10 +446,10 @@ def test_a_leader_grants_no_pre_vote_and_refuses_heartbeats_of_a_former_leader()
     proposer = leader()
     for node, counter in product((1, 3), (0, 99)):
         asked = Ballot(counter, node)
-        response = PreVoteAnswer(asked, NODE, False, proposer.core.highest)
+        response = PreVoteResponse(asked, NODE, False, proposer.core.highest)
         assert proposer.run(PreVote(asked, node)) == [to_proposer(node, response)]
     old = Ballot(1, 1)
-    assert proposer.run(Heartbeat(old, 99)) == [to_proposer(1, Refuse(old, NODE, proposer.core.highest))]
+    assert proposer.run(Heartbeat(old, 99)) == [to_proposer(1, Nack(old, NODE, proposer.core.highest))]
 
 
 # --- time ------------------------------------------------------------------------------------------------------------
@@ -469,7 +469,7 @@ def test_p4_timestamps_exclude_stalls_and_never_run_ahead_of_the_clock(monkeypat
         expected = 0
         for gap in gaps[1:]:
             apply(proposer, max(proposer.core.term.next_slot - 1, APPLIED))
-            proposer.run(Nudge())
+            proposer.run(ExpiryDue())
             stamped = entries([send for send in proposer.tick(gap) if send.to == Address(NODE, Role.ACCEPTOR)])
             expected += gap if gap <= STALL else 0
             stamps = [entry.elapsed_ms for entry in stamped.values() if isinstance(entry, Batch)]
@@ -483,7 +483,7 @@ def test_p4_a_reelected_leader_counts_its_time_from_zero() -> None:
         proposer = leader()
         proposer.tick(250)
         assert proposer.core.term.elapsed_ms == 250
-        proposer.run(Refuse(proposer.core.ballot, 1, NO_BALLOT))
+        proposer.run(Nack(proposer.core.ballot, 1, NO_BALLOT))
         proposer.tick(between_ms)
         lead(proposer)
         assert proposer.core.term.elapsed_ms == 0
@@ -495,7 +495,7 @@ def test_p4_a_reelected_leader_counts_its_time_from_zero() -> None:
 
 def test_p4_a_repeated_accept_keeps_its_timestamp() -> None:
     proposer = leader()
-    proposer.run(Nudge())
+    proposer.run(ExpiryDue())
     first = entries(proposer.tick(10))
     assert first == {FIRST + 1: Batch(proposer.core.ballot, 9, ())}
     assert entries(proposer.tick(300)) == first

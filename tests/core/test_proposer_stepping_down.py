@@ -12,12 +12,12 @@ from lessor.core.wire.messages import (
     Alive,
     HandOver,
     Heartbeat,
-    HeartbeatAnswer,
+    HeartbeatResponse,
     LivenessCheck,
+    Nack,
     PeerLost,
     PreVote,
-    PreVoteAnswer,
-    Refuse,
+    PreVoteResponse,
     Submit,
 )
 
@@ -46,7 +46,7 @@ def pass_time(proposer: CheckedProposer, for_ms: int, *, present: tuple[Role, ..
     sent: list[Send] = []
     while proposer.now_ms < end_ms and proposer.core.stage is Stage.LEADER:
         sent = proposer.tick(min(100, end_ms - proposer.now_ms))
-        proposer.run(*[HeartbeatAnswer(proposer.core.ballot, peer, 0) for peer in PEERS])
+        proposer.run(*[HeartbeatResponse(proposer.core.ballot, peer, 0) for peer in PEERS])
         proposer.run(*[Alive(send.to.role) for send in asked(sent) if send.to.role in present])
     return sent
 
@@ -59,7 +59,7 @@ def asked(sends: list[Send]) -> list[Any]:
 def test_a_leader_hands_over_to_the_named_or_the_most_advanced_follower(named: int, successor: int) -> None:
     proposer = leader()
     ballot = proposer.core.ballot
-    proposer.run(HeartbeatAnswer(ballot, 1, 4), HeartbeatAnswer(ballot, 3, 5))
+    proposer.run(HeartbeatResponse(ballot, 1, 4), HeartbeatResponse(ballot, 3, 5))
     sent = proposer.run(HandOver(named))
     last = [send.message for send in sent if isinstance(send.message, Heartbeat)]
     assert last == [Heartbeat(ballot, proposer.core.applied_upto, steps_down=True, successor=successor)] * 2
@@ -83,9 +83,9 @@ def test_the_named_successor_campaigns_first(successor: int, stage: Stage) -> No
     proposer.run(Heartbeat(LEADER_BALLOT, 0, steps_down=True, successor=successor))
     proposer.tick()
     proposer.run(PeerLost(LEADER_BALLOT.node))
-    proposer.tick(limits.ELECTION_HINT_SPREAD_MS)
+    proposer.tick(limits.ELECTION_HINT_JITTER_MS)
     assert proposer.core.stage is stage
-    proposer.tick(2 * limits.ELECTION_RETRY_SPREAD_MS)
+    proposer.tick(2 * limits.ELECTION_RETRY_JITTER_MS)
     assert proposer.core.stage is Stage.PRE_CANDIDATE, "it does not wait for ever"
 
 
@@ -142,7 +142,7 @@ def test_after_stepping_down_without_progress_a_node_starts_no_election_until_sl
             apply(proposer, proposer.applied + 1)
         start_pre_vote(proposer)
         after_ms = proposer.now_ms - stepped_down_ms
-        assert (after_ms >= limits.LEADER_REST_MS) != learns, f"it stood after {after_ms} ms"
+        assert (after_ms >= limits.LEADER_COOLDOWN_MS) != learns, f"it stood after {after_ms} ms"
 
 
 def test_a_leader_that_stepped_down_within_the_last_minute_waits_twice_as_long() -> None:
@@ -194,7 +194,7 @@ def test_with_a_slow_disk_the_wait_after_a_failed_election_is_longer() -> None:
     prepare(proposer)
     for _ in range(10):
         proposer.tick(100)
-    proposer.run(Refuse(proposer.core.ballot, NODE, Ballot(proposer.core.ballot.counter, 3)))
+    proposer.run(Nack(proposer.core.ballot, NODE, Ballot(proposer.core.ballot.counter, 3)))
     proposer.tick(0, 0.5)
     assert proposer.core.wake_at_ms == proposer.now_ms + 2_000
 
@@ -213,7 +213,7 @@ def test_a_leader_with_a_role_that_hangs_steps_down_until_the_role_answers(hangs
     pass_time(proposer, 5_000, present=tuple(role for role in roles if role is not hangs))
     assert proposer.core.stage is Stage.FOLLOWER
     assert proposer.core.warning == f"its {hangs.name.lower().replace('_', ' ')} does not answer"
-    assert proposer.now_ms - start_ms <= limits.ROLE_SILENT_MS + limits.ROLE_ASKED_EVERY_MS + 100
+    assert proposer.now_ms - start_ms <= limits.ROLE_TIMEOUT_MS + limits.ROLE_CHECK_INTERVAL_MS + 100
     for _ in range(100):
         proposer.tick(1_000)
         assert proposer.core.stage is Stage.FOLLOWER
@@ -228,10 +228,10 @@ def test_the_other_roles_are_checked_regularly_and_not_again_before_they_answer(
     checks = asked(proposer.tick())
     assert [send.to for send in checks] == [Address(NODE, Role.GATEWAY), Address(NODE, Role.EXPIRY_TIMER)]
     proposer.run(Alive(Role.GATEWAY), Alive(Role.EXPIRY_TIMER))
-    assert asked(proposer.tick(limits.ROLE_ASKED_EVERY_MS - 1)) == []
+    assert asked(proposer.tick(limits.ROLE_CHECK_INTERVAL_MS - 1)) == []
     assert asked(proposer.tick(1)) == checks
     proposer.run(Alive(Role.GATEWAY))
-    assert asked(proposer.tick(limits.ROLE_ASKED_EVERY_MS)) == checks[:1]
+    assert asked(proposer.tick(limits.ROLE_CHECK_INTERVAL_MS)) == checks[:1]
 
 
 # --- the other nodes -------------------------------------------------------------------------------------------------
@@ -248,7 +248,7 @@ def test_followers_start_an_election_at_once_when_the_leader_steps_down() -> Non
         proposer.run(Heartbeat(resigns, 0, steps_down=True))
         proposer.tick()
         waits_ms = proposer.core.wake_at_ms - proposer.now_ms
-        assert (waits_ms <= limits.ELECTION_HINT_SPREAD_MS) == at_once, f"{resigns}"
+        assert (waits_ms <= limits.ELECTION_HINT_JITTER_MS) == at_once, f"{resigns}"
 
 
 def test_a_persistent_candidate_may_go_first_only_once() -> None:
@@ -263,18 +263,18 @@ def test_a_persistent_candidate_may_go_first_only_once() -> None:
         start_ms = proposer.now_ms
         while proposer.core.stage is not Stage.CANDIDATE and proposer.now_ms < start_ms + 5_000:
             response = proposer.run(requests)[-1]
-            assert response.message == PreVoteAnswer(requests.ballot, NODE, True, proposer.core.highest)
+            assert response.message == PreVoteResponse(requests.ballot, NODE, True, proposer.core.highest)
             proposer.tick(10)
             if proposer.core.stage is Stage.PRE_CANDIDATE:
-                proposer.run(PreVoteAnswer(proposer.core.ballot, 1, True, NO_BALLOT))
+                proposer.run(PreVoteResponse(proposer.core.ballot, 1, True, NO_BALLOT))
         assert proposer.core.stage is Stage.CANDIDATE
-        assert proposer.now_ms - start_ms <= (10 if campaigned else 2 * limits.ELECTION_RETRY_SPREAD_MS + 10)
+        assert proposer.now_ms - start_ms <= (10 if campaigned else 2 * limits.ELECTION_RETRY_JITTER_MS + 10)
 
 
 @pytest.mark.parametrize("resigns", [False, True])
 def test_a_node_that_is_far_behind_lets_the_others_campaign_first_but_only_once(resigns: bool) -> None:  # noqa: FBT001
     waits_ms = {}
-    for behind in (0, limits.ELECTION_BEHIND_SLOTS, limits.ELECTION_BEHIND_SLOTS + 1):
+    for behind in (0, limits.ELECTION_LAG_SLOTS, limits.ELECTION_LAG_SLOTS + 1):
         proposer = CheckedProposer()
         follow(proposer)
         proposer.run(Heartbeat(LEADER_BALLOT, proposer.core.applied_upto + behind, steps_down=False))
@@ -287,4 +287,4 @@ def test_a_node_that_is_far_behind_lets_the_others_campaign_first_but_only_once(
             proposer.tick(proposer.core.wake_at_ms - proposer.now_ms)
         waits_ms[behind] = proposer.now_ms - since_ms
     near, limit, far = waits_ms.values()
-    assert near == limit == far - limits.ELECTION_TIMEOUT_SPREAD_MS
+    assert near == limit == far - limits.ELECTION_TIMEOUT_JITTER_MS

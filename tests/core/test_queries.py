@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from lessor.core import limits
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire.commands import (
     ANY_VERSION,
     FOREVER,
@@ -26,10 +26,10 @@ from lessor.core.wire.commands import (
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimPhase, ClaimStatus, EventPage, NotHeld, RecordPage, SessionOpened, Valid
 
-from ..support.leases import Leases, check_consistent, sample_listing
+from ..support.leases import StateDriver, check_consistent, sample_listing
 
 
-class Service(Leases):
+class Service(StateDriver):
     """A state with helpers for queries and observers."""
 
     def __init__(self) -> None:
@@ -37,7 +37,7 @@ class Service(Leases):
         self.anna, self.ben = self.session(timeout_ms=600_000), self.session(timeout_ms=600_000)
 
     def acquire(self, *resources: Resource, session: int = 0, wait_ms: int = FOREVER, ttl_ms: int = 0) -> Any:
-        response = self.ask(session or self.anna, Claim("n", resources, "h", b"", ttl_ms, wait_ms, detached=False))
+        response = self.execute(session or self.anna, Claim("n", resources, "h", b"", ttl_ms, wait_ms, detached=False))
         check_consistent(self.state)
         return response
 
@@ -45,13 +45,13 @@ class Service(Leases):
         return self.acquire(Resource(path, Mode.OBSERVE), session=self.ben, wait_ms=wait_ms)
 
     def read_events(self, *path: str, below: bool = False, after: int = 0, limit: int = 100) -> EventPage:
-        page = self.ask(0, ReadEvents("n", path, below, after, limit))
+        page = self.execute(0, ReadEvents("n", path, below, after, limit))
         assert isinstance(page, EventPage)
         return page
 
     def freed(self) -> list[int]:
         """Return the observers notified since the last call that their path is free."""
-        return [status.claim for status in self.told(self.ben) if status.why == "it is free"]
+        return [status.claim for status in self.pop_notices(self.ben) if status.reason == "it is free"]
 
 
 # --- descriptions ----------------------------------------------------------------------------------------------------
@@ -61,7 +61,7 @@ def test_describe_shows_overlapping_claims_with_those_on_the_path_first() -> Non
     service = Service()
     for path in ((), ("a", "b"), ("a",), ("c",), ("a", "b", "c")):
         service.acquire(Resource(path))
-    page: Any = service.ask(0, Describe("n", ("a", "b")))
+    page: Any = service.execute(0, Describe("n", ("a", "b")))
     assert [info.claim for info in page.claims] == [2, 3, 1, 5], "on the path, above it, below it"
     assert page.waiting == 1
     assert page.revision == service.state.revision
@@ -70,32 +70,35 @@ def test_describe_shows_overlapping_claims_with_those_on_the_path_first() -> Non
 def test_describe_shows_a_claim_on_several_paths_once() -> None:
     service = Service()
     service.acquire(Resource(("a", "b")), Resource(("a", "c")))
-    page: Any = service.ask(0, Describe("n", ("a",)))
+    page: Any = service.execute(0, Describe("n", ("a",)))
     assert [info.resources for info in page.claims] == [(Resource(("a", "b")), Resource(("a", "c")))]
 
 
 def test_describe_shows_everything_known_about_a_path() -> None:
     service = Service()
-    service.ask(service.anna, CreateSemaphore("n", ("s",), 5, b"data"))
+    service.execute(service.anna, CreateSemaphore("n", ("s",), 5, b"data"))
     service.acquire(Resource(("s",), Mode.COUNT, 3))
     service.acquire(Resource(("s",), Mode.READ))
-    service.ask(service.anna, Pin("n", ("s",), "e"))
-    [about] = service.describe("s", "n").about
+    service.execute(service.anna, Pin("n", ("s",), "e"))
+    [about] = service.describe("s", "n").path_info
     assert (about.limit, about.ephemeral, about.units, about.data, about.pins) == (5, False, 4, b"data", ("e",))
     service.acquire(Resource(("e",), Mode.COUNT, 1, 4))
-    [about] = service.describe("e", "n").about
+    [about] = service.describe("e", "n").path_info
     assert (about.limit, about.ephemeral, about.units) == (4, True, 1)
 
 
 def test_a_token_is_valid_while_its_grant_is_held() -> None:  # Chubby's CheckSequencer
     service = Service()
     held = service.acquire(Resource(("x",)))
-    valid = service.ask(0, Validate(held.token))
+    valid = service.execute(0, Validate(held.token))
     assert isinstance(valid, Valid)
     assert (valid.claim.claim, valid.claim.path) == (held.claim, ("x",))
     service.release(service.anna, held.token)
     assert (
-        service.ask(0, Validate(held.token)) == service.ask(0, Validate(99)) == service.ask(0, Validate(0)) == NotHeld()
+        service.execute(0, Validate(held.token))
+        == service.execute(0, Validate(99))
+        == service.execute(0, Validate(0))
+        == NotHeld()
     )
 
 
@@ -109,7 +112,7 @@ def test_a_paginated_listing_shows_every_record_once(kind: str, limit: int) -> N
     seen: list[Any] = []
     after = 0
     while True:
-        page = service.ask(0, ListRecords(kind, "", after, limit))
+        page = service.execute(0, ListRecords(kind, "", after, limit))
         assert isinstance(page, RecordPage)
         assert len(page.records) <= limit
         seen += page.records
@@ -118,7 +121,7 @@ def test_a_paginated_listing_shows_every_record_once(kind: str, limit: int) -> N
             break
     assert len(seen) == 5
     assert [info.number for info in seen] == sorted({info.number for info in seen})
-    one = service.ask(0, ListRecords(kind, "odd", 0, 100))
+    one = service.execute(0, ListRecords(kind, "odd", 0, 100))
     assert isinstance(one, RecordPage)
     odd = [info for info in seen if "odd" in (getattr(info, "namespace", ""), getattr(info, "name", ""))]
     assert list(one.records) == odd
@@ -130,12 +133,14 @@ def test_a_listing_examines_a_bounded_number_of_records_per_page_and_terminates(
     kind: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P10
     service = sample_listing()
-    whole: dict[str, Any] = {name: service.ask(0, ListRecords(kind, name, 0, 100)) for name in ("", "odd", "nowhere")}
+    whole: dict[str, Any] = {
+        name: service.execute(0, ListRecords(kind, name, 0, 100)) for name in ("", "odd", "nowhere")
+    }
     monkeypatch.setattr(limits, "LIST_SEARCH_MAX", 2)
     for name, expected in whole.items():
-        pages: list[Any] = [service.ask(0, ListRecords(kind, name, 0, 100))]
+        pages: list[Any] = [service.execute(0, ListRecords(kind, name, 0, 100))]
         while pages[-1].upto:
-            pages.append(service.ask(0, ListRecords(kind, name, pages[-1].upto, 100)))
+            pages.append(service.execute(0, ListRecords(kind, name, pages[-1].upto, 100)))
         assert [info for page in pages for info in page.records] == list(expected.records)
         assert len(pages) == 3, "two of five per page"
 
@@ -143,28 +148,28 @@ def test_a_listing_examines_a_bounded_number_of_records_per_page_and_terminates(
 def test_deleted_records_are_not_listed_and_leave_nothing_behind() -> None:  # P10
     service = Service()
     held = service.acquire(Resource(()))
-    service.ask(service.anna, PutRegister("n", ("kept",), held.token, ANY_VERSION, b""))
+    service.execute(service.anna, PutRegister("n", ("kept",), held.token, ANY_VERSION, b""))
     for number in range(1010):
-        service.ask(
+        service.execute(
             service.anna,
             PutRegister("n", (str(number),), held.token, ANY_VERSION, b""),
             acked_below=service.last_number,
         )
-        service.ask(service.anna, EraseRegister("n", (str(number),), held.token, ANY_VERSION))
+        service.execute(service.anna, EraseRegister("n", (str(number),), held.token, ANY_VERSION))
         service.close(service.session())
     for kind, count in (("registers", 1), ("sessions", 2)):
-        page: Any = service.ask(0, ListRecords(kind, "", 0, 100))
+        page: Any = service.execute(0, ListRecords(kind, "", 0, 100))
         assert (len(page.records), page.upto) == (count, 0)
     assert len(service.state.registers.table._numbers) < 1010
-    assert len(service.state.sessions_open._numbers) < 1010
+    assert len(service.state.open_sessions._numbers) < 1010
     check_consistent(service.state)
 
 
 def test_a_page_of_large_records_is_limited_by_size() -> None:  # P10
     service = Service()
     for number in range(12):
-        service.ask(service.anna, CreateSemaphore("n", (str(number),), 1, b"x" * limits.DATA_BYTES_MAX))
-    page = service.ask(0, ListRecords("semaphores", "", 0, 100))
+        service.execute(service.anna, CreateSemaphore("n", (str(number),), 1, b"x" * limits.DATA_BYTES_MAX))
+    page = service.execute(0, ListRecords("semaphores", "", 0, 100))
     assert isinstance(page, RecordPage)
     assert 1 < len(page.records) < 8
     assert page.upto == page.records[-1].number
@@ -173,12 +178,12 @@ def test_a_page_of_large_records_is_limited_by_size() -> None:  # P10
 def test_queries_change_nothing() -> None:
     service = sample_listing()
     before = service.state.header.revision, list(service.state.tables["claims"].records())
-    service.state.forget_changes()
+    service.state.clear_changes()
     lookups: list[Any] = [Describe("n", ("x",)), ListRecords("pins", "", 0, 9), Validate(1)]
     lookups.append(ReadEvents("n", (), below=True, after=0, limit=9))
     assert all(isinstance(query, QUERIES) for query in lookups)
     for query in lookups:
-        service.ask(0, query)
+        service.execute(0, query)
     assert (service.state.header.revision, service.state.tables["claims"].records()) == before
     assert not any(table.changed for table in service.state.tables.values())
 
@@ -196,7 +201,7 @@ def test_the_events_of_a_claim_are_found_under_each_of_its_paths() -> None:
     assert service.read_events("b").events == ()
     assert [event.kind for event in service.read_events("b", below=True).events] == ["granted", "released"]
     assert len(service.read_events(below=True).events) == 3
-    everything = service.ask(0, ReadEvents("", (), True, 0, 100))
+    everything = service.execute(0, ReadEvents("", (), True, 0, 100))
     assert isinstance(everything, EventPage)
     assert len(everything.events) == service.state.revision
 
@@ -223,7 +228,7 @@ def test_a_late_reader_learns_up_to_which_revision_events_may_be_missing() -> No
         service.release(service.anna, service.acquire(Resource(("a",))).token)
     revision = service.state.revision
     restarted = Service.__new__(Service)
-    Leases.__init__(restarted, LeaseState.restore(service.state.snapshot()))
+    StateDriver.__init__(restarted, StateMachine.restore(service.state.snapshot()))
     restarted.anna, restarted.ben = service.anna, service.ben
     assert restarted.read_events("a", after=3) == EventPage((), revision, revision), "a restart loses them"
     assert restarted.read_events("a", after=revision) == EventPage((), revision, 0), "nothing was missed"
@@ -235,7 +240,7 @@ def test_a_late_reader_learns_up_to_which_revision_events_may_be_missing() -> No
 
 def test_events_of_the_batch_that_reads_them_follow_on_the_next_page() -> None:
     """Regression: they were reported as missed if the node had no older events."""
-    leases = Leases()
+    leases = StateDriver()
     read = ReadEvents("", (), True, 0, 100)
     opened, page = leases.batch(
         leases.command(0, OpenSession(b"k" * 16, 10_000, "")),
@@ -243,7 +248,7 @@ def test_events_of_the_batch_that_reads_them_follow_on_the_next_page() -> None:
     )
     assert isinstance(opened, SessionOpened)
     assert page == EventPage((), 0, 0)
-    assert leases.ask(0, read) == EventPage(tuple(leases.events), 1, 0)
+    assert leases.execute(0, read) == EventPage(tuple(leases.events), 1, 0)
 
 
 # --- observers -------------------------------------------------------------------------------------------------------
@@ -251,7 +256,7 @@ def test_events_of_the_batch_that_reads_them_follow_on_the_next_page() -> None:
 
 def test_observing_a_free_path_returns_at_once_and_leaves_nothing_behind() -> None:  # P10
     service = Service()
-    assert service.observe("x") == ClaimStatus(0, ClaimPhase.GONE, 0, 0, 0, why="it is free")
+    assert service.observe("x") == ClaimStatus(0, ClaimPhase.GONE, 0, 0, 0, reason="it is free")
     service.acquire(Resource(("x",)))
     assert service.observe("x", wait_ms=0).why == "it is held"
     assert service.state.waiting == 0
@@ -274,7 +279,7 @@ def test_an_observer_blocks_no_claim() -> None:
     second = service.acquire(Resource(("x",)))
     assert second.waiters_ahead == 0
     service.release(service.anna, held.token)
-    assert [status.phase for status in service.told(service.anna)] == [ClaimPhase.HELD]
+    assert [status.phase for status in service.pop_notices(service.anna)] == [ClaimPhase.HELD]
 
 
 def test_an_observer_waits_for_grants_above_and_below_its_path() -> None:
@@ -289,12 +294,12 @@ def test_an_observer_waits_for_grants_above_and_below_its_path() -> None:
 
 def test_an_observer_sees_expiry_and_waits_until_a_closed_name_opens() -> None:
     service = Service()
-    service.ask(service.anna, CreateNamespace("n", NamespaceConfig(lock_delay_ms=500)))
+    service.execute(service.anna, CreateNamespace("n", NamespaceConfig(lock_delay_ms=500)))
     service.acquire(Resource(("x",)), ttl_ms=1000)
     one = service.observe("x")
-    service.after(1000)
+    service.advance(1000)
     assert service.freed() == []
-    service.after(500)
+    service.advance(500)
     assert service.freed() == [one.claim]
 
 
@@ -304,8 +309,8 @@ def test_an_observer_ends_by_timeout_cancellation_or_the_end_of_its_session() ->
     service.observe("x", wait_ms=500)
     second = service.observe("x")
     service.observe("x")
-    service.after(500)
-    assert [status.why for status in service.told(service.ben)] == ["timed_out"]
+    service.advance(500)
+    assert [status.reason for status in service.pop_notices(service.ben)] == ["timed_out"]
     service.cancel(service.ben, second.claim)
     service.close(service.ben)
     assert service.state.waiting == 0
@@ -315,7 +320,7 @@ def test_an_observer_ends_by_timeout_cancellation_or_the_end_of_its_session() ->
 def test_registers_and_pins_do_not_block_an_observer() -> None:
     service = Service()
     held = service.acquire(Resource(("x",)))
-    service.ask(service.anna, PutRegister("n", ("x",), held.token, 0, b""))
-    service.ask(service.anna, Pin("n", ("x",), "e"))
+    service.execute(service.anna, PutRegister("n", ("x",), held.token, 0, b""))
+    service.execute(service.anna, Pin("n", ("x",), "e"))
     service.release(service.anna, held.token)
     assert service.observe("x").why == "it is free"

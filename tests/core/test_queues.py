@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from lessor.core.state.queues import _UNUSED, Queues
-from lessor.core.wire.resources import Mode, Resource, covers, reduced
+from lessor.core.state.queues import _EMPTY, Queues
+from lessor.core.wire.resources import Mode, Resource, covers, drop_covered
 
 from ..support.naive_queues import Lockstep, NaiveClaim, NaiveQueues, Path, overlap
 
@@ -16,7 +16,9 @@ SINGLES = [
     *(Resource(path, mode) for path in PATHS for mode in (Mode.WRITE, Mode.READ)),
     *(Resource(path, Mode.COUNT, count, 2) for path in PATHS[:4] for count in (1, 2)),
 ]
-SETS = [pair for pair in itertools.combinations(SINGLES, 2) if reduced(pair) == pair and pair[0].path != pair[1].path]
+SETS = [
+    pair for pair in itertools.combinations(SINGLES, 2) if drop_covered(pair) == pair and pair[0].path != pair[1].path
+]
 
 
 def set_(*resources: Resource) -> tuple[Resource, ...]:
@@ -36,7 +38,7 @@ def test_any_three_claims_are_granted_correctly_in_any_order_of_their_ends() -> 
             for number in order:
                 lockstep.end(number)
             assert sorted(lockstep.granted) == sorted(set(lockstep.granted)), "nobody is granted twice"
-            assert lockstep.queues.empty()
+            assert lockstep.queues.is_empty()
         cases += 1
     assert cases > 3000
 
@@ -50,7 +52,7 @@ def test_claims_on_any_two_resources_are_granted_correctly_among_others() -> Non
             rng.shuffle(numbers)
             for number in numbers:
                 lockstep.end(number)
-            assert lockstep.queues.empty()
+            assert lockstep.queues.is_empty()
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -67,12 +69,12 @@ def test_random_histories_with_semaphores_and_amended_claims_match_the_model(see
                 shrink(lockstep, rng.choice(there), rng)
             else:
                 lockstep.add(random_resources(rng, limited=not history % 2))
-            assert lockstep.queues.held(("a",)) == lockstep.naive.is_held(("a",)), f"seed {seed}"
+            assert lockstep.queues.is_held(("a",)) == lockstep.naive.is_held(("a",)), f"seed {seed}"
         for claim in list(lockstep.naive.claims):
             lockstep.end(claim.number)
-        assert lockstep.queues.empty() or lockstep.naive.limits, "nothing is left behind (P10)"
+        assert lockstep.queues.is_empty() or lockstep.naive.limits, "nothing is left behind (P10)"
         root = lockstep.queues._root
-        assert not any((root.children, root.held, root.waiting, root.observers, _UNUSED))
+        assert not any((root.children, root.held, root.waiting, root.observers, _EMPTY))
 
 
 def random_resources(rng: Random, *, limited: bool) -> tuple[Resource, ...]:
@@ -82,7 +84,7 @@ def random_resources(rng: Random, *, limited: bool) -> tuple[Resource, ...]:
             chosen = [
                 Resource(r.path, r.mode, r.count) for r in chosen if r.mode != Mode.COUNT or r.path in (("a",), ("b",))
             ]
-        resources = reduced(tuple(chosen))
+        resources = drop_covered(tuple(chosen))
         if resources and len({resource.path for resource in resources}) == len(resources):
             return resources
 
@@ -114,10 +116,10 @@ def test_only_the_head_of_a_long_queue_is_examined() -> None:
     queues = Queues()
     queues.hold(1, (Resource(("a",)),), waited=False)
     for number in range(2, 1002):
-        queues.wait(number, (Resource(("a", "x") if number % 2 else ("a",)),))
-    assert list(queues.may_be_ready((Resource(("a",)),))) == [2], "claims below it came later"
-    assert queues.ahead(1001, (Resource(("a",)),), 1000) == 999
-    assert queues.ahead(1001, (Resource(("a",)),), 10) == 10
+        queues.enqueue(number, (Resource(("a", "x") if number % 2 else ("a",)),))
+    assert list(queues.grant_candidates((Resource(("a",)),))) == [2], "claims below it came later"
+    assert queues.count_ahead(1001, (Resource(("a",)),), 1000) == 999
+    assert queues.count_ahead(1001, (Resource(("a",)),), 10) == 10
     assert queues.blockers(1001, (Resource(("a",)),), 100) == ([], 101), "there are more than the limit"
     assert queues.blockers(2, (Resource(("a",)),), 100) == ([1], 1), "later claims are not examined"
 
@@ -146,13 +148,13 @@ def test_the_end_of_a_grant_examines_only_claims_that_can_be_next(reason: str) -
     for number in (1, 2, 3):
         queues.hold(number, (held,), waited=False)
     if waits is not None:
-        queues.wait(4, (waits,))
+        queues.enqueue(4, (waits,))
     for number in range(5, 100):
-        queues.wait(number, (Resource(("a", str(number))),))
+        queues.enqueue(number, (Resource(("a", str(number))),))
     queues._root.children["a"].active = NonIterableDict(queues._root.children["a"].active)
     queues.release(3, (held,))
-    assert list(queues.may_be_ready((Resource(("a",), held.mode, held.count, held.limit),), ended=True)) == expected
-    assert not queues.ready(5, (Resource(("a", "5")),))
+    assert list(queues.grant_candidates((Resource(("a",), held.mode, held.count, held.limit),), ended=True)) == expected
+    assert not queues.is_ready(5, (Resource(("a", "5")),))
 
 
 def test_a_claim_older_than_the_one_waiting_above_it_is_examined() -> None:  # P7
@@ -171,9 +173,9 @@ def test_examined_claims_that_do_not_block_count_towards_the_limit() -> None:  #
     queues = Queues()
     for number in range(1, 51):
         queues.hold(number, (Resource(("a",), R),), waited=False)
-    queues.wait(51, (Resource(("a",)),))
+    queues.enqueue(51, (Resource(("a",)),))
     for number in range(52, 102):
-        queues.wait(number, (Resource(("a", str(number)), R),))
+        queues.enqueue(number, (Resource(("a", str(number)), R),))
     assert queues.blockers(60, (Resource(("a", "60"), R),), 100) == ([51], 51), "readers do not block each other"
     assert queues.blockers(60, (Resource(("a", "60"), R),), 50) == ([], 51)
     queues.hold(102, (Resource(("a", "b", "c"), R),), waited=False)
@@ -192,7 +194,7 @@ def test_claims_on_a_path_are_listed_before_those_above_and_below_it() -> None:
     for number, path in enumerate([("a", "b"), ("c",)], start=1):
         queues.hold(number, (Resource(path),), waited=False)
     for number, path in enumerate([("a",), (), ("a", "b"), ("a", "b", "c")], start=3):
-        queues.wait(number, (Resource(path),))
+        queues.enqueue(number, (Resource(path),))
     assert list(queues.overlapping(("a", "b"))) == [1, 5, 3, 4, 6]
     assert list(queues.overlapping(("z",))) == [4]
 
@@ -201,18 +203,18 @@ def test_an_observer_is_free_once_the_observed_grants_have_ended() -> None:
     queues, tokens = Queues(), {1: 1, 2: 2}
     queues.hold(1, (Resource(("a",), R),), waited=False)
     queues.hold(2, (Resource(("a",), R),), waited=False)
-    assert not queues.free(("a",), 1, tokens)
+    assert not queues.is_free(("a",), 1, tokens)
     queues.release(1, (Resource(("a",), R),))
-    assert queues.free(("a",), 1, tokens), "the other grant is newer"
-    assert queues.free(("a", "b"), 1, tokens), "below it, too"
-    assert not queues.free((), 1, tokens), "above it, everything must be free"
+    assert queues.is_free(("a",), 1, tokens), "the other grant is newer"
+    assert queues.is_free(("a", "b"), 1, tokens), "below it, too"
+    assert not queues.is_free((), 1, tokens), "above it, everything must be free"
     queues.observe(3, ("a", "b"))
     queues.observe(4, ())
-    assert sorted(queues.may_be_free((Resource(("a",)),))) == [3, 4]
+    assert sorted(queues.observer_candidates((Resource(("a",)),))) == [3, 4]
     queues.stop_observing(3, ("a", "b"))
     queues.stop_observing(4, ())
     queues.release(2, (Resource(("a",), R),))
-    assert queues.empty()
+    assert queues.is_empty()
 
 
 @pytest.mark.parametrize(
@@ -232,7 +234,7 @@ def test_a_resource_covered_by_another_in_the_same_claim_is_dropped(
     resources: list[tuple[Path, Mode]], left: list[int]
 ) -> None:
     request = tuple(Resource(path, mode) for path, mode in resources)
-    assert reduced(request) == tuple(request[index] for index in left)
+    assert drop_covered(request) == tuple(request[index] for index in left)
 
 
 def test_a_covering_resource_blocks_every_claim_that_the_covered_one_would_block() -> None:

@@ -12,13 +12,13 @@ from typing import Any
 import pytest
 
 from lessor.core import gateway
-from lessor.core.effects import Connection
-from lessor.core.gateway import RequestRates, saves
+from lessor.core.effects import ClientConnection
+from lessor.core.gateway import RateLimiter, can_overdraw
 from lessor.core.state import claims, sessions
 from lessor.core.state.context import Context, failed
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
-from lessor.core.wire.access import AS_BEFORE, Allow, Grant, Quota, Revoke, Right
+from lessor.core.wire.access import UNCHANGED, Allow, Grant, Quota, Revoke, Right
 from lessor.core.wire.commands import (
     FOREVER,
     Adopt,
@@ -33,34 +33,34 @@ from lessor.core.wire.commands import (
     Transact,
 )
 from lessor.core.wire.messages import Leadership
-from lessor.core.wire.reasons import in_words
+from lessor.core.wire.reasons import format_reason
 from lessor.core.wire.requests import Busy
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import TOO_MANY, ClaimStatus, Done, Failed, SessionOpened
 
 from ..support.gateways import OWN_BALLOT, GatewayHarness, request
-from ..support.leases import Leases, check_consistent, replayed
+from ..support.leases import StateDriver, check_consistent, replay_log
 
 EVERYWHERE = (Grant(Right.MANAGE, "", ()),)
 NAMES = ("ann", "bob", "free")
 
 
-class Service(Leases):
+class Service(StateDriver):
     """A state in which `ann` and `bob` have quotas, and `free` has a rule without one."""
 
-    def __init__(self, state: LeaseState | None = None) -> None:
+    def __init__(self, state: StateMachine | None = None) -> None:
         super().__init__(state, version=versions.LATEST)
         if state is None:
             self.admin = self.session(timeout_ms=10**9)
             for name in NAMES:
-                self.ask(self.admin, Allow(name, name[:1].encode() * 32, EVERYWHERE))
+                self.execute(self.admin, Allow(name, name[:1].encode() * 32, EVERYWHERE))
 
     def set_quota(self, name: str, *quota: int) -> Any:
-        return self.ask(self.admin, Allow(name, b"", (), Quota(*quota)), acked_below=self.last_number)
+        return self.execute(self.admin, Allow(name, b"", (), Quota(*quota)), acked_below=self.last_number)
 
     def execute_as(self, key_name: str, operation: Operation, session: int = 0) -> Any:
         command = self.command(session, operation, acked_below=self.last_number)
-        return self.batch(replace(command, who=key_name, limited=True))[0]
+        return self.batch(replace(command, key_name=key_name, limited=True))[0]
 
     def open(self, key_name: str, timeout_ms: int = 10**9) -> Any:
         return self.execute_as(key_name, OpenSession((self.last_number + 1).to_bytes(16, "big"), timeout_ms, ""))
@@ -88,12 +88,12 @@ def run(seed: int) -> Counter[str]:
     for _ in range(120):
         state = service.state
         key_name = rng.choice(NAMES)
-        mine = [number for number, name in opened.items() if name == key_name and state.sessions_open.get(number)]
+        mine = [number for number, name in opened.items() if name == key_name and state.open_sessions.get(number)]
         maximum = quotas[key_name]
         match rng.randrange(10):
             case 0 if key_name != "free":
                 quotas[key_name] = (rng.randrange(4), rng.randrange(5))
-                service.set_quota(key_name, *quotas[key_name], AS_BEFORE)
+                service.set_quota(key_name, *quotas[key_name], UNCHANGED)
             case 0 | 1 | 2:
                 result = service.open(key_name, rng.choice((1_000, 5_000, 10**6)))
                 full = 0 < maximum[0] <= len(mine)
@@ -102,7 +102,9 @@ def run(seed: int) -> Counter[str]:
                 if not full:
                     opened[result.session] = key_name
             case 3 | 4 | 5 | 6 if mine:
-                usage = sum(name == key_name for number, name in claim_owners.items() if number in state.claims.all)
+                usage = sum(
+                    name == key_name for number, name in claim_owners.items() if number in state.claims.by_number
+                )
                 ttl_ms, detached = rng.choice(((0, False), (3_000, False), (9_000, True)))
                 request = claim(rng.choice("abcdefgh"), ttl_ms, rng.choice((0, FOREVER)), detached=detached)
                 result = service.execute_as(key_name, request, rng.choice(mine))
@@ -117,9 +119,9 @@ def run(seed: int) -> Counter[str]:
                 token = rng.choice(list(state.claims.by_token))
                 service.execute_as(key_name, rng.choice((Adopt(token), Release(token))), rng.choice(mine))
             case _:
-                service.after(rng.choice((10, 2_000)))
+                service.advance(rng.choice((10, 2_000)))
         if rng.random() < 0.1:  # a restarted node must count the same
-            twin = Service(LeaseState.restore(service.state.snapshot()))
+            twin = Service(StateMachine.restore(service.state.snapshot()))
             twin.admin, twin.last_number = service.admin, service.last_number
             service = twin
     check_consistent(service.state)
@@ -159,8 +161,8 @@ def off_by_one(check: Around, self: Context, kind: str, maximum: int, usage: Cou
         (claims, "count", only_sessions_count),
         (claims, "count", never_decrements),
         (sessions, "count", never_decrements),
-        (Context, "over_quota", all_keys_share),
-        (Context, "over_quota", off_by_one),
+        (Context, "check_count_quota", all_keys_share),
+        (Context, "check_count_quota", off_by_one),
     ],
     ids=lambda part: getattr(part, "__name__", part),
 )
@@ -182,8 +184,8 @@ def test_leases_that_outlive_their_session_still_count() -> None:
         service.execute_as("ann", CloseSession(), session)
     session = service.open("ann").session
     refused = service.execute_as("ann", claim("z"), session)
-    assert in_words(refused) == "'ann' has as many claims as its quota allows: 2"
-    service.after(60_000)
+    assert format_reason(refused) == "'ann' has as many claims as its quota allows: 2"
+    service.advance(60_000)
     assert service.execute_as("ann", claim("z"), session).token
 
 
@@ -195,20 +197,20 @@ def test_a_repeated_request_to_open_a_session_is_not_over_the_quota() -> None:  
     assert isinstance(first, SessionOpened)
     assert service.execute_as("ann", opening) == first
     assert exceeded_quota(service.execute_as("ann", replace(opening, key=b"l" * 16))) == "sessions_of_key"
-    assert isinstance(service.ask(0, replace(opening, key=b"m" * 16)), SessionOpened), "an operator has no quota"
+    assert isinstance(service.execute(0, replace(opening, key=b"m" * 16)), SessionOpened), "an operator has no quota"
 
 
 def test_a_quota_can_be_updated_partially_and_is_removed_with_its_key() -> None:
     service = Service()
     assert service.set_quota("ann", 1, 2, 3) == Done(changed=True)
-    assert service.set_quota("ann", AS_BEFORE, 0, AS_BEFORE) == Done(changed=True)
-    assert service.set_quota("ann", 1, AS_BEFORE, 3) == Done(changed=False)
-    service.ask(service.admin, Revoke("ann", b"a" * 32, ()))
+    assert service.set_quota("ann", UNCHANGED, 0, UNCHANGED) == Done(changed=True)
+    assert service.set_quota("ann", 1, UNCHANGED, 3) == Done(changed=False)
+    service.execute(service.admin, Revoke("ann", b"a" * 32, ()))
     assert service.state.access.rules["ann"].quota == Quota(1, 0, 3)
-    assert replayed(service.log).snapshot() == service.state.snapshot()
-    service.ask(service.admin, Revoke("ann", b"", ()))
+    assert replay_log(service.log).snapshot() == service.state.snapshot()
+    service.execute(service.admin, Revoke("ann", b"", ()))
     assert service.state.context.quotas == {}
-    service.ask(service.admin, Allow("ann", b"a" * 32, EVERYWHERE))
+    service.execute(service.admin, Allow("ann", b"a" * 32, EVERYWHERE))
     assert service.state.access.rules["ann"].quota == Quota()
 
 
@@ -217,9 +219,9 @@ def test_a_quota_can_be_updated_partially_and_is_removed_with_its_key() -> None:
 
 def flood(seed: int) -> None:
     """Let a greedy client and a modest one send requests, and count how many are served per second."""
-    rng, rates, now_ms = Random(seed), RequestRates(), 10**9
+    rng, rates, now_ms = Random(seed), RateLimiter(), 10**9
     maximum = rng.choice((1, 3, 20))
-    greedy, modest = Connection(b"1", "greedy", True, maximum), Connection(b"2", "modest", True, maximum)
+    greedy, modest = ClientConnection(b"1", "greedy", True, maximum), ClientConnection(b"2", "modest", True, maximum)
     served: deque[int] = deque()
     new = 0
     for step in range(2_000):
@@ -227,7 +229,7 @@ def flood(seed: int) -> None:
         operation = rng.choice((claim("x"), claim("x"), Renew(1, 0)))
         if rates.take(greedy, operation, now_ms):
             served.append(now_ms)
-            new += not saves(operation)
+            new += not can_overdraw(operation)
         while served and served[0] <= now_ms - 1_000:
             served.popleft()
         assert len(served) <= 3 * maximum, "what is there, what can be taken in advance, and a second's worth"
@@ -246,52 +248,52 @@ def test_a_client_is_held_to_its_rate_and_does_not_affect_others() -> None:  # P
         flood(seed)
 
 
-class SharedBucket(RequestRates):
+class SharedBucket(RateLimiter):
     """All clients share one quota."""
 
-    def take(self, client: Connection, operation: Operation, now_ms: int) -> bool:
-        return super().take(replace(client, who=""), operation, now_ms)
+    def take(self, client: ClientConnection, operation: Operation, now_ms: int) -> bool:
+        return super().take(replace(client, key_name=""), operation, now_ms)
 
 
-class FastRefill(RequestRates):
+class FastRefill(RateLimiter):
     """Buckets refill too quickly."""
 
-    def take(self, client: Connection, operation: Operation, now_ms: int) -> bool:
+    def take(self, client: ClientConnection, operation: Operation, now_ms: int) -> bool:
         return super().take(client, operation, 4 * now_ms)
 
 
 @pytest.mark.parametrize("mutant", [SharedBucket, FastRefill])
 def test_the_flood_catches_a_broken_rate_limiter(mutant: type, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(globals(), "RequestRates", mutant)
+    monkeypatch.setitem(globals(), "RateLimiter", mutant)
     with pytest.raises(AssertionError):
         test_a_client_is_held_to_its_rate_and_does_not_affect_others()
 
 
 def test_a_bulk_renewal_counts_as_a_keepalive() -> None:
-    assert saves(Transact((), (Renew(1, 0), Renew(2, 0))))
-    assert saves(Ping(()))
-    assert not saves(Transact((), (Renew(1, 0), Pin("n", ("x",), "e"))))
+    assert can_overdraw(Transact((), (Renew(1, 0), Renew(2, 0))))
+    assert can_overdraw(Ping(()))
+    assert not can_overdraw(Transact((), (Renew(1, 0), Pin("n", ("x",), "e"))))
 
 
 def test_the_number_of_rate_buckets_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
     monkeypatch.setattr(gateway.limits, "KEY_NAMES_MAX", 3)
-    rates = RequestRates()
+    rates = RateLimiter()
     for number in range(10):
-        assert rates.take(Connection(b"1", f"c{number}", True, 5), claim("x"), 0)
-    assert list(rates._left) == ["c7", "c8", "c9"]
+        assert rates.take(ClientConnection(b"1", f"c{number}", True, 5), claim("x"), 0)
+    assert list(rates._buckets) == ["c7", "c8", "c9"]
 
 
 def test_the_gateway_answers_busy_over_the_quota_and_others_are_served() -> None:
     harness = GatewayHarness()
     harness.step(Leadership("leader", OWN_BALLOT, 2))
     harness.gateway.summary = replace(harness.gateway.summary, version=versions.LATEST)
-    ann, bob = Connection(b"1", "ann", True, 2), Connection(b"2", "bob", True)
+    ann, bob = ClientConnection(b"1", "ann", True, 2), ClientConnection(b"2", "bob", True)
     claim_owners = [request(number, operation=claim("x")) for number in range(1, 5)]
     assert harness.send_requests(*claim_owners, connection=ann) == [(ann, Busy(3)), (ann, Busy(4))]
     assert harness.send_requests(*claim_owners, connection=bob) == []
     harness.now_ms += 1_000
     harness.step()
     assert harness.send_requests(*claim_owners[2:], connection=ann) == []
-    assert [(each.who, each.number) for _, each in harness.submitted if each.who == "ann"] == [
+    assert [(each.key_name, each.number) for _, each in harness.submitted if each.key_name == "ann"] == [
         ("ann", number) for number in (1, 2, 3, 4)
     ]

@@ -4,18 +4,18 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.ballot import Ballot
-from lessor.core.effects import Connection, Direct, Role
-from lessor.core.gateway import Counters, FromClient, Gateway
-from lessor.core.paxos.admission import Admission, NodeFacts
+from lessor.core.effects import ClientConnection, DirectAddress, Role
+from lessor.core.gateway import ClientMessage, Gateway, StatusUpdate
+from lessor.core.paxos.admission import Admission, NodeSettings
 from lessor.core.paxos.learner import Summary
 from lessor.core.paxos.membership import resolve_membership
 from lessor.core.wire import versions
 from lessor.core.wire.entries import Members, Voter
 from lessor.core.wire.messages import CatchUpFrom, Leadership, RaiseVersion, Tick
-from lessor.core.wire.requests import Announce, Change, ChangeMember
+from lessor.core.wire.requests import Announce, ChangeKind, ChangeMember
 
-OPERATOR = Connection(b"1", "ann", address="192.0.2.7")
-ADD = ChangeMember(1, Change.ADD, 4, "tcp://h4:1", 77, 0)
+OPERATOR = ClientConnection(b"1", "ann", address="192.0.2.7")
+ADD = ChangeMember(1, ChangeKind.ADD, 4, "tcp://h4:1", 77, 0)
 
 
 def at(host):
@@ -34,10 +34,12 @@ class Network:
             self.start(node, node, 11 * node, joined=False)
         self.leader = self.hosts[at(1)]
         self.leader.step(Leadership("leader", Ballot(1, 1), 1))
-        self.leader.step(FromClient(OPERATOR, Announce(versions.LATEST)))
+        self.leader.step(ClientMessage(OPERATOR, Announce(versions.LATEST)))
 
     def start(self, node, host, incarnation=77, *, joined=True, name="test"):
-        settings = NodeFacts(node, name, "0", self.endpoints | {node: at(host)}, incarnation=incarnation, joined=joined)
+        settings = NodeSettings(
+            node, name, "0", self.endpoints | {node: at(host)}, incarnation=incarnation, joined=joined
+        )
         gateway = self.hosts[at(host)] = Gateway(settings, Admission(settings))
         if not joined:
             self.copy(gateway)
@@ -57,10 +59,12 @@ class Network:
             elif isinstance(send.message, CatchUpFrom):
                 if self.copies:
                     self.copy(gateway)
-            elif not isinstance(to, Direct) and to.node == gateway.facts.node:
+            elif not isinstance(to, DirectAddress) and to.node == gateway.facts.node:
                 self.step(gateway, send.message)
             else:
-                for endpoint in [to.endpoint] if isinstance(to, Direct) else gateway.admission.routes.get(to.node, ()):
+                for endpoint in (
+                    [to.endpoint] if isinstance(to, DirectAddress) else gateway.admission.routes.get(to.node, ())
+                ):
                     if endpoint in self.hosts and (gateway.facts.node, endpoint, to.role) not in self.closed:
                         self.step(self.hosts[endpoint], send.message)
 
@@ -71,7 +75,7 @@ class Network:
                 self.step(gateway, Tick(self.now_ms, self.now_ms / 1e9))
 
     def send(self, request):
-        (send,) = self.leader.step(FromClient(OPERATOR, request)).sends
+        (send,) = self.leader.step(ClientMessage(OPERATOR, request)).sends
         return send.message
 
     def outcome(self, request, ms=20_000):
@@ -120,13 +124,13 @@ def test_the_directory_and_the_name_of_the_new_node_must_be_right():
 
 
 def test_a_node_that_is_being_replaced_does_not_stand_in_for_its_successor():
-    network, request = Network(), ChangeMember(1, Change.REPLACE, 2, at(5), 77, 0)
+    network, request = Network(), ChangeMember(1, ChangeKind.REPLACE, 2, at(5), 77, 0)
     assert "node 2 does not respond" in network.outcome(request)
     network.start(2, 5)
     assert network.outcome(request).voters[1] == Voter(2, at(5), 77, 1)
 
 
-@pytest.mark.parametrize("request_", [ADD, ChangeMember(1, Change.REMOVE, 3, "", 0, 0)])
+@pytest.mark.parametrize("request_", [ADD, ChangeMember(1, ChangeKind.REMOVE, 3, "", 0, 0)])
 def test_a_change_that_would_cost_the_majority_is_refused(request_):
     network = Network()
     network.start(4, 4)
@@ -139,24 +143,26 @@ def test_a_cluster_of_one_can_grow_and_one_of_two_cannot_replace_a_node():
     first.start(4, 4)
     assert len(first.outcome(ADD).voters) == 2
     second.start(2, 2)
-    assert "only node 1 would: add another node first" in second.outcome(ChangeMember(1, Change.REPLACE, 2, "", 77, 0))
+    assert "only node 1 would: add another node first" in second.outcome(
+        ChangeMember(1, ChangeKind.REPLACE, 2, "", 77, 0)
+    )
 
 
 def test_an_address_is_stored_only_if_the_member_is_reachable_there():
-    network, request = Network(), ChangeMember(1, Change.UPDATE, 2, at(5), 0, 0)
+    network, request = Network(), ChangeMember(1, ChangeKind.UPDATE, 2, at(5), 0, 0)
     assert f"cannot reach node 2 at {at(5)}" in network.outcome(request), "though it is reached at its old address"
     network.hosts[at(5)] = network.hosts.pop(at(2))
     assert network.outcome(request).voters[1] == Voter(2, at(5), 22)
 
 
 def test_an_abandoned_change_yields_and_leaves_nothing_behind():
-    network, other = Network(), ChangeMember(1, Change.REMOVE, 3, "", 0, 0)
+    network, other = Network(), ChangeMember(1, ChangeKind.REMOVE, 3, "", 0, 0)
     network.outcome(ADD, 500)
     assert 4 in network.hosts[at(2)].admission.routes
     assert network.send(other).progress == "a change of node 4 is in progress"
     network.run(limits.CHANGE_ABANDONED_MS)
     assert len(network.outcome(other).voters) == 2
-    network.run(2 * limits.CHANGE_SILENT_MS)
+    network.run(2 * limits.CHANGE_REPORT_TIMEOUT_MS)
     assert all(4 not in gateway.admission.routes for gateway in network.hosts.values())
 
 
@@ -180,7 +186,7 @@ def test_a_change_ends_with_the_term():
 
 def test_a_node_without_a_key_is_refused():
     network = Network()
-    network.leader.step(Counters((), without_key=(4,)))
+    network.leader.step(StatusUpdate((), keyless_nodes=(4,)))
     assert "first give every node the file node-4.pub" in network.send(ADD).refusal
 
 
@@ -190,7 +196,7 @@ def test_at_version_1_only_the_departing_node_may_be_down(down):
     for node in down:
         del network.hosts[at(node)]
     assert f"node {down[0]} is down or runs an older release" in network.outcome(
-        ChangeMember(1, Change.REMOVE, 5, "", 0, 0)
+        ChangeMember(1, ChangeKind.REMOVE, 5, "", 0, 0)
     )
     assert set(network.to_proposer) == ({RaiseVersion(5)} if len(down) == 1 else set())
 
@@ -204,5 +210,5 @@ def test_the_first_new_node_must_reach_a_member_through_its_own_options():
 
 
 def test_a_single_node_stores_only_its_actual_address():
-    assert "the only member" in Network(1).outcome(ChangeMember(1, Change.UPDATE, 1, at(9), 0, 0))
-    assert Network(1).outcome(ChangeMember(1, Change.UPDATE, 1, at(1), 0, 0)).epoch == 1
+    assert "the only member" in Network(1).outcome(ChangeMember(1, ChangeKind.UPDATE, 1, at(9), 0, 0))
+    assert Network(1).outcome(ChangeMember(1, ChangeKind.UPDATE, 1, at(1), 0, 0)).epoch == 1

@@ -7,14 +7,14 @@ import pytest
 from lessor.core import limits
 from lessor.core.wire.commands import ANY_VERSION, Claim, EraseRegister, GetRegister, PutRegister
 from lessor.core.wire.resources import Mode, Resource
-from lessor.core.wire.results import Done, Failed, NotHeld, Register, VersionDiffers
+from lessor.core.wire.results import Done, Failed, NotHeld, Register, VersionMismatch
 
-from ..support.leases import Leases, check_consistent
+from ..support.leases import StateDriver, check_consistent
 
 X = ("default", ("x",))
 
 
-class Service(Leases):
+class Service(StateDriver):
     """A state with one session that writes registers."""
 
     def __init__(self) -> None:
@@ -22,12 +22,12 @@ class Service(Leases):
         self.anna = self.session(timeout_ms=600_000)
 
     def put(self, token: int, version: int = ANY_VERSION, data: bytes = b"r", path: tuple[str, ...] = ("x",)) -> Any:
-        response = self.ask(self.anna, PutRegister("default", path, token, version, data))
+        response = self.execute(self.anna, PutRegister("default", path, token, version, data))
         check_consistent(self.state)
         return response
 
     def get(self) -> Any:
-        return self.ask(self.anna, GetRegister(*X))
+        return self.execute(self.anna, GetRegister(*X))
 
 
 def test_a_holder_writes_and_anyone_can_read() -> None:
@@ -37,7 +37,7 @@ def test_a_holder_writes_and_anyone_can_read() -> None:
     first = service.put(token, 0, b"one").version
     second = service.put(token, first, b"two").version
     assert 0 < first < second == service.state.revision, "a version is the revision of the write"
-    assert service.ask(0, GetRegister(*X)) == Register(second, token, b"two")
+    assert service.execute(0, GetRegister(*X)) == Register(second, token, b"two")
 
 
 def test_a_write_with_the_wrong_version_changes_nothing_and_returns_the_current_one() -> None:
@@ -45,7 +45,7 @@ def test_a_write_with_the_wrong_version_changes_nothing_and_returns_the_current_
     token = service.claim(service.anna, "x").token
     one = service.put(token, 0).version
     for version in (0, one - 1, one + 1):
-        assert service.put(token, version, b"late") == VersionDiffers(one)
+        assert service.put(token, version, b"late") == VersionMismatch(one)
     assert service.get().data == b"r"
 
 
@@ -53,7 +53,7 @@ def test_a_stale_token_cannot_write() -> None:  # P5
     service = Service()
     old = service.claim(service.anna, "x", ttl_ms=1000).token
     mine = service.put(old, data=b"mine").version
-    service.after(1000)
+    service.advance(1000)
     assert service.put(old, data=b"late") == NotHeld()
     new = service.claim(service.anna, "x").token
     assert service.put(old, data=b"late") == NotHeld()
@@ -78,7 +78,7 @@ def test_only_a_write_claim_covers_its_path_and_everything_below(
     covered: bool,  # noqa: FBT001
 ) -> None:
     service = Service()
-    held: Any = service.ask(service.anna, Claim("default", (resource,), "h", b"", 0, 0, detached=False))
+    held: Any = service.execute(service.anna, Claim("default", (resource,), "h", b"", 0, 0, detached=False))
     response = service.put(held.token, path=path)
     assert isinstance(response, Register) if covered else response.code == "not_covered"
 
@@ -93,9 +93,9 @@ def test_a_register_stays_until_it_is_erased() -> None:  # P10
     service = Service()
     token = service.claim(service.anna, "x").token
     one = service.put(token, 0).version
-    assert service.ask(service.anna, EraseRegister(*X, token, one + 1)) == VersionDiffers(one)
-    assert service.ask(service.anna, EraseRegister(*X, token, one)) == Done(changed=True)
-    assert service.ask(service.anna, EraseRegister(*X, token, ANY_VERSION)) == Done(changed=False)
+    assert service.execute(service.anna, EraseRegister(*X, token, one + 1)) == VersionMismatch(one)
+    assert service.execute(service.anna, EraseRegister(*X, token, one)) == Done(changed=True)
+    assert service.execute(service.anna, EraseRegister(*X, token, ANY_VERSION)) == Done(changed=False)
     assert service.get() == Register(0, 0, b"")
     assert len(service.state.registers.table) == 0
 
@@ -109,10 +109,10 @@ def test_versions_are_never_reused_so_a_late_write_cannot_damage_a_later_registe
         seen.append(service.put(token, 0, b"a life").version)
         seen.append(service.put(token, seen[-1], b"a change").version)
         for version in seen[:-1]:
-            assert service.put(token, version, b"late") == VersionDiffers(seen[-1])
-        service.ask(service.anna, EraseRegister(*X, token, ANY_VERSION))
+            assert service.put(token, version, b"late") == VersionMismatch(seen[-1])
+        service.execute(service.anna, EraseRegister(*X, token, ANY_VERSION))
         for version in seen:
-            assert service.put(token, version, b"late") == VersionDiffers(0)
+            assert service.put(token, version, b"late") == VersionMismatch(0)
     assert seen == sorted(set(seen))
     assert not service.state.registers.table.records(), "no record of them is left"
 
@@ -120,9 +120,9 @@ def test_versions_are_never_reused_so_a_late_write_cannot_damage_a_later_registe
 def test_the_limit_on_registers_is_enforced(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
     monkeypatch.setattr(limits, "REGISTERS_MAX", 1)
     service = Service()
-    token = service.ask(service.anna, Claim("default", (Resource(()),), "h", b"", 0, 0, detached=False))
+    token = service.execute(service.anna, Claim("default", (Resource(()),), "h", b"", 0, 0, detached=False))
     assert isinstance(service.put(token.token), Register)  # type: ignore[union-attr]
     refused = service.put(token.token, path=("y",))  # type: ignore[union-attr]
     assert isinstance(refused, Failed)
-    assert (refused.code, "1 registers" in refused.detail) == ("too_many", True)
+    assert (refused.code, "1 registers" in refused.message) == ("too_many", True)
     assert isinstance(service.put(token.token, data=b"again"), Register), "those there may be written"  # type: ignore[union-attr]

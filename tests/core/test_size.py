@@ -6,15 +6,15 @@ from typing import Any
 import pytest
 
 from lessor.core import limits
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import (
     ClaimRecord,
-    LapsedRecord,
     NamespaceRecord,
     PinRecord,
     RegisterRecord,
     SemaphoreRecord,
     SessionRecord,
+    TombstoneRecord,
 )
 from lessor.core.state.size import record_bytes, reply_bytes
 from lessor.core.wire.codec import dumps, encode, to_list
@@ -40,14 +40,14 @@ from lessor.core.wire.commands import (
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimStatus, Denied, Done, Failed, NotHeld, Released, Renewed
 
-from ..support.leases import Leases, check_consistent, sample_history
+from ..support.leases import StateDriver, check_consistent, sample_history
 
 MOST = 100_000
 DATA = b"z" * 20_000
 X = Resource(("x",))
 
 
-class Service(Leases):
+class Service(StateDriver):
     """A state limited to 100 kB that holds a lease, a semaphore and a pin."""
 
     def __init__(self) -> None:
@@ -60,7 +60,7 @@ class Service(Leases):
 
     def do(self, operation: Operation) -> Any:
         """Execute an operation as a client that acknowledges every response."""
-        return self.ask(self.anna, operation, acked_below=self.last_number)
+        return self.execute(self.anna, operation, acked_below=self.last_number)
 
     def put(self, number: int, data: bytes = DATA) -> Any:
         return self.do(PutRegister("n", ("x", str(number)), self.token, ANY_VERSION, data))
@@ -68,7 +68,7 @@ class Service(Leases):
     def fill(self) -> None:
         for number in range(5):
             self.put(number)
-        assert self.state.context.size.full
+        assert self.state.context.size.is_full
 
 
 @pytest.fixture(autouse=True)
@@ -98,7 +98,7 @@ def test_nothing_is_added_to_a_full_state_and_the_response_names_the_limit(
     response = service.do(adds(service))
     assert isinstance(response, Failed)
     assert response.code == "too_many"
-    assert str(MOST) in response.detail
+    assert str(MOST) in response.message
     check_consistent(service.state)
     service.do(EraseRegister("n", ("x", "1"), service.token, ANY_VERSION))
     assert not isinstance(service.do(adds(service)), Failed), "there is room again"
@@ -111,11 +111,11 @@ def test_in_a_full_state_leases_can_still_be_renewed_and_released() -> None:  # 
     assert isinstance(service.do(Renew(service.token, 0)), Renewed)
     assert service.do(Unpin("n", ("p",), "e")) == Done(changed=True)
     newcomer = service.session()
-    assert service.ask(newcomer, Break(service.token, "to make room")) == Released()
+    assert service.execute(newcomer, Break(service.token, "to make room")) == Released()
     service.close(newcomer)
     service.state.registers.table.drop(("n", ("x", "0")))
     check_consistent(service.state)
-    assert not service.state.context.size.full
+    assert not service.state.context.size.is_full
 
 
 def test_replaced_data_counts_once() -> None:
@@ -130,7 +130,7 @@ def test_unacknowledged_responses_count_until_their_session_ends() -> None:
     service = Service()
     idle, before = service.session(), service.state.context.size.total_bytes
     for _ in range(50):
-        service.ask(idle, Release(999), acked_below=0)
+        service.execute(idle, Release(999), acked_below=0)
     check_consistent(service.state)
     assert service.state.context.size.total_bytes >= before + 50 * len(encode(NotHeld()))
     service.close(idle)
@@ -142,9 +142,9 @@ def test_a_full_state_caches_few_responses_per_session() -> None:  # P10
     idle = service.session()
     service.fill()
     for _ in range(limits.REPLIES_WHEN_FULL_MAX):
-        assert service.ask(idle, Release(999), acked_below=0) == NotHeld()
-    assert isinstance(service.ask(idle, Release(999), acked_below=0), Failed)
-    assert service.ask(idle, Release(999), acked_below=service.last_number) == NotHeld()
+        assert service.execute(idle, Release(999), acked_below=0) == NotHeld()
+    assert isinstance(service.execute(idle, Release(999), acked_below=0), Failed)
+    assert service.execute(idle, Release(999), acked_below=service.last_number) == NotHeld()
 
 
 @pytest.mark.parametrize(
@@ -171,7 +171,7 @@ RESOURCES = (Resource(("é" * 400,), Mode.COUNT, BIG, BIG), *[Resource(()) for _
     [
         ClaimRecord(BIG, "", (), "", b"", BIG, True, *[BIG] * 8),
         ClaimRecord(1, "n", RESOURCES, "é" * 100, b"z" * 70_000, 1, True, *[BIG] * 8),
-        LapsedRecord(BIG, BIG, "é" * 100, RESOURCES, "é" * 100, BIG, BIG, BIG, BIG, "é" * 500),
+        TombstoneRecord(BIG, BIG, "é" * 100, RESOURCES, "é" * 100, BIG, BIG, BIG, BIG, "é" * 500),
         SessionRecord(BIG, b"k" * 16, BIG, "é" * 500, BIG, BIG, BIG, (), "é" * 100, BIG),
         SemaphoreRecord(BIG, "n", PATH, BIG, b"z" * 70_000),
         PinRecord(BIG, "n", PATH, tuple(["é" * 200] * limits.PINS_PER_NAME_MAX)),
@@ -185,8 +185,8 @@ def test_no_record_is_larger_than_its_counted_size(record: Any) -> None:
 
 def test_the_counted_size_is_the_same_after_a_restart() -> None:  # P1
     history = sample_history()
-    state = LeaseState()
+    state = StateMachine()
     for slot, entry in enumerate(history.log, start=1):
         state.apply(slot, entry)
-        assert LeaseState.restore(state.snapshot()).context.size.total_bytes == state.context.size.total_bytes
+        assert StateMachine.restore(state.snapshot()).context.size.total_bytes == state.context.size.total_bytes
     assert state.context.size.total_bytes == history.state.context.size.total_bytes

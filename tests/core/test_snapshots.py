@@ -6,24 +6,31 @@ from typing import Any
 import pytest
 
 from lessor.core import limits
-from lessor.core.effects import Address, Connection, Effects, Role, Send
+from lessor.core.effects import Address, ClientConnection, Effects, Role, Send
 from lessor.core.state import snapshots
-from lessor.core.state.machine import LeaseState
-from lessor.core.state.snapshots import SILENT_MS, BackupAsked, BackupPart, Snapshot, SnapshotSender, make_snapshot
+from lessor.core.state.machine import StateMachine
+from lessor.core.state.snapshots import (
+    READER_IDLE_MS,
+    BackupRequest,
+    BackupResponse,
+    Snapshot,
+    SnapshotSender,
+    make_snapshot,
+)
 from lessor.core.wire import versions
 from lessor.core.wire.codec import dumps, to_list
 from lessor.core.wire.commands import Ping
 from lessor.core.wire.messages import FetchSnapshot, SnapshotChunk
 from lessor.core.wire.requests import FetchBackup
 
-from ..support.lease_tales import Tale
-from ..support.leases import Leases
+from ..support.lease_tales import HistoryGenerator
+from ..support.leases import StateDriver
 
 ME = 1
 
 
 def to_bytes(snapshot: Snapshot) -> bytes:
-    data = b"".join(snapshot.pieces)
+    data = b"".join(snapshot.chunks)
     assert len(data) == snapshot.total
     return data
 
@@ -34,7 +41,7 @@ def small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "SNAPSHOT_SLICE_RECORDS", 3)
     monkeypatch.setattr(limits, "SNAPSHOT_CHUNK_BYTES", 100)
     monkeypatch.setattr(snapshots, "BLOCK_RECORDS", 2)
-    monkeypatch.setattr(snapshots, "PACKED_BYTES", 300)
+    monkeypatch.setattr(snapshots, "PACK_BYTES_PER_SLICE", 300)
 
 
 # --- building a snapshot ---------------------------------------------------------------------------------------------
@@ -44,8 +51,8 @@ def small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("small_slices")
 def test_a_snapshot_is_the_state_at_one_slot_whatever_is_applied_between_its_slices(seed: int) -> None:
     """P1, for random histories with every kind of record, and with occasional saves of the lease tables."""
-    rng, log = Random(seed), Tale(seed).whole(60)
-    state, twin, at, built = LeaseState(), LeaseState(), {0: LeaseState().snapshot()}, 0
+    rng, log = Random(seed), HistoryGenerator(seed).generate(60)
+    state, twin, at, built = StateMachine(), StateMachine(), {0: StateMachine().snapshot()}, 0
     builder = make_snapshot(state)
     while state.applied_upto < len(log):
         for entry in log[state.applied_upto :][: rng.choice((0, 0, 1, 1, 2, 5))]:
@@ -54,8 +61,8 @@ def test_a_snapshot_is_the_state_at_one_slot_whatever_is_applied_between_its_sli
                 item.apply(slot, entry)
             at[slot] = twin.snapshot()
         if rng.random() < 0.2:
-            state.forget_changes()
-            twin.forget_changes()
+            state.clear_changes()
+            twin.clear_changes()
         snapshot = next(builder)
         if snapshot is not None:
             assert to_bytes(snapshot) == at[snapshot.slot]
@@ -68,7 +75,7 @@ def test_a_snapshot_is_the_state_at_one_slot_whatever_is_applied_between_its_sli
 @pytest.mark.usefixtures("small_slices")
 def test_a_snapshot_is_finished_however_fast_the_state_changes(monkeypatch: pytest.MonkeyPatch) -> None:
     """Between slices, four times as many records change as one slice can encode."""
-    leases = Leases()
+    leases = StateDriver()
     sessions = [leases.session() for _ in range(60)]
     rng, slices, steps, last, at = Random(1), 0, 0, 0, {}
     encode = snapshots.encode
@@ -93,7 +100,7 @@ def test_a_snapshot_is_finished_however_fast_the_state_changes(monkeypatch: pyte
 
 def test_an_abandoned_snapshot_leaves_the_state_unchanged(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "SNAPSHOT_SLICE_RECORDS", 1)
-    leases = Leases()
+    leases = StateDriver()
     leases.claim(leases.session(), "x")
     builder = make_snapshot(leases.state)
     assert next(builder) is None
@@ -104,7 +111,7 @@ def test_an_abandoned_snapshot_leaves_the_state_unchanged(monkeypatch: pytest.Mo
 
 
 def test_chunks_of_any_size_add_up_to_the_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
-    leases = Leases()
+    leases = StateDriver()
     leases.claim(leases.session(), "x")
     data = leases.state.snapshot()
     for size in (1, 7, len(data) - 1, len(data), len(data) + 1):
@@ -113,7 +120,7 @@ def test_chunks_of_any_size_add_up_to_the_snapshot(monkeypatch: pytest.MonkeyPat
         assert snapshot is not None
         assert to_bytes(snapshot) == data
         for offset in range(len(data)):
-            chunk = snapshot.cut(offset)
+            chunk = snapshot.chunk_at(offset)
             assert chunk
             assert data[offset:].startswith(chunk)
             assert len(chunk) <= size
@@ -122,15 +129,15 @@ def test_chunks_of_any_size_add_up_to_the_snapshot(monkeypatch: pytest.MonkeyPat
 # --- events in snapshots ---------------------------------------------------------------------------------------------
 
 
-def with_events() -> LeaseState:
-    state = LeaseState()
-    for entry in Tale(3, versions.LATEST).whole(60):
+def with_events() -> StateMachine:
+    state = StateMachine()
+    for entry in HistoryGenerator(3, versions.LATEST).generate(60):
         state.apply(state.applied_upto + 1, entry)
     assert len(state.history) == state.revision > 20
     return state
 
 
-def build_snapshot(state: LeaseState) -> bytes:
+def build_snapshot(state: StateMachine) -> bytes:
     *_, snapshot = make_snapshot(state)
     assert snapshot is not None
     return to_bytes(snapshot)
@@ -139,24 +146,24 @@ def build_snapshot(state: LeaseState) -> bytes:
 @pytest.mark.usefixtures("small_slices")
 def test_a_snapshot_includes_the_latest_events(monkeypatch: pytest.MonkeyPatch) -> None:
     """Readers can resume at the node that installs it. The events do not affect the state itself."""
-    monkeypatch.setattr(snapshots, "EVENTS_IN_A_SLICE", 3)
+    monkeypatch.setattr(snapshots, "EVENTS_PER_SLICE", 3)
     state = with_events()
     data, alone = build_snapshot(state), state.snapshot()
     assert data.startswith(alone)
     assert len(data) > len(alone)
-    restored = LeaseState.restore(data)
+    restored = StateMachine.restore(data)
     assert restored.snapshot() == alone
     assert restored.history.after(0) == state.history.after(0)
-    assert LeaseState.restore(alone).history.after(0) == [], "as sent by an older release"
+    assert StateMachine.restore(alone).history.after(0) == [], "as sent by an older release"
 
 
 def test_events_with_long_names_do_not_make_a_snapshot_much_larger(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
-    monkeypatch.setattr(snapshots, "EVENTS_IN_A_SLICE", 3)
+    monkeypatch.setattr(snapshots, "EVENTS_PER_SLICE", 3)
     monkeypatch.setattr(snapshots, "EVENTS_BYTES_MAX", 1000)
     state = with_events()
     data = build_snapshot(state)
     assert 0 < len(data) - len(state.snapshot()) <= 1003
-    retained = LeaseState.restore(data).history.after(0)
+    retained = StateMachine.restore(data).history.after(0)
     assert retained == state.history.after(state.revision - len(retained))
     assert len(retained) >= 3
 
@@ -166,7 +173,7 @@ def test_a_snapshot_with_unreadable_events_restores_the_whole_state() -> None:
     state = with_events()
     data, alone = build_snapshot(state), state.snapshot()
     for broken in (data[:-1], alone + b"\x81\x01", alone + b"\xff", alone + dumps([to_list(state.header)])):
-        restored = LeaseState.restore(broken)
+        restored = StateMachine.restore(broken)
         assert restored.snapshot() == alone
         assert restored.history.after(0) == []
 
@@ -178,7 +185,7 @@ class Sender:
     """A snapshot sender whose state advances by one slot before each request."""
 
     def __init__(self, records: int = 0) -> None:
-        self.leases = Leases()
+        self.leases = StateDriver()
         for _ in range(records):
             self.leases.session()
         self.sender = SnapshotSender(ME)
@@ -191,10 +198,10 @@ class Sender:
     def fetch(self, node: int, slot: int = 0, offset: int = 0) -> list[SnapshotChunk]:
         self.leases.session()
         effects = Effects()
-        self.sender.ask(FetchSnapshot(node, slot, offset), self.leases.state, effects)
+        self.sender.handle_fetch(FetchSnapshot(node, slot, offset), self.leases.state, effects)
         return [chunk for to, chunk in self.chunks(effects.sends) if to == node]
 
-    def tick(self, after_ms: int = limits.SNAPSHOT_SLICE_EVERY_MS) -> dict[int, SnapshotChunk]:
+    def tick(self, after_ms: int = limits.SNAPSHOT_SLICE_INTERVAL_MS) -> dict[int, SnapshotChunk]:
         self.now_ms += after_ms
         effects = Effects()
         self.sender.tick(self.now_ms, self.leases.state, effects)
@@ -219,7 +226,7 @@ def test_peers_that_ask_while_a_snapshot_is_being_built_share_it() -> None:
     assert [sender.fetch(node) for node in (2, 3, 2, 2, 4)] == [[]] * 5
     sent = sender.tick_until_built()
     assert sorted(sent) == [2, 3, 4]
-    assert len({chunk.slot for chunk in sent.values()}) == len(sender.sender.kept) == 1
+    assert len({chunk.slot for chunk in sent.values()}) == len(sender.sender.retained) == 1
     assert sender.fetch(5)[0].slot == sent[2].slot, "a later peer gets it, too"
 
 
@@ -249,8 +256,8 @@ def test_at_most_two_snapshots_are_retained() -> None:
     assert sender.fetch(4, 0, sender.slot) == []
     for _ in range(200):
         assert sender.tick() == {}
-    assert [snapshot.slot for snapshot in sender.sender.kept] == slots[::-1]
-    for _ in range(limits.SNAPSHOT_KEPT_MS // 300):
+    assert [snapshot.slot for snapshot in sender.sender.retained] == slots[::-1]
+    for _ in range(limits.SNAPSHOT_RETENTION_MS // 300):
         sender.fetch(3, slots[1], 1)
         sender.fetch(4, 0, slots[1])
         if sent := sender.tick(300):
@@ -268,9 +275,9 @@ def test_idle_readers_do_not_block_another_peer() -> None:
         sender.tick_until_built()
     assert sender.fetch(4, 0, sender.slot) == []
     while 4 not in sender.tick():
-        assert sender.now_ms - start < limits.SNAPSHOT_KEPT_MS / 2
-    assert sender.now_ms - start >= SILENT_MS
-    assert len(sender.sender.kept) <= 2
+        assert sender.now_ms - start < limits.SNAPSHOT_RETENTION_MS / 2
+    assert sender.now_ms - start >= READER_IDLE_MS
+    assert len(sender.sender.retained) <= 2
 
 
 @pytest.mark.usefixtures("small_slices")
@@ -298,7 +305,7 @@ def test_building_a_snapshot_stops_when_no_peer_waits_for_it() -> None:
     sender.fetch(2)
     sender.tick()
     assert type(sender.leases.state.claims.changed) is not dict
-    sender.tick(limits.SNAPSHOT_KEPT_MS + 1)
+    sender.tick(limits.SNAPSHOT_RETENTION_MS + 1)
     assert not sender.sender
     assert type(sender.leases.state.claims.changed) is dict
 
@@ -308,7 +315,7 @@ def test_building_a_snapshot_restarts_when_the_state_is_replaced() -> None:
     sender = Sender(records=50)
     sender.fetch(2)
     sender.tick()
-    sender.leases = Leases(LeaseState.restore(sender.leases.state.snapshot()))
+    sender.leases = StateDriver(StateMachine.restore(sender.leases.state.snapshot()))
     sender.leases.session()
     assert sender.tick_until_built()[2].slot == sender.slot
 
@@ -326,23 +333,23 @@ def test_a_snapshot_is_not_shared_if_the_log_after_it_may_be_truncated(monkeypat
 
 # --- backups ---------------------------------------------------------------------------------------------------------
 
-ANN, BEN = Connection(b"ann"), Connection(b"ben")
+ANN, BEN = ClientConnection(b"ann"), ClientConnection(b"ben")
 
 
 class BackupSender(Sender):
     """A snapshot sender that also serves backup requests from clients."""
 
-    def back_up(self, client: Connection, slot: int = 0, offset: int = 0) -> list[BackupPart]:
+    def back_up(self, client: ClientConnection, slot: int = 0, offset: int = 0) -> list[BackupResponse]:
         """Apply one more slot, request a chunk, and return what is sent to the gateway."""
         self.leases.session()
         effects = Effects()
-        self.sender.ask_for_backup(BackupAsked(client, FetchBackup(1, slot, offset)), self.leases.state, effects)
+        self.sender.handle_backup(BackupRequest(client, FetchBackup(1, slot, offset)), self.leases.state, effects)
         return self.parts(effects.sends)
 
-    def wait(self, *, quiet: bool = False) -> list[BackupPart]:
+    def wait(self, *, quiet: bool = False) -> list[BackupResponse]:
         """Advance time until a chunk is sent."""
-        for _ in range(2 * limits.BACKUP_KEPT_MS // limits.SNAPSHOT_SLICE_EVERY_MS):
-            self.now_ms += limits.SNAPSHOT_SLICE_EVERY_MS
+        for _ in range(2 * limits.BACKUP_RETENTION_MS // limits.SNAPSHOT_SLICE_INTERVAL_MS):
+            self.now_ms += limits.SNAPSHOT_SLICE_INTERVAL_MS
             effects = Effects()
             self.sender.tick(self.now_ms, self.leases.state, effects)
             if parts := self.parts(effects.sends):
@@ -355,11 +362,11 @@ class BackupSender(Sender):
     @staticmethod
     def chunks(sends: list[Send]) -> list[tuple[int, SnapshotChunk]]:
         """Return the chunks sent to peers."""
-        return Sender.chunks([send for send in sends if not isinstance(send.message, BackupPart)])
+        return Sender.chunks([send for send in sends if not isinstance(send.message, BackupResponse)])
 
     @staticmethod
-    def parts(sends: list[Send]) -> list[BackupPart]:
-        return [send.message for send in sends if isinstance(send.message, BackupPart)]
+    def parts(sends: list[Send]) -> list[BackupResponse]:
+        return [send.message for send in sends if isinstance(send.message, BackupResponse)]
 
 
 @pytest.mark.usefixtures("small_slices")
@@ -375,7 +382,7 @@ def test_a_backup_has_everything_that_was_applied_at_its_first_request() -> None
     while len(data) < part.chunk.total:
         (part,) = sender.back_up(ANN, part.chunk.slot, len(data))
         data += part.chunk.data
-    assert LeaseState.restore(data).applied_upto == part.chunk.slot
+    assert StateMachine.restore(data).applied_upto == part.chunk.slot
     assert sender.sender.log_needed_after == 0, "the journal keeps nothing for a backup"
 
 
@@ -401,9 +408,9 @@ def test_peer_catch_up_takes_priority_over_a_backup() -> None:
     sender.wait()
     sender.fetch(2, 0, sender.slot)
     first = sender.tick_until_built()[2].slot
-    assert len(sender.sender.kept) == 2
+    assert len(sender.sender.retained) == 2
     sender.fetch(3, 0, sender.slot)
     for _ in range(1000):
         if sender.tick():
             break
-    assert [snapshot.slot > first for snapshot in sender.sender.kept] == [True, False]
+    assert [snapshot.slot > first for snapshot in sender.sender.retained] == [True, False]

@@ -5,13 +5,13 @@ from typing import Any
 import pytest
 
 from lessor.core import limits
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire import commands as c
 from lessor.core.wire.access import Allow, ListKeys, Quota
 from lessor.core.wire.codec import to_list
-from lessor.core.wire.compat import for_client
-from lessor.core.wire.requests import Answer
-from lessor.core.wire.results import Done, Purged, Register, Transacted, VersionDiffers
+from lessor.core.wire.compat import downgrade_for_client
+from lessor.core.wire.requests import Response
+from lessor.core.wire.results import Done, Purged, Register, Transacted, VersionMismatch
 
 from ..support.leases import check_consistent
 from .test_quotas import Service, claim, exceeded_quota
@@ -44,8 +44,8 @@ def test_a_key_with_any_quota_may_use_a_quarter_of_the_state_and_can_clean_up() 
     session, refusal = fill(service, "ann")
     assert exceeded_quota(refusal) == "bytes_of_key"
     size = service.state.context.size
-    assert 17_000 < size.of_owner["ann"] < 21_000
-    assert LeaseState.restore(service.state.snapshot()).context.size.of_owner == size.of_owner
+    assert 17_000 < size.bytes_by_owner["ann"] < 21_000
+    assert StateMachine.restore(service.state.snapshot()).context.size.bytes_by_owner == size.bytes_by_owner
     assert service.claim(service.admin, "other").token
     for operation in (
         c.Transact((), (put(50),)),
@@ -55,12 +55,12 @@ def test_a_key_with_any_quota_may_use_a_quarter_of_the_state_and_can_clean_up() 
     ):
         assert exceeded_quota(service.execute_as("ann", operation, session)) == "bytes_of_key"
     assert isinstance(service.execute_as("ann", put(0), session), Register), "it is no larger than before"
-    service.ask(service.admin, Allow("ann", b"", (), bytes_max=1))
+    service.execute(service.admin, Allow("ann", b"", (), bytes_max=1))
     assert service.state.registers.get("default", ("jobs", "0")).data == DATA
     assert service.execute_as("ann", claim("z"), service.open("ann").session).token
     service.execute_as("ann", c.CloseSession(), session)
     service.release_everything()
-    assert size.of_owner == {}
+    assert size.bytes_by_owner == {}
 
 
 @pytest.mark.parametrize("recovery", [c.PurgeRegisters(*JOBS, below=True), c.DropNamespace("default", force=True)])
@@ -69,8 +69,8 @@ def test_a_full_state_can_be_emptied(recovery: Any) -> None:
     session, refusal = fill(service, "free")
     assert exceeded_quota(refusal) == exceeded_quota(service.claim(service.admin, "x")) == "state_full"
     assert isinstance(service.execute_as("free", c.Transact((), (c.Renew(1, 0),)), session), Transacted)
-    assert service.ask(service.admin, Allow("free", b"", (), Quota(1, 1, 1))) == Done(changed=True)
-    assert isinstance(service.ask(service.admin, recovery), Purged | Done)
+    assert service.execute(service.admin, Allow("free", b"", (), Quota(1, 1, 1))) == Done(changed=True)
+    assert isinstance(service.execute(service.admin, recovery), Purged | Done)
     assert service.claim(service.admin, "x").token
     check_consistent(service.state)
 
@@ -80,11 +80,11 @@ def test_a_purge_is_paginated_identically_on_a_restored_node(monkeypatch: pytest
     service = Service()
     fill(service, "free")
     first = ("default", ("jobs", "0"))
-    assert isinstance(service.ask(service.admin, c.PurgeRegisters(*first, below=False, version=1)), VersionDiffers)
-    assert service.ask(service.admin, c.PurgeRegisters(*first, below=False)) == Purged(1, 0)
-    twin, after = LeaseState.restore(service.state.snapshot()), 0
+    assert isinstance(service.execute(service.admin, c.PurgeRegisters(*first, below=False, version=1)), VersionMismatch)
+    assert service.execute(service.admin, c.PurgeRegisters(*first, below=False)) == Purged(1, 0)
+    twin, after = StateMachine.restore(service.state.snapshot()), 0
     for _ in range(9):
-        page: Any = service.ask(service.admin, c.PurgeRegisters(*JOBS, below=True, after=after))
+        page: Any = service.execute(service.admin, c.PurgeRegisters(*JOBS, below=True, after=after))
         twin.apply(twin.applied_upto + 1, service.log[-1])
         assert twin.snapshot() == service.state.snapshot()
         after = page.upto
@@ -94,9 +94,9 @@ def test_a_purge_is_paginated_identically_on_a_restored_node(monkeypatch: pytest
 @pytest.mark.parametrize("version", [None, 3])
 def test_older_clients_can_read_rules_and_refusals(version: int | None) -> None:
     service = Service()
-    service.ask(service.admin, Allow("ann", b"", (), bytes_max=5_000))
-    assert "quota of 5000" in for_client(Answer(1, 0, fill(service, "ann")[1]), version).result.detail
-    page: Any = service.ask(0, ListKeys(0, 1))
+    service.execute(service.admin, Allow("ann", b"", (), bytes_max=5_000))
+    assert "quota of 5000" in downgrade_for_client(Response(1, 0, fill(service, "ann")[1]), version).result.detail
+    page: Any = service.execute(0, ListKeys(0, 1))
     assert page.keys[0].bytes_max == 5_000 > page.keys[0].bytes_used > 0
-    (info,) = for_client(Answer(1, 0, page), version).result.keys
+    (info,) = downgrade_for_client(Response(1, 0, page), version).result.keys
     assert (len(to_list(info)), len(to_list(info.rule))) == (4, 3)

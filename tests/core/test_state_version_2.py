@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from lessor.core import limits
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire import causes, versions
 from lessor.core.wire.commands import (
     FOREVER,
@@ -23,26 +23,26 @@ from lessor.core.wire.commands import (
     Transact,
     Unpin,
 )
-from lessor.core.wire.reasons import in_words
+from lessor.core.wire.reasons import format_reason
 from lessor.core.wire.resources import Mode, Resource
-from lessor.core.wire.results import ClaimPhase, ClaimStatus, Declined, Denied, Facts, Failed, Released
+from lessor.core.wire.results import ClaimPhase, ClaimStatus, Declined, Denied, Details, Failed, Released
 
-from ..support.leases import Leases, check_consistent
-from ..support.other_python import another_python
+from ..support.leases import StateDriver, check_consistent
+from ..support.other_python import different_unicode_version
 
 X = Resource(("x",))
 
 
-class Service(Leases):
+class Service(StateDriver):
     """A state at version 2 or later, with a namespace that has a 500 ms lock delay."""
 
     def __init__(self, version: int = versions.LATEST) -> None:
         super().__init__(version=version)
         self.anna, self.ben = self.session(timeout_ms=600_000), self.session(timeout_ms=600_000)
-        self.ask(self.anna, CreateNamespace("slow", NamespaceConfig(lock_delay_ms=500)))
+        self.execute(self.anna, CreateNamespace("slow", NamespaceConfig(lock_delay_ms=500)))
 
     def claim_with_delay(self, session: int, wait_ms: int = FOREVER, ttl_ms: int = 0) -> Any:
-        return self.ask(session, Claim("slow", (X,), "h", b"", ttl_ms, wait_ms, detached=False))
+        return self.execute(session, Claim("slow", (X,), "h", b"", ttl_ms, wait_ms, detached=False))
 
 
 # --- history-dependent order -----------------------------------------------------------------------------------------
@@ -56,8 +56,8 @@ def test_a_restored_node_finds_the_same_deadlocks_as_the_others(
     monkeypatch.setattr(limits, "DEADLOCK_SEARCH_MAX", 3)
     service = Service(version)
 
-    def asks(leases: Leases, session: int, name: str) -> Any:
-        return leases.ask(session, Claim("default", (Resource((name,)),), "h", b"", 0, FOREVER, False, 0, session))
+    def asks(leases: StateDriver, session: int, name: str) -> Any:
+        return leases.execute(session, Claim("default", (Resource((name,)),), "h", b"", 0, FOREVER, False, 0, session))
 
     service.claim(service.session(), "x")
     for _ in range(limits.DEADLOCK_SEARCH_MAX):
@@ -65,7 +65,7 @@ def test_a_restored_node_finds_the_same_deadlocks_as_the_others(
     asks(service, service.anna, "h")
     asks(service, service.ben, "y")
     asks(service, service.ben, "h")
-    twin = Leases(LeaseState.restore(service.state.snapshot()))
+    twin = StateDriver(StateMachine.restore(service.state.snapshot()))
     twin.last_number = service.last_number
     assert asks(service, service.anna, "y") == asks(twin, service.anna, "y")
     assert service.state.snapshot() == twin.state.snapshot()
@@ -80,17 +80,17 @@ def test_the_stored_state_does_not_depend_on_the_python_version() -> None:  # P1
     def outputs(service: Service) -> tuple[bytes, list[Any]]:
         name = ("\U0001fae8" * 97,)
         location = ("default", name)
-        service.ask(service.anna, Claim("slow", (Resource(name),), "\U0001fae8", b"", 0, 0, detached=False))
-        service.ask(service.ben, EndSession(service.anna))
+        service.execute(service.anna, Claim("slow", (Resource(name),), "\U0001fae8", b"", 0, 0, detached=False))
+        service.execute(service.ben, EndSession(service.anna))
         responses = [
-            service.ask(service.ben, DeleteSemaphore(*location, force=False)),
-            service.ask(service.ben, Transact((HeldBy(*location, "\U0001fae8"),), ())),
-            service.ask(service.ben, Claim("slow", (Resource(name),), "h", b"", 0, 0, detached=False)),
+            service.execute(service.ben, DeleteSemaphore(*location, force=False)),
+            service.execute(service.ben, Transact((HeldBy(*location, "\U0001fae8"),), ())),
+            service.execute(service.ben, Claim("slow", (Resource(name),), "h", b"", 0, 0, detached=False)),
         ]
         return service.state.snapshot(), [*responses, *service.notices, *service.events]
 
     here = outputs(Service())
-    with another_python():
+    with different_unicode_version():
         there = outputs(Service())
         old = outputs(Service(versions.FIRST))
     assert here == there
@@ -99,30 +99,30 @@ def test_the_stored_state_does_not_depend_on_the_python_version() -> None:  # P1
 
 def test_a_refusal_carries_structured_details() -> None:
     service = Service()
-    refused = service.ask(service.anna, DeleteSemaphore("default", ("a", "b"), force=False))
-    assert refused == Failed("no_such_semaphore", "", (Facts("no_semaphore", ("a", "b")),))
-    assert in_words(refused) == "there is no semaphore 'a/b'"
-    declined = service.ask(service.anna, Transact((HeldBy("default", ("a",), "ann"),), ()))
-    assert declined == Declined("check", 0, "", (Facts("holder", ("ann",)),))
+    refused = service.execute(service.anna, DeleteSemaphore("default", ("a", "b"), force=False))
+    assert refused == Failed("no_such_semaphore", "", (Details("no_semaphore", ("a", "b")),))
+    assert format_reason(refused) == "there is no semaphore 'a/b'"
+    declined = service.execute(service.anna, Transact((HeldBy("default", ("a",), "ann"),), ()))
+    assert declined == Declined("check", 0, "", (Details("holder", ("ann",)),))
 
 
 def test_a_lease_can_be_broken_with_any_reason() -> None:  # P9
     service = Service()
     held = service.claim(service.anna, "x")
-    assert service.ask(service.ben, Break(held.token, "expired")) == Released()
-    assert service.told(service.anna) == [
-        ClaimStatus(held.claim, ClaimPhase.GONE, held.token, 0, 0, why="expired", cause=causes.BROKEN)
+    assert service.execute(service.ben, Break(held.token, "expired")) == Released()
+    assert service.pop_notices(service.anna) == [
+        ClaimStatus(held.claim, ClaimPhase.GONE, held.token, 0, 0, reason="expired", cause=causes.BROKEN)
     ]
     (status,) = service.ping(service.anna, held.claim).claims
-    assert (status.cause, status.why) == (causes.BROKEN, "expired")
+    assert (status.cause, status.reason) == (causes.BROKEN, "expired")
 
 
 def test_an_observer_gets_a_code_when_the_path_is_free() -> None:
     service = Service()
     query = Claim("default", (Resource(("x",), Mode.OBSERVE),), "h", b"", 0, 0, detached=False)
-    assert service.ask(service.ben, query).cause == causes.FREE
+    assert service.execute(service.ben, query).cause == causes.FREE
     service.claim(service.anna, "x")
-    assert service.ask(service.ben, query).cause == causes.HELD
+    assert service.execute(service.ben, query).cause == causes.HELD
 
 
 # --- sessions ended by an operator -----------------------------------------------------------------------------------
@@ -132,8 +132,8 @@ def test_ending_a_session_as_an_operator_breaks_its_leases() -> None:  # P3
     service = Service()
     held, waits = service.claim_with_delay(service.anna), service.claim_with_delay(service.ben)
     service.pop_event_kinds()
-    assert service.ask(0, EndSession(service.anna)).released == 1
-    assert service.told(service.anna) == [
+    assert service.execute(0, EndSession(service.anna)).released == 1
+    assert service.pop_notices(service.anna) == [
         ClaimStatus(held.claim, ClaimPhase.GONE, held.token, 0, 0, cause=causes.SESSION_ENDED)
     ]
     assert [(event.kind, event.cause) for event in service.events] == [
@@ -142,13 +142,13 @@ def test_ending_a_session_as_an_operator_breaks_its_leases() -> None:  # P3
     ]
     refused = service.claim_with_delay(service.ben, wait_ms=0)
     assert isinstance(refused, Denied)
-    (tombstone,) = refused.lapsed
+    (tombstone,) = refused.tombstones
     assert (tombstone.token, tombstone.cause) == (held.token, causes.SESSION_ENDED)
     check_consistent(service.state)
-    service.after(499)
-    assert service.told(service.ben) == []
-    service.after(1)
-    assert [status.claim for status in service.told(service.ben)] == [waits.claim]
+    service.advance(499)
+    assert service.pop_notices(service.ben) == []
+    service.advance(1)
+    assert [status.claim for status in service.pop_notices(service.ben)] == [waits.claim]
 
 
 def test_a_client_that_closes_its_own_session_leaves_no_closed_names() -> None:
@@ -156,7 +156,7 @@ def test_a_client_that_closes_its_own_session_leaves_no_closed_names() -> None:
     service.claim_with_delay(service.anna)
     waits = service.claim_with_delay(service.ben)
     service.close(service.anna)
-    assert [status.claim for status in service.told(service.ben)] == [waits.claim]
+    assert [status.claim for status in service.pop_notices(service.ben)] == [waits.claim]
 
 
 # --- notices about other sessions' actions ---------------------------------------------------------------------------
@@ -166,40 +166,42 @@ def test_a_holder_is_notified_of_every_renewal_except_its_own() -> None:  # P4
     service = Service()
     held = service.claim(service.anna, "x", ttl_ms=1_000)
     service.renew(service.anna, held.token, 2_000)
-    assert service.told(service.anna) == []
+    assert service.pop_notices(service.anna) == []
     service.renew(service.ben, held.token, 3_000)
-    assert [status.expires_at_ms for status in service.told(service.anna)] == [3_000]
-    service.ask(service.anna, Transact((), (Renew(held.token, 4_000),)))
-    assert [status.expires_at_ms for status in service.told(service.anna)] == [4_000]
+    assert [status.expires_at_ms for status in service.pop_notices(service.anna)] == [3_000]
+    service.execute(service.anna, Transact((), (Renew(held.token, 4_000),)))
+    assert [status.expires_at_ms for status in service.pop_notices(service.anna)] == [4_000]
     service.renew(service.ben, held.token, 10)
-    assert service.told(service.anna) == [], "it was not extended"
+    assert service.pop_notices(service.anna) == [], "it was not extended"
 
 
 def test_a_holder_is_notified_when_its_lease_is_pinned_or_unpinned() -> None:
     service = Service()
     held = service.claim(service.anna, "x", ttl_ms=1_000)
-    service.ask(service.ben, Pin("default", ("x",), "e"))
-    service.ask(service.ben, Pin("default", ("x",), "f"))
-    assert [(status.token, status.pinned) for status in service.told(service.anna)] == [(held.token, True)]
+    service.execute(service.ben, Pin("default", ("x",), "e"))
+    service.execute(service.ben, Pin("default", ("x",), "f"))
+    assert [(status.token, status.pinned) for status in service.pop_notices(service.anna)] == [(held.token, True)]
     assert service.ping(service.anna, held.claim).claims[0].pinned
-    service.ask(service.ben, Unpin("default", ("x",), "e"))
-    assert service.told(service.anna) == []
-    service.ask(service.ben, Unpin("default", ("x",), "f"))
-    assert [(status.token, status.pinned) for status in service.told(service.anna)] == [(held.token, False)]
+    service.execute(service.ben, Unpin("default", ("x",), "e"))
+    assert service.pop_notices(service.anna) == []
+    service.execute(service.ben, Unpin("default", ("x",), "f"))
+    assert [(status.token, status.pinned) for status in service.pop_notices(service.anna)] == [(held.token, False)]
 
 
 def test_an_overdue_lease_ends_with_its_last_pin_and_says_so() -> None:
     service = Service()
     held = service.claim(service.anna, "x", ttl_ms=1_000)
-    service.ask(service.ben, Pin("default", ("x",), "e"))
-    service.after(5_000)
-    service.told(service.anna)
-    service.ask(service.ben, Unpin("default", ("x",), "e"))
-    assert [(status.token, status.cause) for status in service.told(service.anna)] == [(held.token, causes.UNPINNED)]
+    service.execute(service.ben, Pin("default", ("x",), "e"))
+    service.advance(5_000)
+    service.pop_notices(service.anna)
+    service.execute(service.ben, Unpin("default", ("x",), "e"))
+    assert [(status.token, status.cause) for status in service.pop_notices(service.anna)] == [
+        (held.token, causes.UNPINNED)
+    ]
 
 
 def test_a_holder_is_notified_when_another_session_amends_its_detached_lease() -> None:
     service = Service()
     held = service.claim(service.anna, "x", ttl_ms=1_000, detached=True)
-    service.ask(service.ben, Amend(held.claim, KEEP, to_read=True))
-    assert [status.token for status in service.told(service.anna)] == [held.token]
+    service.execute(service.ben, Amend(held.claim, KEEP, to_read=True))
+    assert [status.token for status in service.pop_notices(service.anna)] == [held.token]

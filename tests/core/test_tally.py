@@ -4,8 +4,8 @@ from collections import Counter
 
 from lessor.core import limits
 from lessor.core.histogram import Histogram
-from lessor.core.state.machine import LeaseState
-from lessor.core.state.statistics import LOSSES, PLACES, Tally
+from lessor.core.state.machine import StateMachine
+from lessor.core.state.statistics import LOSS_CAUSES, QUEUE_POSITION_BUCKETS, Statistics
 from lessor.core.wire import versions
 from lessor.core.wire.commands import (
     FOREVER,
@@ -26,7 +26,7 @@ from lessor.core.wire.messages import Chosen, SnapshotNeeded
 from lessor.core.wire.resources import Mode, Resource
 
 from ..support.learners import CheckedLearner, vote
-from ..support.leases import NAMESPACE, Leases, sample_history
+from ..support.leases import NAMESPACE, StateDriver, sample_history
 from .test_learner_catch_up import PEER, make_chunk
 
 
@@ -45,56 +45,56 @@ def test_bucket_bounds_are_inclusive() -> None:
 
 
 def test_waits_holds_and_queue_positions_are_counted_on_the_lease_clock() -> None:
-    leases = Leases()
+    leases = StateDriver()
     anna, ben = leases.session(timeout_ms=60_000), leases.session(timeout_ms=60_000)
     held = leases.claim(anna, "x")
     leases.claim(ben, "x", wait_ms=FOREVER)
     leases.claim(ben, "x", wait_ms=FOREVER)
-    leases.after(250)
+    leases.advance(250)
     leases.release(anna, held.token)
-    tally = leases.state.context.tally
+    tally = leases.state.context.stats
     assert bucket_counts(tally.waits_ms) == {0: 1, 300: 1}
     assert bucket_counts(tally.holds_ms) == {300: 1}
     assert tally.waits_ms.total == tally.holds_ms.total == 250
-    assert bucket_counts(tally.queue_places) == {0: 1, 1: 1}
+    assert bucket_counts(tally.queue_positions) == {0: 1, 1: 1}
 
 
 def test_a_late_expiry_records_its_delay() -> None:
-    leases = Leases()
+    leases = StateDriver()
     leases.claim(leases.session(timeout_ms=60_000), "late", ttl_ms=1000)
-    leases.after(1250)
-    assert bucket_counts(leases.state.context.tally.lateness_ms) == {300: 1}
+    leases.advance(1250)
+    assert bucket_counts(leases.state.context.stats.lateness_ms) == {300: 1}
 
 
 def test_each_loss_is_counted_by_its_reason() -> None:
-    leases = Leases(version=versions.LATEST)
+    leases = StateDriver(version=versions.LATEST)
     anna, ben = leases.session(timeout_ms=60_000), leases.session(timeout_ms=60_000)
     silent, ended = leases.session(timeout_ms=1000), leases.session()
     leases.claim(silent, "no ttl")
     leases.claim(ended, "ended")
     leases.claim(anna, "expired", ttl_ms=1000)
     leases.claim(anna, "pinned", ttl_ms=1000)
-    leases.ask(anna, Claim(NAMESPACE, (Resource(("long",)),), "", b"", 0, 0, detached=False, max_hold_ms=1000))
-    leases.ask(anna, Pin(NAMESPACE, ("pinned",), "e"))
+    leases.execute(anna, Claim(NAMESPACE, (Resource(("long",)),), "", b"", 0, 0, detached=False, max_hold_ms=1000))
+    leases.execute(anna, Pin(NAMESPACE, ("pinned",), "e"))
     taken, broken = leases.claim(anna, "taken"), leases.claim(anna, "broken")
-    leases.ask(anna, CreateSemaphore(NAMESPACE, ("s",), 1, b""))
-    leases.ask(anna, Claim(NAMESPACE, (Resource(("s",), Mode.COUNT, 1),), "", b"", 0, 0, detached=False))
-    leases.ask(anna, CreateNamespace("other", NamespaceConfig()))
+    leases.execute(anna, CreateSemaphore(NAMESPACE, ("s",), 1, b""))
+    leases.execute(anna, Claim(NAMESPACE, (Resource(("s",), Mode.COUNT, 1),), "", b"", 0, 0, detached=False))
+    leases.execute(anna, CreateNamespace("other", NamespaceConfig()))
     leases.claim(anna, "dropped", namespace="other")
-    leases.after(1000)
-    leases.ask(ben, Adopt(taken.token))
-    leases.ask(ben, Adopt(taken.token))  # changes nothing
-    leases.ask(ben, Break(broken.token, ""))
-    leases.ask(ben, EndSession(ended))
-    leases.ask(ben, Unpin(NAMESPACE, ("pinned",), "e"))
-    leases.ask(ben, DeleteSemaphore(NAMESPACE, ("s",), force=True))
-    leases.ask(ben, DropNamespace("other", force=True))
-    assert leases.state.context.tally.losses == dict.fromkeys(LOSSES, 1)
+    leases.advance(1000)
+    leases.execute(ben, Adopt(taken.token))
+    leases.execute(ben, Adopt(taken.token))  # changes nothing
+    leases.execute(ben, Break(broken.token, ""))
+    leases.execute(ben, EndSession(ended))
+    leases.execute(ben, Unpin(NAMESPACE, ("pinned",), "e"))
+    leases.execute(ben, DeleteSemaphore(NAMESPACE, ("s",), force=True))
+    leases.execute(ben, DropNamespace("other", force=True))
+    assert leases.state.context.stats.losses == dict.fromkeys(LOSS_CAUSES, 1)
 
 
 def test_the_statistics_agree_with_the_events_of_a_long_history() -> None:
     history = sample_history()
-    tally = history.state.context.tally
+    tally = history.state.context.stats
     kinds = Counter(event.kind for event in history.events)
     assert +tally.events == kinds
     assert sum(tally.waits_ms.counts) == kinds["granted"]
@@ -106,19 +106,19 @@ def test_the_statistics_agree_with_the_events_of_a_long_history() -> None:
 
 def test_no_decision_depends_on_the_statistics() -> None:
     """Nodes start counting at different slots and must reach the same state (P1)."""
-    history, other = sample_history(), LeaseState()
+    history, other = sample_history(), StateMachine()
     for slot, entry in enumerate(history.log, 1):
-        other.context.tally = Tally()
+        other.context.stats = Statistics()
         other.apply(slot, entry)
-    assert other.context.tally.events != history.state.context.tally.events
+    assert other.context.stats.events != history.state.context.stats.events
     assert other.snapshot() == history.state.snapshot()
 
 
 def test_all_causes_and_kinds_start_at_zero() -> None:
     """Monitoring can notice a first loss only if the counter was zero before."""
-    tally = Tally()
+    tally = Statistics()
     assert set(tally.losses.values()) == set(tally.events.values()) == {0}
-    assert PLACES[-1] == limits.WAITERS_COUNTED_MAX - 1
+    assert QUEUE_POSITION_BUCKETS[-1] == limits.WAITERS_COUNTED_MAX - 1
 
 
 def test_the_statistics_continue_after_a_snapshot() -> None:
@@ -129,4 +129,4 @@ def test_the_statistics_continue_after_a_snapshot() -> None:
     learner.step(make_chunk(6, 0, 10**6))
     learner.step(Chosen(vote(7)))
     assert learner.applied_upto == 7
-    assert +learner.core.state.context.tally.events == Counter(session_opened=2)  # from slots 2 and 7
+    assert +learner.core.state.context.stats.events == Counter(session_opened=2)  # from slots 2 and 7

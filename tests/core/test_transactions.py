@@ -24,7 +24,7 @@ from lessor.core.wire.commands import (
 )
 from lessor.core.wire.results import Declined, Done, Register, Released, Renewed, Transacted
 
-from ..support.leases import Leases, check_consistent
+from ..support.leases import StateDriver, check_consistent
 
 X, Y, S = ("default", ("x",)), ("default", ("y",)), ("default", ("s",))
 
@@ -33,14 +33,14 @@ class Service:
     """A session that holds `x` under token 1 and runs transactions."""
 
     def __init__(self) -> None:
-        self.leases = Leases()
+        self.leases = StateDriver()
         self.anna = self.leases.session(timeout_ms=600_000)
         self.leases.claim(self.anna, "x", ttl_ms=5000)
-        self.leases.ask(self.anna, CreateSemaphore(*S, 2, b"old"))
+        self.leases.execute(self.anna, CreateSemaphore(*S, 2, b"old"))
 
     def transact(self, checks: Any = (), steps: Any = ()) -> Any:
         before, events = self.leases.state.snapshot(), len(self.leases.events)
-        response = self.leases.ask(self.anna, Transact(tuple(checks), tuple(steps)))
+        response = self.leases.execute(self.anna, Transact(tuple(checks), tuple(steps)))
         check_consistent(self.leases.state)
         if isinstance(response, Declined):
             assert len(self.leases.events) == events, "nothing happened"
@@ -58,7 +58,7 @@ def test_all_steps_run_together_and_are_answered_in_order() -> None:
         Unpin(*Y, "nobody"),
     ]
     done = service.transact([HeldBy(*X, "holder of x"), TokenHeld(1), Unheld(*Y), RegisterIs(*X, 0)], steps)
-    written: Any = service.leases.ask(service.anna, GetRegister(*X))
+    written: Any = service.leases.execute(service.anna, GetRegister(*X))
     assert (written.token, written.data) == (1, b"state")
     notices = Register(written.version, 1, b"")
     expected = (Released(), notices, Done(changed=True), Done(changed=True), Done(changed=False))
@@ -103,7 +103,7 @@ def test_an_impossible_step_stops_the_whole_transaction(step: Any, reason: str) 
     declined = service.transact([], [Pin(*X, "e"), step])
     assert (declined.part, declined.index) == ("step", 1)
     assert reason in declined.reason
-    assert service.leases.state.pins.of(*X) == ()
+    assert service.leases.state.pins.get_entities(*X) == ()
 
 
 def test_a_lease_without_a_ttl_cannot_be_renewed_in_a_transaction_either() -> None:
@@ -114,19 +114,19 @@ def test_a_lease_without_a_ttl_cannot_be_renewed_in_a_transaction_either() -> No
 
 def test_an_overdue_lease_is_renewed_before_its_last_pin_is_removed() -> None:
     service = Service()
-    service.leases.ask(service.anna, Pin(*X, "e"))
-    service.leases.after(6000)
+    service.leases.execute(service.anna, Pin(*X, "e"))
+    service.leases.advance(6000)
     done = service.transact([TokenHeld(1)], [Unpin(*X, "e"), Renew(1, 2000)])
     assert done == Transacted((Done(changed=True), Renewed(8000)))
     assert service.leases.holding_token("x") == 1
-    service.leases.after(2000)
+    service.leases.advance(2000)
     assert service.leases.holder("x") is None
 
 
 def test_an_overdue_lease_is_released_before_its_last_pin_is_removed() -> None:
     service = Service()
-    service.leases.ask(service.anna, Pin(*X, "e"))
-    service.leases.after(6000)
+    service.leases.execute(service.anna, Pin(*X, "e"))
+    service.leases.advance(6000)
     assert service.transact([], [Unpin(*X, "e"), Release(1)]) == Transacted((Done(changed=True), Released()))
 
 
@@ -151,8 +151,8 @@ def test_a_transaction_may_have_only_checks() -> None:
 def test_a_retry_gets_the_stored_response_and_repeats_nothing() -> None:  # P6
     service = Service()
     request = Transact((), (PutRegister(*X, 1, ANY_VERSION, b"n"),))
-    done: Any = service.leases.ask(service.anna, request, number=900)
+    done: Any = service.leases.execute(service.anna, request, number=900)
     assert isinstance(done.results[0], Register)
     for _ in range(3):
-        assert service.leases.ask(service.anna, request, number=900) == done
+        assert service.leases.execute(service.anna, request, number=900) == done
     assert service.leases.pop_event_kinds().count("written") == 1

@@ -41,7 +41,7 @@ from lessor.core.wire.commands import (
     Validate,
 )
 from lessor.core.wire.resources import Mode, Resource
-from lessor.core.wire.validation import _UNPRINTABLE, check, check_part, check_resource
+from lessor.core.wire.validation import _UNPRINTABLE, check_operation, check_resource, check_transaction_part
 
 A: Final = ("default", ("a",))
 
@@ -90,9 +90,9 @@ def cases() -> list[Any]:
 
 def assert_refused(operation: Any) -> None:
     if isinstance(operation, Check):
-        check_part(operation, Check)
+        check_transaction_part(operation, Check)
     else:
-        check(operation)
+        check_operation(operation)
 
 
 @pytest.mark.parametrize(("operation", "name"), cases())
@@ -117,14 +117,14 @@ def test_units_must_be_an_integer(name: str, wrong_value: Any) -> None:
 @pytest.mark.parametrize("wrong_value", [1.5, "3", True, None])
 def test_a_claim_limit_must_be_an_integer(wrong_value: Any) -> None:
     with pytest.raises(BadRequest, match="limit on claims must be a whole number"):
-        check(CreateNamespace("n", NamespaceConfig(claims_max=wrong_value)))
+        check_operation(CreateNamespace("n", NamespaceConfig(claims_max=wrong_value)))
 
 
 @pytest.mark.parametrize("part", [None, "release", Describe(*A), OpenSession(bytes(16), 10_000, "", "default")])
 def test_only_checks_and_steps_can_be_in_a_transaction(part: Any) -> None:
     for kinds in (Check, Step):
         with pytest.raises(BadRequest, match="cannot be part of a transaction"):
-            check_part(part, kinds)
+            check_transaction_part(part, kinds)
 
 
 def test_the_rule_for_names_does_not_depend_on_the_python_version() -> None:
@@ -145,8 +145,8 @@ def test_the_rule_for_names_does_not_depend_on_the_python_version() -> None:
 @pytest.mark.parametrize("name", ["a\nb", "\u200b", "\ue000", "\U0010fffe", "\u2028", "a\x00", "\uffff", "\U0003ffff"])
 def test_an_unprintable_name_is_refused(name: str) -> None:
     with pytest.raises(BadRequest, match="must be printable"):
-        check(Describe("default", (name,)))
+        check_operation(Describe("default", (name,)))
 
 
 def test_a_name_with_a_character_of_a_newer_unicode_is_accepted() -> None:
-    check(Describe("default", ("\U0001fae8",)))  # Unicode 15, printable from Python 3.12 on
+    check_operation(Describe("default", ("\U0001fae8",)))  # Unicode 15, printable from Python 3.12 on

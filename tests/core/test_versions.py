@@ -10,7 +10,7 @@ from lessor.core.ballot import Ballot
 from lessor.core.effects import Role
 from lessor.core.errors import ForeignDatabase
 from lessor.core.paxos.proposer import Proposer, Stage
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import StateHeader
 from lessor.core.wire import versions
 from lessor.core.wire.codec import decode, encode, loads
@@ -19,18 +19,18 @@ from lessor.core.wire.entries import Batch, Entry, Lead, Members, Voter
 from lessor.core.wire.messages import (
     Accept,
     Alive,
-    HeartbeatAnswer,
-    KnownVersion,
-    Nudge,
+    ExpiryDue,
+    HeartbeatResponse,
     Progress,
     Promise,
     RaiseVersion,
+    SupportedVersion,
     Tick,
     VersionQuery,
     VersionReport,
 )
 
-from ..support.leases import Leases
+from ..support.leases import StateDriver
 
 RECORDED = Path(__file__).parent / "data" / "log-version-1.bin"
 """Sixty random histories recorded by the first release: the entries, a digest of all outputs, and the snapshot."""
@@ -42,11 +42,11 @@ def test_a_log_of_the_first_release_still_gives_the_same_state_and_answers() -> 
     histories = loads(zlib.decompress(RECORDED.read_bytes()))
     assert len(histories) == 60
     for number, (entries, sent, snapshot) in enumerate(histories):
-        state = LeaseState()
+        state = StateMachine()
         reported = hashlib.sha256()
         for slot, entry in enumerate(entries, 1):
             outcome = state.apply(slot, decode(entry))
-            reported.update(repr([(tag, encode(response)) for tag, response in outcome.answers]).encode())
+            reported.update(repr([(tag, encode(response)) for tag, response in outcome.responses]).encode())
             reported.update(repr([encode(notice) for notice in outcome.notices]).encode())
             reported.update(repr([encode(event) for event in outcome.events]).encode())
         assert state.snapshot() == snapshot, f"history {number}"
@@ -60,8 +60,8 @@ def upgrade(version: int, cluster: int) -> bytes:
     return encode(Command(0, 0, 0, 0, Upgrade(version, cluster)))
 
 
-def applied(*commands: bytes) -> LeaseState:
-    state = LeaseState()
+def applied(*commands: bytes) -> StateMachine:
+    state = StateMachine()
     log: list[Entry] = [Lead(TERM), *[Batch(TERM, ms, (command,)) for ms, command in enumerate(commands)]]
     for slot, entry in enumerate(log, 1):
         state.apply(slot, entry)
@@ -77,13 +77,13 @@ def test_a_state_of_a_newer_release_stops_the_node_and_says_what_to_do() -> None
     newer = versions.LATEST + 1
     with pytest.raises(ForeignDatabase, match=f"has version {newer}.*install the newer release"):
         applied(upgrade(newer, 1))
-    snapshot = LeaseState(StateHeader(version=newer)).snapshot()
+    snapshot = StateMachine(StateHeader(version=newer)).snapshot()
     with pytest.raises(ForeignDatabase, match=f"has version {newer}.*install the newer release"):
-        LeaseState.restore(snapshot)
+        StateMachine.restore(snapshot)
 
 
 def test_events_carry_the_time_at_which_their_batch_was_proposed() -> None:
-    leases = Leases()
+    leases = StateDriver()
     command = encode(leases.command(leases.session(), CreateNamespace("n", NamespaceConfig())))
     state = leases.state
     outcome = state.apply(state.applied_upto + 1, Batch(state.header.term, leases.elapsed_ms, (command,), 1_700_000))
@@ -122,14 +122,14 @@ class Peers:
     def upgrade(self, *nodes: int) -> None:
         self.upgraded |= set(nodes)
         for node in nodes:
-            self.proposer.step(KnownVersion(node, versions.LATEST))
+            self.proposer.step(SupportedVersion(node, versions.LATEST))
 
     def run(self, ms: int = 1_000) -> list[Batch]:
         """Return the batches that the leader proposes within `ms`."""
         proposer, entries = self.proposer, {}
         for _ in range(ms // 50):
             for peer in set(proposer.peers) - self.down:
-                proposer.step(HeartbeatAnswer(proposer.ballot, peer, 0))
+                proposer.step(HeartbeatResponse(proposer.ballot, peer, 0))
             for role in (Role.GATEWAY, Role.EXPIRY_TIMER):
                 proposer.step(Alive(role))
             for send in proposer.step(Tick(proposer.now_ms + 50, 0.5, 1_700_000)).sends:
@@ -161,14 +161,14 @@ def test_a_leader_proposes_the_upgrade_once_when_the_last_member_supports_it() -
     assert batch.wall_ms == 0, "the older rules apply until it is chosen"
     assert peers.run(200) == []
     proposer.step(Progress(2, 0, proposer.ballot, versions.LATEST))
-    proposer.step(Nudge())
+    proposer.step(ExpiryDue())
     assert [item.wall_ms for item in peers.run()] == [1_700_000]
 
 
 def test_a_member_with_an_older_release_delays_the_upgrade() -> None:
     peers = Peers(proposer := leader())
     peers.upgrade(2, 9)  # the latter is not a member
-    proposer.step(KnownVersion(3, versions.LATEST - 1))
+    proposer.step(SupportedVersion(3, versions.LATEST - 1))
     assert peers.run() == []
 
 
@@ -190,8 +190,8 @@ def test_only_an_unresponsive_departing_member_is_not_waited_for(*, responds: bo
     peers.upgrade(2)
     peers.down = set() if responds else {3}
     assert peers.run(2_000) == []
-    proposer.step(RaiseVersion(without=3))
-    expected = [] if responds else [(versions.MEMBERS_CHANGE, ())]
+    proposer.step(RaiseVersion(excluded_node=3))
+    expected = [] if responds else [(versions.MEMBERSHIP_CHANGES, ())]
     assert [(item.version, item.voters) for item in peers.upgrades()] == expected
 
 

@@ -19,7 +19,7 @@ import lessor
 from lessor.actors.embedded import Embedded
 from lessor.client.sync.recipes import workers
 
-from ..support.children import as_from_a_terminal
+from ..support.children import default_signal_handling
 from ..support.project import ROOT
 from ..support.waiting import until
 
@@ -37,7 +37,7 @@ class Child:
     def __init__(self, node: Embedded, name: str, *arguments: object) -> None:
         words = [sys.executable, str(ROOT / "examples" / f"{name}.py"), *map(str, arguments)]
         environment = {**os.environ, "LESSOR_ENDPOINTS": node.endpoints}
-        with as_from_a_terminal():
+        with default_signal_handling():
             self.process = subprocess.Popen(
                 words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=environment
             )

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import lessor
 
-from ..support.children import as_from_a_terminal
+from ..support.children import default_signal_handling
 from ..support.project import ROOT
 from ..support.waiting import until
 
@@ -68,7 +68,7 @@ class Recipe:
         """Run a command of the page, in its own process group."""
         assert command in self.commands, self.commands
         log = (self.folder / f"log-{len(self._processes)}").open("w+")
-        with as_from_a_terminal():
+        with default_signal_handling():
             process = subprocess.Popen(
                 shlex.split(command),
                 cwd=self.folder,
@@ -83,7 +83,7 @@ class Recipe:
         self._processes.append(process)
         return process
 
-    def said(self, process: "subprocess.Popen[str]") -> str:
+    def read_output(self, process: "subprocess.Popen[str]") -> str:
         """Return the output of a process so far."""
         return (self.folder / f"log-{self._processes.index(process)}").read_text()
 
@@ -93,24 +93,24 @@ class Recipe:
         lines = path.read_text().splitlines() if path.exists() else []
         return [Note(kind, int(token), int(pid)) for kind, token, pid in map(str.split, lines) if what in ("", kind)]
 
-    def began(self, count: int) -> Note:
+    def wait_for_start(self, count: int) -> Note:
         """Wait until work has started `count` times, and return the latest start record."""
         try:
             return until(lambda: (notes := self.notes("began"))[count - 1 :] and notes[-1], f"work {count} begins")
         except AssertionError as error:
-            raise AssertionError("\n".join([str(error), *map(self.said, self._processes)])) from None
+            raise AssertionError("\n".join([str(error), *map(self.read_output, self._processes)])) from None
 
-    def endings(self) -> list[str]:
+    def end_reasons(self) -> list[str]:
         """Return the end reason of each lease that guarded work. Other leases only mark a job as started."""
         events = [e for e in self.client.events(since=0).events if e.kind in ("released", "expired", "broken")]
         return [event.kind for event in events if not event.path[-1].endswith(".started")]
 
-    def process_of(self, note: Note) -> "subprocess.Popen[str]":
+    def find_process(self, note: Note) -> "subprocess.Popen[str]":
         """Return the process that did this work, directly or through a child."""
         group = os.getpgid(note.pid)
         return next(process for process in self._processes if process.pid == group)
 
-    def let_go(self) -> None:
+    def finish_work(self) -> None:
         """Allow all running work to finish."""
         (self.folder / "shop/let-go").touch()
 
@@ -128,17 +128,17 @@ def check_turns(recipe: Recipe, command: str, stopped: int, *, queued: bool = Tr
     Return the third, which is then active. With `queued`, standby processes queue for the lock instead of retrying.
     """
     first = recipe.start(command)
-    work = recipe.began(1)
+    work = recipe.wait_for_start(1)
     for _ in range(2):
         recipe.start(command)
     if queued:
         until(lambda: len(recipe.client.leases()) == 3, "the others wait for their turn")
     first.send_signal(signal.SIGTERM)
-    second = recipe.process_of(recipe.began(2))
-    assert recipe.endings() == ["released"], "the lock is handed over at once"
+    second = recipe.find_process(recipe.wait_for_start(2))
+    assert recipe.end_reasons() == ["released"], "the lock is handed over at once"
     assert recipe.notes("ended") or not Path(f"/proc/{work.pid}").exists(), "two have worked at the same time"
     assert first.wait(SOON_S) == stopped
     os.killpg(second.pid, signal.SIGKILL)
-    third = recipe.process_of(recipe.began(3))
-    assert recipe.endings() == ["released", "expired"]
+    third = recipe.find_process(recipe.wait_for_start(3))
+    assert recipe.end_reasons() == ["released", "expired"]
     return third

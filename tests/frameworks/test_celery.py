@@ -26,18 +26,18 @@ def test_a_task_sent_twice_runs_once_although_workers_stop_or_are_killed(recipe:
     (site.folder / "broker").mkdir()
     site.start(CALL)
     first = site.start(WORKER)
-    site.began(1)
+    site.wait_for_start(1)
     workers = [site.start(WORKER), site.start(WORKER)]
     site.start(CALL)
     until(lambda: len(site.client.leases()) == 2, "another worker has the second message, and waits")
     first.send_signal(signal.SIGTERM)
-    work = site.began(2)
-    assert site.process_of(work) in workers
-    assert site.endings() == ["released"]
+    work = site.wait_for_start(2)
+    assert site.find_process(work) in workers
+    assert site.end_reasons() == ["released"]
     os.kill(work.pid, signal.SIGKILL)
-    site.began(3)  # Celery has delivered the first message again
-    assert site.endings() == ["released", "expired"]
-    site.let_go()
+    site.wait_for_start(3)  # Celery has delivered the first message again
+    assert site.end_reasons() == ["released", "expired"]
+    site.finish_work()
     site.start(CALL)
-    until(lambda: any("'done before'" in site.said(worker) for worker in workers), "it is not done again")
+    until(lambda: any("'done before'" in site.read_output(worker) for worker in workers), "it is not done again")
     assert len(site.notes("began")) == 3

@@ -23,7 +23,7 @@ def site(recipe: Callable[[str], Recipe]) -> Recipe:
 
 def test_hosts_take_turns_when_one_stops_and_when_one_is_killed(site: Recipe) -> None:
     last = check_turns(site, "python manage.py import_orders --wait 60", stopped=143)
-    site.let_go()
+    site.finish_work()
     assert last.wait(SOON_S) == 0
 
 
@@ -42,5 +42,5 @@ def test_the_command_succeeds_if_another_host_works_and_fails_if_the_cluster_is_
             until(lambda c=command: c.poll() is not None or len(other.leases()) == 2, "the command waits")
             if command.poll() is None:
                 break
-    assert command.wait(SOON_S) == 1, site.said(command)
-    assert "another host" not in site.said(command)
+    assert command.wait(SOON_S) == 1, site.read_output(command)
+    assert "another host" not in site.read_output(command)

@@ -32,20 +32,20 @@ def container_command(site: Recipe, manifest: str) -> str:
 def test_jobs_take_turns_when_one_stops_and_when_one_is_killed(recipe: Callable[[str], Recipe]) -> None:
     site = recipe("kubernetes")
     last = check_turns(site, container_command(site, "import-orders.yaml"), stopped=128 + signal.SIGTERM)
-    site.let_go()
+    site.finish_work()
     assert last.wait(SOON_S) == 0
 
 
 def test_no_job_starts_during_maintenance(recipe: Callable[[str], Recipe]) -> None:
     site = recipe("kubernetes")
     maintenance = site.start(container_command(site, "no-imports.yaml"))
-    until(lambda: "holding" in site.said(maintenance), "it holds the lock")
+    until(lambda: "holding" in site.read_output(maintenance), "it holds the lock")
     job = site.start(container_command(site, "import-orders.yaml"))
-    until(lambda: "waiting" in site.said(job), "it waits")
+    until(lambda: "waiting" in site.read_output(job), "it waits")
     assert site.notes("began") == []
     maintenance.send_signal(signal.SIGTERM)
-    site.began(1)
-    site.let_go()
+    site.wait_for_start(1)
+    site.finish_work()
     assert (maintenance.wait(SOON_S), job.wait(SOON_S)) == (0, 0)
 
 

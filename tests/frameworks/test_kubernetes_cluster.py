@@ -114,7 +114,7 @@ def ready_pods(cluster: Kubernetes) -> dict[str, Pod]:
         pods = list_pods(cluster)
         return pods if sum(pod.ready for pod in pods.values()) == 3 else None
 
-    return until(ready, "three pods are ready", timeout=SOON_S, every=0.5)
+    return until(ready, "three pods are ready", timeout=SOON_S, interval=0.5)
 
 
 def commands(heading: str) -> list[str]:

@@ -13,22 +13,22 @@ COMMAND = "pytest -n 2"
 def test_workers_take_turns_when_one_is_killed_and_when_the_run_is_stopped(recipe: Callable[[str], Recipe]) -> None:
     site = recipe("pytest-xdist")
     run = site.start(COMMAND)
-    work = site.began(1)
+    work = site.wait_for_start(1)
     until(lambda: len(site.client.leases()) == 2, "the other worker waits")
     os.kill(work.pid, signal.SIGKILL)
-    assert site.began(2).pid != work.pid
-    assert site.endings() == ["expired"]
+    assert site.wait_for_start(2).pid != work.pid
+    assert site.end_reasons() == ["expired"]
     run.send_signal(signal.SIGTERM)
     with site.client.lock("warehouse"):
-        assert set(site.endings()[1:]) == {"released"}
+        assert set(site.end_reasons()[1:]) == {"released"}
         assert len(site.notes("ended")) == 1, "the test that ran has ended"
     assert run.wait(SOON_S) == 2
 
 
 def test_workers_share_their_own_node(recipe: Callable[[str], Recipe]) -> None:
     site = recipe("pytest-xdist")
-    site.let_go()
+    site.finish_work()
     run = site.start(COMMAND, {"LESSOR_ENDPOINTS": ""})
-    assert run.wait(SOON_S) == 0, site.said(run)
+    assert run.wait(SOON_S) == 0, site.read_output(run)
     assert [note.what for note in site.notes()] == ["began", "ended"] * 4, "one at a time"
     assert site.client.events(since=0).events == (), "the other service is not used"

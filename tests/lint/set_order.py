@@ -39,7 +39,7 @@ def classify_annotation(node: ast.expr | None) -> str | None:
     return None
 
 
-def fields_of(sources: Iterable[str]) -> Scope:
+def find_set_fields(sources: Iterable[str]) -> Scope:
     """Return every field, function and constant that these modules declare as a set, through any object."""
     fields: Scope = {}
     for source in sources:
@@ -111,7 +111,7 @@ class SetOrder(ast.NodeVisitor):
             return self.fields.get(method)
         return None
 
-    def blame(self, node: ast.expr, description: str) -> None:
+    def report(self, node: ast.expr, description: str) -> None:
         self.problems.append(Problem(self.path, node.lineno, f"{description} ({ast.unparse(node)}); sort it first"))
 
     def learn(self, target: ast.expr, kind: str | None) -> None:
@@ -149,12 +149,12 @@ class SetOrder(ast.NodeVisitor):
         for target in node.targets:
             self.learn(target, self.kind(node.value))
             if isinstance(target, ast.Tuple | ast.List) and self.kind(node.value) == "set":
-                self.blame(node.value, "unpacks a set")
+                self.report(node.value, "unpacks a set")
         self.generic_visit(node)
 
     def visit_AugAssign(self, node: ast.AugAssign) -> None:
         if isinstance(node.op, ast.Add) and self.kind(node.value) == "set":
-            self.blame(node.value, "appends a set")
+            self.report(node.value, "appends a set")
         self.generic_visit(node)
 
     def visit_NamedExpr(self, node: ast.NamedExpr) -> None:
@@ -163,7 +163,7 @@ class SetOrder(ast.NodeVisitor):
 
     def visit_For(self, node: ast.For) -> None:
         if self.kind(node.iter) == "set":
-            self.blame(node.iter, "iterates over a set")
+            self.report(node.iter, "iterates over a set")
         self.learn_loop(node.target, node.iter)
         self.generic_visit(node)
 
@@ -172,7 +172,7 @@ class SetOrder(ast.NodeVisitor):
         for part in node.generators:
             # The result of a set comprehension or an orderless consumer has no order either.
             if self.kind(part.iter) == "set" and not isinstance(node, ast.SetComp) and node not in self.forgiven:
-                self.blame(part.iter, "iterates over a set")
+                self.report(part.iter, "iterates over a set")
             self.learn_loop(part.target, part.iter)
         self.generic_visit(node)
         self.scopes.pop()
@@ -202,19 +202,19 @@ class SetOrder(ast.NodeVisitor):
             self.forgiven.update(item for item in node.args if isinstance(item, ast.GeneratorExp | ast.ListComp))
         for item in node.args:
             if self.kind(item) == "set" and (name in ORDERED or ties):
-                self.blame(item, f"{name}() over a set" + (", whose ties a key leaves in its order" if ties else ""))
+                self.report(item, f"{name}() over a set" + (", whose ties a key leaves in its order" if ties else ""))
         if (
             name == "pop"
             and not node.args
             and isinstance(node.func, ast.Attribute)
             and self.kind(node.func.value) == "set"
         ):
-            self.blame(node, "takes any element of a set")
+            self.report(node, "takes any element of a set")
         self.generic_visit(node)
 
     def visit_Starred(self, node: ast.Starred) -> None:
         if isinstance(node.ctx, ast.Load) and self.kind(node.value) == "set" and node not in self.forgiven:
-            self.blame(node.value, "spreads a set")
+            self.report(node.value, "spreads a set")
         self.generic_visit(node)
 
     def visit_Set(self, node: ast.Set) -> None:
@@ -223,12 +223,12 @@ class SetOrder(ast.NodeVisitor):
 
     def visit_YieldFrom(self, node: ast.YieldFrom) -> None:
         if self.kind(node.value) == "set":
-            self.blame(node.value, "yields from a set")
+            self.report(node.value, "yields from a set")
         self.generic_visit(node)
 
     def visit_FormattedValue(self, node: ast.FormattedValue) -> None:
         if self.kind(node.value) == "set":
-            self.blame(node.value, "prints a set")
+            self.report(node.value, "prints a set")
         self.generic_visit(node)
 
 
@@ -239,6 +239,6 @@ def is_view(node: ast.expr) -> bool:
 
 def set_order_problems(path: str, source: str, fields: Scope | None = None) -> list[Problem]:
     """Return where this module depends on the order of a set; `fields` are the sets declared in other modules."""
-    visitor = SetOrder(path, fields_of([source]) | (fields or {}))
+    visitor = SetOrder(path, find_set_fields([source]) | (fields or {}))
     visitor.visit(ast.parse(source))
     return visitor.problems

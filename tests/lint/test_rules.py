@@ -9,7 +9,7 @@ import pytest
 
 from ..support.project import PACKAGES, ROOT, name_of, project_files, python_files
 from .rules import Problem, link_problems, purity_problems, sleep_problems, unfinished_problems
-from .set_order import fields_of, set_order_problems
+from .set_order import find_set_fields, set_order_problems
 
 AIO, SYNC = ROOT / "client" / "aio", ROOT / "client" / "sync"
 
@@ -62,7 +62,7 @@ def test_core_uses_no_clock_file_or_terminal() -> None:
 
 def test_core_does_not_depend_on_the_order_of_sets() -> None:
     paths = python_files("core")
-    fields = fields_of(path.read_text(encoding="utf-8") for path in paths)
+    fields = find_set_fields(path.read_text(encoding="utf-8") for path in paths)
     enforce(lambda path, source: set_order_problems(path, source, fields), paths)
 
 
@@ -163,7 +163,7 @@ def test_code_that_depends_on_the_order_of_a_set_is_reported(source: str) -> Non
 
 
 def test_a_set_declared_in_another_module_is_recognized() -> None:
-    fields = fields_of(["class C:\n    voters: frozenset[int]", "ALL = frozenset({1})"])
+    fields = find_set_fields(["class C:\n    voters: frozenset[int]", "ALL = frozenset({1})"])
     assert set_order_problems("core/x.py", "for x in c.voters: pass", fields)
     assert set_order_problems("core/x.py", "from .y import ALL as every\nfor x in every: pass", fields)
 

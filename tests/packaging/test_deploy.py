@@ -12,9 +12,9 @@ import pytest
 import yaml
 
 from lessor.cli.app import build_parser
-from lessor.cli.config import load
+from lessor.cli.config import load_config
 from lessor.core import limits
-from lessor.core.diagnostics.capacity import DISK_LOW
+from lessor.core.diagnostics.capacity import DISK_LOW_BYTES
 from lessor.core.effects import Role
 from lessor.transport.security.keys import KeyDirectory, read_client
 
@@ -36,7 +36,7 @@ def parse_node_options(
         monkeypatch.setenv(name, str(value))
     parser = build_parser()
     found = parser.parse_args(words)
-    found.parser.complete(found, load(config, parser))
+    found.parser.complete(found, load_config(config, parser))
     return found
 
 
@@ -111,11 +111,11 @@ def test_the_nodes_on_one_machine_wait_for_init(monkeypatch: pytest.MonkeyPatch)
 def test_the_recommended_disk_never_raises_the_alert() -> None:
     rules = yaml.safe_load((ROOT / "examples/monitoring/alerts.yml").read_text())["groups"][0]["rules"]
     (rule,) = (rule for rule in rules if rule["alert"] == "LessorDiskNearlyFull")
-    assert (rule["expr"], DISK_LOW) == ("lessor_disk_free_bytes < 1024 ^ 3", 1024**3)
+    assert (rule["expr"], DISK_LOW_BYTES) == ("lessor_disk_free_bytes < 1024 ^ 3", 1024**3)
     page = (ROOT / "docs/deployment.md").read_text()
     ((enough, used),) = re.findall(r"(\d+) GiB for each node is enough. A node uses at most (\d+) GiB", page)
     assert int(used) * 1024**3 >= 400e6 + 3 * limits.STATE_BYTES_MAX  # docs/operations.md, "The data directory"
-    assert (int(enough) - int(used)) * 1024**3 > DISK_LOW
+    assert (int(enough) - int(used)) * 1024**3 > DISK_LOW_BYTES
     (claimed,) = re.findall(r"storage: (\d+)Gi", (DEPLOY / "kubernetes/lessor.yaml").read_text())
     assert int(claimed) >= int(enough)
 

@@ -9,7 +9,7 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 
-from ..support.patience import UNHURRIED, unhurried_ends
+from ..support.patience import EXTEND_CLOSE_TIMEOUTS, extended_close_timeouts
 
 Make = Callable[[], lessor.Client]
 Run = Callable[[str], "subprocess.CompletedProcess[str]"]
@@ -18,7 +18,7 @@ Run = Callable[[str], "subprocess.CompletedProcess[str]"]
 @pytest.fixture(autouse=True)
 def unhurried() -> Iterator[None]:
     """Give clients unlimited time to release their leases."""
-    with unhurried_ends():
+    with extended_close_timeouts():
         yield
 
 
@@ -57,7 +57,7 @@ def run(node: Embedded, namespace: str) -> Run:
     """Return a function that runs a program in a subprocess, passing it the endpoints and the namespace."""
 
     def start(program: str) -> "subprocess.CompletedProcess[str]":
-        argv = [sys.executable, "-c", UNHURRIED + program, node.endpoints, namespace]
+        argv = [sys.executable, "-c", EXTEND_CLOSE_TIMEOUTS + program, node.endpoints, namespace]
         return subprocess.run(argv, capture_output=True, text=True, timeout=120, check=False)
 
     return start

@@ -14,7 +14,7 @@ from lessor.core.wire.results import Denied, NotHeld, Released
 
 from ..support.fake_service import Hop, World
 from .conftest import Make
-from .worlds import TTL_MS, disconnect, held, nothing_left, queued, requests, states
+from .worlds import TTL_MS, disconnect, has_no_orphans, held, queued, requests, states
 
 
 def test_etcd_repeated_unlock_deletes_a_newer_lock() -> None:
@@ -29,7 +29,7 @@ def test_etcd_repeated_unlock_deletes_a_newer_lock() -> None:
     repeated = client.call(Release(lease.token))  # a new request, not a retry
     world.finish(repeated)
     assert repeated.value == NotHeld()
-    assert client.believes() == [again]
+    assert client.held_leases() == [again]
     assert [claim.token for claim in world.claims()] == [again.token]
 
 
@@ -47,8 +47,8 @@ def test_kazoo_failed_attempt_leaves_its_node(after_ms: int, *, taken: bool) -> 
     world.finish(tried)
     if taken:
         assert isinstance(tried.value, Denied | Unavailable)
-    assert nothing_left(world)
-    assert len(world.claims()) == (1 if taken or client.believes() else 0)
+    assert has_no_orphans(world)
+    assert len(world.claims()) == (1 if taken or client.held_leases() else 0)
 
 
 def test_kazoo_lock_stays_held_after_its_holder_crashes() -> None:
@@ -87,7 +87,7 @@ def test_curator_forgets_a_lock_that_it_could_not_delete() -> None:
     world.heal()
     again = client.acquire()
     world.finish(again, within_ms=3_000)
-    assert client.believes() == [again.lease]
+    assert client.held_leases() == [again.lease]
 
 
 def test_zk_ruby_and_aiozk_leave_the_node_after_a_timeout() -> None:
@@ -133,7 +133,7 @@ def test_dynamolock_heartbeat_fails_after_a_lost_response() -> None:
     world.fate = drop_responses
     world.run(5 * TTL_MS)
     assert renewals > 5
-    assert (states(client), client.believes()) == ([], [lease])
+    assert (states(client), client.held_leases()) == ([], [lease])
 
 
 def test_redis_py_cancelled_release_leaves_the_lock_held(node: Embedded, namespace: str) -> None:

@@ -14,7 +14,7 @@ from lessor.core.wire.results import NotHeld
 from ..cli.commands import finish, lessor_process
 from ..support.fake_service import World
 from ..support.waiting import until
-from .worlds import TTL_MS, disconnect, held, nothing_left, queued, states, time_of
+from .worlds import TTL_MS, disconnect, first_reported_at, has_no_orphans, held, queued, states
 
 
 def test_consul_reports_a_loss_minutes_too_late() -> None:
@@ -27,7 +27,7 @@ def test_consul_reports_a_loss_minutes_too_late() -> None:
     world.finish(waiting)
     assert lease.loss is Loss.UNREACHABLE
     assert states(holder) == [LeaseState.JEOPARDY, LeaseState.LOST]
-    assert time_of(holder, LeaseState.LOST) < waiting.at < 1.1 * TTL_MS
+    assert first_reported_at(holder, LeaseState.LOST) < waiting.at < 1.1 * TTL_MS
 
 
 def test_consul_kills_the_command_long_after_the_next_grant() -> None:
@@ -70,7 +70,7 @@ def test_etcd_has_two_holders_after_a_network_fault(*, up: bool, down: bool) -> 
     disconnect(holder, up=up, down=down)
     while world.now < 3 * TTL_MS:
         world.run(10)
-        assert len(holder.believes()) + len(other.believes()) <= 1
+        assert len(holder.held_leases()) + len(other.held_leases()) <= 1
     assert other.holds(waiting.lease)
 
 
@@ -97,8 +97,8 @@ def test_curator_does_not_report_an_expired_session() -> None:
     waiting = queued(other)
     disconnect(holder)
     world.finish(waiting)
-    assert (lease.state, holder.believes()) == (LeaseState.LOST, [])
-    assert time_of(holder, LeaseState.LOST) < waiting.at
+    assert (lease.state, holder.held_leases()) == (LeaseState.LOST, [])
+    assert first_reported_at(holder, LeaseState.LOST) < waiting.at
 
 
 def test_curator_uses_the_node_of_its_old_session() -> None:
@@ -141,7 +141,7 @@ def test_tooz_only_logs_failed_heartbeats() -> None:
     lease = held(client)
     disconnect(client)
     world.run(10 * TTL_MS)
-    assert (lease.state, lease.loss, client.believes()) == (LeaseState.LOST, Loss.UNREACHABLE, [])
+    assert (lease.state, lease.loss, client.held_leases()) == (LeaseState.LOST, Loss.UNREACHABLE, [])
     assert states(client).count(LeaseState.LOST) == 1
 
 
@@ -157,7 +157,7 @@ def test_tooz_ignores_that_a_lease_has_ended() -> None:
     renewed = client.renew(lease)
     world.finish(renewed)
     assert renewed.value == NotHeld()
-    assert (lease.state, lease.loss, client.believes()) == (LeaseState.LOST, Loss.ENDED, [])
+    assert (lease.state, lease.loss, client.held_leases()) == (LeaseState.LOST, Loss.ENDED, [])
 
 
 def test_kazoo_is_acquired_stays_true_after_the_session_expired() -> None:
@@ -167,9 +167,9 @@ def test_kazoo_is_acquired_stays_true_after_the_session_expired() -> None:
     lease = held(client, ttl_ms=0)
     world.broken.add(lease.token)
     state = world.service.state
-    state._end_session(state.sessions_open[lease.session], "session_expired")
+    state._end_session(state.open_sessions[lease.session], "session_expired")
     world.run(20_000)
-    assert (lease.state, lease.loss, client.believes()) == (LeaseState.LOST, Loss.SESSION_ENDED, [])
+    assert (lease.state, lease.loss, client.held_leases()) == (LeaseState.LOST, Loss.SESSION_ENDED, [])
 
 
 def test_etcd_counts_the_deadline_from_the_response() -> None:
@@ -184,7 +184,7 @@ def test_etcd_counts_the_deadline_from_the_response() -> None:
     assert client.now_ms >= sent_ms + 2_000
     assert client.protocol.safe_until_ms(taken.lease) <= sent_ms + TTL_MS
     world.run(TTL_MS)
-    assert time_of(client, LeaseState.LOST) + client.offset_ms <= sent_ms + TTL_MS
+    assert first_reported_at(client, LeaseState.LOST) + client.offset_ms <= sent_ms + TTL_MS
 
 
 def test_dynamodb_client_reports_an_outage_like_a_lost_lock() -> None:
@@ -199,4 +199,4 @@ def test_dynamodb_client_reports_an_outage_like_a_lost_lock() -> None:
     assert (outage.state, lost.state) == (LeaseState.JEOPARDY, LeaseState.LOST)
     world.run(TTL_MS)
     assert (outage.loss, lost.loss) == (Loss.UNREACHABLE, Loss.ENDED)
-    assert nothing_left(world)
+    assert has_no_orphans(world)

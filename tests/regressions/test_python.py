@@ -120,8 +120,8 @@ def test_python_etcd3_leaks_a_lease_with_each_attempt() -> None:
         world.finish(other.acquire(timeout_ms=20 * (number % 2)))
     world.run(1_000)
     assert len(world.claims()) == 1
-    assert len(world.service.state.sessions_open.records()) == 2
-    assert all(len(session.replies) <= 1 for session in world.service.state.sessions_open.records())
+    assert len(world.service.state.open_sessions.records()) == 2
+    assert all(len(session.replies) <= 1 for session in world.service.state.open_sessions.records())
 
 
 def test_python_etcd3_never_renews() -> None:
@@ -130,7 +130,7 @@ def test_python_etcd3_never_renews() -> None:
     client = world.client()
     lease = held(client)
     world.run(20 * TTL_MS)
-    assert client.believes() == [lease]
+    assert client.held_leases() == [lease]
 
 
 def test_pottery_stops_after_three_extensions() -> None:
@@ -140,7 +140,7 @@ def test_pottery_stops_after_three_extensions() -> None:
     lease = held(client)
     world.run(10 * TTL_MS)
     assert sum(requests(hop, Renew) for hop in world.hops) > 20
-    assert client.believes() == [lease]
+    assert client.held_leases() == [lease]
 
 
 def test_kazoo_with_statement_returns_none(client: lessor.Client) -> None:

@@ -12,11 +12,11 @@ import lessor
 from lessor import LeaseState, Loss
 from lessor.actors.embedded import Embedded
 from lessor.core.wire.commands import Renew
-from lessor.core.wire.requests import Answer, Redirect, Request
+from lessor.core.wire.requests import Redirect, Request, Response
 from lessor.core.wire.results import TOO_MANY, Failed
 
 from ..support.fake_service import Hop, World
-from ..support.patience import longer
+from ..support.patience import escalating_timeouts
 from ..support.waiting import until
 from .conftest import Run
 from .worlds import TTL_MS, disconnect, held, pause, queued, requests, states
@@ -34,7 +34,7 @@ print(lease.held, lease.release())
 
 def test_dask_loses_its_lease_while_the_task_holds_the_gil(run: Run) -> None:
     """Dask renews its semaphore in the worker's interpreter, so a task that holds the GIL loses its slot."""
-    results = (run(f"TTL = {ttl}\n{HOLD_THE_GIL}") for ttl in longer(1.5))
+    results = (run(f"TTL = {ttl}\n{HOLD_THE_GIL}") for ttl in escalating_timeouts(1.5))
     assert any((done.stdout.split(), done.stderr) == (["True", "True"], "") for done in results)
 
 
@@ -45,7 +45,7 @@ def test_dask_task_continues_after_its_renewals_stopped() -> None:
     lease = held(client)
     waiting = queued(other)
     pause(client, 2 * TTL_MS)
-    assert (lease.state, lease.loss, client.believes()) == (LeaseState.LOST, Loss.EXPIRED, [])
+    assert (lease.state, lease.loss, client.held_leases()) == (LeaseState.LOST, Loss.EXPIRED, [])
     assert other.holds(waiting.lease)
 
 
@@ -66,7 +66,7 @@ def test_agno_worker_blocks_its_own_renewals(node: Embedded, namespace: str, cli
             until(is_ended_or_renewed, "it was renewed after its ttl")  # this blocks the event loop
             return lease.held and await lease.release()
 
-    assert any(asyncio.run(outlives(ttl)) for ttl in longer(1.5))
+    assert any(asyncio.run(outlives(ttl)) for ttl in escalating_timeouts(1.5))
 
 
 def test_prefect_run_is_killed_by_one_failed_renewal() -> None:
@@ -85,7 +85,7 @@ def test_prefect_run_is_killed_by_one_failed_renewal() -> None:
     world.fate = drop_one
     world.run(3 * TTL_MS)
     assert lost
-    assert (states(client), client.believes()) == ([], [lease]), "the holder is not disturbed"
+    assert (states(client), client.held_leases()) == ([], [lease]), "the holder is not disturbed"
 
 
 def test_prefect_flow_crashes_during_a_short_outage() -> None:
@@ -118,7 +118,7 @@ def test_python_redis_lock_stops_renewing_after_one_error() -> None:
             return None
         if turn % 4 == 1:
             cluster = world.service.state.header.cluster
-            return Answer(request.number, world.service.clock_ms(world.now), Failed(TOO_MANY, "full"), cluster)
+            return Response(request.number, world.service.clock_ms(world.now), Failed(TOO_MANY, "full"), cluster)
         if turn % 4 == 2:
             client.lose_connection(1)
         return Redirect(request.number, 0, "", indefinite=False)
@@ -129,7 +129,7 @@ def test_python_redis_lock_stops_renewing_after_one_error() -> None:
         client.protocol.receive(world.service.endpoints[1], b"no packet", client.now_ms)
         client.turn()
     assert turns.total() > 40
-    assert client.believes() == [lease]
+    assert client.held_leases() == [lease]
 
 
 def test_kubernetes_renews_after_the_work_has_failed(client: lessor.Client) -> None:
@@ -171,7 +171,7 @@ def test_kubernetes_renews_for_a_leader_whose_work_hangs() -> None:
     for _ in range(10):
         world.run(3_000)
         client.protocol.now_ms = client.now_ms
-        client.protocol.progress(lease)
+        client.protocol.record_progress(lease)
         client.turn()
     assert client.holds(lease)
     world.finish(waiting)

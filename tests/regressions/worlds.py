@@ -54,7 +54,7 @@ def states(client: FakeClient) -> list[LeaseState]:
     return [state for _, _, state in client.states]
 
 
-def time_of(client: FakeClient, state: LeaseState) -> float:
+def first_reported_at(client: FakeClient, state: LeaseState) -> float:
     """Return the virtual time at which a client first reported this state."""
     local = next(at for at, _, item in client.states if item is state)
     return (local - client.offset_ms) / client.rate
@@ -65,7 +65,7 @@ def requests(hop: Hop, kind: type) -> bool:
     return hop.up and any(isinstance(item, Request) and isinstance(item.operation, kind) for item in hop.messages)
 
 
-def nothing_left(world: World) -> bool:
+def has_no_orphans(world: World) -> bool:
     """Return whether the service eventually holds no orphaned state."""
     world.heal()
     world.run(40_000)

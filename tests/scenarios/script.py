@@ -58,7 +58,7 @@ def run(text: str) -> str:
     script = Script()
     with pytest.MonkeyPatch.context() as patch:
         script.patch = patch
-        patch.setattr(limits, "EVENTS_COLLECTED_MS", 0)  # events are shown below the slot that produced them
+        patch.setattr(limits, "EVENT_BATCH_MS", 0)  # events are shown below the slot that produced them
         for number, line in enumerate(text.splitlines(), start=1):
             if line.startswith(" "):
                 continue
@@ -131,7 +131,7 @@ class Script:
         world.level = MESSAGES
         (leader,) = [node for node in world.nodes.values() if node.proposer.stage is Stage.LEADER]
         applied = {node.learner.applied_upto for node in world.nodes.values()}
-        world.tell(
+        world.log(
             OUTCOMES, f"{leader.name} leads under {leader.proposer.ballot}, all have applied up to slot {applied.pop()}"
         )
         assert not applied
@@ -140,7 +140,7 @@ class Script:
             for name, client in world.clients.items()
             if client.protocol.session
         ]
-        world.tell(OUTCOMES, ", ".join(sessions))
+        world.log(OUTCOMES, ", ".join(sessions))
 
     # --- messages ----------------------------------------------------------------------------------------------------
 
@@ -148,7 +148,7 @@ class Script:
         world = self.world
         for flight in world.find(words):
             world.prefix = str
-            world.tell(MESSAGES, str(flight))
+            world.log(MESSAGES, str(flight))
             world.prefix = lambda: "  "
             if flight in world.flights:  # its receiver may have stopped meanwhile
                 world.deliver(flight)
@@ -156,13 +156,13 @@ class Script:
     def drop(self, words: list[str]) -> None:
         for flight in self.world.find(words):
             self.world.flights.remove(flight)
-            self.world.tell(MESSAGES, f"{flight}, lost")
+            self.world.log(MESSAGES, f"{flight}, lost")
 
     def duplicate(self, words: list[str]) -> None:
         for flight in self.world.find(words):
             copy = replace(flight, copy=True)
             self.world.flights.append(copy)
-            self.world.tell(MESSAGES, str(copy))
+            self.world.log(MESSAGES, str(copy))
 
     def hold(self, words: list[str]) -> None:
         self.world.held.append(words)
@@ -180,7 +180,7 @@ class Script:
     def flight(self, words: list[str]) -> None:
         for flight in self.world.flights:
             if flight.matches(words):
-                self.world.tell(MESSAGES, str(flight))
+                self.world.log(MESSAGES, str(flight))
 
     def settle(self, words: list[str]) -> None:
         self._flow(SLOTS, words)
@@ -238,18 +238,18 @@ class Script:
             stage = f"{node.proposer.stage.value}" + (f" under {leader}" if leader.node else "")
             clock = ms(node.learner.state.clock_ms)
             where = f"{stage}, applied {node.learner.applied_upto}, clock {clock}"
-            self.world.tell(OUTCOMES, f"{name} {where if node.up else 'down'}")
+            self.world.log(OUTCOMES, f"{name} {where if node.up else 'down'}")
 
     def show_leases(self, words: list[str]) -> None:
         assert not words
         state = max(
             (node.learner for node in self.world.nodes.values() if node.up), key=lambda it: it.applied_upto
         ).state
-        self.world.tell(
-            OUTCOMES, f"clock {ms(state.clock_ms)}, sessions {[it.session for it in state.sessions_open.records()]}"
+        self.world.log(
+            OUTCOMES, f"clock {ms(state.clock_ms)}, sessions {[it.session for it in state.open_sessions.records()]}"
         )
         for record in state.claims.records():
-            self.world.tell(OUTCOMES, show(state.queries.info(record)))
+            self.world.log(OUTCOMES, show(state.queries.claim_info(record)))
 
     # --- clients -----------------------------------------------------------------------------------------------------
 
@@ -261,7 +261,7 @@ class Script:
         token = int(options.get("token", 0))
 
         def on_event(outcome: Any) -> None:
-            world.tell(OUTCOMES, f"{client.name} {verb}: {_outcome(client, outcome)}")
+            world.log(OUTCOMES, f"{client.name} {verb}: {_outcome(client, outcome)}")
 
         match verb:
             case "acquire":
@@ -312,7 +312,7 @@ def _watch(world: World, client: Client) -> Callable[[LeaseRecord], None]:
     def changed(lease: LeaseRecord) -> None:
         if lease.state is LeaseState.LOST:  # the response to a release is printed instead
             path = "/".join(lease.path)
-            world.tell(OUTCOMES, f"{client.name} has lost {path} token={lease.token}: {lease.reason}")
+            world.log(OUTCOMES, f"{client.name} has lost {path} token={lease.token}: {lease.reason}")
 
     return changed
 

@@ -14,7 +14,7 @@ from lessor.core.wire.codec import decode
 from lessor.core.wire.commands import FOREVER, Claim, Command, Operation
 from lessor.core.wire.events import Event
 from lessor.core.wire.messages import Fetched, SnapshotChunk, Vote
-from lessor.core.wire.requests import Answer, Notice, Request
+from lessor.core.wire.requests import Notice, Request, Response
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import ClaimInfo, ClaimPhase, ClaimStatus
 
@@ -26,7 +26,7 @@ TYPE_NOISE: Final[dict[type, frozenset[str]]] = {
     SnapshotChunk: frozenset({"total", "data"}),  # the size of a snapshot is of no interest in a scenario
     ClaimInfo: frozenset({"since_ms", "session", "claim"}),
 }
-PLAIN: Final = (Answer, ClaimInfo, ClaimStatus, Command, Event, Notice, Request, Resource, Vote)
+PLAIN: Final = (Response, ClaimInfo, ClaimStatus, Command, Event, Notice, Request, Resource, Vote)
 """Recognizable by their fields, so their names are left out."""
 
 

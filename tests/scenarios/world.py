@@ -13,10 +13,10 @@ from lessor.actors.headers import Headers
 from lessor.actors.links import Links, NodeCounters
 from lessor.client.sansio.protocol import Protocol
 from lessor.client.sansio.requests import Packet
-from lessor.core.effects import Address, Connection, Role, Send
+from lessor.core.effects import Address, ClientConnection, Role, Send
 from lessor.core.expiry_timer import ExpiryTimer
-from lessor.core.gateway import FromClient, Gateway, NodeFacts
-from lessor.core.paxos.admission import Admission, Verdict
+from lessor.core.gateway import ClientMessage, Gateway, NodeSettings
+from lessor.core.paxos.admission import Admission, SenderKind
 from lessor.core.paxos.learner import Events
 from lessor.core.paxos.proposer import Proposer, Stage
 from lessor.core.wire.codec import decode
@@ -57,17 +57,17 @@ class Flight:
         )
 
 
-class Met(dict[int, int]):
+class KnownPeers(dict[int, int]):
     """A node's known peers and their incarnations, as stored in its data directory."""
 
     def record(self, node: int, incarnation: int) -> None:
         self.setdefault(node, incarnation)
 
 
-class Door(Links):
+class PeerGate(Links):
     """The production admission check for peer messages, without sockets."""
 
-    def __init__(self, node: "Node", facts: NodeFacts) -> None:
+    def __init__(self, node: "Node", facts: NodeSettings) -> None:
         headers = Headers(Admission(facts, node.met))
         super().__init__(node.identity, headers, node.met, NodeCounters(), None, {}, node.disowned)  # type: ignore[arg-type]
         self.node = node
@@ -81,12 +81,12 @@ class Door(Links):
         assert flight.identity is not None
         sender, messages = decode_peer_packet(encode_peer_packet(flight.identity, [flight.message]))
         batch: list[Any] = []
-        self._told_lost_journal.clear()  # as if a second had passed since the last response
-        if self._judge(sender, Header(), flight.role) is Verdict.MEMBER:
+        self._lost_journal_sent_at.clear()  # as if a second had passed since the last response
+        if self._classify_sender(sender, Header(), flight.role) is SenderKind.MEMBER:
             for message in messages:
                 self._take(message, sender, (type(flight.message),), batch)
         else:
-            self.node.world.tell(
+            self.node.world.log(
                 OUTCOMES, f"{self.node.name} does not listen to {flight.sender}: it has lost its journal"
             )
         return batch
@@ -105,7 +105,7 @@ class Node:
 
     def wipe(self) -> None:
         """Reset the node to an empty data directory."""
-        self.disk, self.met = Disk(), Met()
+        self.disk, self.met = Disk(), KnownPeers()
         self.incarnation += 10
 
     @property
@@ -131,11 +131,11 @@ class Node:
         # the comparison of journals has its own tests
         acceptor = self.disk.plain_acceptor(self.number, world.members, state.applied_upto)
         self.proposer = Proposer(self.number, world.members, acceptor.promised, state.applied_upto, LATEST)
-        facts = NodeFacts(self.number, "scenario", "0", {number: f"n{number}" for number in world.members})
+        facts = NodeSettings(self.number, "scenario", "0", {number: f"n{number}" for number in world.members})
         cores = (self.learner, Gateway(facts), ExpiryTimer(self.number), acceptor, self.proposer)
         self.cores: dict[Role, Any] = dict(zip(ROLES, cores, strict=True))
         self.inboxes: dict[Role, list[Any]] = {role: [] for role in ROLES}
-        self.door = Door(self, replace(facts, incarnation=self.incarnation))
+        self.door = PeerGate(self, replace(facts, incarnation=self.incarnation))
         self.up = True
         self.speak(acceptor.recover().sends)
         for role in ROLES:
@@ -150,12 +150,12 @@ class Node:
             if peer.up:
                 peer.inboxes[Role.PROPOSER].append(PeerLost(self.number))
         for client in world.clients.values():
-            client.protocol.disconnected(self.name, world.now)
+            client.protocol.handle_disconnect(self.name, world.now)
 
     def disowned(self, peer: int, age_ms: int) -> None:
         """Mirror actors/node.py when a peer knows this node by another incarnation."""
-        if self.door.admission.gives_way(age_ms):
-            self.world.tell(OUTCOMES, f"{self.name} stops for good: the cluster knows it with another journal")
+        if self.door.admission.must_yield(age_ms):
+            self.world.log(OUTCOMES, f"{self.name} stops for good: the cluster knows it with another journal")
             self.stop()
 
     def arrive(self, flight: Flight) -> None:
@@ -163,7 +163,7 @@ class Node:
             messages = self.door.enter(flight)
         else:
             (message,) = decode_packet(encode_packet([flight.message]))
-            messages = [FromClient(Connection(flight.sender.encode()), message)]
+            messages = [ClientMessage(ClientConnection(flight.sender.encode()), message)]
         self.inboxes[flight.role] += messages
 
     # --- the shell ---------------------------------------------------------------------------------------------------
@@ -185,10 +185,10 @@ class Node:
             replaced = any(isinstance(write, ReplaceState) for write in writes)
             self.disk.write(self.learner.state, writes)
             if replaced:
-                self.world.tell(SLOTS, f"{self.name} installs the snapshot of slot {self.learner.applied_upto}")
+                self.world.log(SLOTS, f"{self.name} installs the snapshot of slot {self.learner.applied_upto}")
         if (self.proposer.stage, self.proposer.leader) != stood:
-            self.world.tell(*self._standing(stood[0]))
-        self.world.see_applied(self, [send.message for send in sends if send.to == Address(self.number, Role.FEED)])
+            self.world.log(*self._standing(stood[0]))
+        self.world.check_applied(self, [send.message for send in sends if send.to == Address(self.number, Role.FEED)])
         self.speak(sends)
 
     def _standing(self, before: Stage) -> tuple[int, str]:
@@ -208,7 +208,7 @@ class Node:
 
     def speak(self, sends: list[Send]) -> None:
         for send in sends:
-            if isinstance(send.to, Connection):
+            if isinstance(send.to, ClientConnection):
                 self.world.send(Flight(self.name, send.to.identity.decode(), send.message))
             elif send.to.node != self.number:
                 self.world.send(Flight(self.name, f"n{send.to.node}", send.message, send.to.role, self.identity))
@@ -243,7 +243,7 @@ class Client:
 
     def _send(self, packet: Packet) -> None:
         if not self.world.nodes[packet.endpoint].up:
-            self.protocol.not_sent(packet)
+            self.protocol.handle_send_failure(packet)
             return
         for message in decode_packet(packet.frame):
             self.world.send(Flight(self.name, packet.endpoint, message))
@@ -267,18 +267,18 @@ class World:
         self._states: dict[int, bytes] = {}
         self._last_token = 0
 
-    def tell(self, level: int, line: str) -> None:
+    def log(self, level: int, line: str) -> None:
         """Print a line if the verbosity level allows it."""
         if level >= self.level:
             self.lines.append(self.prefix() + line)
 
-    def see_applied(self, node: Node, notifications: list[Any]) -> None:
+    def check_applied(self, node: Node, notifications: list[Any]) -> None:
         """Print newly chosen values and their effects, and check that all nodes agree (P1) and tokens grow (P5)."""
         applied, node.applied[:] = list(node.applied), []
         events = [event for message in notifications if isinstance(message, Events) for event in message.events]
         late = [vote.slot for vote in applied if vote.slot in self._chosen]
         if late:
-            self.tell(MESSAGES, f"{node.name} applies {span('slot', late[0], late[-1])}")
+            self.log(MESSAGES, f"{node.name} applies {span('slot', late[0], late[-1])}")
         for vote in applied:
             assert self._chosen.get(vote.slot, vote.entry) == vote.entry, f"P1: two values in slot {vote.slot}"
             if vote.slot in self._chosen:
@@ -286,13 +286,13 @@ class World:
             self._chosen[vote.slot] = vote.entry
             entry = decode(vote.entry)
             ended = isinstance(entry, Batch) and entry.term != node.learner.state.header.term
-            self.tell(
+            self.log(
                 SLOTS,
                 f"slot {vote.slot} chosen: {show(entry)}" + (", without effect: that term is over" if ended else ""),
             )
             for event in events:
                 if event.slot == vote.slot:
-                    self.tell(OUTCOMES, ("  " if self.level < OUTCOMES else "") + show(event))
+                    self.log(OUTCOMES, ("  " if self.level < OUTCOMES else "") + show(event))
                     if event.kind == "granted":
                         assert event.token > self._last_token, f"P5: token {event.token} after {self._last_token}"
                         self._last_token = event.token
@@ -306,7 +306,7 @@ class World:
         lost = any(flight.matches(words) for words in self.cut) or (
             flight.to in self.nodes and not self.nodes[flight.to].up
         )
-        self.tell(MESSAGES, f"{flight}{', lost' if lost else ''}")
+        self.log(MESSAGES, f"{flight}{', lost' if lost else ''}")
         if not lost:
             self.flights.append(flight)
 

@@ -13,12 +13,12 @@ from lessor.core.effects import Role
 from lessor.core.paxos.proposer import Stage
 from lessor.core.wire.messages import (
     Accept,
+    ExpiryDue,
     Heartbeat,
-    HeartbeatAnswer,
-    Nudge,
+    HeartbeatResponse,
     PeerLost,
     Prepare,
-    PreVoteAnswer,
+    PreVoteResponse,
     Promise,
 )
 
@@ -103,13 +103,13 @@ class AnyOrder:
                     ):
                         world.network.arrive(*message)
 
-        old.arrive(Role.PROPOSER, [Nudge()])
+        old.arrive(Role.PROPOSER, [ExpiryDue()])
         successor = world.nodes[others[0]]
         self._start_election(successor)
         for _ in range(10):
             deliver_for(20)
             if successor.up:
-                successor.arrive(Role.PROPOSER, [Nudge()])
+                successor.arrive(Role.PROPOSER, [ExpiryDue()])
 
     def _step(self) -> None:
         world, rng = self.world, self.world.rng
@@ -120,7 +120,7 @@ class AnyOrder:
             self._start_election(world.nodes[rng.choice(world.members)])
         elif roll < self.election_rate + self.proposal_rate:
             for leader in world.leaders():
-                leader.arrive(Role.PROPOSER, [Nudge()])  # it proposes a batch with its time
+                leader.arrive(Role.PROPOSER, [ExpiryDue()])  # it proposes a batch with its time
         elif roll < self.election_rate + self.proposal_rate + 0.1:
             world.run_until(world.now_us + int(MAX_IDLE_MS * MS * rng.random()))
         elif self.in_flight:
@@ -134,10 +134,10 @@ class AnyOrder:
         if not node.up or node.proposer.stage is not Stage.FOLLOWER:
             return
         node.arrive(Role.PROPOSER, [PeerLost(node.proposer.leader.node)])
-        world.run_until(world.now_us + 2 * limits.ELECTION_HINT_SPREAD_MS * MS)
+        world.run_until(world.now_us + 2 * limits.ELECTION_HINT_JITTER_MS * MS)
         if node.up and node.proposer.stage is Stage.PRE_CANDIDATE:
             ballot, peers = node.proposer.ballot, node.proposer.peers
-            node.arrive(Role.PROPOSER, [PreVoteAnswer(ballot, peer, True, NO_BALLOT) for peer in peers])
+            node.arrive(Role.PROPOSER, [PreVoteResponse(ballot, peer, True, NO_BALLOT) for peer in peers])
 
     def _deliver_one(self) -> None:
         """Deliver a message of any age, favouring phase 1 because few elections would finish otherwise."""
@@ -160,7 +160,7 @@ class AnyOrder:
             index = rng.randrange(len(self.in_flight))
         message = self.in_flight[index] if rng.random() < world.options.repeat else self.in_flight.pop(index)
         rare = isinstance(
-            _first_message(message), Heartbeat | HeartbeatAnswer
+            _first_message(message), Heartbeat | HeartbeatResponse
         )  # otherwise every leader would soon be heard
         if rng.random() >= (0.8 if rare or _target_role(message) is self.muted else world.options.loss):
             world.network.arrive(*message)

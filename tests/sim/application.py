@@ -128,7 +128,7 @@ class Application:
 
     def _on_lease_changed(self, record: LeaseRecord) -> None:
         """Handle a lease that was lost or released, or that entered or left jeopardy."""
-        if not record.over:
+        if not record.has_ended:
             self.world.mark("a lease in jeopardy")
             return
         held = self.holding.pop(record.token, None)
@@ -171,7 +171,7 @@ class Application:
         client.wake()
 
     def _renew(self, op: Op, record: LeaseRecord) -> None:
-        if op.ttl_ms and not record.over:
+        if op.ttl_ms and not record.has_ended:
             renew = self._begin("renew", op.name, token=record.token, ttl_ms=op.ttl_ms)
             self.client.protocol.renew(
                 record, 0, on_done=lambda outcome: self._end(renew, outcome), deadline_ms=self._deadline()

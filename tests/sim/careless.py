@@ -9,13 +9,13 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from lessor.core import limits
-from lessor.core.effects import Connection
-from lessor.core.paxos.founding import first_state, founders
-from lessor.core.state.machine import LeaseState
+from lessor.core.effects import ClientConnection
+from lessor.core.paxos.founding import initial_members, initial_state
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.codec import INT_MAX
-from lessor.core.wire.messages import Found
-from lessor.core.wire.requests import Change, ChangeMember, InitCluster
+from lessor.core.wire.messages import FoundCluster
+from lessor.core.wire.requests import ChangeKind, ChangeMember, InitCluster
 
 from .clock import MS
 from .member_changes import COMMAND_TIMEOUTS_MS, MAX_NODES
@@ -45,7 +45,7 @@ INVALID_ENDPOINTS: Final = (
 BOUNDARY_VALUES: Final = (0, 1, 2, 3, 10, 2**16, INT_MAX)
 
 INIT_EVERY_MS: Final = 100
-TERMINAL: Final = Connection(b"terminal")
+TERMINAL: Final = ClientConnection(b"terminal")
 """The connection for requests whose responses are ignored."""
 
 
@@ -82,7 +82,7 @@ class CarelessOperator:
             world.call_at(0, self._init_until_founded)
         elif founding == RESTORE:
             incarnations = {number: node.incarnation for number, node in world.nodes.items()}
-            state = first_state(Found(OWN_ID, founders(world.endpoints(), incarnations), 0))
+            state = initial_state(FoundCluster(OWN_ID, initial_members(world.endpoints(), incarnations), 0))
             self.founded(state)
             for node in world.nodes.values():
                 node.disk = make_disk(state)
@@ -96,10 +96,10 @@ class CarelessOperator:
                 world.call_at(0, world.deploy, self._new_empty_node(self.lost, joined=rng.random() < 0.5))
         self._schedule_next()
 
-    def founded(self, state: LeaseState) -> None:
+    def founded(self, state: StateMachine) -> None:
         """Give the checkers the initial state of the log."""
         world = self.world
-        world.referee.state = LeaseState.restore(state.snapshot())
+        world.referee.state = StateMachine.restore(state.snapshot())
         world.referee.applied_us.append(world.now_us)
         self.changes.epochs[1] = list(world.nodes.values())
         for checker in world.hooks.founded:
@@ -161,7 +161,9 @@ class CarelessOperator:
             wrong.endpoints = {wrong.number: wrong.endpoint}
         elif kind == "of another cluster":
             incarnations = dict.fromkeys(wrong.endpoints, INT_MAX) | {wrong.number: wrong.incarnation}
-            wrong.disk = make_disk(first_state(Found(FOREIGN_ID, founders(wrong.endpoints, incarnations), 0)))
+            wrong.disk = make_disk(
+                initial_state(FoundCluster(FOREIGN_ID, initial_members(wrong.endpoints, incarnations), 0))
+            )
             wrong.joined = rng.random() < 0.5
         world.deploy(wrong)
 
@@ -237,17 +239,20 @@ class CarelessOperator:
         world, rng, changes = self.world, self.rng, self.changes
         if len(changes.running) >= 2 or not world.referee.state.applied_upto:
             return
-        kind, timeout_ms = rng.choice([*Change, Change.ADD, Change.REPLACE]), rng.choice(COMMAND_TIMEOUTS_MS)
+        kind, timeout_ms = (
+            rng.choice([*ChangeKind, ChangeKind.ADD, ChangeKind.REPLACE]),
+            rng.choice(COMMAND_TIMEOUTS_MS),
+        )
         member = rng.choice(list(world.nodes.values()))
         typo = rng.choice((world.new_endpoint(0), self._pick_member().endpoint)) if rng.random() < 0.25 else ""
         world.count_fault(f"asked carelessly to {kind.name.lower()} a node")
         if changes.requested and rng.random() < 0.15:
             changes.run(rng.choice(changes.requested), timeout_ms)
-        elif kind in (Change.REMOVE, Change.UPDATE):
+        elif kind in (ChangeKind.REMOVE, ChangeKind.UPDATE):
             changes.run(ChangeMember(1, kind, member.number, typo or member.endpoint, 0, changes.epoch), timeout_ms)
-        elif kind is Change.REPLACE or len(world.nodes) < MAX_NODES:
-            number = member.number if kind is Change.REPLACE else changes.free_number()
-            address = member.endpoint if kind is Change.REPLACE and rng.random() < 0.5 else ""
+        elif kind is ChangeKind.REPLACE or len(world.nodes) < MAX_NODES:
+            number = member.number if kind is ChangeKind.REPLACE else changes.free_number()
+            address = member.endpoint if kind is ChangeKind.REPLACE and rng.random() < 0.5 else ""
             new = changes.new_node(number, address, joined=rng.random() < 0.85 or not self._is_established())
             new.stray = not new.joined
             if rng.random() < 0.2 and (wrong := self._draw_wrong_config(new)).keys() != {number}:

@@ -6,7 +6,7 @@ from lessor.client.sansio.protocol import Protocol
 from lessor.client.sansio.records import LeaseRecord
 from lessor.client.sansio.requests import Packet
 from lessor.client.shared.sockets import SUSPEND_MS
-from lessor.core.effects import Connection
+from lessor.core.effects import ClientConnection
 
 from .clock import MS, Clock
 from .slewing import SLEW_PPM
@@ -25,7 +25,7 @@ class Link:
 
     __slots__ = ("boot", "connection", "node")
 
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: ClientConnection) -> None:
         self.node: Node | None = None  # once it is connected
         self.connection = connection
         self.boot = 0  # of the node
@@ -117,7 +117,7 @@ class SimClient:
         """Make the engine send what is due."""
         self._schedule(self.world.now_us + self.world.options.hop_us)
 
-    def arrive(self, connection: Connection, source: str, frame: bytes) -> None:
+    def arrive(self, connection: ClientConnection, source: str, frame: bytes) -> None:
         """Receive a packet from a node."""
         link = self.links.get(source)
         if self.alive and link is not None and link.connection == connection:
@@ -156,20 +156,20 @@ class SimClient:
         now = self.now_ms
         if self.suspended:
             self.suspended = False
-            protocol.suspended(now)
+            protocol.handle_suspend(now)
         frames, self.frames = self.frames, []
         for source, frame in frames:
             self._receive(source, frame, now)
         if self.changes:
             changes, self.changes = self.changes, []
             for source, up in changes:
-                (protocol.connected if up else protocol.disconnected)(source, now)
+                (protocol.handle_connect if up else protocol.handle_disconnect)(source, now)
         wake_at = protocol.wake_at_ms()
         if wake_at is not None and now >= wake_at:
             protocol.tick(now)
         for packet in protocol.take_output():
             if not self._send(packet):
-                protocol.not_sent(packet)
+                protocol.handle_send_failure(packet)
         for checker in world.hooks.client_turn:
             checker.client_turn(self)
         self._count_turn(now)
@@ -213,7 +213,7 @@ class SimClient:
     def _dial(self, target: str) -> None:
         world = self.world
         world.last_connection += 1
-        link = Link(Connection(b"%d" % world.last_connection))
+        link = Link(ClientConnection(b"%d" % world.last_connection))
         self.links[target] = link
         world.call_at(world.now_us + 2 * world.options.latency_us, self._connect, target, link)
 
@@ -231,7 +231,7 @@ class SimClient:
             self._report_connection(target, up=False)
             world.call_at(world.now_us + RECONNECT_MS * MS, self._connect, target, link)
 
-    def on_disconnect(self, connection: Connection) -> None:
+    def on_disconnect(self, connection: ClientConnection) -> None:
         """Handle a connection that the node has closed or reset."""
         entry = self.world.connections.pop(connection.identity, None)
         if entry is None:

@@ -10,19 +10,19 @@ from typing import Any
 
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.paxos.acceptor import Acceptor
-from lessor.core.paxos.rollback import ComparingAcceptor, Heard, PeerJournals, next_life
-from lessor.core.state.machine import LeaseState
+from lessor.core.paxos.rollback import ComparingAcceptor, PeerJournals, PeerPositions, next_boot
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.codec import dumps
 from lessor.core.wire.events import Event
 from lessor.core.wire.messages import (
-    JournalMark,
+    JournalPosition,
     ReplaceState,
     SaveState,
     Truncate,
     Vote,
-    WriteHeard,
-    WriteLives,
+    WriteBoots,
+    WritePeerPositions,
     WritePromise,
     WriteVote,
     WriteWatermark,
@@ -43,8 +43,8 @@ class Disk:
     watermark: tuple[Ballot, int] = (NO_BALLOT, 0)
     life: int = 0  # number of starts so far
     position: int = 0  # number of commits so far
-    lives: tuple[JournalMark, ...] = ()
-    heard: Heard = ()
+    lives: tuple[JournalPosition, ...] = ()
+    heard: PeerPositions = ()
     tables: list[Any] | None = None  # the last saved lease state; encoded when it is read
     events: list[Event] = field(default_factory=list)  # the latest ones, saved with the tables
     saved_upto: int = 0
@@ -64,24 +64,24 @@ class Disk:
                 case Truncate(upto):
                     self.votes = {slot: vote for slot, vote in self.votes.items() if slot > upto}
                     self.truncated_upto = max(self.truncated_upto, upto)
-                case WriteLives(lives):
-                    self.lives, self.life = lives, lives[-1].life
-                case WriteHeard(heard):
+                case WriteBoots(lives):
+                    self.lives, self.life = lives, lives[-1].boot
+                case WritePeerPositions(heard):
                     self.heard = heard
                 case _:
                     raise AssertionError(f"the journal keeps no {type(write).__name__}")
         self.position += bool(self.life)
 
-    def save(self, state: LeaseState, *, replaced: bool) -> None:
+    def save(self, state: StateMachine, *, replaced: bool) -> None:
         """Execute one transaction of the lease tables."""
-        self.tables = state.plain()
-        self.events = state.history.after(0) if state.header.version >= versions.EVENTS_ARE_SAVED else []
+        self.tables = state.to_primitives()
+        self.events = state.history.after(0) if state.header.version >= versions.PERSISTENT_EVENTS else []
         self.saved_upto = state.applied_upto
-        state.forget_changes()
+        state.clear_changes()
         if replaced:
             self.snapshot_upto = state.applied_upto
 
-    def write(self, state: LeaseState, writes: Iterable[Any]) -> None:
+    def write(self, state: StateMachine, writes: Iterable[Any]) -> None:
         """Apply the learner's writes. Partial saves are not durable until their transaction ends."""
         kinds = {type(write) for write in writes}
         if kinds & {SaveState, ReplaceState}:
@@ -90,11 +90,11 @@ class Disk:
             for write in writes:
                 state.take_changes(write.count)
 
-    def lease_state(self) -> LeaseState:
+    def lease_state(self) -> StateMachine:
         """Return the last saved lease state."""
         if self.tables is None:
-            return LeaseState()
-        state = LeaseState.restore(dumps(self.tables))
+            return StateMachine()
+        state = StateMachine.restore(dumps(self.tables))
         state.history.restore(self.events, state.revision)
         return state
 
@@ -109,7 +109,7 @@ class Disk:
         return Acceptor(node, members, self.promised, votes, self.truncated_upto, self.watermark, applied_upto)
 
     def acceptor(
-        self, node: int, members: tuple[int, ...], state: LeaseState, peers: PeerJournals, luck: float
+        self, node: int, members: tuple[int, ...], state: StateMachine, peers: PeerJournals, luck: float
     ) -> ComparingAcceptor:
         """Return the acceptor that starts from this journal."""
         votes = [self.votes[slot] for slot in sorted(self.votes)]
@@ -122,8 +122,8 @@ class Disk:
             self.truncated_upto,
             self.watermark,
             state.applied_upto,
-            life=next_life(self.lives, luck),
-            lives=self.lives,
+            boot=next_boot(self.lives, luck),
+            boots=self.lives,
             position=self.position,
             peers=peers,
             version=state.header.version,

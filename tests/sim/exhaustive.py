@@ -254,7 +254,7 @@ def _search_settings() -> Iterator[None]:
     gc_enabled = gc.isenabled()
     gc.disable()
     try:
-        with mock.patch.object(limits, "SUMMARY_EVERY_MS", 0):
+        with mock.patch.object(limits, "SUMMARY_INTERVAL_MS", 0):
             yield
     finally:
         if gc_enabled:

@@ -4,13 +4,20 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from lessor.actors.links import FORMER_S
-from lessor.actors.proposer import GREETING_EVERY_MS, GREETING_WAITING_MS
+from lessor.actors.links import STALE_ROUTE_S
+from lessor.actors.proposer import GREETING_INTERVAL_MS, GREETING_INTERVAL_WAITING_MS
 from lessor.core.effects import Role
-from lessor.core.paxos.admission import JOINING, Admission, Origin, Verdict
+from lessor.core.paxos.admission import JOINING, Admission, Origin, SenderKind
 from lessor.core.paxos.founding import Founding
-from lessor.core.paxos.rollback import UNKNOWN_MARK, PeerJournals
-from lessor.core.wire.messages import Compare, Comparison, Greeting, JournalMark, KnownVersion, VersionQuery
+from lessor.core.paxos.rollback import UNKNOWN_POSITION, PeerJournals
+from lessor.core.wire.messages import (
+    Greeting,
+    InboundPositionQuery,
+    JournalPosition,
+    PositionQuery,
+    SupportedVersion,
+    VersionQuery,
+)
 
 from .clock import MS
 
@@ -24,7 +31,7 @@ class Header:
 
     sender: "Node"
     origin: Origin
-    journal_position: JournalMark
+    journal_position: JournalPosition
     greeting: Greeting | None
 
 
@@ -48,7 +55,7 @@ class SimLinks:
         """The addresses of each peer, briefly including its former ones."""
         current, now_us = self.admission.routes, self.node.world.now_us
         if current is not self._current:
-            self._current, self._former_until_us = current, now_us + int(FORMER_S * 1000 * MS)
+            self._current, self._former_until_us = current, now_us + int(STALE_ROUTE_S * 1000 * MS)
             self._routes = {
                 peer: tuple(dict.fromkeys((*current.get(peer, ()), *self._routes.get(peer, ()))))
                 for peer in current | self._routes
@@ -64,12 +71,12 @@ class SimLinks:
         if other is None or role in node.blocked_outbound:
             return
         if node.downgraded_since_us is not None:
-            messages = [message for message in messages if type(message) is not KnownVersion]
-        incarnation = 0 if node.joined and not admission.called_by else node.incarnation
+            messages = [message for message in messages if type(message) is not SupportedVersion]
+        incarnation = 0 if node.joined and not admission.bound_cluster else node.incarnation
         same_members = node.endpoints.keys() == other.endpoints.keys()
         origin = Origin(node.number, incarnation, admission.cluster, node.joined, same_members)
-        remembered = node.disk.life and node.acceptor.is_remembered
-        position = JournalMark(node.disk.life, node.disk.position) if remembered else UNKNOWN_MARK
+        remembered = node.disk.life and node.acceptor.publishes_position
+        position = JournalPosition(node.disk.life, node.disk.position) if remembered else UNKNOWN_POSITION
         header = Header(node, origin, position, greeting)
         world.network.send(node.number, other.number, other.arrive_from_peer, endpoint, header, role, messages)
         if messages and world.should_fuzz():
@@ -77,7 +84,7 @@ class SimLinks:
 
     def greet(self, now_ms: int) -> None:
         """Greet every peer."""
-        self.greet_at_ms = now_ms + (GREETING_WAITING_MS if self.founding.waits else GREETING_EVERY_MS)
+        self.greet_at_ms = now_ms + (GREETING_INTERVAL_WAITING_MS if self.founding.can_found else GREETING_INTERVAL_MS)
         for peer, endpoints in self.routes.items():
             for endpoint in endpoints:
                 self.send(endpoint, Role.PROPOSER, (), self.founding.greeting(peer, now_ms))
@@ -89,27 +96,29 @@ class SimLinks:
         node, origin = self.node, header.origin
         if node.downgraded_since_us is not None:
             messages = [message for message in messages if type(message) is not VersionQuery]
-        verdict = self.admission.judge(origin)
-        if verdict is Verdict.FIRST_CONTACT:
+        verdict = self.admission.classify(origin)
+        if verdict is SenderKind.FIRST_CONTACT:
             node.roster[origin.node] = origin.incarnation
-            verdict = self.admission.judge(origin)
-        if verdict is not Verdict.MEMBER:
+            verdict = self.admission.classify(origin)
+        if verdict is not SenderKind.MEMBER:
             messages = [message for message in messages if verdict.allows(message)]
             if any(verdict.binds(message) for message in messages):
                 node.roster.setdefault(JOINING, origin.cluster)
         else:
             for checker in node.hooks.accepted_as_member:
                 checker.accepted_as_member(node, header.sender)
-            if not self.journals.hear((origin.node, origin.incarnation), header.journal_position):
-                messages = [message for message in messages if type(message) is Compare]
+            if not self.journals.observe((origin.node, origin.incarnation), header.journal_position):
+                messages = [message for message in messages if type(message) is PositionQuery]
         return [
-            Comparison(origin.node, origin.incarnation, message.life) if type(message) is Compare else message
+            InboundPositionQuery(origin.node, origin.incarnation, message.boot)
+            if type(message) is PositionQuery
+            else message
             for message in messages
         ]
 
     def must_yield(self, peer: int, greeting: Greeting) -> bool:
         """Process a greeting, and return whether the node must stop permanently."""
         node, admission = self.node, self.admission
-        self.founding.hear(peer, greeting, node.clock.now_ms(node.world.now_us))
+        self.founding.receive(peer, greeting, node.clock.now_ms(node.world.now_us))
         disowned = admission.is_disowned(greeting.cluster_name, greeting.to_node, greeting.to_incarnation)
-        return disowned and admission.gives_way(greeting.age_ms)
+        return disowned and admission.must_yield(greeting.age_ms)

@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from lessor.core import limits
-from lessor.core.effects import Connection
+from lessor.core.effects import ClientConnection
 from lessor.core.wire import versions
 from lessor.core.wire.entries import Members
-from lessor.core.wire.requests import Announce, Change, ChangeMember, StatusAnswer
+from lessor.core.wire.requests import Announce, ChangeKind, ChangeMember, StatusResponse
 from lessor.transport.packets import decode_packet, encode_packet
 
 from .clock import MS
@@ -24,14 +24,14 @@ if TYPE_CHECKING:
 MAX_NODES: Final = 5
 
 SHORT_TIMEOUTS: Final = {
-    "CHANGE_CHECK_EVERY_MS": 20,
-    "CHANGE_SILENT_MS": 200,
+    "CHANGE_CHECK_INTERVAL_MS": 20,
+    "CHANGE_REPORT_TIMEOUT_MS": 200,
     "CHANGE_BLOCKED_MS": 800,
     "CHANGE_CATCH_UP_MS": 200,
     "CHANGE_ABANDONED_MS": 300,
-    "VERSION_QUERY_EVERY_MS": 60,
-    "VERSION_QUERY_VALID_MS": 400,
-    "TELL_VERSION_EVERY_MS": 200,
+    "VERSION_QUERY_INTERVAL_MS": 60,
+    "VERSION_QUERY_TIMEOUT_MS": 400,
+    "VERSION_ANNOUNCE_INTERVAL_MS": 200,
     "FOUNDING_LISTEN_MS": 250,
     "FETCH_RETRY_MS": 60,
 }
@@ -60,7 +60,7 @@ class MemberChanges:
         self.world = world
         self.epochs: dict[int, list[Node]] = {0: list(world.nodes.values())}
         self.former: list[Node] = []
-        self.running: dict[Connection, Command] = {}
+        self.running: dict[ClientConnection, Command] = {}
         self.requested: list[ChangeMember] = []
 
     @property
@@ -91,16 +91,16 @@ class MemberChanges:
         """Request a random change, but only once all members know the previous one, as the manual advises."""
         world, rng = self.world, self.world.rng
         others = [node for node in world.nodes.values() if node is not leader]
-        kinds = [Change.REPLACE, Change.REPLACE, Change.REMOVE] * bool(others)
-        kind = rng.choice(kinds + [Change.ADD] * (len(world.nodes) < MAX_NODES))
-        target = rng.choice(others) if kind is not Change.ADD else None
+        kinds = [ChangeKind.REPLACE, ChangeKind.REPLACE, ChangeKind.REMOVE] * bool(others)
+        kind = rng.choice(kinds + [ChangeKind.ADD] * (len(world.nodes) < MAX_NODES))
+        target = rng.choice(others) if kind is not ChangeKind.ADD else None
         if any(not node.up or node.acceptor.epoch != self.epoch for node in world.nodes.values() if node is not target):
             return
         world.count_fault(f"asked to {kind.name.lower()} a node")
         timeout_ms = rng.choice(COMMAND_TIMEOUTS_MS)
         if target is None:
             self.admit(kind, self.new_node(self.free_number()), timeout_ms)
-        elif kind is Change.REMOVE:
+        elif kind is ChangeKind.REMOVE:
             self.run(ChangeMember(1, kind, target.number, "", 0, self.epoch), timeout_ms)
         else:
             same_endpoint = world.random() < 0.4 and world.hosts.get(target.endpoint) is target
@@ -120,7 +120,7 @@ class MemberChanges:
 
     # --- commands ----------------------------------------------------------------------------------------------------
 
-    def admit(self, kind: Change, new: Node, timeout_ms: int, claimed_endpoint: str = "") -> Command:
+    def admit(self, kind: ChangeKind, new: Node, timeout_ms: int, claimed_endpoint: str = "") -> Command:
         """Start a new node and request its admission, at `claimed_endpoint` if given."""
         request = ChangeMember(1, kind, new.number, claimed_endpoint or new.endpoint, new.incarnation, self.epoch)
         command = self.run(request, timeout_ms)
@@ -132,12 +132,12 @@ class MemberChanges:
         """Retry a request until the membership changes, it is rejected, or the timeout expires."""
         world = self.world
         self.requested.append(request)
-        connection = Connection(b"operator %d" % len(self.requested))
+        connection = ClientConnection(b"operator %d" % len(self.requested))
         command = self.running[connection] = Command(request, world.now_us + timeout_ms * MS)
         world.call_at(world.now_us, self._poll, connection)
         return command
 
-    def _poll(self, connection: Connection) -> None:
+    def _poll(self, connection: ClientConnection) -> None:
         world, command = self.world, self.running[connection]
         if command.refusal or self.epoch != command.request.epoch or world.now_us >= command.until_us:
             del self.running[connection]
@@ -147,13 +147,13 @@ class MemberChanges:
             self.send(leader, connection, command.request)
         world.call_at(world.now_us + POLL_MS * MS, self._poll, connection)
 
-    def send(self, node: Node, connection: Connection, request: Any) -> None:
+    def send(self, node: Node, connection: ClientConnection, request: Any) -> None:
         """Give a request to the gateway of a node."""
         node.arrive_from_client(node.boot, connection, encode_packet([Announce(versions.LATEST), request]))
 
-    def on_response(self, connection: Connection, frame: bytes) -> None:
+    def on_response(self, connection: ClientConnection, frame: bytes) -> None:
         for response in decode_packet(frame):
-            if isinstance(response, StatusAnswer) and response.refusal and response.leader == response.node:
+            if isinstance(response, StatusResponse) and response.refusal and response.leader == response.node:
                 self.running[connection].refusal = response.refusal
                 self.world.mark("a change of members refused")
 

@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Any
 
 from lessor.actors.inbox import DEFERRED_MAX
 from lessor.core import limits
-from lessor.core.effects import Address, Connection, Direct, Role, Send
+from lessor.core.effects import Address, ClientConnection, DirectAddress, Role, Send
 from lessor.core.errors import Malformed
 from lessor.core.expiry_timer import ExpiryTimer
-from lessor.core.gateway import FromClient, Gateway
-from lessor.core.paxos.admission import Admission, NodeFacts
+from lessor.core.gateway import ClientMessage, Gateway
+from lessor.core.paxos.admission import Admission, NodeSettings
 from lessor.core.paxos.learner import Events, Learner
 from lessor.core.paxos.proposer import Proposer, Stage
-from lessor.core.paxos.rollback import ComparingAcceptor, restore_heard
+from lessor.core.paxos.rollback import ComparingAcceptor, load_peer_positions
 from lessor.core.wire.messages import Alive, HandOver, LivenessCheck, Membership, PeerLost, ReplaceState, Tick
 from lessor.core.wire.requests import Announce, ChangeMember, InitCluster, Redirect, Request, StatusRequest
 from lessor.transport.packets import decode_packet, encode_packet
@@ -167,10 +167,10 @@ class Node:
         members = tuple(self.endpoints)
         learner = WatchedLearner(self.number, members, state, self.incarnation, joined=self.joined)
         learner.watch = partial(world.applied, self)
-        facts = NodeFacts(self.number, CLUSTER_NAME, "0", self.endpoints, False, self.incarnation, self.joined)
+        facts = NodeSettings(self.number, CLUSTER_NAME, "0", self.endpoints, False, self.incarnation, self.joined)
         self.links = links = SimLinks(self, Admission(facts, self.roster))
         self._publish(learner)
-        restore_heard(
+        load_peer_positions(
             links.journals, self.disk.heard, learner.membership, self.disk.promised, links.admission.incarnation_of
         )
         acceptor = self.disk.acceptor(self.number, members, state, links.journals, world.random())
@@ -194,7 +194,7 @@ class Node:
     def _publish(self, learner: Learner) -> None:
         """Publish the lease state's membership and cluster ID to all roles; see `actors/learner.py`."""
         admission = self.links.admission
-        admission.follow(learner.state.header)
+        admission.update_cluster(learner.state.header)
         if learner.membership is not admission.membership:
             admission.change_members(learner.membership)
 
@@ -266,7 +266,7 @@ class Node:
         elif accepted:
             self.arrive(role, accepted)
 
-    def arrive_from_client(self, boot: int, connection: Connection, frame: bytes) -> None:
+    def arrive_from_client(self, boot: int, connection: ClientConnection, frame: bytes) -> None:
         """Receive a packet from a client."""
         if not self.up or boot != self.boot:
             self.world.refuse_connection(connection)
@@ -279,7 +279,7 @@ class Node:
         for message in messages:
             if not isinstance(message, Announce | Request | StatusRequest | ChangeMember | InitCluster):
                 raise self.world.violation_error("P11", f"a client sent a {type(message).__name__}")
-            running.inbox.append(FromClient(connection, message))
+            running.inbox.append(ClientMessage(connection, message))
         self._wake_now(running)
 
     def lose_peer(self, peer: int) -> None:
@@ -470,7 +470,7 @@ class Node:
         if running.can_defer:
             running.deferrable = running.core.deferrable
         if running.has_timer and (wake_at_ms := running.core.wake_at_ms) is not None:
-            if greets and self.links.founding.waits:
+            if greets and self.links.founding.can_found:
                 wake_at_ms = min(wake_at_ms, self.links.greet_at_ms)
             self._schedule(running, max(self.clock.when_us(wake_at_ms), world.now_us + 100))
 
@@ -485,7 +485,7 @@ class Node:
     def _send(self, sends: list[Send]) -> None:
         world = self.world
         packets: dict[tuple[str, Role], list[Any]] = {}
-        responses: dict[Connection, list[Any]] = {}
+        responses: dict[ClientConnection, list[Any]] = {}
         for send in sends:
             to = send.to
             if type(to) is Address:
@@ -494,9 +494,9 @@ class Node:
                 else:
                     for address in self.links.routes.get(to.node, ()):
                         packets.setdefault((address, to.role), []).append(send.message)
-            elif type(to) is Direct:
+            elif type(to) is DirectAddress:
                 packets.setdefault((to.endpoint, to.role), []).append(send.message)
-            elif type(to) is Connection:
+            elif type(to) is ClientConnection:
                 responses.setdefault(to, []).append(send.message)
                 if type(send.message) is Redirect and not send.message.number:
                     world.mark("a client told that its node leads no more")

@@ -11,8 +11,8 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lessor.core.paxos.membership import resolve_membership
-from lessor.core.paxos.rollback import JournalRolledBack, next_life, was_rolled_back
-from lessor.core.wire.messages import JournalMark
+from lessor.core.paxos.rollback import JournalRolledBack, next_boot, was_rolled_back
+from lessor.core.wire.messages import JournalPosition
 
 from .clock import MS
 from .disk import Disk
@@ -68,11 +68,11 @@ class DiskRollback:
         if old_membership.nodes == (self.number,):
             return  # it would lead alone, and ask nobody
         world.run_until(world.now_us + SETTLE_MS * MS)
-        boots = (*copy.lives, JournalMark(next_life(copy.lives, 0.5), copy.position))
+        boots = (*copy.lives, JournalPosition(next_boot(copy.lives, 0.5), copy.position))
         awake = [other for other in world.nodes.values() if other.up and world.now_us >= other.paused_until_us]
         peer = (node.number, node.incarnation)
         others = [other for other in awake if other.admission.incarnation_of(node.number) == node.incarnation]
-        positions = [other.links.journals.of(peer) for other in others if other is not node]
+        positions = [other.links.journals.positions(peer) for other in others if other is not node]
         if not node.up or not any(was_rolled_back(boots, position) for position in positions):
             return
         world.count_fault("a disk put back to an older copy")

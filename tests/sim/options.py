@@ -25,8 +25,8 @@ SMALL_LIMITS: dict[str, tuple[int, ...]] = {
     "REPLIES_PER_SESSION_MAX": (1, 3),
     "CLAIMS_PER_PING_MAX": (1, 2),
     "CONNECTIONS_TRACKED_MAX": (1, 2),
-    "LAPSED_KEPT_MS": (300, 2000),
-    "LAPSED_MAX": (1, 3),
+    "TOMBSTONE_RETENTION_MS": (300, 2000),
+    "TOMBSTONES_MAX": (1, 3),
 }
 """Limits that a world may reduce so that a short run reaches them."""
 
@@ -144,7 +144,7 @@ class Options:
         if roll() < 0.5:
             # limits on catch-up belong together: snapshots are needed only when a journal forgets
             small |= {"JOURNAL_RETAIN_SLOTS": pick((6, 20)), "SAVE_EVERY_SLOTS": pick((3, 8))}
-            small |= {"SNAPSHOT_SLICE_RECORDS": 2, "JOURNAL_HELD_MS": 300}
+            small |= {"SNAPSHOT_SLICE_RECORDS": 2, "JOURNAL_HOLD_MS": 300}
             if small["SAVE_EVERY_SLOTS"] == 8:
                 small["SAVE_SLICE_RECORDS"] = 3  # only in some worlds: tables that are saved later hide other bugs
         calm = roll() < 0.05
@@ -230,7 +230,7 @@ class Options:
             "members": members,
         }
         if self.limits and rng.random() < 0.2:  # worlds with one faulty machine have none: this may delay an election
-            later["limits"] = tuple(sorted((*self.limits, ("ELECTION_BEHIND_SLOTS", rng.choice((1, 6))))))
+            later["limits"] = tuple(sorted((*self.limits, ("ELECTION_LAG_SLOTS", rng.choice((1, 6))))))
         later["held_up"] = rng.choice((0, 0, 0.002, 0.02))
         if not (members or replaced or self.one_faulty or self.older_copy) and rng.random() < 0.5:
             later |= {"careless": rng.choice((60, 150, 400)), "founding": rng.choice((0, 0, 1, 2))}

@@ -6,8 +6,8 @@ its directory. The world must then converge.
 
 from typing import TYPE_CHECKING, Final
 
-from lessor.core.wire.entries import NO_CHANGE
-from lessor.core.wire.requests import Change, ChangeMember
+from lessor.core.wire.entries import INITIAL_MEMBERS
+from lessor.core.wire.requests import ChangeKind, ChangeMember
 
 from .careless import FOREIGN_ID
 from .clock import MS
@@ -69,7 +69,7 @@ class Repair:
             return False
         views = [member.admission for member in world.nodes.values() if member.up]
         return any(
-            view.membership.votes and view.incarnation_of(node.number) and node.endpoint in view.routes[node.number]
+            view.membership.is_voter and view.incarnation_of(node.number) and node.endpoint in view.routes[node.number]
             for view in views
             if node.number in view.routes
         )
@@ -105,7 +105,7 @@ class Repair:
             return (
                 leader.applied_upto >= leader.term.lead_slot
                 and all(node.acceptor.epoch == self.changes.epoch for node in intact)
-                and all(node.admission._planned == NO_CHANGE for node in intact)
+                and all(node.admission._planned == INITIAL_MEMBERS for node in intact)
                 and not (leader.term.change or leader.term.sealed)
             )
 
@@ -118,11 +118,11 @@ class Repair:
             node = world.nodes[voter.node]
             if node is not lost and voter.endpoint not in ("", node.endpoint):
                 world.mark("an address repaired")
-                request = ChangeMember(1, Change.UPDATE, node.number, node.endpoint, 0, changes.epoch)
+                request = ChangeMember(1, ChangeKind.UPDATE, node.number, node.endpoint, 0, changes.epoch)
                 return changes.run(request, COMMAND_MS)
         if lost is None or lost not in world.nodes.values():
             return None
         world.mark("a lost directory repaired")
         if world.random() < 0.3:
-            return changes.run(ChangeMember(1, Change.REMOVE, lost.number, "", 0, changes.epoch), COMMAND_MS)
-        return changes.admit(Change.REPLACE, changes.new_node(lost.number, lost.endpoint), COMMAND_MS)
+            return changes.run(ChangeMember(1, ChangeKind.REMOVE, lost.number, "", 0, changes.epoch), COMMAND_MS)
+        return changes.admit(ChangeKind.REPLACE, changes.new_node(lost.number, lost.endpoint), COMMAND_MS)

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Final
 
 from lessor.client.sansio.records import LeaseRecord
 from lessor.core.ballot import Ballot
-from lessor.core.paxos.founding import founders
-from lessor.core.state.machine import LeaseState
-from lessor.core.state.restore import new_cluster
+from lessor.core.paxos.founding import initial_members
+from lessor.core.state.machine import StateMachine
+from lessor.core.state.restore import build_initial_state
 from lessor.core.wire.entries import Batch, Lead
 
 from .checkers.base import Checker
@@ -130,7 +130,9 @@ class Replacement:
         before, endpoints = world.nodes, world.endpoints()
         world.nodes = {number: world.new_node(number, endpoints, joined=kind == RESTORED) for number in before}
         if kind == RESTORED:
-            state.header.members = founders(endpoints, {node.number: node.incarnation for node in world.nodes.values()})
+            state.header.members = initial_members(
+                endpoints, {node.number: node.incarnation for node in world.nodes.values()}
+            )
         world.member_changes.epochs = {int(kind == RESTORED): list(world.nodes.values())}
         for number, node in world.nodes.items():
             if kind == OLD_COPIES:
@@ -139,13 +141,13 @@ class Replacement:
             elif kind != NEW:
                 node.disk = make_disk(state)
 
-    def _restore_backup(self, backup: bytes) -> LeaseState:
+    def _restore_backup(self, backup: bytes) -> StateMachine:
         """Return the first state of a cluster restored from this backup."""
         options = self.world.options
         longest_ms = max(*options.ttls_ms, options.session_timeout_ms)
-        state = new_cluster(LeaseState.restore(backup), RESTORED_ID, self.world.now_us // MS, longest_ms)
+        state = build_initial_state(StateMachine.restore(backup), RESTORED_ID, self.world.now_us // MS, longest_ms)
         self.closed_until_ms = state.clock_ms + longest_ms
-        return LeaseState.restore(state.snapshot())
+        return StateMachine.restore(state.snapshot())
 
     def _all_clients_reached(self, clock_ms: int) -> bool:
         """Return whether every client that has had a response is awake, knows its cluster, and has seen `clock_ms`."""
@@ -153,9 +155,9 @@ class Replacement:
         return all(
             world.now_us >= client.paused_until_us
             and client.protocol.anchor.clock_ms >= clock_ms
-            and (world.options.replaced != ANOTHER or client.protocol._requests.origin.cluster)
+            and (world.options.replaced != ANOTHER or client.protocol._requests.tracker.cluster)
             for client in world.clients
-            if client.protocol.anchor.known and not client.protocol.closed
+            if client.protocol.anchor.is_set and not client.protocol.closed
         )
 
     def _record_former_leases(self) -> None:
@@ -183,7 +185,7 @@ class Replacement:
         shared = (world, *world.nodes.values(), *world.clients, *world.history.ops)
         memo = {id(item): item for item in shared}
         state = world.referee.state
-        memo[id(state)] = LeaseState.restore(state.snapshot())  # type: ignore[assignment]
+        memo[id(state)] = StateMachine.restore(state.snapshot())  # type: ignore[assignment]
         return copy.deepcopy(world.checkers, memo)
 
 
@@ -200,19 +202,19 @@ def _copy(disk: Disk) -> Disk:
     return replace(disk, votes=dict(disk.votes), failing=False)
 
 
-def _foreign_cluster_state(clock_ms: int) -> LeaseState:
+def _foreign_cluster_state(clock_ms: int) -> StateMachine:
     """Return the empty state of a cluster that has run this long."""
-    state, term = LeaseState(), Ballot(1, 1)
+    state, term = StateMachine(), Ballot(1, 1)
     state.apply(1, Lead(term))
     state.apply(2, Batch(term, clock_ms, ()))
     return state
 
 
-def make_disk(state: LeaseState) -> Disk:
+def make_disk(state: StateMachine) -> Disk:
     """Return a disk with this state, and an empty journal."""
     return Disk(
         promised=state.header.term,
-        tables=state.plain(),
+        tables=state.to_primitives(),
         saved_upto=state.applied_upto,
         snapshot_upto=state.applied_upto,
     )

@@ -13,14 +13,14 @@ from typing import Any
 
 from lessor.core import limits
 from lessor.core.state.claims import Claims
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire.codec import decode, dumps, to_list
 from lessor.core.wire.commands import QUERIES
 from lessor.core.wire.entries import Batch
 
 PER_NODE_PREFIXES = (
-    "CONNECTIONS_ ELECTION_ EVENTS_KEPT FETCH_ GATEWAY_ HEARTBEAT_ DEFERRED_MESSAGES_ JOURNAL_ LEADER_ PAGE_ PINGS_FOLDED_ "
-    "PROPOSER_ RETRANSMIT_ SAVE_ SLOTS_ SNAPSHOT_ SUMMARY_ WINDOW_"
+    "CONNECTIONS_ ELECTION_ EVENTS_RETAINED FETCH_ GATEWAY_ HEARTBEAT_ DEFERRED_MESSAGES_ JOURNAL_ LEADER_ "
+    "PAGE_ PINGS_MERGED_ PROPOSER_ RETRANSMIT_ SAVE_ SLOTS_ SNAPSHOT_ SUMMARY_ WINDOW_"
 ).split()
 """Prefixes of the limits that each node may have for itself."""
 
@@ -40,26 +40,27 @@ BUGS: dict[str, Callable[[], None]] = {"hash": _order_by_hash, "limit": _decide_
 
 def replay(entries: list[bytes], rng: random.Random) -> str:
     """Return a digest of everything that a node does with this log, with occasional restarts."""
-    digest, state = hashlib.sha256(), LeaseState()
+    digest, state = hashlib.sha256(), StateMachine()
     for slot, data in enumerate(entries, start=1):
         entry = decode(data)
         outcome = state.apply(slot, entry)
         commands: list[Any] = [decode(command) for command in entry.commands] if isinstance(entry, Batch) else []
         changes = [
             [tag, to_list(result)]
-            for command, (tag, result) in zip(commands, outcome.answers, strict=False)
+            for command, (tag, result) in zip(commands, outcome.responses, strict=False)
             if not isinstance(command.operation, QUERIES)  # each node has its own memory of events
         ]
         digest.update(dumps([changes, [to_list(item) for item in (*outcome.notices, *outcome.events)]]))
         if slot % 10 == 0:
             digest.update(state.snapshot())
         if rng.random() < 0.05:
-            state = LeaseState.restore(state.snapshot())
+            state = StateMachine.restore(state.snapshot())
     return digest.hexdigest()
 
 
 def main(log: str, seed: str, bug: str = "") -> None:
     """Replay a file with one entry per line as the node of this seed."""
+    assert all(any(name.startswith(prefix) for name in vars(limits)) for prefix in PER_NODE_PREFIXES)
     rng = random.Random(int(seed))
     for name, value in list(vars(limits).items()):
         if name.startswith(tuple(PER_NODE_PREFIXES)) and isinstance(value, int):

@@ -15,7 +15,7 @@ from lessor.core.paxos.learner import Learner
 from lessor.core.paxos.progress import FollowerTracker, VersionUpgrade
 from lessor.core.paxos.proposer import Candidacy, PhaseOne, Proposer, Stage
 from lessor.core.paxos.step_down import ProgressTimeout, RoleLiveness
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import StateHeader
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import Command, Ping
@@ -24,11 +24,11 @@ from lessor.core.wire.messages import (
     Chosen,
     Fetched,
     Heartbeat,
-    HeartbeatAnswer,
+    HeartbeatResponse,
     Leadership,
     Prepare,
     PreVote,
-    PreVoteAnswer,
+    PreVoteResponse,
     Submit,
     Tick,
     Vote,
@@ -42,7 +42,7 @@ from .learner import WatchedLearner
 
 MEMBERS: Final = (1, 2, 3)
 ROLES: Final = (Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER)
-UNDELIVERED: Final = (PreVote, HeartbeatAnswer, Leadership)
+UNDELIVERED: Final = (PreVote, HeartbeatResponse, Leadership)
 """Never delivered: pre-votes are always granted, and the others only affect liveness or client responses."""
 
 MAX_ELECTION_TICKS: Final = 100
@@ -127,7 +127,7 @@ def freeze(value: Any) -> Hashable:
             return tuple(freeze(item) for item in value)
         case bytearray():
             return bytes(value)
-        case LeaseState():
+        case StateMachine():
             return value.snapshot()
         case _ if isinstance(value, PARTS):
             return freeze_core(value)
@@ -485,7 +485,7 @@ class NodeModel:
 def _initial_disk() -> Disk:
     """Return the disk of a node in a new cluster with the newest state version."""
     disk = Disk()
-    disk.save(LeaseState(StateHeader(version=LATEST)), replaced=False)
+    disk.save(StateMachine(StateHeader(version=LATEST)), replaced=False)
     return disk
 
 
@@ -507,7 +507,7 @@ def _step_with_tick(core: Any, message: Any) -> Effects:
                 step(Tick(core.wake_at_ms, 0.0))
             for peer in core.peers:
                 if core.stage is Stage.PRE_CANDIDATE:
-                    step(PreVoteAnswer(core.ballot, peer, True, NO_BALLOT))
+                    step(PreVoteResponse(core.ballot, peer, True, NO_BALLOT))
             step(Tick(core.now_ms, 0.0))
             reset_clock(core)
         case FireTimer():

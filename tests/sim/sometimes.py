@@ -163,7 +163,7 @@ class Coverage(Checker):
             self.batches_in_term = 0
             return
         self.batches_in_term += isinstance(entry, Batch)
-        if any(isinstance(result, Failed) and result.code == TOO_MANY for _, result in outcome.answers):
+        if any(isinstance(result, Failed) and result.code == TOO_MANY for _, result in outcome.responses):
             mark("a claim refused for lack of room")
         for event in outcome.events:
             match event.kind:

@@ -13,8 +13,8 @@ from typing import Any
 
 from lessor.core import limits
 from lessor.core.ballot import Ballot, quorum
-from lessor.core.effects import Connection, Role, Send
-from lessor.core.state.machine import LeaseState
+from lessor.core.effects import ClientConnection, Role, Send
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire.entries import Batch, Members
 from lessor.core.wire.messages import Accept, Vote, WriteVote
 
@@ -60,7 +60,7 @@ class Referee(Checker):
         self.chosen_under: dict[int, Ballot] = {}  # the lowest ballot under which a quorum voted
         self.conflict: tuple[int, Ballot] | None = None  # a slot in which a second value was chosen
         self.stamped_us: dict[tuple[int, Ballot], int] = {}
-        self.state = LeaseState()
+        self.state = StateMachine()
         self.applied_us: list[int] = [0]
 
     def committed(self, node: Node, writes: Sequence[Any]) -> None:
@@ -417,7 +417,7 @@ class World:
 
     # --- clients -----------------------------------------------------------------------------------------------------
 
-    def send_response(self, node: Node, connection: Connection, frame: bytes) -> None:
+    def send_response(self, node: Node, connection: ClientConnection, frame: bytes) -> None:
         """Deliver a packet to a client if the connection still exists."""
         entry = self.connections.get(connection.identity)
         if entry is not None:
@@ -428,7 +428,7 @@ class World:
         elif connection in self.member_changes.running:
             self.member_changes.on_response(connection, frame)
 
-    def refuse_connection(self, connection: Connection) -> None:
+    def refuse_connection(self, connection: ClientConnection) -> None:
         """Reset a connection that the node does not know."""
         entry = self.connections.get(connection.identity)
         if entry is not None:
@@ -448,7 +448,7 @@ class World:
     def trace_client(self, client: SimClient, packet: Any) -> None:
         """Trace a packet that a client sends."""
         assert self.trace is not None
-        calls = {call.number: call for call in client.protocol._requests.under_way()}
+        calls = {call.number: call for call in client.protocol._requests.list_pending()}
         descriptions = [f"{number}:{calls[number].operation}" for number in packet.numbers if number in calls]
         self.trace.append(f"{self.now_us / 1000:10.3f} c{client.number} -> {packet.endpoint} {' '.join(descriptions)}")
 

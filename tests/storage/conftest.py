@@ -9,7 +9,7 @@ from lessor.storage.directory import DataDirectory, Identity
 
 from ..support import postgres
 from .histories import ALICE
-from .stores import url_of
+from .stores import postgres_url
 
 
 @pytest.fixture
@@ -31,7 +31,7 @@ def directory(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[DataDi
     """An open data directory of node 1. `on_each_store` also runs the test against PostgreSQL."""
     store = None
     if getattr(request, "param", "sqlite") == "postgresql":
-        store = url_of(request.getfixturevalue("server"))
+        store = postgres_url(request.getfixturevalue("server"))
         # these tests read the lease tables while they are open
         monkeypatch = request.getfixturevalue("monkeypatch")
         monkeypatch.setattr("lessor.storage.postgresql.PostgresqlDatabase._take_lock", lambda _: None)

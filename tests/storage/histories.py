@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 from lessor.core.ballot import NO_BALLOT, Ballot
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import (
     FOREVER,
@@ -18,10 +18,18 @@ from lessor.core.wire.commands import (
     Ping,
     Release,
     Renew,
-    proof_of,
+    derive_proof,
 )
 from lessor.core.wire.entries import Batch, Entry, Lead, NoOp
-from lessor.core.wire.messages import JournalMark, Truncate, Vote, WriteHeard, WritePromise, WriteVote, WriteWatermark
+from lessor.core.wire.messages import (
+    JournalPosition,
+    Truncate,
+    Vote,
+    WritePeerPositions,
+    WritePromise,
+    WriteVote,
+    WriteWatermark,
+)
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import ClaimPhase, ClaimStatus, SessionOpened
 from lessor.storage.directory import Identity
@@ -39,7 +47,7 @@ class ModelJournal:
     votes: dict[int, Vote] = field(default_factory=dict)
     truncated_upto: int = 0
     watermark: tuple[Ballot, int] = (NO_BALLOT, 0)
-    peer_positions: tuple[tuple[tuple[int, int], JournalMark], ...] = ()
+    peer_positions: tuple[tuple[tuple[int, int], JournalPosition], ...] = ()
 
     def commit(self, writes: Sequence[JournalWrite]) -> None:
         for write in writes:
@@ -53,12 +61,14 @@ class ModelJournal:
                 case Truncate(upto):
                     self.truncated_upto = max(self.truncated_upto, upto)
                     self.votes = {slot: vote for slot, vote in self.votes.items() if slot > upto}
-                case WriteHeard(positions):
+                case WritePeerPositions(positions):
                     self.peer_positions = positions
 
     def load(self) -> JournalContents:
         votes = [self.votes[slot] for slot in sorted(self.votes)]
-        return JournalContents(self.promised, votes, self.truncated_upto, self.watermark, heard=self.peer_positions)
+        return JournalContents(
+            self.promised, votes, self.truncated_upto, self.watermark, peer_positions=self.peer_positions
+        )
 
 
 def journal_writes(rng: random.Random) -> Iterator[list[JournalWrite]]:
@@ -78,9 +88,10 @@ def journal_writes(rng: random.Random) -> Iterator[list[JournalWrite]]:
                 writes.append(Truncate(truncated))
             elif roll < 0.27:
                 positions = [
-                    ((node, 11 * (node - 2)), JournalMark(rng.randint(1, 9), rng.getrandbits(40))) for node in (2, 3)
+                    ((node, 11 * (node - 2)), JournalPosition(rng.randint(1, 9), rng.getrandbits(40)))
+                    for node in (2, 3)
                 ]
-                writes.append(WriteHeard(tuple(positions)))
+                writes.append(WritePeerPositions(tuple(positions)))
             elif roll < 0.35 and slot > truncated:
                 writes.append(vote(rng.randint(truncated + 1, slot), ballot, random_bytes(rng)))
             else:
@@ -105,7 +116,7 @@ class LeaseHistory:
     """A growing log of random but realistic commands, applied to `state`."""
 
     rng: random.Random
-    state: LeaseState = field(default_factory=LeaseState)
+    state: StateMachine = field(default_factory=StateMachine)
     term: Ballot = NO_BALLOT
     elapsed_ms: int = 0
     number: int = 0
@@ -115,7 +126,7 @@ class LeaseHistory:
     tokens: list[tuple[int, int]] = field(default_factory=list)
     """Session and token of each grant."""
 
-    def continue_from(self, state: LeaseState) -> None:
+    def continue_from(self, state: StateMachine) -> None:
         """Continue from an earlier state, as after a crash."""
         self.state, self.term = state, state.header.term
         self.elapsed_ms = state.header.clock_ms - state.header.base_ms
@@ -127,7 +138,7 @@ class LeaseHistory:
     def apply_one(self) -> Entry:
         entry = self.next_entry()
         outcome = self.state.apply(self.state.applied_upto + 1, entry)
-        for tag, result in outcome.answers:
+        for tag, result in outcome.responses:
             match result:
                 case SessionOpened(session, _):
                     self.sessions.append(session)
@@ -179,8 +190,8 @@ class LeaseHistory:
             operation = Ping(tuple(claim for owner, claim in self.claims[-5:] if owner == session))
         self.number += 1
         acked_below = max(0, self.number - rng.choice((0, 3, 40)))
-        open_session = self.state.sessions_open.get(session)
-        proof = proof_of(open_session.record.key) if open_session is not None else 0
+        open_session = self.state.open_sessions.get(session)
+        proof = derive_proof(open_session.record.key) if open_session is not None else 0
         return Command(session, session, self.number, acked_below, operation, proof=proof)
 
     def next_claim(self) -> Claim:

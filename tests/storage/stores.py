@@ -14,10 +14,10 @@ on_each_store: Final = pytest.mark.parametrize(
 """Marks tests of behavior common to all backends. Unmarked tests inspect the SQLite files."""
 
 
-def url_of(host: str, database: str = postgres.DATABASE, **params: str) -> PostgresqlUrl:
+def postgres_url(host: str, database: str = postgres.DATABASE, **params: str) -> PostgresqlUrl:
     """Return the URL of a database on the test server."""
     pairs = {"host": host, **params}
-    return PostgresqlUrl.read(
+    return PostgresqlUrl.parse(
         f"postgresql://{postgres.USER}:unused@/{database}?"
         + "&".join(f"{name}={value}" for name, value in pairs.items())
     )

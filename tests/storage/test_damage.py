@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from lessor.core.errors import Corrupt
-from lessor.core.wire.messages import WriteHeard
+from lessor.core.wire.messages import WritePeerPositions
 from lessor.storage.database import Owner
 from lessor.storage.directory import DataDirectory
 from lessor.storage.journal import Journal, JournalContents
@@ -228,7 +228,7 @@ def test_a_commit_torn_by_a_power_failure_is_not_corruption(tmp_path: Path, chan
     model = ModelJournal()
     discarded = 0
     with DataDirectory(tmp_path / "data", ALICE) as directory, directory.open_journal() as journal:
-        journal.commit([WriteHeard(())])  # its migration runs in separate transactions, which are synced before
+        journal.commit([WritePeerPositions(())])  # its migration runs in separate transactions, which are synced before
         for number in range(4 * TRIALS_PER_FILE):
             if chance.random() < 0.1:
                 journal._database.checkpoint()  # the next commit writes from the start of the log

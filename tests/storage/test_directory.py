@@ -384,14 +384,14 @@ def test_after_a_change_the_command_line_may_name_other_members(tmp_path: Path) 
     with pytest.raises(ForeignDatabase, match="start the node with its original members"):
         DataDirectory(tmp_path, fewer)
     with DataDirectory(tmp_path, ALICE) as directory:
-        directory.release_members()
+        directory.mark_members_changed()
     with DataDirectory(tmp_path, fewer) as directory:
         assert not directory.joined
 
 
 def test_a_directory_that_joined_a_cluster_remembers_it(tmp_path: Path) -> None:
     with DataDirectory(tmp_path, ALICE, joins=True) as directory:
-        directory.release_members()
+        directory.mark_members_changed()
     with DataDirectory(tmp_path, replace(ALICE, members=(ALICE.node,))) as directory:
         assert directory.joined
     with DataDirectory(create_directory(tmp_path / "founder"), ALICE, joins=True) as directory:

@@ -10,7 +10,7 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.state.history import History
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.commands import ReadEvents
 from lessor.core.wire.events import Event
@@ -18,7 +18,7 @@ from lessor.core.wire.results import EventPage
 from lessor.storage import event_table
 from lessor.storage.directory import DataDirectory
 
-from ..support.lease_tales import Tale
+from ..support.lease_tales import HistoryGenerator
 from .histories import ALICE
 from .processes import crash_copy
 from .stores import on_each_store
@@ -27,11 +27,11 @@ from .test_lease_tables import load, migrations, replay
 LATEST = versions.LATEST
 
 
-def all_events(state: LeaseState) -> list[Event]:
+def all_events(state: StateMachine) -> list[Event]:
     return state.history.after(0)
 
 
-def read_events(state: LeaseState, after: int) -> EventPage:
+def read_events(state: StateMachine, after: int) -> EventPage:
     return state.history.page(ReadEvents("", (), below=True, after=after, limit=9_999), state.revision)
 
 
@@ -44,7 +44,7 @@ def test_events_are_the_same_after_a_restart_at_any_time(
     directory: DataDirectory, chance: random.Random, tmp_path: Path
 ) -> None:
     """A crash loses uncommitted events together with the uncommitted state. The journal replays both."""
-    log = Tale(5, LATEST).whole(300)
+    log = HistoryGenerator(5, LATEST).generate(300)
     for round_ in range(5):
         with directory.open_lease_tables() as tables:
             state = tables.load()
@@ -54,12 +54,12 @@ def test_events_are_the_same_after_a_restart_at_any_time(
                 saved = all_events(state)
                 for _ in range(chance.randint(0, 2)):
                     replay(state, log[state.applied_upto :][: chance.randint(0, 6)])
-                    tables.save_some(state, chance.choice((1, 3, 30)))
+                    tables.save_partial(state, chance.choice((1, 3, 30)))
                 tables.save(state)
                 assert all_events(load(directory)) == all_events(state)
                 assert all_events(state)[: len(saved)] == saved
             replay(state, log[state.applied_upto :][:3])
-            tables.save_some(state, 30)
+            tables.save_partial(state, 30)
             crashed = crash_copy(directory.path, tmp_path / f"crash {round_}")
         with DataDirectory(crashed, ALICE) as copy:
             restarted = load(copy)
@@ -73,7 +73,7 @@ def test_events_are_the_same_after_a_restart_at_any_time(
 def test_events_from_before_an_upgrade_are_saved_with_it(directory: DataDirectory) -> None:
     with directory.open_lease_tables() as tables:
         state = tables.load()
-        replay(state, Tale(3).whole(40))
+        replay(state, HistoryGenerator(3).generate(40))
         tables.save(state)
         assert all_events(load(directory)) == [], "the first release has no such table"
         state.header.version, state.header.cluster = LATEST, 2**60
@@ -83,7 +83,7 @@ def test_events_from_before_an_upgrade_are_saved_with_it(directory: DataDirector
 
 def test_tables_without_events_can_be_opened_and_missing_events_are_reported(directory: DataDirectory) -> None:
     """Nodes of older releases did not store events."""
-    log = Tale(3, LATEST).whole(80)
+    log = HistoryGenerator(3, LATEST).generate(80)
     with directory.open_lease_tables() as tables:
         state = tables.load()
         replay(state, log[:60])
@@ -105,9 +105,9 @@ def test_tables_without_events_can_be_opened_and_missing_events_are_reported(dir
 @on_each_store
 def test_a_snapshot_replaces_all_earlier_events(directory: DataDirectory) -> None:
     with directory.open_lease_tables() as tables:
-        replay(tables.load(), Tale(3, LATEST).whole(80))
-        other = LeaseState()
-        replay(other, Tale(4, LATEST).whole(90))
+        replay(tables.load(), HistoryGenerator(3, LATEST).generate(80))
+        other = StateMachine()
+        replay(other, HistoryGenerator(4, LATEST).generate(90))
         for known in (all_events(other), all_events(other)[-5:], []):
             other.history.restore(known, other.revision)
             tables.replace(other)
@@ -127,7 +127,7 @@ def test_damaged_events_are_reported_as_missing_and_the_state_is_unaffected(
     directory: DataDirectory, damage: str
 ) -> None:
     """No lease depends on events, so the node continues."""
-    log = Tale(3, LATEST).whole(60)
+    log = HistoryGenerator(3, LATEST).generate(60)
     rows = []
     with directory.open_lease_tables() as tables:
         state = tables.load()
@@ -150,11 +150,11 @@ def test_the_event_table_is_limited_to_the_retained_events(
     directory: DataDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P10."""
-    monkeypatch.setattr(limits, "EVENTS_KEPT", 30)
+    monkeypatch.setattr(limits, "EVENTS_RETAINED", 30)
     monkeypatch.setattr(event_table, "EVENTS_PER_ROW", 7)
     with directory.open_lease_tables() as tables:
         state = tables.load()
-        for entry in Tale(3, LATEST).whole(300):
+        for entry in HistoryGenerator(3, LATEST).generate(300):
             replay(state, [entry])
             if state.applied_upto % 4 == 0:
                 tables.save(state)
@@ -167,9 +167,9 @@ def test_the_event_table_is_limited_to_the_retained_events(
 
 
 def test_only_the_newest_events_are_loaded_from_an_oversized_table(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "EVENTS_KEPT", 5)
-    state = LeaseState()
-    replay(state, Tale(3, LATEST).whole(60))
+    monkeypatch.setattr(limits, "EVENTS_RETAINED", 5)
+    state = StateMachine()
+    replay(state, HistoryGenerator(3, LATEST).generate(60))
     retained = all_events(state)
     older = [replace(retained[0], revision=retained[0].revision - 1), *retained]
     history = History()

@@ -8,8 +8,16 @@ import pytest
 
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.errors import Corrupt
-from lessor.core.paxos.rollback import UNKNOWN_MARK
-from lessor.core.wire.messages import JournalMark, Truncate, Vote, WriteHeard, WriteLives, WritePromise, WriteWatermark
+from lessor.core.paxos.rollback import UNKNOWN_POSITION
+from lessor.core.wire.messages import (
+    JournalPosition,
+    Truncate,
+    Vote,
+    WriteBoots,
+    WritePeerPositions,
+    WritePromise,
+    WriteWatermark,
+)
 from lessor.storage import sqlite
 from lessor.storage.directory import DataDirectory
 from lessor.storage.failures import StorageFailed
@@ -43,22 +51,22 @@ def test_a_journal_counts_commits_once_its_first_boot_is_recorded(directory: Dat
     with directory.open_journal() as journal:
         assert not journal._database.upgraded
         journal.commit([vote(2, Ballot(1, 1))])
-        assert journal.mark == UNKNOWN_MARK
-        first = JournalMark(7, 0)
-        journal.commit([WriteLives((first,))])
+        assert journal.current_position == UNKNOWN_POSITION
+        first = JournalPosition(7, 0)
+        journal.commit([WriteBoots((first,))])
         assert journal._database.upgraded
-        assert journal.mark == JournalMark(7, 1)
+        assert journal.mark == JournalPosition(7, 1)
         journal.commit([vote(3, Ballot(1, 1))])
-        peer_positions = (((2, 0), JournalMark(5, 6)), ((3, LARGEST), JournalMark(LARGEST, LARGEST)))
-        journal.commit([WriteHeard(peer_positions)])
-        assert journal.mark == JournalMark(7, 3)
+        peer_positions = (((2, 0), JournalPosition(5, 6)), ((3, LARGEST), JournalPosition(LARGEST, LARGEST)))
+        journal.commit([WritePeerPositions(peer_positions)])
+        assert journal.mark == JournalPosition(7, 3)
     with directory.open_journal() as journal:
         contents = journal.load()
         assert (contents.position, contents.lives, contents.heard) == (3, (first,), peer_positions)
         journal.commit([vote(4, Ballot(1, 1))])
         assert journal.load().position == 3, "peers cannot know of commits made before the new boot is recorded"
-        journal.commit([WriteLives((first, JournalMark(8, 3)))])
-        assert journal.mark == JournalMark(8, 4)
+        journal.commit([WriteBoots((first, JournalPosition(8, 3)))])
+        assert journal.mark == JournalPosition(8, 4)
 
 
 @on_each_store

@@ -12,7 +12,7 @@ import pytest
 
 from lessor.core.ballot import Ballot
 from lessor.core.errors import Corrupt, InvariantBroken
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import RECORD_KINDS, StateHeader
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import Claim, Command, OpenSession, Release
@@ -22,18 +22,18 @@ from lessor.core.wire.results import ClaimStatus
 from lessor.storage import lease_tables
 from lessor.storage.directory import DataDirectory
 
-from ..support.lease_tales import Tale
+from ..support.lease_tales import HistoryGenerator
 from .histories import ALICE, LeaseHistory
 from .processes import crash_copy
 from .stores import on_each_store
 
 
-def load(directory: DataDirectory) -> LeaseState:
+def load(directory: DataDirectory) -> StateMachine:
     with directory.open_lease_tables() as tables:
         return tables.load()
 
 
-def replay(state: LeaseState, entries: list[Entry]) -> bytes:
+def replay(state: StateMachine, entries: list[Entry]) -> bytes:
     for entry in entries:
         state.apply(state.applied_upto + 1, entry)
     return state.snapshot()
@@ -50,7 +50,7 @@ def migrations(directory: DataDirectory) -> list[str]:
 def test_an_older_release_can_open_the_tables_until_the_state_is_upgraded(directory: DataDirectory) -> None:
     with directory.open_lease_tables() as tables:
         state = tables.load()
-        history = Tale(3).whole(40)
+        history = HistoryGenerator(3).generate(40)
         replay(state, history)
         tables.save(state)
         assert migrations(directory) == ["m000_meta", "m001_lease_state"]
@@ -68,7 +68,7 @@ def test_a_snapshot_of_a_newer_state_version_upgrades_the_tables(directory: Data
     with directory.open_lease_tables() as tables:
         tables.load()
         members = Members(2, (Voter(1, "tcp://a:1"), Voter(3, "tcp://c:1", 99, 2)))
-        state = LeaseState(StateHeader(version=3, cluster=5, members=members))
+        state = StateMachine(StateHeader(version=3, cluster=5, members=members))
         tables.replace(state)
     assert load(directory).snapshot() == state.snapshot()
 
@@ -77,7 +77,7 @@ def test_a_snapshot_of_a_newer_state_version_upgrades_the_tables(directory: Data
 def test_version_3_tables_are_not_migrated_until_byte_quotas_are_enabled(directory: DataDirectory) -> None:
     with directory.open_lease_tables() as tables:
         state = tables.load()
-        replay(state, Tale(3).whole(40))
+        replay(state, HistoryGenerator(3).generate(40))
         state.header.version, state.header.cluster = 3, 5
         tables.save(state)
     with directory.open_lease_tables() as tables:
@@ -94,7 +94,7 @@ def test_version_3_tables_are_not_migrated_until_byte_quotas_are_enabled(directo
 
 @on_each_store
 def test_new_lease_tables_hold_the_empty_state(directory: DataDirectory) -> None:
-    assert load(directory).snapshot() == LeaseState().snapshot()
+    assert load(directory).snapshot() == StateMachine().snapshot()
 
 
 @on_each_store
@@ -108,7 +108,7 @@ def test_a_state_saved_at_any_moment_is_loaded_byte_for_byte(directory: DataDire
                 history.apply_some(chance.randint(0, 120))
                 tables.save(history.state)
                 assert not history.state.claims.changed
-                assert not history.state.sessions_open.changed
+                assert not history.state.open_sessions.changed
                 assert load(directory).snapshot() == history.state.snapshot()
         assert load(directory).snapshot() == history.state.snapshot()
 
@@ -123,7 +123,7 @@ def test_a_loaded_state_behaves_like_the_saved_one(directory: DataDirectory, cha
             tables.replace(history.state)
             restarted = tables.load()
         assert not restarted.claims.changed
-        assert not restarted.sessions_open.changed
+        assert not restarted.open_sessions.changed
         later = history.apply_some(300)
         assert replay(restarted, later) == history.state.snapshot()
 
@@ -134,8 +134,8 @@ def test_every_kind_of_record_is_saved_and_loaded_byte_for_byte(directory: DataD
     kinds: Counter[str] = Counter()
     with directory.open_lease_tables() as tables:
         for seed in range(40):
-            entries = Tale(seed).whole(60)
-            state = LeaseState()
+            entries = HistoryGenerator(seed).generate(60)
+            state = StateMachine()
             tables.replace(state)
             for entry in entries:
                 state.apply(state.applied_upto + 1, entry)
@@ -163,7 +163,7 @@ def test_a_state_saved_in_slices_is_consistent(directory: DataDirectory, chance:
                     changed = {
                         (name, record_id) for name, table in history.state.tables.items() for record_id in table.changed
                     }
-                    tables.save_some(history.state, chance.choice((1, 3, 30)))
+                    tables.save_partial(history.state, chance.choice((1, 3, 30)))
                     remaining = {
                         (name, record_id) for name, table in history.state.tables.items() for record_id in table.changed
                     }
@@ -191,7 +191,7 @@ def test_a_row_whose_deletion_was_rolled_back_is_deleted_again(directory: DataDi
         replay(state, [Lead(term), Batch(term, 0, (encode(open_session), encode(Command(2, 1, 1, 0, claim))))])
         tables.save(state)
         replay(state, [Batch(term, 0, (encode(Command(3, 1, 2, 0, Release(1))),))])
-        tables.save_some(state, 10)
+        tables.save_partial(state, 10)
         state.header.version, state.header.cluster = 2, 2**60  # adds columns, outside the transaction
         tables.save(state)
         assert (state.held, load(directory).snapshot()) == (0, state.snapshot())
@@ -205,14 +205,14 @@ def test_uncommitted_slices_are_rolled_back_when_the_tables_are_upgraded_replace
     with directory.open_lease_tables() as tables:
         state = tables.load()
         before = state.snapshot()
-        replay(state, Tale(3).whole(40))
-        tables.save_some(state, 5)
+        replay(state, HistoryGenerator(3).generate(40))
+        tables.save_partial(state, 5)
         if operation == "save":
             state.header.version, state.header.cluster = 2, 2**60  # adds columns, outside the transaction
-            tables.save_some(state, 3)
+            tables.save_partial(state, 3)
             tables.save(state)
         elif operation == "replace":
-            state = LeaseState.restore(state.snapshot())
+            state = StateMachine.restore(state.snapshot())
             tables.replace(state)
         else:
             state = tables.load()
@@ -243,7 +243,7 @@ def test_a_replaced_state_is_loaded_byte_for_byte_and_can_be_saved_again(
         with directory.open_lease_tables() as tables:
             stale.apply_some(150)
             tables.replace(stale.state)
-            fresh.state = LeaseState.restore(fresh.state.snapshot())
+            fresh.state = StateMachine.restore(fresh.state.snapshot())
             tables.replace(fresh.state)
             assert load(directory).snapshot() == fresh.state.snapshot()
             fresh.apply_some(100)
@@ -259,7 +259,7 @@ def test_the_slot_of_the_last_snapshot_is_remembered(directory: DataDirectory, c
         history.apply_some(10)
         tables.save(history.state)
         assert tables.snapshot_upto == 0
-        history.state = LeaseState.restore(history.state.snapshot())
+        history.state = StateMachine.restore(history.state.snapshot())
         tables.replace(history.state)
         assert tables.snapshot_upto == 10
         history.apply_some(10)
@@ -310,7 +310,7 @@ def test_only_the_state_of_these_tables_can_be_saved_into_them(directory: DataDi
         other = LeaseHistory(chance)
         other.apply_some(90)
         with pytest.raises(InvariantBroken, match=r"a state that was not loaded from .*lease"):
-            tables.save(LeaseState.restore(other.state.snapshot()))
+            tables.save(StateMachine.restore(other.state.snapshot()))
         history.apply_some(1)
         tables.save(history.state)
     assert load(directory).snapshot() == history.state.snapshot()
@@ -404,7 +404,7 @@ def test_churn_leaves_nothing_behind(directory: DataDirectory) -> None:
         for start in range(1, 40_001, 400):
             claims = [Command(0, 1, start + index, start, make_claim(f"name-{start + index}")) for index in range(200)]
             acquired = state.apply(state.applied_upto + 1, batch(*claims))
-            tokens = [result.token for _, result in acquired.answers if isinstance(result, ClaimStatus)]
+            tokens = [result.token for _, result in acquired.responses if isinstance(result, ClaimStatus)]
             tables.save(state)
             assert tables._database.connection.execute("SELECT count(*) FROM claims").fetchone() == (200,)
             releases = [Command(0, 1, start + 200 + index, start, Release(token)) for index, token in enumerate(tokens)]

@@ -13,7 +13,7 @@ import pytest
 from lessor.core.ballot import Ballot
 from lessor.core.errors import Corrupt, ForeignDatabase
 from lessor.core.wire.codec import encode
-from lessor.core.wire.commands import Command, Ping, proof_of
+from lessor.core.wire.commands import Command, Ping, derive_proof
 from lessor.core.wire.entries import Batch
 from lessor.core.wire.messages import Truncate, WritePromise, WriteWatermark
 from lessor.storage.database import PAGE_BYTES, Owner
@@ -114,11 +114,11 @@ def many_changes(history: LeaseHistory, tables: LeaseTables) -> None:
 
 def one_renewed_session(history: LeaseHistory, tables: LeaseTables) -> None:
     """The number of records stays the same, so no count can show the loss."""
-    record = history.state.sessions_open.records()[-1]
+    record = history.state.open_sessions.records()[-1]
     session = record.session
-    pings = [encode(Command(session, session, 1_000_000, 0, Ping(()), proof=proof_of(record.key)))]
+    pings = [encode(Command(session, session, 1_000_000, 0, Ping(()), proof=derive_proof(record.key)))]
     history.state.apply(history.state.applied_upto + 1, Batch(history.term, history.elapsed_ms + 1, tuple(pings)))
-    assert session in history.state.sessions_open.changed
+    assert session in history.state.open_sessions.changed
     tables.save(history.state)
 
 

@@ -23,7 +23,7 @@ from lessor.storage.postgresql_url import PostgresqlUrl
 from ..support import postgres
 from ..support.waiting import until
 from .histories import ALICE, vote
-from .stores import url_of
+from .stores import postgres_url
 
 pytestmark = pytest.mark.deep
 
@@ -46,7 +46,7 @@ def execute(server: str) -> Iterator[Execute]:
 
 @pytest.fixture
 def url(server: str) -> PostgresqlUrl:
-    return url_of(server)
+    return postgres_url(server)
 
 
 @pytest.fixture
@@ -118,7 +118,7 @@ def test_a_database_that_cannot_hold_every_character_is_refused(execute: Execute
     execute("DROP DATABASE IF EXISTS latin")
     execute("CREATE DATABASE latin ENCODING 'LATIN1' TEMPLATE template0")
     with pytest.raises(StorageForbidden, match=r"has the encoding LATIN1; .*ENCODING 'UTF8'"):
-        open_directory(path, url_of(server, "latin"))
+        open_directory(path, postgres_url(server, "latin"))
 
 
 @pytest.mark.parametrize(
@@ -133,7 +133,7 @@ def test_the_error_for_a_database_that_cannot_be_used_has_a_remedy_and_no_passwo
     path: Path, server: str, database: str, params: dict[str, str], message: str
 ) -> None:
     with pytest.raises(StorageFailed, match=message) as error:
-        open_directory(path, url_of(server, database, **params))
+        open_directory(path, postgres_url(server, database, **params))
     assert "--store" in str(error.value)
     assert "unused" not in str(error.value), "this is the password"
 
@@ -195,7 +195,7 @@ def test_a_database_serves_one_data_directory(
 def test_the_databases_of_two_nodes_cannot_be_swapped(execute: Execute, tmp_path: Path, server: str) -> None:
     execute("DROP DATABASE IF EXISTS second")
     execute("CREATE DATABASE second")
-    first, second = url_of(server), url_of(server, "second")
+    first, second = postgres_url(server), postgres_url(server, "second")
     fill(tmp_path / "1", first, 1, 2)
     other = replace(ALICE, node=2)
     open_directory(tmp_path / "2", second, other).close()
@@ -268,7 +268,7 @@ def test_p2_a_lost_connection_stops_the_journal(
 def test_a_lost_connection_stops_the_lease_tables(execute: Execute, path: Path, url: PostgresqlUrl) -> None:
     with open_directory(path, url) as directory, directory.open_lease_tables() as tables:
         state = tables.load()
-        tables.save_some(state, 5)
+        tables.save_partial(state, 5)
         terminate_sessions(execute)
         with pytest.raises(StorageFailed, match=r"the lease state in .* connection was lost"):
             tables.save(state)
@@ -290,7 +290,7 @@ def test_p2_a_standby_that_takes_over_must_have_every_commit(
     """A standby that was behind is the same as a disk that was restored from an older copy."""
     import psycopg
 
-    url = url_of(f"{standby},{server}")
+    url = postgres_url(f"{standby},{server}")
     fill(path, url, 1, 2)
     with psycopg.connect(host=standby, user=postgres.USER, dbname=postgres.DATABASE, autocommit=True) as other:
 
@@ -311,12 +311,12 @@ def test_p2_a_standby_that_takes_over_must_have_every_commit(
             with pytest.raises(
                 ForeignDatabase, match=r"has only 4 of the 6 commits of node 1: .*; if not, replace node 1 "
             ):
-                open_directory(path, url_of(standby))
-        assert slots(path, url_of(server)) == [1, 2, 3, 4], "the former primary can still be used"
+                open_directory(path, postgres_url(standby))
+        assert slots(path, postgres_url(server)) == [1, 2, 3, 4], "the former primary can still be used"
     else:
-        fill(path, url_of(standby), 3)
+        fill(path, postgres_url(standby), 3)
         with pytest.raises(ForeignDatabase, match=r"has only 4 of the 5 commits"):
-            open_directory(path, url_of(server))
+            open_directory(path, postgres_url(server))
 
 
 def test_an_emptied_database_stops_the_node(execute: Execute, path: Path, url: PostgresqlUrl) -> None:

@@ -21,7 +21,7 @@ from lessor.storage.postgresql_url import PostgresqlUrl
     ],
 )
 def test_str_masks_the_password(text: str, masked: str) -> None:
-    url = PostgresqlUrl.read(text)
+    url = PostgresqlUrl.parse(text)
     assert str(url) == masked
     assert url.secret == text
     assert "secret" not in repr(url)
@@ -54,5 +54,5 @@ def test_an_invalid_url_is_rejected_without_being_quoted(text: str) -> None:
     with pytest.raises(
         BadRequest, match=r"^must look like postgresql://user:password@host:5432/database, with "
     ) as error:
-        PostgresqlUrl.read(text)
+        PostgresqlUrl.parse(text)
     assert "ret" not in str(error.value)

@@ -6,7 +6,7 @@ from typing import Any, Self
 
 from lessor.core.effects import Effects, Send
 from lessor.core.paxos.acceptor import Acceptor
-from lessor.core.wire.messages import Accept, Accepted, Chosen, Fetched, Learn, Promise, Refuse, Watermark
+from lessor.core.wire.messages import Accept, Accepted, Chosen, Fetched, Learn, Nack, Promise, Watermark
 
 from ..sim.disk import Disk
 
@@ -24,7 +24,7 @@ def check_durable(acceptor: Acceptor, disk: Disk, sends: Iterable[Send]) -> None
             case Accepted(ballot, _, slot):
                 assert disk.promised == ballot, "an accepted ballot that is not on disk"
                 assert slot <= disk.truncated_upto or disk.votes[slot].ballot == ballot, "an accept that is not on disk"
-            case Refuse(ballot, _, promised):
+            case Nack(ballot, _, promised):
                 assert disk.promised == promised > ballot, "a refusal for a promise that is not on disk"
             case Learn(vote):
                 assert disk.votes[vote.slot] == vote, "a learned vote that is not on disk"

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import lessor
-from lessor.transport.clock import passed_ns
+from lessor.transport.clock import continuous_ns
 
 FORMAT: Final = struct.Struct("<qqqqb?")
 MIN_INTERVAL_NS: Final = 500_000
@@ -29,7 +29,7 @@ SESSION_TIMEOUT: Final = 60
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class Probe:
     """One probe of a lease: when it started and ended (`now_ns`), and the result.
 
     `until`: the earliest deadline implied by `remaining()`. `kind`: the index of the query in `QUERIES`.
@@ -40,13 +40,13 @@ class Look:
     token: int
     until: int
     kind: int
-    said: bool
+    held: bool
 
 
-def looks(path: Path) -> list[Look]:
+def read_probes(path: Path) -> list[Probe]:
     """Return the probes recorded so far."""
     data = path.read_bytes() if path.exists() else b""
-    return [Look(*fields) for fields in FORMAT.iter_unpack(data[: len(data) // FORMAT.size * FORMAT.size])]
+    return [Probe(*fields) for fields in FORMAT.iter_unpack(data[: len(data) // FORMAT.size * FORMAT.size])]
 
 
 def passes_check(lease: Any) -> bool:
@@ -58,7 +58,7 @@ def passes_check(lease: Any) -> bool:
     return True
 
 
-ASKS: Final[tuple[Callable[[Any], float], ...]] = (
+QUERIES: Final[tuple[Callable[[Any], float], ...]] = (
     lambda lease: lease.remaining(),
     lambda lease: lease.held,
     passes_check,
@@ -69,7 +69,7 @@ ASKS: Final[tuple[Callable[[Any], float], ...]] = (
 
 def now_ns() -> int:
     """Return the time on the clock shared by all processes of this machine."""
-    return passed_ns()
+    return continuous_ns()
 
 
 class ProbeRecorder:
@@ -77,13 +77,13 @@ class ProbeRecorder:
 
     def __init__(self, path: str) -> None:
         self._file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
-        self._last_written_ns = [0] * len(ASKS)
-        self._last_held = [False] * len(ASKS)
+        self._last_written_ns = [0] * len(QUERIES)
+        self._last_held = [False] * len(QUERIES)
 
     def probe(self, lease: Any) -> None:
         """Run every query. Record each change, and the first result after a pause."""
         records = b""
-        for kind, query in enumerate(ASKS):
+        for kind, query in enumerate(QUERIES):
             before = now_ns()
             result = query(lease)
             after = now_ns()
@@ -189,11 +189,11 @@ def main(api: str, endpoints: str, name: str, ttl: float, file: str) -> None:
             hold(client.lock(name, ttl, keeper="process" if api == "keeper" else None), ProbeRecorder(file))
 
 
-def spans(samples: list[Look]) -> Iterator[tuple[int, int, int]]:
+def spans(samples: list[Probe]) -> Iterator[tuple[int, int, int]]:
     """Return the spans in which each token definitely counted as held: start, end and token."""
     for token in dict.fromkeys(probe.token for probe in samples):
         # `before` is also the start of the last probe, so a lease reported as held was held throughout
-        times = [probe.before for probe in samples if probe.token == token and probe.said]
+        times = [probe.before for probe in samples if probe.token == token and probe.held]
         if times:
             yield min(times), max(times), token
 

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 
 @contextmanager
-def as_from_a_terminal() -> Iterator[None]:
+def default_signal_handling() -> Iterator[None]:
     """Reset ignored signals to their defaults for processes started in this block.
 
     A shell starts background commands with SIGINT ignored, and `nohup` ignores SIGHUP. The test run would inherit that

@@ -5,11 +5,11 @@ from dataclasses import replace
 from typing import Any
 
 from lessor.core.ballot import NO_BALLOT, Ballot
-from lessor.core.effects import Connection, Send
+from lessor.core.effects import ClientConnection, Send
 from lessor.core.errors import Malformed
-from lessor.core.gateway import FromClient, Gateway, NodeFacts
+from lessor.core.gateway import ClientMessage, Gateway, NodeSettings
 from lessor.core.paxos.learner import Applied
-from lessor.core.state.machine import LeaseState as State
+from lessor.core.state.machine import StateMachine as State
 from lessor.core.state.records import StateHeader
 from lessor.core.wire import versions
 from lessor.core.wire.entries import Batch, Entry, Lead
@@ -32,7 +32,7 @@ class Service:
         self.gateways: dict[int, Gateway] = {}
         self.leader = 0
         self.ballot = NO_BALLOT
-        self.held_up = False
+        self.commits_stalled = False
         self.pending: list[bytes] = []  # proposed but not yet committed
         self.reply: Callable[[int, Request], Any] = lambda node, request: None
         self.executed: dict[bytes, list[int]] = {}  # claim numbers created by each acquire, keyed by its data
@@ -45,11 +45,11 @@ class Service:
             self.restart(node)
 
     def restart(self, node: int) -> None:
-        self.gateways[node] = Gateway(NodeFacts(node, "fake", "0", self.endpoints))
+        self.gateways[node] = Gateway(NodeSettings(node, "fake", "0", self.endpoints))
         if self.leader and self.leader != node:
-            self.believe(node, self.leader)
+            self.announce_leader(node, self.leader)
 
-    def believe(self, node: int, leader: int) -> list[Send]:
+    def announce_leader(self, node: int, leader: int) -> list[Send]:
         """Notify a node that `leader` is the leader (0 for none), which redirects its in-flight requests."""
         role = "leader" if leader == node else "follower"
         return self.gateways[node].step(Leadership(role, self.ballot if leader else NO_BALLOT, leader)).sends
@@ -67,7 +67,7 @@ class Service:
         """Return the lease clock value that a batch stamped now would carry."""
         return self.state.header.base_ms + self.elapsed_ms(now)
 
-    def stand_still(self, now: float, ms: float) -> None:
+    def pause_clock(self, now: float, ms: float) -> None:
         """Pause the lease clock, as after a leader's stall."""
         self.elapsed_ms(now)
         self._paused_until = now + ms
@@ -75,7 +75,7 @@ class Service:
     def due_in_ms(self, now: float) -> float | None:
         """Return the minimum time until the next deadline; None if there is none."""
         deadline_ms = self.state.next_deadline_ms()
-        if not deadline_ms or not self.leader or self.held_up:
+        if not deadline_ms or not self.leader or self.commits_stalled:
             return None
         self.elapsed_ms(now)
         remaining_ms = deadline_ms - self.state.header.base_ms - self._elapsed_ms
@@ -105,7 +105,7 @@ class Service:
             self._apply(Batch(self.ballot, self.elapsed_ms(now), tuple(self.pending)))
         self.elapsed_ms(now)
         self.pending = []
-        self.held_up = False
+        self.commits_stalled = False
         self.leader = node
         self.ballot = Ballot(self.ballot.counter + 1, node)
         self._elapsed_ms = 0.0
@@ -135,12 +135,14 @@ class Service:
         if not self.leader:
             return []
         header = self.state.header
-        applied = Applied(self.ballot, header.clock_ms, tuple(outcome.answers), tuple(outcome.notices), header.cluster)
+        applied = Applied(
+            self.ballot, header.clock_ms, tuple(outcome.responses), tuple(outcome.notices), header.cluster
+        )
         return self.gateways[self.leader].step(applied).sends
 
     # --- requests ----------------------------------------------------------------------------------------------------
 
-    def handle(self, node: int, connection: Connection, frame: bytes, now: float) -> list[Send]:
+    def handle(self, node: int, connection: ClientConnection, frame: bytes, now: float) -> list[Send]:
         """Process a client's packet as the gateway actor would."""
         gateway = self.gateways[node]
         try:
@@ -156,7 +158,7 @@ class Service:
             if scripted is not None:
                 sends.append(Send(connection, scripted))
             else:
-                sends += gateway.step(FromClient(connection, message)).sends
+                sends += gateway.step(ClientMessage(connection, message)).sends
         return sends + self.tick(node, now)
 
     def tick(self, node: int, now: float) -> list[Send]:
@@ -167,6 +169,6 @@ class Service:
                 sends.append(send)
             elif node == self.leader and send.message.ballot == self.ballot:
                 self.pending += send.message.commands
-        if self.pending and not self.held_up:
+        if self.pending and not self.commits_stalled:
             sends += self.commit(now)
         return sends

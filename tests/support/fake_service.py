@@ -17,7 +17,7 @@ from lessor.client.errors import AcquireTimeout, ClientClosed, ServiceBusy, Unav
 from lessor.client.sansio.protocol import Protocol
 from lessor.client.sansio.records import Acquire, LeaseRecord, Terms
 from lessor.client.states import LeaseState
-from lessor.core.effects import Connection, Send
+from lessor.core.effects import ClientConnection, Send
 from lessor.core.state.records import ClaimRecord
 from lessor.core.wire.commands import FOREVER, Claim, Operation
 from lessor.core.wire.requests import Announce
@@ -170,7 +170,7 @@ class FakeClient:
 
     def _on_change(self, lease: LeaseRecord) -> None:
         self.states.append((self.now_ms, lease.token, lease.state))
-        self.changes += [(self.now_ms, lease)] * lease.over
+        self.changes += [(self.now_ms, lease)] * lease.has_ended
 
     def acquire(
         self,
@@ -215,12 +215,12 @@ class FakeClient:
         """Stop silently, like a killed process."""
         self.dead = True
 
-    def believes(self) -> list[LeaseRecord]:
+    def held_leases(self) -> list[LeaseRecord]:
         """Return the leases that the client considers held now."""
         return [] if self.dead else [lease for lease in self.protocol.leases.values() if self.holds(lease)]
 
     def holds(self, lease: LeaseRecord) -> bool:
-        return not lease.over and self.now_ms < self.protocol.safe_until_ms(lease)
+        return not lease.has_ended and self.now_ms < self.protocol.safe_until_ms(lease)
 
     # --- the engine --------------------------------------------------------------------------------------------------
 
@@ -240,7 +240,7 @@ class FakeClient:
             if self.connected.get(node):
                 self.world.send(self, node, packet.frame, up=True)
             else:
-                self.protocol.not_sent(packet)
+                self.protocol.handle_send_failure(packet)
                 if node not in self.connected:
                     self.connected[node] = False
                     self.world.at(self.world.now + LATENCY_MS, lambda node=node: self._connect(node))  # type: ignore[misc]
@@ -273,9 +273,9 @@ class FakeClient:
         if self.dead or not endpoint:
             return
         if up:
-            self.protocol.connected(endpoint, self.now_ms)
+            self.protocol.handle_connect(endpoint, self.now_ms)
         else:
-            self.protocol.disconnected(endpoint, self.now_ms)
+            self.protocol.handle_disconnect(endpoint, self.now_ms)
             self.world.at(self.world.now + RECONNECT_MS, lambda: self._connect(node))
         self.turn()
 
@@ -292,7 +292,7 @@ class FakeClient:
         """Break the connection; it is restored as soon as the node is up."""
         if self.connected.get(node) and not self.dead:
             self.connected[node] = False
-            self.protocol.disconnected(self.world.service.endpoints[node], self.now_ms)
+            self.protocol.handle_disconnect(self.world.service.endpoints[node], self.now_ms)
             self.world.at(self.world.now + RECONNECT_MS, lambda: self._connect(node))
             self.turn()
 
@@ -341,7 +341,7 @@ class World:
         end = self.now + within_ms
         while not condition():
             next_at = self._events[0][0] if self._events else end + 1
-            assert next_at <= end, f"timed out: {self.story()}"
+            assert next_at <= end, f"timed out: {self.format_trace()}"
             self.run(max(0.0, next_at - self.now))
 
     def finish(self, *outcomes: Outcome, within_ms: float = 60_000) -> None:
@@ -367,22 +367,22 @@ class World:
 
     # --- faults and elections ----------------------------------------------------------------------------------------
 
-    def elect(self, node: int, *, adopt: bool = False, tell: bool = True) -> None:
+    def elect(self, node: int, *, adopt: bool = False, notify: bool = True) -> None:
         """Elect a node, and notify all running nodes, or only the winner."""
         self.service.elect(node, self.now, adopt=adopt)
         for other in sorted(self.up):
-            if tell or other == node:
-                self.believe(other, node)
+            if notify or other == node:
+                self.set_known_leader(other, node)
         self._schedule_expiry()
 
     def depose(self) -> None:
         """Depose the leader and notify every node."""
         self.service.depose(self.now)
         for node in sorted(self.up):
-            self.believe(node, 0)
+            self.set_known_leader(node, 0)
 
-    def believe(self, node: int, leader: int) -> None:
-        self.speak(node, self.service.believe(node, leader))
+    def set_known_leader(self, node: int, leader: int) -> None:
+        self.send_from_node(node, self.service.announce_leader(node, leader))
         self._tick(node)
 
     def kill(self, node: int) -> None:
@@ -409,13 +409,13 @@ class World:
         self._swap_service(lambda: self.service.restore(entries), noticed=noticed)
 
     def _swap_service(self, swap: Callable[[], None], *, noticed: bool) -> None:
-        held = [(client, lease) for client in self.clients for lease in client.believes()]
+        held = [(client, lease) for client in self.clients for lease in client.held_leases()]
         clock_ms = self.service.clock_ms(self.now)
         swap()
         rollback_ms = max(0, clock_ms - self.service.state.clock_ms) if self.service.log else 0
         for client, lease in held:
             claims = self.service.state.claims
-            claim = claims.granted(lease.token)
+            claim = claims.find_grant(lease.token)
             if claim is None or claim.data != lease.data or claims.expires_at_ms(claim) != lease.expires_at_ms:
                 self.outdated.setdefault(lease, client.protocol.safe_until_ms(lease) + rollback_ms)
         self.gone.clear()
@@ -428,12 +428,12 @@ class World:
 
     def commit(self) -> None:
         """Commit the stalled proposals."""
-        self.service.held_up = False
-        self.speak(self.service.leader, self.service.commit(self.now))
+        self.service.commits_stalled = False
+        self.send_from_node(self.service.leader, self.service.commit(self.now))
         self._schedule_expiry()
 
-    def stand_still(self, ms: float) -> None:
-        self.service.stand_still(self.now, ms)
+    def pause_clock(self, ms: float) -> None:
+        self.service.pause_clock(self.now, ms)
         self._schedule_expiry()
 
     def heal(self) -> None:
@@ -446,7 +446,7 @@ class World:
         self.service.reply = lambda node, request: None
         if not self.service.leader:
             self.elect(1)
-        if self.service.held_up:
+        if self.service.commits_stalled:
             self.commit()
 
     # --- packets -----------------------------------------------------------------------------------------------------
@@ -463,8 +463,8 @@ class World:
 
     def _at_node(self, client: FakeClient, node: int, frame: bytes) -> None:
         if node in self.up and node not in self.silent:
-            connection = Connection(str(client.number).encode())
-            self.speak(node, self.service.handle(node, connection, frame, self.now))
+            connection = ClientConnection(str(client.number).encode())
+            self.send_from_node(node, self.service.handle(node, connection, frame, self.now))
             self._schedule_tick(node)
             self._schedule_expiry()
 
@@ -475,18 +475,18 @@ class World:
 
     def _tick(self, node: int) -> None:
         if node in self.up:
-            self.speak(node, self.service.tick(node, self.now))
+            self.send_from_node(node, self.service.tick(node, self.now))
             self._schedule_tick(node)
 
     def _at_client(self, client: FakeClient, node: int, frame: bytes) -> None:
         if node not in self.silent:
             client.receive(node, frame)
 
-    def speak(self, node: int, sends: list[Send]) -> None:
+    def send_from_node(self, node: int, sends: list[Send]) -> None:
         """Send a node's messages, one packet per client."""
-        packets: dict[Connection, list[Any]] = {}
+        packets: dict[ClientConnection, list[Any]] = {}
         for send in sends:
-            assert isinstance(send.to, Connection)
+            assert isinstance(send.to, ClientConnection)
             packets.setdefault(send.to, []).append(send.message)
         for connection, messages in packets.items():
             client = self.clients[int(connection.identity) - 1]
@@ -500,10 +500,10 @@ class World:
 
     def _expire(self, timer: object) -> None:
         service = self.service
-        if timer is not self._expiry or not service.leader or service.held_up:
+        if timer is not self._expiry or not service.leader or service.commits_stalled:
             return
         if service.clock_ms(self.now) >= service.state.next_deadline_ms():
-            self.speak(service.leader, service.commit(self.now))
+            self.send_from_node(service.leader, service.commit(self.now))
             self._schedule_expiry()
         else:
             self.at(self.now + 0.001, lambda: self._expire(timer))  # rounding
@@ -515,22 +515,24 @@ class World:
         state = self.service.state
         clock_ms = self.service.clock_ms(self.now)
         for client in self.clients:
-            for lease in client.believes():
+            for lease in client.held_leases():
                 if lease in self.outdated:
                     remaining_ms = self.outdated[lease] - client.now_ms
-                    assert remaining_ms > 0, f"P3: {lease}, from a replaced cluster, has expired: {self.story()}"
+                    assert remaining_ms > 0, f"P3: {lease}, from a replaced cluster, has expired: {self.format_trace()}"
                     continue
                 if lease.token in self.broken:
                     continue
-                claim = state.claims.granted(lease.token)
-                assert claim is not None, f"P3: client {client.number} counts {lease} as held: {self.story()}"
+                claim = state.claims.find_grant(lease.token)
+                assert claim is not None, f"P3: client {client.number} counts {lease} as held: {self.format_trace()}"
                 remaining_ms = state.claims.expires_at_ms(claim) - clock_ms
-                assert remaining_ms > 0, f"P3: {lease} expired {-remaining_ms} ms ago: {self.story()}"
+                assert remaining_ms > 0, f"P3: {lease} expired {-remaining_ms} ms ago: {self.format_trace()}"
             for lease in client.protocol.leases.values():
                 overdue_ms = client.now_ms - client.protocol.safe_until_ms(lease)
-                assert overdue_ms <= 0 or client.dead, f"P8: {lease} is not lost after {overdue_ms} ms: {self.story()}"
+                assert overdue_ms <= 0 or client.dead, (
+                    f"P8: {lease} is not lost after {overdue_ms} ms: {self.format_trace()}"
+                )
         for claim in self.claims():
-            assert claim.data not in self.gone, f"P9: {claim} was reported as {DEFINITE}: {self.story()}"
+            assert claim.data not in self.gone, f"P9: {claim} was reported as {DEFINITE}: {self.format_trace()}"
 
     def claims(self, tag: bytes = b"") -> list[ClaimRecord]:
         """Return the claims in the service, or those of one acquire."""
@@ -543,5 +545,5 @@ class World:
         pending = {outcome.tag for outcome in self.acquires if not outcome.done}
         return [claim for claim in self.claims() if claim.token not in tokens and claim.data not in pending]
 
-    def story(self) -> str:
+    def format_trace(self) -> str:
         return f"at {self.now:g} ms, after:\n" + "\n".join(str(hop) for hop in self.hops[-60:])

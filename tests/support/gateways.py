@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 from lessor.core import limits
 from lessor.core.ballot import Ballot
-from lessor.core.effects import Address, Connection, Effects, Role
-from lessor.core.gateway import FromClient, Gateway, NodeFacts
+from lessor.core.effects import Address, ClientConnection, Effects, Role
+from lessor.core.gateway import ClientMessage, Gateway, NodeSettings
 from lessor.core.paxos.learner import Applied
 from lessor.core.wire.codec import decode
 from lessor.core.wire.commands import (
@@ -26,15 +26,15 @@ from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import (
     ClaimPhase,
     ClaimStatus,
-    KeptAlive,
+    KeepAliveResult,
     Released,
     Result,
 )
 
 ENDPOINTS = {1: "tcp://h1:7411", 2: "tcp://h2:7411", 3: "tcp://h3:7411"}
-SETTINGS = NodeFacts(2, "test", "1.2.3", ENDPOINTS)
+SETTINGS = NodeSettings(2, "test", "1.2.3", ENDPOINTS)
 OWN_BALLOT = Ballot(5, 2)
-ALICE, BOB = Connection(b"alice"), Connection(b"bob")
+ALICE, BOB = ClientConnection(b"alice"), ClientConnection(b"bob")
 PROPOSER = Address(2, Role.PROPOSER)
 
 
@@ -55,11 +55,11 @@ class GatewayHarness:
 
     def __init__(self) -> None:
         self.gateway = Gateway(SETTINGS)
-        self.sent: list[tuple[Connection, object]] = []
+        self.sent: list[tuple[ClientConnection, object]] = []
         self.submitted: list[tuple[Ballot, Command]] = []
         self.now_ms = 0
 
-    def step(self, *messages: object, tick: bool = True) -> list[tuple[Connection, object]]:
+    def step(self, *messages: object, tick: bool = True) -> list[tuple[ClientConnection, object]]:
         """Step a batch as an actor would, and return the messages sent to clients."""
         before = len(self.sent)
         self.now_ms += 1
@@ -70,7 +70,7 @@ class GatewayHarness:
     def _record(self, effects: Effects) -> None:
         assert effects.writes == []
         for send in effects.sends:
-            if isinstance(send.to, Connection):
+            if isinstance(send.to, ClientConnection):
                 self.sent.append((send.to, send.message))
             else:
                 assert send.to == PROPOSER
@@ -78,26 +78,28 @@ class GatewayHarness:
                 commands = [decode(command) for command in send.message.commands]
                 self.submitted += [(send.message.ballot, command) for command in commands]
 
-    def send_requests(self, *requests: Request, connection: Connection = ALICE) -> list[tuple[Connection, object]]:
-        return self.step(*[FromClient(connection, item) for item in requests])
+    def send_requests(
+        self, *requests: Request, connection: ClientConnection = ALICE
+    ) -> list[tuple[ClientConnection, object]]:
+        return self.step(*[ClientMessage(connection, item) for item in requests])
 
     def apply(
         self, responses: Sequence[tuple[int, Result]], ballot: Ballot = OWN_BALLOT, notices: Sequence[Notice] = ()
-    ) -> list[tuple[Connection, object]]:
+    ) -> list[tuple[ClientConnection, object]]:
         return self.step(Applied(ballot, 4_000, tuple(responses), tuple(notices)))
 
     def last_tag(self) -> int:
         return self.submitted[-1][1].tag
 
-    def bind_session(self, session: int, connection: Connection) -> None:
+    def bind_session(self, session: int, connection: ClientConnection) -> None:
         """Execute a request for the session, which binds the session to the connection."""
         self.send_requests(request(1, session=session), connection=connection)
         self.apply([(self.last_tag(), Released())])
 
-    def ping(self, session: int, expires_at_ms: int, connection: Connection) -> None:
+    def ping(self, session: int, expires_at_ms: int, connection: ClientConnection) -> None:
         """Execute a merged ping."""
         self.send_requests(request(1, session=session, operation=Ping(())), connection=connection)
         self.now_ms += limits.PING_MERGE_MS
         self.step()
         assert isinstance(self.submitted[-1][1].operation, KeepAlive)
-        self.apply([(self.last_tag(), KeptAlive((expires_at_ms,)))])
+        self.apply([(self.last_tag(), KeepAliveResult((expires_at_ms,)))])

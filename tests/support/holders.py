@@ -42,12 +42,12 @@ class Overtaken:
 
     first: int
     second: int
-    said: str
+    output: str
 
     @property
     def refused(self) -> bool:
         """Whether the first holder's write was rejected with an error naming both tokens."""
-        return self.said == f"refused {self.first} {self.second}"
+        return self.output == f"refused {self.first} {self.second}"
 
 
 def overtake(

@@ -8,7 +8,7 @@ from typing import Any
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Address, Effects, Role, Send
 from lessor.core.paxos.learner import Applied, Events, Learner, Summary
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import Command, OpenSession
 from lessor.core.wire.entries import Batch, Entry, Lead
@@ -41,14 +41,14 @@ def snapshot_after(slot: int) -> bytes:
     return apply_log(entry(number) for number in range(1, slot + 1)).snapshot()
 
 
-def state_after(slot: int) -> LeaseState:
+def state_after(slot: int) -> StateMachine:
     """Return a fresh copy of the state after `slot` entries."""
-    return LeaseState.restore(snapshot_after(slot)) if slot else LeaseState()
+    return StateMachine.restore(snapshot_after(slot)) if slot else StateMachine()
 
 
-def apply_log(log: Iterable[Entry]) -> LeaseState:
+def apply_log(log: Iterable[Entry]) -> StateMachine:
     """Apply a log directly, without a learner, and return the state."""
-    state = LeaseState()
+    state = StateMachine()
     for slot, item in enumerate(log, 1):
         state.apply(slot, item)
     return state
@@ -119,9 +119,9 @@ def outcome_sends(slots: Iterable[int], after: int, *, leading: Ballot = NO_BALL
     for slot in slots:
         item = entry(slot)
         answering = isinstance(item, Batch) and item.term == leading
-        outcome = state.apply(slot, item, answering=answering)
+        outcome = state.apply(slot, item, responding=answering)
         if answering:
-            applied = Applied(leading, state.clock_ms, tuple(outcome.answers), tuple(outcome.notices))
+            applied = Applied(leading, state.clock_ms, tuple(outcome.responses), tuple(outcome.notices))
             sends.append(Send(Address(ME, Role.GATEWAY), applied))
     return sends
 

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from lessor.core.state.machine import LeaseState, Outcome
+from lessor.core.state.machine import Outcome, StateMachine
 from lessor.core.wire.commands import (
     Break,
     Cancel,
@@ -40,7 +40,7 @@ from .lease_model_whole import LeaseModel, decode_command
 from .leases import check_consistent, check_nothing_overdue
 from .naive_queues import can_share, overlap
 
-Run = Callable[[list[Entry], type[LeaseState]], None]
+Run = Callable[[list[Entry], type[StateMachine]], None]
 
 
 def decode_operations(entry: Entry) -> list[Operation | Upgrade]:
@@ -51,7 +51,7 @@ def decode_operations(entry: Entry) -> list[Operation | Upgrade]:
 
 
 def run_with_model(
-    entries: list[Entry], cls: type[LeaseState] = LeaseState, counts: Counter[str] | None = None
+    entries: list[Entry], cls: type[StateMachine] = StateMachine, counts: Counter[str] | None = None
 ) -> None:
     """Run a history, and raise AssertionError (or the state machine's own error) at the first difference."""
     state, model, checker = cls(), LeaseModel(), GuaranteeChecker()
@@ -62,10 +62,10 @@ def run_with_model(
         plain = strip_messages(outcome)
         predicted = model.apply(entry, plain)
         for (tag, response), (_, expected), operation in zip(
-            plain.answers, predicted.responses, decode_operations(entry), strict=False
+            plain.responses, predicted.responses, decode_operations(entry), strict=False
         ):
             assert response == expected, f"the response to command {tag}, {operation}"
-        assert len(plain.answers) == len(predicted.responses)
+        assert len(plain.responses) == len(predicted.responses)
         assert plain.events == predicted.events, "events"
         assert plain.notices == predicted.notices, "notices"
         assert (state.clock_ms, state.revision) == (model.clock_ms, model.revision)
@@ -90,16 +90,18 @@ def strip_messages(outcome: Outcome) -> Outcome:
             case _:
                 return result
 
-    return replace(outcome, answers=[(tag, plain(result)) for tag, result in outcome.answers])
+    return replace(outcome, responses=[(tag, plain(result)) for tag, result in outcome.responses])
 
 
-def check_matches_model(state: LeaseState, model: LeaseModel) -> None:
+def check_matches_model(state: StateMachine, model: LeaseModel) -> None:
     """Compare the records with the model, since responses do not expose everything."""
-    page = state.queries.answer(ListClaims("", 0, 500))
+    page = state.queries.evaluate(ListClaims("", 0, 500))
     assert isinstance(page, ClaimPage)
     assert page.claims == tuple(map(model.info, model.claims))
-    for session, record in zip(model.sessions, state.sessions_open.records(), strict=True):
-        cached = {reply.number: strip_messages(Outcome([(0, reply.result)])).answers[0][1] for reply in record.replies}
+    for session, record in zip(model.sessions, state.open_sessions.records(), strict=True):
+        cached = {
+            reply.number: strip_messages(Outcome([(0, reply.result)])).responses[0][1] for reply in record.replies
+        }
         assert (session.number, session.key, session.timeout_ms) == (record.session, record.key, record.timeout_ms)
         assert (session.expires_at_ms, session.acked_below) == (record.expires_at_ms, record.acked_below)
         assert (session.refused_below, session.attach) == (record.refused_below, record.attach)
@@ -115,7 +117,7 @@ def check_matches_model(state: LeaseState, model: LeaseModel) -> None:
         )
         for tombstone in model.tombstones
     ]
-    tombstones = state.ended_leases.records()
+    tombstones = state.tombstones.records()
     assert expected == [
         (
             tombstone.claim,
@@ -198,7 +200,7 @@ class GuaranteeChecker:
                     assert clock_ms >= self.session_until_ms[event.session], "a session expired early (P4)"
                 case _:
                     pass
-        for _, result in outcome.answers:
+        for _, result in outcome.responses:
             match result:
                 case Renewed(expires_at_ms):
                     assert expires_at_ms <= max(self.promised_ms.values()), "a renewal that is not honoured (P4)"
@@ -208,7 +210,7 @@ class GuaranteeChecker:
                     pass
 
 
-def check_exclusion(state: LeaseState) -> None:
+def check_exclusion(state: StateMachine) -> None:
     """Check that no two claims conflict (P3) and no semaphore exceeds its limit."""
     held = [claim for claim in state.claims.records() if claim.token]
     units: Counter[tuple[str, tuple[str, ...]]] = Counter()
@@ -233,7 +235,7 @@ def check_exclusion(state: LeaseState) -> None:
 
 
 def run_with_restored_nodes(
-    entries: list[Entry], cls: type[LeaseState] = LeaseState, counts: Counter[str] | None = None
+    entries: list[Entry], cls: type[StateMachine] = StateMachine, counts: Counter[str] | None = None
 ) -> None:
     """Apply a history on four nodes: normal, non-responding, restored halfway, and restored before every entry."""
     normal, silent, once, often = cls(), cls(), cls(), cls()
@@ -242,12 +244,12 @@ def run_with_restored_nodes(
             once = cls.restore(normal.snapshot())
         often = cls.restore(often.snapshot())
         outcome, after_one, after_many = (node.apply(slot, entry) for node in (normal, once, often))
-        silent.apply(slot, entry, answering=False)
+        silent.apply(slot, entry, responding=False)
         expected = normalize_outcome(entry, outcome)
         assert normalize_outcome(entry, after_one) == expected, "a restored node has the same outcomes (P1)"
         assert normalize_outcome(entry, after_many) == expected, "so does a node restored before every entry (P1)"
         for node, node_outcome in ((normal, outcome), (once, after_one), (often, after_many)):
-            assert not wrongly_missed(node, node_outcome), "retained events are reported as missed"
+            assert not find_false_gaps(node, node_outcome), "retained events are reported as missed"
         state = normal.snapshot()
         assert once.snapshot() == state, "a node that was restored has the same state (P1)"
         assert often.snapshot() == state, "so does a node restored before every entry (P1)"
@@ -260,15 +262,15 @@ def run_with_restored_nodes(
     assert silent.snapshot() == normal.snapshot(), "a non-responding node reaches the same state (P1)"
 
 
-def wrongly_missed(state: LeaseState, outcome: Outcome) -> list[EventPage]:
+def find_false_gaps(state: StateMachine, outcome: Outcome) -> list[EventPage]:
     """Return the pages that report events as missed although the state still has them after the entry."""
     lost_upto = state.revision - len(state.history)
-    return [page for _, page in outcome.answers if isinstance(page, EventPage) and page.missed_upto > lost_upto]
+    return [page for _, page in outcome.responses if isinstance(page, EventPage) and page.missed_upto > lost_upto]
 
 
 def normalize_outcome(entry: Entry, outcome: Outcome) -> Outcome:
     """Strip what is not replicated from an outcome: old events, and tree traversal order."""
-    responses = list(outcome.answers)
+    responses = list(outcome.responses)
     for index, (operation, (tag, result)) in enumerate(zip(decode_operations(entry), responses, strict=False)):
         if isinstance(operation, ReadEvents):
             assert isinstance(result, EventPage)
@@ -277,7 +279,7 @@ def normalize_outcome(entry: Entry, outcome: Outcome) -> Outcome:
             assert isinstance(result, ClaimPage)
             claims = tuple(sorted(result.claims, key=lambda info: info.claim))
             responses[index] = (tag, replace(result, claims=claims))
-    return replace(outcome, answers=responses)
+    return replace(outcome, responses=responses)
 
 
 # --- coverage --------------------------------------------------------------------------------------------------------
@@ -287,19 +289,19 @@ def count_coverage(entry: Entry, outcome: Outcome, counts: Counter[str]) -> None
     """Count what happened, since a run that never reaches an interesting state proves nothing."""
     counts.update(event.kind for event in outcome.events)
     counts["notice"] += len(outcome.notices)
-    for _, result in outcome.answers:
+    for _, result in outcome.responses:
         counts[f"Failed {result.code}" if isinstance(result, Failed) else type(result).__name__] += 1
         if isinstance(result, ClaimStatus) and result.waiters_ahead > 1:
             counts["deep queue position"] += 1
     counts.update(f"requested {type(operation).__name__}" for operation in decode_operations(entry))
-    if decode_operations(entry) and not outcome.answers:
+    if decode_operations(entry) and not outcome.responses:
         counts["straggler"] += 1
 
 
 # --- shrinking -------------------------------------------------------------------------------------------------------
 
 
-def find_failure(entries: list[Entry], run: Run, cls: type[LeaseState] = LeaseState) -> BaseException | None:
+def find_failure(entries: list[Entry], run: Run, cls: type[StateMachine] = StateMachine) -> BaseException | None:
     try:
         run(entries, cls)
     except Exception as error:  # noqa: BLE001 - a failed check or a crash of the state: both are failures

@@ -11,9 +11,9 @@ from lessor.core.ballot import NO_BALLOT
 from lessor.core.wire.commands import FOREVER, KEEP, Amend, Claim, NamespaceConfig
 from lessor.core.wire.events import Event
 from lessor.core.wire.requests import Notice
-from lessor.core.wire.resources import ALL_FREE, Mode, Resource, reduced
+from lessor.core.wire.resources import ALL_FREE, Mode, Resource, drop_covered
 from lessor.core.wire.results import (
-    FAILURES,
+    FAILURE_MESSAGES,
     ClaimPhase,
     ClaimStatus,
     DeadlockDetected,
@@ -96,7 +96,7 @@ V1_TEXTS = {
 
 def failed(code: str) -> Failed:
     """Return a failure with the generic message for its code."""
-    return Failed(code, FAILURES[code])
+    return Failed(code, FAILURE_MESSAGES[code])
 
 
 class ClaimsModel:
@@ -226,7 +226,7 @@ class ClaimsModel:
         refusal = self.check_claim(request, strict=strict)
         if refusal:
             return failed(refusal)
-        resources = reduced(request.resources)
+        resources = drop_covered(request.resources)
         all_free = resources[0].count == ALL_FREE
         if all_free:
             resources = (replace(resources[0], count=max(1, self.free_units(request.namespace, resources[0]))),)
@@ -285,8 +285,8 @@ class ClaimsModel:
     def denied(self, claim: ModelClaim, blockers: list[ModelClaim]) -> Result:
         """Name one blocker, or none if only claims below the path or closed names block the claim."""
         named = [Denied(b.request.holder, b.token, self.reported_expiry(b)) for b in blockers if b in self.claims]
-        if isinstance(self.actual, Denied) and not self.actual.token and (self.actual.why or self.actual.paths):
-            assert bool(self.actual.why) == (self.version == 1), "a text in version 1, structured details later"
+        if isinstance(self.actual, Denied) and not self.actual.token and (self.actual.reason or self.actual.paths):
+            assert bool(self.actual.reason) == (self.version == 1), "a text in version 1, structured details later"
             below = any(
                 len(held_resource.path) > len(resource.path) and overlap(held_resource.path, resource.path)
                 for other in blockers
@@ -319,15 +319,15 @@ class ClaimsModel:
         return False
 
     def check_cycle(self, claim: ModelClaim, deadlock: DeadlockDetected) -> None:
-        assert deadlock.circle, "the cycle is named"
-        for link in deadlock.circle:
+        assert deadlock.cycle, "the cycle is named"
+        for link in deadlock.cycle:
             if link.token:
                 existing = self.find_grant(link.token)
                 assert existing is not None, "a link of the cycle is held"
                 assert (existing.request.holder, existing.namespace) == (link.holder, link.namespace)
                 assert link.path == existing.resources[0].path
-        if deadlock.circle[-1].token:
-            last = self.find_grant(deadlock.circle[-1].token)
+        if deadlock.cycle[-1].token:
+            last = self.find_grant(deadlock.cycle[-1].token)
             assert last is not None, "the last link is held"
             assert self.task_id(last) == self.task_id(claim), "the last link is the new claim"
 
@@ -355,8 +355,8 @@ class ClaimsModel:
             return NotHeld()
         if claim.session != session.number:
             text = f"it was taken over by session {session.number}"
-            old = ClaimStatus(claim.number, GONE, token, 0, 0, why=text)
-            new = ClaimStatus(claim.number, GONE, token, 0, 0, cause="taken_over", by=session.number)
+            old = ClaimStatus(claim.number, GONE, token, 0, 0, reason=text)
+            new = ClaimStatus(claim.number, GONE, token, 0, 0, cause="taken_over", taken_over_by=session.number)
             self.push(claim, new if self.version > 1 else old)
             claim.session, claim.chain = session.number, 0
             if not claim.ttl_ms:
@@ -411,8 +411,8 @@ class ClaimsModel:
 
     def gone(self, number: int, token: int, cause: str, reason: str = "") -> ClaimStatus:
         if self.version > 1:
-            return ClaimStatus(number, GONE, token, 0, 0, why=reason, cause=cause)
-        return ClaimStatus(number, GONE, token, 0, 0, why=reason or V1_TEXTS.get(cause, cause))
+            return ClaimStatus(number, GONE, token, 0, 0, reason=reason, cause=cause)
+        return ClaimStatus(number, GONE, token, 0, 0, reason=reason or V1_TEXTS.get(cause, cause))
 
     def end(self, claim: ModelClaim, kind: str, cause: str = "", *, notify: bool = False, reason: str = "") -> None:
         cause = cause or kind
@@ -427,7 +427,7 @@ class ClaimsModel:
         if claim.token and kind in ("expired", "broken"):
             delay_ms = self.config(claim.namespace).lock_delay_ms
             claim.closed_until_ms = self.clock_ms + delay_ms if delay_ms else 0
-            claim.ended_at_ms, claim.reason, claim.cause = self.clock_ms, gone.why, gone.cause
+            claim.ended_at_ms, claim.reason, claim.cause = self.clock_ms, gone.reason, gone.cause
             self.tombstones.append(claim)
             self.trim_tombstones()
         if not claim.is_observer and not claim.closed_until_ms:
@@ -436,7 +436,7 @@ class ClaimsModel:
     def trim_tombstones(self) -> None:
         """Retain only the latest tombstones, not counting those that keep a name closed."""
         opened = [tombstone for tombstone in self.tombstones if not tombstone.closed_until_ms]
-        for tombstone in opened[: max(0, len(opened) - limits.LAPSED_MAX)]:
+        for tombstone in opened[: max(0, len(opened) - limits.TOMBSTONES_MAX)]:
             self.tombstones.remove(tombstone)
 
     def release_names(self, claim: ModelClaim) -> None:

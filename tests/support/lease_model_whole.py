@@ -61,7 +61,7 @@ from lessor.core.wire.results import (
     Declined,
     Done,
     Failed,
-    KeptAlive,
+    KeepAliveResult,
     NotHeld,
     Pong,
     Purged,
@@ -72,7 +72,7 @@ from lessor.core.wire.results import (
     SessionOpened,
     Transacted,
     Valid,
-    VersionDiffers,
+    VersionMismatch,
 )
 
 from .lease_model import GONE, HELD, WAITING, ClaimsModel, ModelClaim, ModelOutcome, ModelSession, failed
@@ -101,7 +101,7 @@ class LeaseModel(ClaimsModel):
             self.clock_ms, self.wall_ms = self.base_ms + entry.elapsed_ms, entry.wall_ms
             self.handle_deadlines()
             self.sweep()
-            for data, (_, self.actual) in zip(entry.commands, outcome.answers, strict=True):
+            for data, (_, self.actual) in zip(entry.commands, outcome.responses, strict=True):
                 command = decode_command(data)
                 self.outcome.responses.append((command.tag, self.respond(command)))
         return self.outcome
@@ -115,7 +115,7 @@ class LeaseModel(ClaimsModel):
 
     def sweep(self) -> None:
         """Drop the tombstones that keep no name closed and are past their retention time."""
-        late_ms = self.clock_ms - limits.LAPSED_KEPT_MS
+        late_ms = self.clock_ms - limits.TOMBSTONE_RETENTION_MS
         self.tombstones = [
             tombstone for tombstone in self.tombstones if tombstone.closed_until_ms or tombstone.ended_at_ms > late_ms
         ]
@@ -175,7 +175,7 @@ class LeaseModel(ClaimsModel):
                 until_ms.append(1 if refused == "session_stolen" else 0)
             else:
                 until_ms.append(self.keep_alive(owner, acked_below))
-        return KeptAlive(tuple(until_ms))
+        return KeepAliveResult(tuple(until_ms))
 
     def authenticate(self, session: ModelSession | None, number: int, proof: int) -> str:
         """Return the error code if the sender is a former owner of the session or never owned it, else ""."""
@@ -194,7 +194,7 @@ class LeaseModel(ClaimsModel):
             ((tombstone.reason, tombstone.cause) for tombstone in self.tombstones if tombstone.number == number),
             ("", ""),
         )
-        return ClaimStatus(number, GONE, 0, 0, 0, why=reason, cause=cause)
+        return ClaimStatus(number, GONE, 0, 0, 0, reason=reason, cause=cause)
 
     # --- commands ----------------------------------------------------------------------------------------------------
 
@@ -384,7 +384,7 @@ class LeaseModel(ClaimsModel):
             return failed("not_covered")
         version, _, _ = self.registers.get(location, (0, 0, b""))
         if operation.version not in (ANY_VERSION, version):
-            return VersionDiffers(version)
+            return VersionMismatch(version)
         if isinstance(operation, EraseRegister):
             if not version:
                 return Done(changed=False)
@@ -399,7 +399,7 @@ class LeaseModel(ClaimsModel):
         top = (operation.namespace, operation.path)
         version, _, _ = self.registers.get(top, (0, 0, b""))
         if operation.version not in (ANY_VERSION, version):
-            return VersionDiffers(version)
+            return VersionMismatch(version)
         under = [location for location in self.registers if (location[0], location[1][: len(top[1])]) == top]
         erased = [location for location in under if operation.below or location == top]
         for location in erased:
@@ -431,7 +431,7 @@ class LeaseModel(ClaimsModel):
             index: self.renew(step.token, step.ttl_ms, None) if isinstance(step, Renew) else self.execute(step, owner)
             for index, step in numbered
         }
-        bad = [index for index in sorted(results) if isinstance(results[index], Failed | VersionDiffers | NotHeld)]
+        bad = [index for index in sorted(results) if isinstance(results[index], Failed | VersionMismatch | NotHeld)]
         done: Any = tuple(results[index] for index in sorted(results))
         self.try_outcome = Declined("step", bad[0], "") if bad else Transacted(done)
         return self.try_outcome

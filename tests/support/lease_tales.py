@@ -5,7 +5,7 @@ from typing import Any
 
 from lessor.core.ballot import Ballot
 from lessor.core.errors import BadRequest
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import (
@@ -54,12 +54,12 @@ from lessor.core.wire.commands import (
     UpdateSemaphore,
     Upgrade,
     Validate,
-    proof_of,
+    derive_proof,
 )
 from lessor.core.wire.entries import Batch, Entry, Lead, NoOp
 from lessor.core.wire.resources import ALL_FREE, Mode, Resource
-from lessor.core.wire.results import LISTED
-from lessor.core.wire.validation import check
+from lessor.core.wire.results import RECORD_KINDS
+from lessor.core.wire.validation import check_operation
 
 KEYS = [bytes([letter]) * 16 for letter in b"abcd"]
 PATHS = ((), ("x",), ("x",), ("y",), ("y",), ("x", "1"), ("x", "1"), ("x", "2"), ("y", "1"), ("x", "1", "a"))
@@ -69,7 +69,7 @@ TIMEOUTS_MS = (500, 1500, 6000, 60_000, 60_000)
 NAMESPACES = ("n", "n", "n", "o")
 
 
-class Tale:
+class HistoryGenerator:
     """Generates one history, and applies it along the way so that operations often target existing records."""
 
     def __init__(self, seed: int, version: int = versions.FIRST) -> None:
@@ -77,12 +77,12 @@ class Tale:
         self.rng = Random(seed)
         self.version = version
         self.upgrade_at = Random(seed).choice((2, 2, 2, 15)) if version > versions.FIRST else 0
-        self.state = LeaseState()
+        self.state = StateMachine()
         self.term, self.elapsed_ms, self.number = Ballot(0, 1), 0, 0
         self.sent: list[Command] = []
         self.entries: list[Entry] = []
 
-    def whole(self, length: int) -> list[Entry]:
+    def generate(self, length: int) -> list[Entry]:
         """Generate the history and return its entries."""
         self.append(self.lead())
         self.append(self.batch([OpenSession(key, self.rng.choice(TIMEOUTS_MS), "", "n") for key in KEYS[:3]]))
@@ -114,8 +114,8 @@ class Tale:
 
     def delay_ms(self) -> int:
         due = [claim.ends_at_ms - self.state.clock_ms for claim in self.state.claims.records()]
-        due += [session.expires_at_ms - self.state.clock_ms for session in self.state.sessions_open.records()]
-        due += [tombstone.closed_until_ms - self.state.clock_ms for tombstone in self.state.ended_leases.records()]
+        due += [session.expires_at_ms - self.state.clock_ms for session in self.state.open_sessions.records()]
+        due += [tombstone.closed_until_ms - self.state.clock_ms for tombstone in self.state.tombstones.records()]
         near = [ms for ms in due if 0 < ms < 5000] or [0]
         return self.rng.choice((0, 0, 0, 0, 1, 70, 300, min(near), min(near), self.rng.choice(near), 2000))
 
@@ -130,11 +130,11 @@ class Tale:
         if self.sent and self.rng.random() < 0.06:
             return self.rng.choice(self.sent)  # a retry
         self.number += 1
-        live = self.state.sessions_open.records()
+        live = self.state.open_sessions.records()
         session = self.rng.choice(live).session if live and self.rng.random() < 0.97 else self.rng.randrange(9)
-        existing = self.state.sessions_open.get(session)
+        existing = self.state.open_sessions.get(session)
         attach = existing.record.attach if existing is not None and self.rng.random() < 0.97 else self.rng.randrange(3)
-        proof = proof_of(existing.record.key) if existing is not None and self.rng.random() < 0.97 else 1
+        proof = derive_proof(existing.record.key) if existing is not None and self.rng.random() < 0.97 else 1
         number = attach * ATTACH_STEP + self.number
         acked_below = max(number - self.rng.choice((2, 5, 10, 50)), 0) if self.rng.random() < 0.5 else 0
         strict = self.rng.random() < 0.02
@@ -149,7 +149,7 @@ class Tale:
             operation = self.any_operation()
             try:
                 if not isinstance(operation, KeepAlive):
-                    check(operation)
+                    check_operation(operation)
             except BadRequest:
                 continue
             return operation
@@ -197,7 +197,7 @@ class Tale:
         return self.rng.choice(held) if held and self.rng.random() < 0.95 else self.rng.randrange(12)
 
     def claim_number(self) -> int:
-        numbers = list(self.state.claims.all)
+        numbers = list(self.state.claims.by_number)
         return self.rng.choice(numbers) if numbers and self.rng.random() < 0.95 else self.rng.randrange(12)
 
     def claim_operation(self) -> Operation:
@@ -218,10 +218,10 @@ class Tale:
 
     def session_operation(self) -> Operation:
         pick, roll = self.rng.choice, self.rng.random()
-        if roll < 0.3 or not len(self.state.sessions_open):
+        if roll < 0.3 or not len(self.state.open_sessions):
             return OpenSession(pick(KEYS), pick(TIMEOUTS_MS), "", pick(NAMESPACES))
         if roll < 0.6:
-            record = max(self.state.sessions_open.records(), key=lambda one: one.attach + self.rng.random())
+            record = max(self.state.open_sessions.records(), key=lambda one: one.attach + self.rng.random())
             attach = max(1, record.attach + pick((-1, -1, 0, 1, 1, 1)))
             key = record.key if self.rng.random() < 0.9 else pick(KEYS)
             new_key = pick((b"", b"", *KEYS, self.rng.randbytes(16)))
@@ -230,8 +230,13 @@ class Tale:
             return Ping(tuple(self.claim_number() for _ in range(pick((0, 1, 3)))))
         if roll < 0.85:
             pings = [
-                (record.session, record.attach * ATTACH_STEP + 1, 0, proof_of(record.key) ^ (self.rng.random() < 0.1))
-                for record in self.state.sessions_open.records()
+                (
+                    record.session,
+                    record.attach * ATTACH_STEP + 1,
+                    0,
+                    derive_proof(record.key) ^ (self.rng.random() < 0.1),
+                )
+                for record in self.state.open_sessions.records()
             ]
             return KeepAlive(tuple(part for ping in (*pings, (99, 1, 0, 0)) for part in ping))
         return CloseSession() if roll < 0.95 else EndSession(self.rng.randrange(9))
@@ -283,7 +288,7 @@ class Tale:
         return PutRegister(*location, token, version, b"r")
 
     def can_purge(self) -> bool:
-        return self.state.header.version >= versions.SPACE_IS_RECOVERABLE
+        return self.state.header.version >= versions.SPACE_RECLAMATION
 
     def purge(self, namespace: str, path: tuple[str, ...]) -> Operation:
         if self.rng.random() < 0.5:
@@ -338,7 +343,7 @@ class Tale:
                 Validate(self.token()),
                 GetRegister(*location),
                 DescribeNamespace(location[0]),
-                ListRecords(pick(LISTED), pick(("", "n", "o")), pick((0, 3)), pick((2, 100))),
+                ListRecords(pick(RECORD_KINDS), pick(("", "n", "o")), pick((0, 3)), pick((2, 100))),
                 ReadEvents("n", location[1], self.rng.random() < 0.5, 0, 100),
             )
         )

@@ -7,7 +7,7 @@ from typing import Any
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.state.deadlines import LEASE_ENDS, NAME_OPENS, SESSION_ENDS, WAIT_ENDS
-from lessor.core.state.machine import LeaseState, Outcome
+from lessor.core.state.machine import Outcome, StateMachine
 from lessor.core.state.record_checks import check_records
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, Grant, Revoke, Right
@@ -44,7 +44,7 @@ from lessor.core.wire.commands import (
     Unpin,
     UpdateSemaphore,
     Upgrade,
-    proof_of,
+    derive_proof,
 )
 from lessor.core.wire.entries import Batch, Entry, Lead, Members, Voter
 from lessor.core.wire.events import Event
@@ -55,11 +55,11 @@ from lessor.core.wire.results import ClaimInfo, ClaimPage, ClaimPhase, ClaimStat
 NAMESPACE = "default"
 
 
-class Leases:
+class StateDriver:
     """A state machine under a single leader, with a manual clock. Each entry takes the next slot."""
 
-    def __init__(self, state: LeaseState | None = None, version: int = versions.FIRST) -> None:
-        self.state = LeaseState() if state is None else state
+    def __init__(self, state: StateMachine | None = None, version: int = versions.FIRST) -> None:
+        self.state = StateMachine() if state is None else state
         self.term = self.state.header.term
         self.elapsed_ms = self.state.clock_ms - self.state.header.base_ms
         self.log: list[Entry] = []
@@ -88,10 +88,10 @@ class Leases:
 
     def batch(self, *commands: Command) -> list[Result]:
         outcome = self.apply(Batch(self.term, self.elapsed_ms, tuple(encode(command) for command in commands)))
-        assert [tag for tag, _ in outcome.answers] == [command.tag for command in commands]
-        return [result for _, result in outcome.answers]
+        assert [tag for tag, _ in outcome.responses] == [command.tag for command in commands]
+        return [result for _, result in outcome.responses]
 
-    def after(self, ms: int) -> None:
+    def advance(self, ms: int) -> None:
         """Advance the clock and apply an empty batch."""
         self.elapsed_ms += ms
         self.batch()
@@ -99,11 +99,11 @@ class Leases:
     def command(self, session: int, operation: Operation, number: int = 0, acked_below: int = 0) -> Command:
         """Build a command from the session's owner, with the given request number or the next one."""
         self.last_number += 1
-        existing = self.state.sessions_open.get(session)
-        proof = proof_of(existing.record.key) if existing is not None else 0
+        existing = self.state.open_sessions.get(session)
+        proof = derive_proof(existing.record.key) if existing is not None else 0
         return Command(self.last_number, session, number or self.last_number, acked_below, operation, proof=proof)
 
-    def ask(self, session: int, operation: Operation, number: int = 0, acked_below: int = 0) -> Result:
+    def execute(self, session: int, operation: Operation, number: int = 0, acked_below: int = 0) -> Result:
         """Apply one operation in its own batch and return its response."""
         return self.batch(self.command(session, operation, number, acked_below))[0]
 
@@ -112,7 +112,7 @@ class Leases:
     def session(self, timeout_ms: int = 10_000, key: bytes = b"") -> int:
         """Open a session with a new key, or with the given one."""
         key = key or (self.last_number + 1).to_bytes(16, "big")
-        opened = self.ask(0, OpenSession(key, timeout_ms, ""))
+        opened = self.execute(0, OpenSession(key, timeout_ms, ""))
         assert isinstance(opened, SessionOpened)
         return opened.session
 
@@ -126,22 +126,24 @@ class Leases:
         detached: bool = False,
         namespace: str = NAMESPACE,
     ) -> Any:
-        return self.ask(session, claim(name, ttl_ms=ttl_ms, wait_ms=wait_ms, detached=detached, namespace=namespace))
+        return self.execute(
+            session, claim(name, ttl_ms=ttl_ms, wait_ms=wait_ms, detached=detached, namespace=namespace)
+        )
 
     def cancel(self, session: int, number: int) -> Result:
-        return self.ask(session, Cancel(number))
+        return self.execute(session, Cancel(number))
 
     def renew(self, session: int, token: int, ttl_ms: int = 0) -> Result:
-        return self.ask(session, Renew(token, ttl_ms))
+        return self.execute(session, Renew(token, ttl_ms))
 
     def release(self, session: int, token: int) -> Result:
-        return self.ask(session, Release(token))
+        return self.execute(session, Release(token))
 
     def close(self, session: int) -> Result:
-        return self.ask(session, CloseSession())
+        return self.execute(session, CloseSession())
 
     def ping(self, session: int, *claims: int) -> Pong:
-        pong = self.ask(session, Ping(claims))
+        pong = self.execute(session, Ping(claims))
         assert isinstance(pong, Pong)
         return pong
 
@@ -150,29 +152,29 @@ class Leases:
         state, session = self.state, self.session()
         for pin in state.pins.table.records():
             for entity in pin.entities:
-                self.ask(session, Unpin(pin.namespace, pin.path, entity))
+                self.execute(session, Unpin(pin.namespace, pin.path, entity))
         for register in state.registers.table.records():
             state.registers.table.drop((register.namespace, register.path))  # its current holder could do this
         while held := list(state.claims.by_token):
             self.release(session, held[0])
         for semaphore in state.semaphores.table.records():
-            self.ask(session, DeleteSemaphore(semaphore.namespace, semaphore.path, force=True))
-        for record in state.sessions_open.records():
+            self.execute(session, DeleteSemaphore(semaphore.namespace, semaphore.path, force=True))
+        for record in state.open_sessions.records():
             if record.session != session:
                 self.close(record.session)
         for namespace in state.namespaces.table.records():
-            self.ask(session, DropNamespace(namespace.name, force=True))
+            self.execute(session, DropNamespace(namespace.name, force=True))
         self.close(session)
-        self.after(limits.LOCK_DELAY_MS_MAX)
-        self.after(limits.LAPSED_KEPT_MS)
+        self.advance(limits.LOCK_DELAY_MS_MAX)
+        self.advance(limits.TOMBSTONE_RETENTION_MS)
 
     def describe(self, name: str, namespace: str = NAMESPACE) -> ClaimPage:
-        page = self.ask(0, Describe(namespace, (name,)))
+        page = self.execute(0, Describe(namespace, (name,)))
         assert isinstance(page, ClaimPage)
         return page
 
     def list_claims(self, namespace: str = "", after: int = 0, limit: int = 100) -> ClaimPage:
-        page = self.ask(0, ListClaims(namespace, after, limit))
+        page = self.execute(0, ListClaims(namespace, after, limit))
         assert isinstance(page, ClaimPage)
         return page
 
@@ -192,7 +194,7 @@ class Leases:
         self.events.clear()
         return kinds
 
-    def told(self, session: int) -> list[ClaimStatus]:
+    def pop_notices(self, session: int) -> list[ClaimStatus]:
         """Return the notices sent to the session since the last call."""
         statuses = [notice.status for notice in self.notices if notice.session == session]
         self.notices = [notice for notice in self.notices if notice.session != session]
@@ -203,113 +205,115 @@ def claim(name: str, *, ttl_ms: int = 0, wait_ms: int = 0, detached: bool = Fals
     return Claim(namespace, (Resource((name,)),), f"holder of {name}", b"", ttl_ms, wait_ms, detached)
 
 
-def sample_history() -> Leases:
+def sample_history() -> StateDriver:
     """Return a history with every kind of event."""
-    leases = Leases()
+    leases = StateDriver()
     anna, ben, carl = leases.session(timeout_ms=1000), leases.session(timeout_ms=60_000), leases.session()
     leases.claim(anna, "x", ttl_ms=1500)
     leases.claim(ben, "x", wait_ms=400)
     leases.claim(ben, "x", wait_ms=FOREVER)
     leases.claim(carl, "x", ttl_ms=2000, wait_ms=FOREVER, detached=True)
-    leases.after(500)
+    leases.advance(500)
     leases.renew(ben, 1)
     leases.claim(anna, "y")
     leases.claim(anna, "x", wait_ms=FOREVER)
     leases.lead()
-    leases.after(1200)
-    leases.after(800)
+    leases.advance(1200)
+    leases.advance(800)
     leases.cancel(ben, 3)
     leases.claim(ben, "z", namespace="other", ttl_ms=100)
     leases.close(carl)
-    leases.after(100)
+    leases.advance(100)
     _add_other_operations(leases, ben)
     return leases
 
 
-def _add_other_operations(leases: Leases, ben: int) -> None:
+def _add_other_operations(leases: StateDriver, ben: int) -> None:
     """Extend the history with everything other than claims on plain names."""
     location = ("n", ("a", "b"))
-    leases.ask(ben, CreateNamespace("n", NamespaceConfig(lock_delay_ms=500)))
-    leases.ask(ben, AlterNamespace("n", NamespaceConfig(lock_delay_ms=700, default_ttl_ms=KEEP)))
-    leases.ask(ben, CreateSemaphore("n", ("s",), 3, b""))
-    leases.ask(ben, UpdateSemaphore("n", ("s",), b"new"))
+    leases.execute(ben, CreateNamespace("n", NamespaceConfig(lock_delay_ms=500)))
+    leases.execute(ben, AlterNamespace("n", NamespaceConfig(lock_delay_ms=700, default_ttl_ms=KEEP)))
+    leases.execute(ben, CreateSemaphore("n", ("s",), 3, b""))
+    leases.execute(ben, UpdateSemaphore("n", ("s",), b"new"))
     several = (Resource(("a",)), Resource(("s",), Mode.COUNT, 2))
-    held = leases.ask(ben, Claim("n", several, "ben", b"", 1000, 0, detached=False))
+    held = leases.execute(ben, Claim("n", several, "ben", b"", 1000, 0, detached=False))
     assert isinstance(held, ClaimStatus)
-    leases.ask(ben, Amend(held.claim, count=1))
-    leases.ask(ben, Pin("n", ("a",), "e"))
-    written: Any = leases.ask(ben, PutRegister(*location, held.token, 0, b"kept"))
-    leases.ask(ben, EraseRegister(*location, held.token, written.version))
-    leases.ask(ben, PutRegister(*location, held.token, 0, b"again"))
-    leases.ask(ben, PurgeRegisters(*location, below=True))
-    leases.ask(ben, Unpin("n", ("a",), "e"))
+    leases.execute(ben, Amend(held.claim, count=1))
+    leases.execute(ben, Pin("n", ("a",), "e"))
+    written: Any = leases.execute(ben, PutRegister(*location, held.token, 0, b"kept"))
+    leases.execute(ben, EraseRegister(*location, held.token, written.version))
+    leases.execute(ben, PutRegister(*location, held.token, 0, b"again"))
+    leases.execute(ben, PurgeRegisters(*location, below=True))
+    leases.execute(ben, Unpin("n", ("a",), "e"))
     carl = leases.session(timeout_ms=60_000)
-    leases.ask(0, AttachSession(carl, leases.last_number.to_bytes(16, "big"), 1, 60_000, "again"))
-    leases.ask(carl, Adopt(held.token), number=ATTACH_STEP + 1)
-    leases.ask(ben, Break(held.token, "it hangs"))
-    leases.ask(ben, DeleteSemaphore("n", ("s",), force=True))
-    leases.ask(ben, DropNamespace("n", force=True))
-    leases.ask(ben, Allow("ann", b"k" * 32, (Grant(Right.HOLD, "n", ()),)))
-    leases.ask(ben, Revoke("ann", b"", ()))
+    leases.execute(0, AttachSession(carl, leases.last_number.to_bytes(16, "big"), 1, 60_000, "again"))
+    leases.execute(carl, Adopt(held.token), number=ATTACH_STEP + 1)
+    leases.execute(ben, Break(held.token, "it hangs"))
+    leases.execute(ben, DeleteSemaphore("n", ("s",), force=True))
+    leases.execute(ben, DropNamespace("n", force=True))
+    leases.execute(ben, Allow("ann", b"k" * 32, (Grant(Right.HOLD, "n", ()),)))
+    leases.execute(ben, Revoke("ann", b"", ()))
     leases.apply(Members(1, (Voter(1, "tcp://10.0.0.1:7411"),), "ann", "192.0.2.7"))
-    leases.after(700)
+    leases.advance(700)
 
 
-def sample_listing() -> Leases:
+def sample_listing() -> StateDriver:
     """Return a state with five records of each kind that can be listed, in the namespaces `odd` and `even`."""
-    leases = Leases()
+    leases = StateDriver()
     anna, *_ = (leases.session(timeout_ms=600_000) for _ in range(2))
     for number in range(5):
         namespace = "odd" if number % 2 else "even"
         if number < 3:
             opening = OpenSession(bytes([number + 1]) * 16, 600_000, "", namespace)
-            leases.ask(0, opening)
-        leases.ask(anna, CreateSemaphore(namespace, ("s", str(number)), 2, b""))
-        leases.ask(anna, Pin(namespace, ("p", str(number)), "e"))
+            leases.execute(0, opening)
+        leases.execute(anna, CreateSemaphore(namespace, ("s", str(number)), 2, b""))
+        leases.execute(anna, Pin(namespace, ("p", str(number)), "e"))
         held = leases.claim(anna, f"r{number}", namespace=namespace)
-        leases.ask(anna, PutRegister(namespace, (f"r{number}",), held.token, 0, b""))
+        leases.execute(anna, PutRegister(namespace, (f"r{number}",), held.token, 0, b""))
     for name in ("odd", "even", "third", "fourth"):
-        leases.ask(anna, CreateNamespace(name, NamespaceConfig()))
+        leases.execute(anna, CreateNamespace(name, NamespaceConfig()))
     return leases
 
 
-def replayed(log: Iterable[Entry], *, answering: bool = True) -> LeaseState:
+def replay_log(log: Iterable[Entry], *, answering: bool = True) -> StateMachine:
     """Return the state that another node reaches with the same log."""
-    state = LeaseState()
+    state = StateMachine()
     for slot, entry in enumerate(log, start=1):
-        state.apply(slot, entry, answering=answering)
+        state.apply(slot, entry, responding=answering)
     return state
 
 
-def check_consistent(state: LeaseState) -> None:
+def check_consistent(state: StateMachine) -> None:
     """Check that the records are consistent and that every index matches them."""
     assert check_records(state.header, *(table.records() for table in state.tables.values()))
-    restored = LeaseState.restore(state.snapshot())
+    restored = StateMachine.restore(state.snapshot())
     assert restored.snapshot() == state.snapshot()
     assert _frozen_queues(state) == _frozen_queues(restored), "the queues are those of the records (P7, P10)"
     claims = state.claims.records()
     assert state.claims.by_token == {record.token: record.claim for record in claims if record.token}
     assert (state.held, state.waiting) == (restored.held, restored.waiting)
     assert state.held + state.waiting == len(claims)
-    sessions = {record.session: record for record in state.sessions_open.records()}
+    sessions = {record.session: record for record in state.open_sessions.records()}
     assert 0 not in sessions, "0 stands for no session"
     assert state.sessions == len(sessions)
-    assert state.sessions_open._by_key == {record.key: number for number, record in sessions.items()}
+    assert state.open_sessions._by_key == {record.key: number for number, record in sessions.items()}
     for number in sessions:
         owned = [record.claim for record in claims if record.session == number]
-        assert sorted(state.sessions_open[number].claims) == owned, "a session knows its claims"
-    chains = [{task: list(chain) for task, chain in machine.claims.chains.items()} for machine in (state, restored)]
+        assert sorted(state.open_sessions[number].claims) == owned, "a session knows its claims"
+    chains = [{task: list(chain) for task, chain in machine.claims.by_task.items()} for machine in (state, restored)]
     assert chains[0] == chains[1], "a bounded search gives the same result (P1)"
-    assert state.namespaces.claims == restored.namespaces.claims
-    assert state.sessions_open.in_namespace == restored.sessions_open.in_namespace
-    for part, other_part in ((state.claims, restored.claims), (state.sessions_open, restored.sessions_open)):
+    assert state.namespaces.claim_counts == restored.namespaces.claim_counts
+    assert state.open_sessions.count_by_namespace == restored.open_sessions.count_by_namespace
+    for part, other_part in ((state.claims, restored.claims), (state.open_sessions, restored.open_sessions)):
         assert (
-            part.of_owner == other_part.of_owner == Counter(record.owner for record in part.records() if record.owner)
+            part.count_by_owner
+            == other_part.count_by_owner
+            == Counter(record.owner for record in part.records() if record.owner)
         )
     for table, other in zip(state.tables.values(), restored.tables.values(), strict=True):
         if hasattr(table, "_numbers"):
             assert [number for number in table._numbers if table.record(number) is not None] == other._numbers
-    for mine, other in ((state.ended_leases, restored.ended_leases),):
+    for mine, other in ((state.tombstones, restored.tombstones),):
         assert {key: list(numbers) for key, numbers in mine._by_key.items()} == {
             key: list(numbers) for key, numbers in other._by_key.items()
         }
@@ -321,7 +325,7 @@ def check_consistent(state: LeaseState) -> None:
     check_deadlines(state)
 
 
-def _frozen_queues(state: LeaseState) -> Any:
+def _frozen_queues(state: StateMachine) -> Any:
     def freeze(node: Any) -> Any:
         queues = [list(queue.items()) for queue in (node.held, node.waiting, node.observers, node.below_waiting)]
         counts = (node.units, node.shared, node.below_held, node.below_shared, node.below_observers)
@@ -332,16 +336,16 @@ def _frozen_queues(state: LeaseState) -> Any:
     return {name: (freeze(queues._root), queues.limits) for name, queues in state.claims.queues.items()}
 
 
-def check_deadlines(state: LeaseState) -> None:
+def check_deadlines(state: StateMachine) -> None:
     """Check that every future deadline is in the heap."""
     heap: dict[tuple[int, int], int] = {}
     for deadline_ms, kind, number in state._deadlines._heap:
         heap[kind, number] = min(deadline_ms, heap.get((kind, number), deadline_ms))
-    due = {(SESSION_ENDS, record.session): record.expires_at_ms for record in state.sessions_open.records()}
+    due = {(SESSION_ENDS, record.session): record.expires_at_ms for record in state.open_sessions.records()}
     for record in state.claims.records():
         if record.ends_at_ms > state.clock_ms:  # overdue claims are pinned
             due[LEASE_ENDS if record.token else WAIT_ENDS, record.claim] = record.ends_at_ms
-    for tombstone in state.ended_leases.records():
+    for tombstone in state.tombstones.records():
         if tombstone.closed_until_ms:
             due[NAME_OPENS, tombstone.number] = tombstone.closed_until_ms
     for entry, deadline_ms in due.items():
@@ -352,10 +356,10 @@ def check_deadlines(state: LeaseState) -> None:
     assert bool(next_ms) == bool(first_ms)
 
 
-def check_nothing_overdue(state: LeaseState) -> None:
+def check_nothing_overdue(state: StateMachine) -> None:
     """Check that everything due by the state's clock has ended."""
-    for session in state.sessions_open.records():
+    for session in state.open_sessions.records():
         assert session.expires_at_ms > state.clock_ms, f"session {session.session} is overdue"
     for record in state.claims.records():
         overdue = 0 < record.ends_at_ms <= state.clock_ms
-        assert not overdue or state.pins.pinned(record), f"claim {record.claim} is overdue"
+        assert not overdue or state.pins.is_pinned(record), f"claim {record.claim} is overdue"

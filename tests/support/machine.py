@@ -1,22 +1,22 @@
 """A fake `time` module with Linux's clocks, which can simulate NTP slewing and suspend."""
 
 
-class Machine:
+class FakeClocks:
     """Each clock read takes 100 ns."""
 
     CLOCK_MONOTONIC, CLOCK_MONOTONIC_RAW, CLOCK_BOOTTIME = 1, 4, 7
-    LOOK_S = 1e-7
+    READ_COST_S = 1e-7
 
     def __init__(self) -> None:
         """Start with an hour of uptime and a minute spent suspended."""
         self.slewing = 0.0
         self.pauses: dict[int, float] = {}  # stall in seconds before the nth read
         self.sleeps: dict[int, float] = {}
-        self.looks = 0
+        self.reads = 0
         self._raw, self._slewed, self._asleep = 3_600.0, 3_600.2, 60.0
 
     @property
-    def truth(self) -> float:
+    def true_time(self) -> float:
         """True elapsed seconds, including time suspended."""
         return self._raw + self._asleep
 
@@ -25,7 +25,7 @@ class Machine:
         """True elapsed seconds, excluding time suspended."""
         return self._raw
 
-    def passes(self, seconds: float) -> None:
+    def advance(self, seconds: float) -> None:
         self._raw += seconds
         self._slewed += seconds * (1 + self.slewing)
 
@@ -34,9 +34,9 @@ class Machine:
         self._asleep += seconds
 
     def clock_gettime_ns(self, clock_id: int) -> int:
-        self.looks += 1
-        self.passes(self.LOOK_S + self.pauses.pop(self.looks, 0.0))
-        self.sleep(self.sleeps.pop(self.looks, 0.0))
+        self.reads += 1
+        self.advance(self.READ_COST_S + self.pauses.pop(self.reads, 0.0))
+        self.sleep(self.sleeps.pop(self.reads, 0.0))
         clocks = {
             self.CLOCK_MONOTONIC: self._slewed,
             self.CLOCK_MONOTONIC_RAW: self._raw,

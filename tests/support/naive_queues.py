@@ -85,7 +85,7 @@ class Lockstep:
         if self.check_ready(claim):
             self.grant(claim, waited=False)
         else:
-            self.queues.wait(claim.number, resources)
+            self.queues.enqueue(claim.number, resources)
         self.naive.claims.append(claim)
         self.check()
         return claim.number
@@ -97,7 +97,7 @@ class Lockstep:
         if claim.token:
             self.queues.release(number, claim.resources)
         else:
-            self.queues.leave(number, claim.resources)
+            self.queues.dequeue(number, claim.resources)
         return self.grant_ready(claim.resources, ended=claim.token > 0)
 
     def shrink(self, number: int, index: int, new: Resource) -> list[int]:
@@ -109,16 +109,16 @@ class Lockstep:
 
     def grant_ready(self, resources: tuple[Resource, ...], *, ended: bool = False) -> list[int]:
         before = len(self.granted)
-        heads = set(self.queues.may_be_ready(resources, ended=ended))
+        heads = set(self.queues.grant_candidates(resources, ended=ended))
         while ready := [
             w for w in self.naive.claims if not w.token and not self.naive.all_blockers(w.number, w.resources)
         ]:
             claim = ready[0]
             assert claim.number in heads, f"{claim.number} is ready but not examined: a lost wake-up (P7)"
-            assert self.queues.ready(claim.number, claim.resources)
+            assert self.queues.is_ready(claim.number, claim.resources)
             self.grant(claim, waited=True)
             if any(resource.mode != Mode.WRITE for resource in claim.resources):
-                heads |= set(self.queues.may_be_ready(claim.resources))
+                heads |= set(self.queues.grant_candidates(claim.resources))
         self.check()
         return self.granted[before:]
 
@@ -130,14 +130,16 @@ class Lockstep:
 
     def check_ready(self, claim: NaiveClaim) -> bool:
         blockers = self.naive.all_blockers(claim.number, claim.resources)
-        ready = self.queues.ready(claim.number, claim.resources)
+        ready = self.queues.is_ready(claim.number, claim.resources)
         assert ready == (not blockers), f"{claim} is ready although blocked by {blockers}"
         assert self.queues.blockers(claim.number, claim.resources, 1000)[0] == blockers
         first = self.queues.first_blocker(claim.number, claim.resources)
         assert first in blockers or not first, f"{first} blocks nothing"
         if blockers and not first:
             assert all(self.is_below(number, claim) for number in blockers), "a holder could have been named"
-        assert self.queues.ahead(claim.number, claim.resources, 1000) == self.naive.ahead(claim.number, claim.resources)
+        assert self.queues.count_ahead(claim.number, claim.resources, 1000) == self.naive.ahead(
+            claim.number, claim.resources
+        )
         return ready
 
     def is_below(self, number: int, claim: NaiveClaim) -> bool:
@@ -150,4 +152,6 @@ class Lockstep:
         for claim in self.naive.claims:
             if not claim.token:
                 assert not self.check_ready(claim), f"{claim} waits although everything is free (P7)"
-        assert self.queues.empty() == (not self.naive.claims and not self.naive.limits), "nothing is left behind (P10)"
+        assert self.queues.is_empty() == (not self.naive.claims and not self.naive.limits), (
+            "nothing is left behind (P10)"
+        )

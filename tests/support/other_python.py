@@ -11,10 +11,10 @@ def _format_path(path: tuple[str, ...]) -> str:
 
 
 @contextmanager
-def another_python() -> Iterator[None]:
+def different_unicode_version() -> Iterator[None]:
     """Format names as a different Python version might."""
-    original, reasons.shown = reasons.shown, _format_path
+    original, reasons.format_quoted_path = reasons.format_quoted_path, _format_path
     try:
         yield
     finally:
-        reasons.shown = original
+        reasons.format_quoted_path = original

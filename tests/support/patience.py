@@ -10,15 +10,15 @@ from lessor import AcquireTimeout, Unavailable
 from lessor.client.aio import connection as aio_connection
 from lessor.client.shared import process_exit
 from lessor.client.sync import connection
-from lessor.transport.clock import passed_ns
+from lessor.transport.clock import continuous_ns
 
 from .waiting import until
 
-ENDS_S = 60
+TEST_CLOSE_TIMEOUT_S = 60
 """The close timeout in tests. In production it is a second or two, after which the session is left to expire."""
 
 
-def longer(shortest: float) -> tuple[float, float, float]:
+def escalating_timeouts(shortest: float) -> tuple[float, float, float]:
     """Return a timeout that suffices unless the machine stalls, and two longer fallbacks."""
     return shortest, max(10 * shortest, 6.0), max(100 * shortest, 30.0)
 
@@ -29,7 +29,7 @@ def timed_out(acquire: Callable[[float], object], shortest: float = 0.2) -> Acqu
     If no response arrives in time, the error is indefinite, so retry with a longer timeout.
     """
     errors: list[Exception] = []
-    for timeout in longer(shortest):
+    for timeout in escalating_timeouts(shortest):
         with pytest.raises((AcquireTimeout, Unavailable)) as caught:
             acquire(timeout)
         if isinstance(caught.value, AcquireTimeout) and not caught.value.indefinite:
@@ -38,10 +38,10 @@ def timed_out(acquire: Callable[[float], object], shortest: float = 0.2) -> Acqu
     raise AssertionError(f"no timeout was definite: {errors}")
 
 
-async def timed_out_awaited(acquire: Callable[[float], Awaitable[object]], shortest: float = 0.2) -> AcquireTimeout:
+async def timed_out_async(acquire: Callable[[float], Awaitable[object]], shortest: float = 0.2) -> AcquireTimeout:
     """Like `timed_out`, for an asyncio client."""
     errors: list[Exception] = []
-    for timeout in longer(shortest):
+    for timeout in escalating_timeouts(shortest):
         with pytest.raises((AcquireTimeout, Unavailable)) as caught:
             await acquire(timeout)
         if isinstance(caught.value, AcquireTimeout) and not caught.value.indefinite:
@@ -52,7 +52,7 @@ async def timed_out_awaited(acquire: Callable[[float], Awaitable[object]], short
 
 async def free_in_time(client: Any, name: str, shortest: float) -> bool:
     """Wait briefly for a name to become free; retry with a longer timeout if no response arrives."""
-    for timeout in longer(shortest):
+    for timeout in escalating_timeouts(shortest):
         try:
             return bool(await client.wait_free(name, timeout))
         except Unavailable:
@@ -67,34 +67,34 @@ def outlives(lease: Any, seconds: float) -> bool:
     return bool(lease.held)
 
 
-class Since:
+class Stopwatch:
     """Checks the time remaining in an interval that starts after the stopwatch was created."""
 
     def __init__(self) -> None:
-        self._started_at = passed_ns() / 1e9
+        self._started_at = continuous_ns() / 1e9
 
-    def left(self, seconds: float, measure: Callable[[], float], within: float = 1.0) -> bool:
+    def has_remaining(self, seconds: float, measure: Callable[[], float], within: float = 1.0) -> bool:
         """Return whether `measure` returns a plausible remainder of `seconds`, with a tolerance of `within`."""
         actual = measure()
-        elapsed = passed_ns() / 1e9 - self._started_at
+        elapsed = continuous_ns() / 1e9 - self._started_at
         return seconds - elapsed - within < actual <= seconds
 
 
 @contextmanager
-def unhurried_ends() -> Iterator[None]:
+def extended_close_timeouts() -> Iterator[None]:
     """Give closed and collected clients ample time to release their leases, even on a slow machine."""
     with pytest.MonkeyPatch.context() as patch:
         for module in (connection, aio_connection, process_exit):
-            for name in {"CLOSE_TIMEOUT_MS", "END_TIMEOUT_MS"} & set(vars(module)):
-                patch.setattr(module, name, 1_000 * ENDS_S)
+            for name in {"CLOSE_TIMEOUT_MS", "SHUTDOWN_TIMEOUT_MS"} & set(vars(module)):
+                patch.setattr(module, name, 1_000 * TEST_CLOSE_TIMEOUT_S)
         yield
 
 
-UNHURRIED = f"""
+EXTEND_CLOSE_TIMEOUTS = f"""
 from lessor.client.aio import connection as _3
 from lessor.client.shared import process_exit as _2
 from lessor.client.sync import connection as _1
 for _module in (_1, _2, _3):
-    _module.CLOSE_TIMEOUT_MS = _module.END_TIMEOUT_MS = {1_000 * ENDS_S}
+    _module.CLOSE_TIMEOUT_MS = _module.END_TIMEOUT_MS = {1_000 * TEST_CLOSE_TIMEOUT_S}
 """
 """Source code that applies the same timeouts in a subprocess."""

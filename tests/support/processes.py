@@ -3,7 +3,7 @@
 from pathlib import Path
 
 
-def state_of(pid: int) -> str:
+def process_state(pid: int) -> str:
     """Return the `ps` state code of a process, or X if it does not exist."""
     try:
         stat = Path(f"/proc/{pid}/stat").read_text()
@@ -12,6 +12,6 @@ def state_of(pid: int) -> str:
     return stat.rpartition(")")[2].split()[0]
 
 
-def gone(pid: int) -> bool:
+def has_process_exited(pid: int) -> bool:
     """Return whether a process has exited, counting zombies."""
-    return state_of(pid) in "ZX"
+    return process_state(pid) in "ZX"

@@ -12,13 +12,13 @@ from lessor.core.wire.codec import decode, encode
 from lessor.core.wire.entries import Batch, Lead, NoOp
 from lessor.core.wire.messages import (
     Accept,
+    ExpiryDue,
     Heartbeat,
-    HeartbeatAnswer,
+    HeartbeatResponse,
     Leadership,
-    Nudge,
     PeerLost,
     Prepare,
-    PreVoteAnswer,
+    PreVoteResponse,
     Progress,
     Promise,
     Submit,
@@ -205,7 +205,7 @@ def prepare(proposer: CheckedProposer) -> None:
     start_pre_vote(proposer)
     for peer in proposer.core.peers:
         if proposer.core.stage is Stage.PRE_CANDIDATE:
-            proposer.run(PreVoteAnswer(proposer.core.ballot, peer, True, NO_BALLOT))
+            proposer.run(PreVoteResponse(proposer.core.ballot, peer, True, NO_BALLOT))
     assert proposer.core.stage is Stage.CANDIDATE
 
 
@@ -318,7 +318,7 @@ def _recovered_open_slots(proposer: CheckedProposer) -> None:
 
 def _answered(proposer: CheckedProposer) -> None:
     establish(proposer)
-    proposer.run(HeartbeatAnswer(proposer.core.ballot, 1, APPLIED), Nudge())
+    proposer.run(HeartbeatResponse(proposer.core.ballot, 1, APPLIED), ExpiryDue())
 
 
 MINIMUM_MS = limits.ELECTION_TIMEOUT_MIN_MS

@@ -5,7 +5,7 @@ from typing import Any
 
 from lessor import LeaseLost
 
-from .patience import longer
+from .patience import escalating_timeouts
 
 
 async def is_renewed(owner: Any, successor: Any) -> bool:
@@ -13,7 +13,7 @@ async def is_renewed(owner: Any, successor: Any) -> bool:
 
     If the lease is lost because the machine stalls, retry with a longer ttl.
     """
-    for ttl in longer(1.0):
+    for ttl in escalating_timeouts(1.0):
         lease = await owner.acquire("renewed", ttl=ttl)
         with suppress(LeaseLost):
             resumed = await successor.resume(lease.ticket())

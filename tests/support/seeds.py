@@ -6,7 +6,7 @@ import sys
 from zlib import crc32
 
 
-def seed_of(test: str) -> int:
+def derive_seed(test: str) -> int:
     """Return a test's seed, and print it so that pytest shows it on failure.
 
     LESSOR_SEED overrides it: `LESSOR_SEED=$RANDOM make deep` searches for new failures.
@@ -16,6 +16,6 @@ def seed_of(test: str) -> int:
     return seed
 
 
-def seeded(test: str) -> random.Random:
+def seeded_rng(test: str) -> random.Random:
     """Return a random number generator with the test's seed."""
-    return random.Random(seed_of(test))
+    return random.Random(derive_seed(test))

@@ -11,10 +11,10 @@ from typing import Any, Self
 
 import zmq
 
-from lessor.core.wire.requests import StatusAnswer, StatusRequest
+from lessor.core.wire.requests import StatusRequest, StatusResponse
 from lessor.transport.packets import decode_packet, encode_packet
 from lessor.transport.ports import ReservedPorts
-from lessor.transport.sockets import Context, Socket, dealer, receive, send
+from lessor.transport.sockets import Context, Socket, connect_dealer, receive, send
 
 from .waiting import until
 
@@ -38,7 +38,7 @@ def make_context() -> Iterator[Context]:
         context.destroy(linger=0)
 
 
-def encrypted(socket: Any, endpoint: str) -> Any:
+def bind_encrypted(socket: Any, endpoint: str) -> Any:
     """Bind a socket as a CURVE server, so that it rejects peers without a key."""
     socket.setsockopt(zmq.CURVE_SERVER, 1)
     socket.setsockopt(zmq.CURVE_SECRETKEY, zmq.curve_keypair()[1])
@@ -79,12 +79,12 @@ def is_free(port: int) -> bool:
     return True
 
 
-class Asker:
+class RawClient:
     """A minimal client of one gateway, without sessions or retries."""
 
     def __init__(self, context: Context, endpoint: str) -> None:
-        self.socket = dealer(context, endpoint)
-        self.heard: list[Any] = []
+        self.socket = connect_dealer(context, endpoint)
+        self.received: list[Any] = []
 
     def __enter__(self) -> Self:
         return self
@@ -92,45 +92,45 @@ class Asker:
     def __exit__(self, *_: object) -> None:
         self.socket.close()
 
-    def say(self, *messages: Any) -> None:
-        self.say_frames([encode_packet(messages)])
+    def send(self, *messages: Any) -> None:
+        self.send_frames([encode_packet(messages)])
 
-    def say_frames(self, frames: list[bytes]) -> None:
+    def send_frames(self, frames: list[bytes]) -> None:
         """Send as soon as the socket is connected."""
-        until(lambda: send(self.socket, frames), "the connection to a gateway", every=0.005)
+        until(lambda: send(self.socket, frames), "the connection to a gateway", interval=0.005)
 
-    def hear(self, predicate: Callable[[Any], bool], description: str, timeout: float = 60.0) -> Any:
+    def wait_for(self, predicate: Callable[[Any], bool], description: str, timeout: float = 60.0) -> Any:
         """Wait for a matching message, remove it from the buffer, and return it."""
 
         def poll() -> Any:
             self.socket.poll(20)
             for frames in receive(self.socket):
-                self.heard += decode_packet(frames[-1])
-            return next((message for message in self.heard if predicate(message)), None)
+                self.received += decode_packet(frames[-1])
+            return next((message for message in self.received if predicate(message)), None)
 
-        match = until(poll, description, timeout=timeout, every=0)
-        self.heard.remove(match)
+        match = until(poll, description, timeout=timeout, interval=0)
+        self.received.remove(match)
         return match
 
-    def ask(self, message: Any, timeout: float = 60.0) -> Any:
+    def request(self, message: Any, timeout: float = 60.0) -> Any:
         """Send a request and return its response."""
-        self.say(message)
-        return self.hear(
+        self.send(message)
+        return self.wait_for(
             lambda response: getattr(response, "number", None) == message.number, f"an answer to {message}", timeout
         )
 
-    def status(self) -> StatusAnswer:
-        response = self.ask(StatusRequest(secrets.randbits(40)))
-        assert isinstance(response, StatusAnswer)
+    def status(self) -> StatusResponse:
+        response = self.request(StatusRequest(secrets.randbits(40)))
+        assert isinstance(response, StatusResponse)
         return response
 
 
-def status_of(endpoint: str) -> StatusAnswer:
-    with make_context() as context, Asker(context, endpoint) as client:
+def fetch_status(endpoint: str) -> StatusResponse:
+    with make_context() as context, RawClient(context, endpoint) as client:
         return client.status()
 
 
-def counter(status: StatusAnswer, name: str) -> int:
+def counter(status: StatusResponse, name: str) -> int:
     """Return a counter of a node, or 0 if it does not exist yet."""
     return next((counter.value for counter in status.counters if counter.name == name), 0)
 
@@ -182,7 +182,7 @@ class RawPeer:
     def close(self) -> None:
         self.socket.close()
 
-    def break_off(self) -> None:
+    def abort(self) -> None:
         """Abort the connection with a TCP reset."""
         self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         self.socket.close()
@@ -195,7 +195,7 @@ class RawPeer:
             return False
         return True
 
-    def greet(self, kind: bytes) -> Self:
+    def handshake(self, kind: bytes) -> Self:
         """Perform the ZMTP handshake as a socket of type `kind`."""
         self.socket.sendall(GREETING)
         self.read(len(GREETING))
@@ -212,7 +212,7 @@ class RawPeer:
             data += chunk
         return data
 
-    def all_read(self, port: int) -> bool:
+    def is_drained(self, port: int) -> bool:
         """Return whether the process at this port has read everything, or has closed the connection."""
         local_port = f"{self.socket.getsockname()[1]:04X}"
         tables = "".join(Path("/proc/net", table).read_text(encoding="ascii") for table in ("tcp", "tcp6"))

@@ -11,18 +11,18 @@ from typing import Any
 
 import lessor
 from lessor.core.effects import Role
-from lessor.core.endpoints import of_role, parse
-from lessor.core.wire.requests import StatusAnswer
+from lessor.core.endpoints import for_role, parse
+from lessor.core.wire.requests import StatusResponse
 from lessor.testing.local_cluster import LocalCluster
 from lessor.transport.feed import FeedSubscriber
 from lessor.transport.sockets import Context
 
-from .seeds import seeded
+from .seeds import seeded_rng
 from .sockets import (
     RawPeer,
     counter,
+    fetch_status,
     make_context,
-    status_of,
     zmtp_frame,
 )
 from .waiting import until
@@ -71,11 +71,11 @@ class Worker:
             self.error = error
             self._idle.set()
 
-    def work(self) -> None:
+    def resume(self) -> None:
         self._idle.clear()
         self._running.set()
 
-    def rest(self) -> None:
+    def pause(self) -> None:
         self._running.clear()
         assert self._idle.wait(60)
         self.check()
@@ -92,7 +92,7 @@ class Worker:
             self.check()
             return self.pairs >= goal
 
-        until(has_progressed, "the node to keep serving", every=0.005)
+        until(has_progressed, "the node to keep serving", interval=0.005)
 
     def close(self) -> None:
         self._stopping = True
@@ -108,11 +108,11 @@ class Target:
         self.cluster = cluster
         self.endpoint = cluster.endpoint_of[1]
         self.base = parse(self.endpoint)[1]
-        self.feed = FeedSubscriber(context, of_role(self.endpoint, Role.FEED))
+        self.feed = FeedSubscriber(context, for_role(self.endpoint, Role.FEED))
         self.revision = 0
         self.worker = Worker(self.endpoint)
 
-    def check_the_feed(self) -> None:
+    def check_feed(self) -> None:
         """Read the feed: it must contain only what the client has acquired and released."""
         while self.revision < 1 + 2 * self.worker.pairs:
             event = self.feed.next(60_000)
@@ -129,20 +129,20 @@ class Target:
         lines = Path(f"/proc/{self.cluster.pid(1)}/status").read_text(encoding="ascii").splitlines()
         return next(int(line.split()[1]) * 1024 for line in lines if line.startswith(f"{field}:"))
 
-    def forget_peak(self) -> None:
+    def reset_peak_memory(self) -> None:
         Path(f"/proc/{self.cluster.pid(1)}/clear_refs").write_text("5", encoding="ascii")
 
-    def status(self) -> StatusAnswer:
-        return status_of(self.endpoint)
+    def status(self) -> StatusResponse:
+        return fetch_status(self.endpoint)
 
     def raw(self, role: Role) -> RawPeer:
         return RawPeer(self.base + role)
 
     def peer(self, role: Role) -> RawPeer:
         """Return a connection after a valid handshake."""
-        return self.raw(role).greet(b"SUB" if role is Role.FEED else b"DEALER")
+        return self.raw(role).handshake(b"SUB" if role is Role.FEED else b"DEALER")
 
-    def say(self, role: Role, *packets: bytes) -> None:
+    def send_packets(self, role: Role, *packets: bytes) -> None:
         """Send each packet in its own message, and wait until the node has read them."""
         with self.peer(role) as peer:
             peer.send(b"".join(zmtp_frame(packet) for packet in packets))
@@ -150,7 +150,7 @@ class Target:
 
     def read_all(self, peer: RawPeer, role: Role) -> None:
         """Wait until the node has read everything, according to its kernel, or has closed the connection."""
-        until(lambda: peer.all_read(self.base + role), "the node to read", every=0.002)
+        until(lambda: peer.is_drained(self.base + role), "the node to read", interval=0.002)
 
 
 @contextmanager
@@ -161,17 +161,17 @@ def working_target() -> Iterator[Target]:
         cluster.wait_for_leader()
         target = Target(cluster, context)
         try:
-            target.worker.work()
+            target.worker.resume()
             assert target.feed.next(60_000) is not None
             target.worker.wait_for_more_pairs()
-            target.worker.rest()
+            target.worker.pause()
             yield target
         finally:
             target.worker.close()
 
 
 def check_node_unchanged(target: Target) -> None:
-    target.check_the_feed()
+    target.check_feed()
     until(lambda: target.status().revision == target.revision, "the status to reach the feed's revision")
     status = target.status()
     assert (status.sessions, status.held, status.waiting) == (1, 0, 0)
@@ -191,22 +191,22 @@ def attack(target: Target, name: str, send_input: Attack, *counters: str) -> Non
     worker = target.worker
     before = target.status()
     pairs, memory = worker.pairs, target.memory()
-    target.forget_peak()
-    worker.work()
+    target.reset_peak_memory()
+    worker.resume()
     with ExitStack() as stack:
-        held = send_input(target, seeded(name))
+        held = send_input(target, seeded_rng(name))
         if held is not None:
             stack.enter_context(held)
         worker.wait_for_more_pairs()
     worker.wait_for_more_pairs()
-    worker.rest()
+    worker.pause()
 
     def counters_increased() -> bool:
         after = target.status()
         return all(counter(after, name) > counter(before, name) for name in counters)
 
     until(counters_increased, f"the counters {counters} to go up")
-    target.check_the_feed()
+    target.check_feed()
     after = target.status()
     assert (after.role, after.ballot, after.leader) == (before.role, before.ballot, before.leader)
     assert target.cluster.running == [1]

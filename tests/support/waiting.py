@@ -7,7 +7,7 @@ from typing import TypeVar
 T = TypeVar("T")
 
 
-def until(predicate: Callable[[], T | None], description: str, *, timeout: float = 60.0, every: float = 0.02) -> T:
+def until(predicate: Callable[[], T | None], description: str, *, timeout: float = 60.0, interval: float = 0.02) -> T:
     """Poll until `predicate` returns a truthy value, and return it. Fail after `timeout` seconds.
 
     The last poll happens after the deadline, so that a stalled machine does not cause a false failure.
@@ -20,4 +20,4 @@ def until(predicate: Callable[[], T | None], description: str, *, timeout: float
         if timed_out:
             message = f"timed out after {timeout} s waiting for: {description} (the last result was {result!r})"
             raise AssertionError(message)
-        time.sleep(every)
+        time.sleep(interval)

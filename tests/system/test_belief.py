@@ -22,8 +22,8 @@ from lessor.testing.local_cluster import LocalCluster
 from lessor.testing.network import CLIENTS, Direction, Network
 
 from ..support import believer
-from ..support.believer import ASKS, Look, looks, now_ns, spans
-from ..support.processes import state_of
+from ..support.believer import QUERIES, Probe, now_ns, read_probes, spans
+from ..support.processes import process_state
 from ..support.waiting import until
 
 pytestmark = pytest.mark.system
@@ -72,14 +72,14 @@ class Believer:
         self._process.communicate()
 
     @property
-    def records(self) -> list[Look]:
+    def records(self) -> list[Probe]:
         """All records of the process."""
-        return looks(self._records)
+        return read_probes(self._records)
 
     @property
-    def child_records(self) -> list[Look]:
+    def child_records(self) -> list[Probe]:
         """All records of its forked child."""
-        return looks(Path(f"{self._records}.child"))
+        return read_probes(Path(f"{self._records}.child"))
 
     def has_printed(self, what: str, times: int = 1) -> bool:
         """Return whether it has printed `times` lines that start with this word."""
@@ -106,14 +106,14 @@ class Believer:
         """Return the latest deadline that the client has reported."""
         return max(look.until for look in self.records)
 
-    def wait_for_checks(self, records: Callable[[], list[Look]] | None = None) -> None:
+    def wait_for_checks(self, records: Callable[[], list[Probe]] | None = None) -> None:
         """Wait until it has checked its lease with every method, at least 20 times from now on."""
         now = now_ns()
         read = records or (lambda: self.records)
 
         def enough() -> bool:
             kinds = [each.kind for each in read() if each.before > now]
-            return all(kinds.count(kind) >= 20 for kind in range(len(ASKS)))
+            return all(kinds.count(kind) >= 20 for kind in range(len(QUERIES)))
 
         until(enough, "it checks its lease")
 
@@ -121,7 +121,7 @@ class Believer:
         """Stop the process and its helpers."""
         self._send(signal.SIGSTOP, self.pids)
         for pid in self.pids:
-            until(lambda pid=pid: state_of(pid) in "TZX", "it has stopped")  # type: ignore[misc]
+            until(lambda pid=pid: process_state(pid) in "TZX", "it has stopped")  # type: ignore[misc]
 
     def resume(self) -> int:
         """Continue the process, and return the time just before that."""
@@ -241,7 +241,7 @@ def stage(cluster: LocalCluster, network: Network, tmp_path: Path) -> Iterator[S
     shutil.rmtree(tmp_path)  # the records are large
 
 
-def overlaps(*records: list[Look]) -> list[tuple[tuple[int, int, int], tuple[int, int, int]]]:
+def overlaps(*records: list[Probe]) -> list[tuple[tuple[int, int, int], tuple[int, int, int]]]:
     """Return the pairs of overlapping times in which different processes counted the lease as held."""
     held = [(number, span) for number, one in enumerate(records) for span in spans(one)]
     return [
@@ -252,7 +252,7 @@ def overlaps(*records: list[Look]) -> list[tuple[tuple[int, int, int], tuple[int
     ]
 
 
-def check_one_after_the_other(first: list[Look], second: list[Look], *, alive: bool = True) -> None:
+def check_one_after_the_other(first: list[Probe], second: list[Probe], *, alive: bool = True) -> None:
     """Check that both held the lease, the second one after the first one.
 
     If the first client is `alive`, it must have checked its lease with every method while the second one held it.
@@ -261,8 +261,8 @@ def check_one_after_the_other(first: list[Look], second: list[Look], *, alive: b
     assert first_span[2] < second_span[2], "the second token is larger"
     meanwhile = [look for look in first if second_span[0] <= look.before <= second_span[1]]
     assert overlaps(first, second) == []
-    assert [look for look in meanwhile if look.said] == []
-    assert not alive or {look.kind for look in meanwhile} == set(range(len(ASKS))), "it checked its lease"
+    assert [look for look in meanwhile if look.held] == []
+    assert not alive or {look.kind for look in meanwhile} == set(range(len(QUERIES))), "it checked its lease"
 
 
 @pytest.mark.parametrize("face", FACES)
@@ -293,8 +293,8 @@ def test_a_client_that_was_stopped_past_its_ttl_notices_the_loss_at_once(stage: 
     second.wait_for_checks()
     first.end()
     second.end()
-    assert [look for look in first.records if look.before >= resumed and look.said] == []
-    assert {look.kind for look in first.records if look.before >= resumed} == set(range(len(ASKS)))
+    assert [look for look in first.records if look.before >= resumed and look.held] == []
+    assert {look.kind for look in first.records if look.before >= resumed} == set(range(len(QUERIES)))
     check_one_after_the_other(first.records, second.records)
     assert first.line("lost"), "and its `with` raises LeaseLost"
     second.line("released")
@@ -340,7 +340,7 @@ def answer_late(stage: Stage, first: Believer) -> None:
     known = first.latest_deadline()
     stage.network.block(stage.up)
     stage.network.heal(stage.down)
-    until(lambda: first.latest_deadline() > known or not first.records[-1].said, "the answer arrives")
+    until(lambda: first.latest_deadline() > known or not first.records[-1].held, "the answer arrives")
     stage.network.block(stage.down)
 
 
@@ -379,6 +379,6 @@ def test_parent_and_forked_child_never_hold_the_lease_of_the_other(stage: Stage)
     parent.wait_for_checks(lambda: parent.child_records)
     parent.end()
     assert inherited
-    assert [look for look in inherited if look.said] == []
-    assert [look for look in parent.records if look.before >= resumed and look.said] == []
+    assert [look for look in inherited if look.held] == []
+    assert [look for look in parent.records if look.before >= resumed and look.held] == []
     check_one_after_the_other(parent.records, parent.child_records)

@@ -12,10 +12,10 @@ import pytest
 import zmq
 
 import lessor
-from lessor.transport.fd_limits import raise_limit
-from lessor.transport.sockets import Dealer, dealer
+from lessor.transport.fd_limits import raise_fd_limit
+from lessor.transport.sockets import Dealer, connect_dealer
 
-from ..cli.commands import Done, finish, read_until, run_process
+from ..cli.commands import CliResult, finish, read_until, run_process
 from ..support.sockets import free_port, make_context
 from ..support.waiting import until
 
@@ -49,11 +49,11 @@ def processor_s(process: "subprocess.Popen[str]") -> float:
 
 
 def test_connected_clients_are_served_when_descriptors_run_short(node: "subprocess.Popen[str]", endpoint: str) -> None:
-    raise_limit()  # for the clients, which are in this process
+    raise_fd_limit()  # for the clients, which are in this process
     read_until(node, " leads ")
     with lessor.connect(endpoint, request_timeout=60) as client, make_context() as context:
         lease = client.acquire("held", ttl=60)
-        clients: list[Dealer] = [dealer(context, endpoint) for _ in range(CLIENTS)]
+        clients: list[Dealer] = [connect_dealer(context, endpoint) for _ in range(CLIENTS)]
         read_until(node, "file descriptors are running out")
 
         waiting, looks = list(clients), itertools.count(1)
@@ -65,7 +65,7 @@ def test_connected_clients_are_served_when_descriptors_run_short(node: "subproce
             return not waiting and look >= LOOKS
 
         began, used = time.monotonic(), processor_s(node)
-        until(all_were_connected, "every client to be connected once", timeout=300, every=0.02)
+        until(all_were_connected, "every client to be connected once", timeout=300, interval=0.02)
         busy = (processor_s(node) - used) / (time.monotonic() - began)
         assert busy < 0.4, "it does not loop without waiting"
 
@@ -78,13 +78,13 @@ def test_connected_clients_are_served_when_descriptors_run_short(node: "subproce
 def test_status_reports_a_node_without_free_descriptors(node: "subprocess.Popen[str]", endpoint: str) -> None:
     read_until(node, " leads ")
     with make_context() as context:
-        clients = [dealer(context, endpoint) for _ in range(DESCRIPTORS - DESCRIPTORS // 8 - 40)]
+        clients = [connect_dealer(context, endpoint) for _ in range(DESCRIPTORS - DESCRIPTORS // 8 - 40)]
         until(lambda: clients[-1].poll(0, zmq.POLLOUT), "the clients to be connected")
         while "are running out" not in "".join(new_output(node)):
-            clients.append(dealer(context, endpoint))
+            clients.append(connect_dealer(context, endpoint))
             until(lambda: clients[-1].poll(0, zmq.POLLOUT), "one more client to be connected")
 
-        def asked(*arguments: str) -> Done:
+        def asked(*arguments: str) -> CliResult:
             # a late question finds its temporary connection closed, so it is asked again
             return run_process("status", "--endpoints", endpoint, "--request-timeout", "20", *arguments)
 

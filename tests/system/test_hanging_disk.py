@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import lessor
-from lessor.client.interpreter import environment
+from lessor.client.interpreter import build_environment
 from lessor.testing.local_cluster import LocalCluster
 
 pytestmark = pytest.mark.system
@@ -16,7 +16,7 @@ HANGING_DISK = Path(__file__).parents[1] / "support" / "hanging_disk"
 
 
 def test_leases_are_granted_while_the_disk_of_the_leader_hangs(tmp_path: Path) -> None:
-    path = os.pathsep.join([str(HANGING_DISK), environment()["PYTHONPATH"]])
+    path = os.pathsep.join([str(HANGING_DISK), build_environment()["PYTHONPATH"]])
     with LocalCluster(3) as cluster:
         for node in cluster.nodes:
             cluster.start(node, env={"PYTHONPATH": path, "DISK_HANGS_WHILE": str(tmp_path / str(node))})

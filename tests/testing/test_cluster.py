@@ -16,7 +16,7 @@ import pytest
 import lessor
 from lessor.actors.acceptor import AcceptorShell
 from lessor.actors.learner import LearnerShell
-from lessor.client.status import ask_status
+from lessor.client.status import query_status
 from lessor.core.effects import Effects
 from lessor.core.endpoints import parse
 from lessor.core.paxos.acceptor import Acceptor
@@ -25,7 +25,7 @@ from lessor.testing import Cluster, ClusterFailed
 from lessor.testing.nodes import ProcessNode, ThreadNode
 from lessor.transport.ports import free_base_port
 
-from ..support.processes import state_of
+from ..support.processes import process_state
 from ..support.waiting import until
 
 
@@ -135,7 +135,7 @@ def cut_off_leader(cluster: Cluster) -> int:
     while True:
         leader = cluster.wait_for_leader()
         cluster.partition(leader, clients=False)
-        if any(answer.node == leader and answer.role == "leader" for answer in cluster.status().answers):
+        if any(answer.node == leader and answer.role == "leader" for answer in cluster.status().responses):
             return leader
         cluster.heal()
 
@@ -350,13 +350,13 @@ def test_a_node_that_ends_by_itself_is_reported(monkeypatch: pytest.MonkeyPatch)
         body()
 
 
-@pytest.mark.usefixtures("nothing_left")
+@pytest.mark.usefixtures("has_no_orphans")
 @pytest.mark.parametrize("processes", [False, True])
 def test_a_secure_cluster_accepts_only_its_key_and_has_the_same_faults(*, processes: bool) -> None:
     with Cluster(3 if not processes else 1, processes=processes, secure=True) as cluster:
         client = cluster.client(request_timeout=60)
         lease = client.acquire("job", ttl=60)
-        (stranger,) = ask_status([cluster.endpoint_of(1)], 60, key="").nodes
+        (stranger,) = query_status([cluster.endpoint_of(1)], 60, key="").nodes
         assert "accepts only clients with a key" in stranger.error
         cluster.restart(cluster.kill_leader())
         cluster.wait_for_leader()
@@ -368,7 +368,7 @@ def test_a_secure_cluster_accepts_only_its_key_and_has_the_same_faults(*, proces
 # --- processes -------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.usefixtures("nothing_left")
+@pytest.mark.usefixtures("has_no_orphans")
 def test_a_node_in_a_process_gets_real_signals() -> None:
     with Cluster(1, processes=True) as cluster:
         client = cluster.client(request_timeout=30)
@@ -380,7 +380,7 @@ def test_a_node_in_a_process_gets_real_signals() -> None:
         process = process_of(cluster, 1)
         cluster.pause(1)
         cluster.pause(1)  # must not wait for a second stop
-        assert state_of(process.pid) == "T"
+        assert process_state(process.pid) == "T"
         cluster.resume(1)
         lease.renew()
         cluster.restart(1)
@@ -404,7 +404,7 @@ def process_of(cluster: Cluster, node: int) -> "subprocess.Popen[bytes]":
 
 def _follows(cluster: Cluster, node: int) -> bool:
     leader = cluster.leader
-    return any(answer.node == node and answer.leader == leader != node for answer in cluster.status().answers)
+    return any(answer.node == node and answer.leader == leader != node for answer in cluster.status().responses)
 
 
 def _takes_part(cluster: Cluster, node: int) -> bool:
@@ -428,7 +428,7 @@ def nothing_left(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[No
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.usefixtures("nothing_left")
+@pytest.mark.usefixtures("has_no_orphans")
 def test_a_failing_test_leaves_no_thread_file_or_directory() -> None:
     def body() -> None:
         with Cluster(3) as cluster:
@@ -443,7 +443,7 @@ def test_a_failing_test_leaves_no_thread_file_or_directory() -> None:
         body()
 
 
-@pytest.mark.usefixtures("nothing_left")
+@pytest.mark.usefixtures("has_no_orphans")
 @pytest.mark.parametrize("processes", [False, True])
 def test_a_node_whose_port_was_taken_moves_to_another(monkeypatch: pytest.MonkeyPatch, *, processes: bool) -> None:
     with socket.create_server(("127.0.0.1", free_base_port())) as taken:
@@ -455,7 +455,7 @@ def test_a_node_whose_port_was_taken_moves_to_another(monkeypatch: pytest.Monkey
             assert (ports, cluster.wait_for_leader()) == ([], 1)
 
 
-@pytest.mark.usefixtures("nothing_left")
+@pytest.mark.usefixtures("has_no_orphans")
 def test_a_cluster_that_cannot_start_leaves_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     start = ThreadNode.start
 

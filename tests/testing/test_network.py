@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import pytest
 
 from lessor.core.effects import Role
-from lessor.core.endpoints import of_role, parse
+from lessor.core.endpoints import for_role, parse
 from lessor.testing.network import CLIENTS, Network
 
 from ..support.sockets import free_port
@@ -31,7 +31,7 @@ class Two:
 
     def address(self, source: int = CLIENTS) -> tuple[str, int]:
         role = Role.GATEWAY if source == CLIENTS else Role.ACCEPTOR
-        return parse(of_role(self.network.endpoint(source, 2), role))
+        return parse(for_role(self.network.endpoint(source, 2), role))
 
 
 @pytest.fixture(params=[CLIENTS, 1], ids=["a client", "a peer"])

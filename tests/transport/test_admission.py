@@ -12,9 +12,15 @@ from types import SimpleNamespace
 
 import pytest
 
-from lessor.transport.fd_limits import NoDescriptors, limit, lowest_free, need, raise_limit
+from lessor.transport.fd_limits import (
+    NoDescriptors,
+    get_fd_limit,
+    get_lowest_free_fd,
+    raise_fd_limit,
+    require_descriptors,
+)
 from lessor.transport.ingress import admission
-from lessor.transport.ingress.admission import Admission
+from lessor.transport.ingress.admission import AdmissionControl
 from lessor.transport.sockets import Context
 
 from ..support.sockets import HOST, zmtp_frame
@@ -34,8 +40,8 @@ With SHORT, every descriptor is within the reserve; with NOTHING, within its sec
 def limits(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """The process's descriptor limit. Tests change it by appending."""
     limits = [PLENTY]
-    monkeypatch.setattr(admission, "limit", lambda: limits[-1])
-    monkeypatch.setattr(Admission, "kept", 10_000)
+    monkeypatch.setattr(admission, "get_fd_limit", lambda: limits[-1])
+    monkeypatch.setattr(AdmissionControl, "reserve_size", 10_000)
     return limits
 
 
@@ -51,28 +57,28 @@ def test_a_temporary_connection_is_answered_and_closed_and_others_stay(port: Gua
         limits.append(SHORT)
         with port.peer() as late:
             late.send(zmtp_frame(b"how are you"))
-            assert until(port.turn, "the request", every=0.002)[0][1:] == [b"how are you"]
+            assert until(port.turn, "the request", interval=0.002)[0][1:] == [b"how are you"]
             assert port.counts["descriptors_short"] == 1
             until(
                 lambda: port.turn() is not None and port.counts["connections_refused"],
                 "the connection to be closed",
-                every=0.002,
+                interval=0.002,
             )
             assert late.is_closed()
         early.send(zmtp_frame(b"still here"))
-        assert until(port.turn, "the first peer's message", every=0.002)[0][1:] == [b"still here"]
+        assert until(port.turn, "the first peer's message", interval=0.002)[0][1:] == [b"still here"]
 
 
 def test_the_end_of_the_descriptor_shortage_is_logged(
     port: GuardedPort, limits: list[int], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(admission, "AGAIN_S", 0.1)
+    monkeypatch.setattr(admission, "RECOVERY_S", 0.1)
     limits.append(SHORT)
     with port.peer():
         until(
             lambda: port.turn() is not None and port.counts["connections_refused"],
             "the connection to be closed",
-            every=0.002,
+            interval=0.002,
         )
     assert "file descriptors are running out" in caplog.text
     assert "enough" not in caplog.text
@@ -98,13 +104,13 @@ def test_without_free_descriptors_new_connections_are_dropped_until_some_are_fre
 ) -> None:
     limits.append(NOTHING)
     with port.peer():
-        until(lambda: port.turn() is not None and port.guard._admission.closed, "admission to close")
+        until(lambda: port.turn() is not None and port.guard._admission.is_blocking, "admission to close")
         assert not can_connect(port)
     limits.append(PLENTY)
-    until(lambda: port.turn() is not None and not port.guard._admission.closed, "admission to reopen")
+    until(lambda: port.turn() is not None and not port.guard._admission.is_blocking, "admission to reopen")
     with port.peer() as peer:
         peer.send(zmtp_frame(b"at last"))
-        assert until(port.turn, "the request", every=0.002)[0][1:] == [b"at last"]
+        assert until(port.turn, "the request", interval=0.002)[0][1:] == [b"at last"]
 
 
 def test_a_temporary_connection_is_closed_even_without_free_descriptors(port: GuardedPort, limits: list[int]) -> None:
@@ -121,7 +127,7 @@ def test_a_temporary_connection_is_closed_even_without_free_descriptors(port: Gu
             until(
                 lambda: port.turn() is not None and port.counts["connections_refused"],
                 "the connection to be closed",
-                every=0.002,
+                interval=0.002,
             )
         finally:
             resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
@@ -137,13 +143,13 @@ def test_temporary_connections_are_closed_sooner_while_no_descriptor_is_free(
     """ZeroMQ spins for as long as it cannot accept a connection that the kernel has queued."""
     times = [0.0]
     monkeypatch.setattr(admission, "time", SimpleNamespace(monotonic=lambda: times[-1]))
-    monkeypatch.setattr(admission, "lowest_free", lambda: free_from)
+    monkeypatch.setattr(admission, "get_lowest_free_fd", lambda: free_from)
     limits.append(SHORT)
-    port = Admission(7411, (), peers_only=False)
-    port.accepted(7)
-    assert port.look() == []
+    port = AdmissionControl(7411, (), peers_only=False)
+    port.on_accept(7)
+    assert port.poll() == []
     times.append(0.1)
-    assert port.look() == closed
+    assert port.poll() == closed
 
 
 # --- the process limit ------------------------------------------------------------------------------------------------
@@ -157,7 +163,7 @@ def run_with_limits(lines: str, soft: int, hard: int) -> str:
 
 
 def test_the_descriptor_limit_is_raised_as_far_as_possible() -> None:
-    assert run_with_limits("print(limit(), raise_limit(), limit(), raise_limit())", 200, 300) == "200 300 300 300"
+    assert run_with_limits("print(limit(), raise_fd_limit(), limit(), raise_fd_limit())", 200, 300) == "200 300 300 300"
 
 
 def test_zeromq_is_not_used_when_it_would_abort_the_process() -> None:
@@ -175,7 +181,7 @@ while True:
     else: break
     os.close(taken.pop())
 while True:
-    try: sockets.watched_dealer(context, "tcp://127.0.0.1:1")
+    try: sockets.connect_monitored_dealer(context, "tcp://127.0.0.1:1")
     except NoDescriptors as error: print(refused, error); break
 """
     refused, message = run_with_limits(lines, 100, 100).split(maxsplit=1)
@@ -184,9 +190,9 @@ while True:
 
 
 def test_checking_for_free_descriptors_leaves_none_open() -> None:
-    before = lowest_free()
-    need(10)
+    before = get_lowest_free_fd()
+    require_descriptors(10)
     with pytest.raises(NoDescriptors, match="ulimit"):
-        need(limit() + 1)
-    assert lowest_free() == before
-    assert raise_limit() >= before
+        require_descriptors(get_fd_limit() + 1)
+    assert get_lowest_free_fd() == before
+    assert raise_fd_limit() >= before

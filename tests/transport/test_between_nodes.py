@@ -8,8 +8,8 @@ import pytest
 import zmq
 
 from lessor.transport import sockets
-from lessor.transport.ingress.inspection import connections_at
-from lessor.transport.sockets import Context, dealer, watched_dealer
+from lessor.transport.ingress.inspection import iter_connections
+from lessor.transport.sockets import Context, connect_dealer, connect_monitored_dealer
 
 from ..support.sockets import HOST
 from ..support.waiting import until
@@ -19,30 +19,30 @@ pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="uses Linux sock
 
 
 def test_peer_connect_times_out_quickly(context: Context, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sockets, "CONNECT_MS", 600_000)
+    monkeypatch.setattr(sockets, "CONNECT_TIMEOUT_MS", 600_000)
     with socketlib.create_server((HOST, 0), backlog=0) as server, ExitStack() as backlog:
         for _ in range(4):  # once the accept queue is full, the kernel drops further SYNs
             early = backlog.enter_context(socketlib.socket())
             early.setblocking(False)
             early.connect_ex(server.getsockname())
-        _, monitor = watched_dealer(context, f"tcp://{HOST}:{server.getsockname()[1]}", between_nodes=True)
+        _, monitor = connect_monitored_dealer(context, f"tcp://{HOST}:{server.getsockname()[1]}", between_nodes=True)
         wait_for(monitor, zmq.EVENT_CLOSED)
 
 
 @pytest.mark.parametrize(
-    ("between_nodes", "timeout_ms"), [(True, sockets.PEER_CUT_OFF_MS), (False, sockets.PEER_LOST_S * 1_000)]
+    ("between_nodes", "timeout_ms"), [(True, sockets.PEER_ACK_TIMEOUT_MS), (False, sockets.DEAD_PEER_TIMEOUT_S * 1_000)]
 )
 def test_peer_connections_have_a_shorter_tcp_timeout_than_clients(
     context: Context, *, between_nodes: bool, timeout_ms: int
 ) -> None:
     with socketlib.create_server((HOST, 0)) as server:
-        dealer(context, f"tcp://{HOST}:{server.getsockname()[1]}", between_nodes=between_nodes)
+        connect_dealer(context, f"tcp://{HOST}:{server.getsockname()[1]}", between_nodes=between_nodes)
         accepted, (_, port) = server.accept()
 
         def user_timeouts() -> list[int]:
             return [
                 connection.getsockopt(socketlib.IPPROTO_TCP, socketlib.TCP_USER_TIMEOUT)
-                for _, connection in connections_at(port)
+                for _, connection in iter_connections(port)
             ]
 
         until(lambda: user_timeouts() == [timeout_ms], "the option to be set")

@@ -4,7 +4,7 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.effects import Role
-from lessor.core.endpoints import of_role, parse, parse_cluster, parse_list
+from lessor.core.endpoints import for_role, parse, parse_cluster, parse_list
 from lessor.core.errors import BadRequest
 from lessor.core.wire.codec import INT_MAX
 
@@ -143,7 +143,7 @@ def test_nodes_may_have_adjacent_ports_on_one_host_and_the_same_ports_on_two_hos
 
 
 def test_the_port_of_each_role_is_the_base_port_plus_its_number() -> None:
-    ports = {role: of_role("tcp://[::1]:7411", role) for role in list(Role)[: limits.PORTS_PER_NODE]}
+    ports = {role: for_role("tcp://[::1]:7411", role) for role in list(Role)[: limits.PORTS_PER_NODE]}
     assert ports == {
         Role.GATEWAY: "tcp://[::1]:7411",
         Role.PROPOSER: "tcp://[::1]:7412",

@@ -9,13 +9,13 @@ import pytest
 from lessor.core import limits
 from lessor.core.errors import Malformed
 from lessor.core.wire.codec import dumps, loads
-from lessor.core.wire.compat import as_first_release
+from lessor.core.wire.compat import downgrade_to_v1
 from lessor.core.wire.events import Event
 from lessor.core.wire.requests import Busy
 from lessor.transport import feed
-from lessor.transport.feed import FeedPublisher, FeedSubscriber, both_forms, topic_of
+from lessor.transport.feed import FeedPublisher, FeedSubscriber, encode_event, encode_topic
 from lessor.transport.packets import decode_packet, encode_packet
-from lessor.transport.sockets import Context, make_context, subscriber
+from lessor.transport.sockets import Context, make_context, make_subscriber
 
 from ..support.leases import sample_history
 from ..support.sockets import RawPeer, free_endpoints, zmtp_frame
@@ -38,7 +38,7 @@ def wait_for_topics(publisher: FeedPublisher, count: int) -> None:
         publisher.publish(())
         return len(publisher._topics) == count
 
-    until(has_topics, f"{count} topics with subscribers", every=0.005)
+    until(has_topics, f"{count} topics with subscribers", interval=0.005)
 
 
 def receive_revisions(subscriber: FeedSubscriber, count: int) -> list[int]:
@@ -65,7 +65,7 @@ def test_events_arrive_in_order_without_gaps_in_their_revisions(
         until(lambda reader=reader: is_reached(publisher, reader), "the subscription to take effect")  # type: ignore[misc]
     publisher.publish((event(0, "default", "mark"),))
     for reader in readers:
-        until(lambda reader=reader: reader.next(60_000) == event(0, "default", "mark"), "the mark", every=0)  # type: ignore[misc]
+        until(lambda reader=reader: reader.next(60_000) == event(0, "default", "mark"), "the mark", interval=0)  # type: ignore[misc]
     events = [event(revision, "default", f"job-{revision % 7}") for revision in range(1, 501)]
     for first in range(0, 500, 50):
         publisher.publish(tuple(events[first : first + 50]))
@@ -157,12 +157,12 @@ def test_a_reader_gets_the_events_of_its_path_and_below_and_no_others(
 
 
 def test_the_topic_of_a_path_is_a_prefix_of_the_topics_below() -> None:
-    assert topic_of("", ()) == b""
-    assert topic_of("a", ("b", "c")).startswith(topic_of("a", ("b",)))
-    assert topic_of("a", ("b",)).startswith(topic_of("a", ()))
-    assert not topic_of("a", ("bc",)).startswith(topic_of("a", ("b",)))
-    assert not topic_of("ab", ()).startswith(topic_of("a", ()))
-    assert topic_of("a", ("é",)) == b"a\0\xc3\xa9\0"
+    assert encode_topic("", ()) == b""
+    assert encode_topic("a", ("b", "c")).startswith(encode_topic("a", ("b",)))
+    assert encode_topic("a", ("b",)).startswith(encode_topic("a", ()))
+    assert not encode_topic("a", ("bc",)).startswith(encode_topic("a", ("b",)))
+    assert not encode_topic("ab", ()).startswith(encode_topic("a", ()))
+    assert encode_topic("a", ("é",)) == b"a\0\xc3\xa9\0"
 
 
 # --- costs and hostile readers ---------------------------------------------------------------------------------------
@@ -175,9 +175,9 @@ def test_events_are_not_encoded_without_subscribers(
 
     def spy(event: Event) -> tuple[bytes, bytes]:
         encoded.append(event.revision)
-        return both_forms(event)
+        return encode_event(event)
 
-    monkeypatch.setattr(feed, "both_forms", spy)
+    monkeypatch.setattr(feed, "encode_event", spy)
     publisher.publish((event(1), event(2)))
     assert encoded == []
     reader = FeedSubscriber(context, endpoint)
@@ -203,7 +203,7 @@ def test_a_reader_that_stops_reading_costs_limited_memory_and_does_not_block_oth
     reader = FeedSubscriber(context, endpoint, namespace="default", path=("mark",))
     large = dataclasses.replace(event(1, "default", "job"), why="x" * 4000)
     with RawPeer(int(endpoint.rpartition(":")[2])) as peer:
-        peer.greet(b"SUB")
+        peer.handshake(b"SUB")
         peer.send(zmtp_frame(b"\x01default\0job\0"))
         wait_for_topics(publisher, 2)
         before = memory_bytes()
@@ -222,7 +222,7 @@ def test_unsubscribing_from_a_topic_never_subscribed_does_not_affect_others(
     reader = FeedSubscriber(context, endpoint)
     wait_for_topics(publisher, 1)
     with RawPeer(int(endpoint.rpartition(":")[2])) as peer:
-        peer.greet(b"SUB")
+        peer.handshake(b"SUB")
         for topic in (b"", b"never joined", b"default\0job\0"):
             peer.send(zmtp_frame(b"\0" + topic) * 20)
         peer.send(zmtp_frame(b"\x01mark"))
@@ -239,7 +239,7 @@ def test_messages_of_readers_other_than_subscriptions_are_ignored(
 ) -> None:  # P11
     reader = FeedSubscriber(context, endpoint)
     with RawPeer(int(endpoint.rpartition(":")[2])) as peer:
-        peer.greet(b"SUB")
+        peer.handshake(b"SUB")
         for frame in (b"hello", b"\x02", b"", b"\xff" * 200):
             peer.send(zmtp_frame(frame, more=True) * 3 + zmtp_frame(frame))
         peer.send(zmtp_frame(b"\x01mark"))
@@ -253,7 +253,7 @@ def test_too_many_topics_do_not_affect_other_readers(
 ) -> None:  # P10
     monkeypatch.setattr(feed, "TOPICS_MAX", 10)
     with RawPeer(int(endpoint.rpartition(":")[2])) as peer:
-        peer.greet(b"SUB")
+        peer.handshake(b"SUB")
         peer.send(b"".join(zmtp_frame(b"\x01topic %d" % number) for number in range(1000)))
         wait_for_topics(publisher, 10)
         reader = FeedSubscriber(context, endpoint, namespace="default")
@@ -261,12 +261,14 @@ def test_too_many_topics_do_not_affect_other_readers(
         assert len(publisher._topics) == 10
     wait_for_topics(publisher, 0)
     publisher.publish((event(2),))
-    until(lambda: (received := reader.next(60_000)) is not None and received.revision == 2, "the next event", every=0)
+    until(
+        lambda: (received := reader.next(60_000)) is not None and received.revision == 2, "the next event", interval=0
+    )
 
 
 def test_a_topic_that_is_too_long_ends_its_connection(endpoint: str, publisher: FeedPublisher) -> None:  # P10
     with RawPeer(int(endpoint.rpartition(":")[2])) as peer:
-        peer.greet(b"SUB")
+        peer.handshake(b"SUB")
         peer.send(zmtp_frame(b"\x01" + bytes(5000)))
         assert peer.is_closed()
     wait_for_topics(publisher, 0)
@@ -277,14 +279,14 @@ def test_event_is_encoded_in_the_current_and_first_release_formats() -> None:
     broken = dataclasses.replace(several, kind="broken", cause="broken", why="it hangs")
     dropped = dataclasses.replace(broken, cause="namespace_dropped", why="")
     for sample in (event(1), several, broken, dropped, *sample_history().events):
-        assert both_forms(sample) == (encode_packet([sample]), encode_packet([as_first_release(sample)]))
+        assert encode_event(sample) == (encode_packet([sample]), encode_packet([downgrade_to_v1(sample)]))
 
 
 def test_readers_of_the_first_release_get_events_in_their_format(
     context: Context, endpoint: str, publisher: FeedPublisher
 ) -> None:
     """They read the last frame, and reject events with unknown fields."""
-    reader = subscriber(context)
+    reader = make_subscriber(context)
     reader.connect(endpoint)
     wait_for_topics(publisher, 1)
     published = dataclasses.replace(event(1), wall_ms=1_700_000_000_000)

@@ -7,7 +7,7 @@ import pytest
 from lessor.core import limits
 from lessor.transport.ingress.feed_guard import FeedGuard
 from lessor.transport.ingress.guard import Guard
-from lessor.transport.sockets import Context, publisher
+from lessor.transport.sockets import Context, bind_publisher
 
 from ..support.sockets import RawPeer, zmtp_frame
 from .test_guard import FakeCounters
@@ -17,9 +17,9 @@ def test_flooding_subscriber_is_disconnected_while_the_socket_is_not_read(
     context: Context, endpoint: str
 ) -> None:  # P10
     counts, failures = FakeCounters(), []
-    guard = FeedGuard(publisher(context, endpoint), counts, failures.append)
+    guard = FeedGuard(bind_publisher(context, endpoint), counts, failures.append)
     frame = zmtp_frame(b"\x01" + bytes(400))
-    with RawPeer(int(endpoint.rpartition(":")[2])).greet(b"SUB") as peer:
+    with RawPeer(int(endpoint.rpartition(":")[2])).handshake(b"SUB") as peer:
         assert peer.send(frame * 100)
         peer.send(frame * (limits.FEED_READER_BYTES_MAX // len(frame)))
         assert peer.is_closed()
@@ -40,8 +40,8 @@ def test_error_in_the_guard_thread_is_reported(
         failures.append(failure)
         reported.set()
 
-    monkeypatch.setattr(Guard, "look", fail)
-    guard = FeedGuard(publisher(context, endpoint), FakeCounters(), report)
+    monkeypatch.setattr(Guard, "check", fail)
+    guard = FeedGuard(bind_publisher(context, endpoint), FakeCounters(), report)
     assert reported.wait(60)
     guard.close()
     assert failures == [error]

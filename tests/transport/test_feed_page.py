@@ -15,7 +15,7 @@ import lessor
 from lessor.actors.embedded import Embedded
 from lessor.core import limits
 from lessor.core.effects import Role
-from lessor.core.endpoints import of_role
+from lessor.core.endpoints import for_role
 from lessor.core.wire import causes
 from lessor.core.wire.events import KINDS, Event
 
@@ -45,7 +45,7 @@ def running(output: Path, *command: str) -> Iterator[None]:
 
 def check_live(node: Embedded, output: Path, *command: str) -> None:
     """Check that the program prints every event once it is connected."""
-    with lessor.connect(node.endpoints) as client, running(output, *command, of_role(node.endpoints, Role.FEED)):
+    with lessor.connect(node.endpoints) as client, running(output, *command, for_role(node.endpoints, Role.FEED)):
 
         def is_connected() -> str:
             client.acquire("x").release()
@@ -80,7 +80,7 @@ def test_the_subscriber_for_node_js_prints_events(node: Embedded, tmp_path: Path
 def test_the_complete_subscriber_prints_the_events_that_it_missed(
     node: Embedded, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "EVENTS_KEPT", 6)
+    monkeypatch.setattr(limits, "EVENTS_RETAINED", 6)
     output = tmp_path / "output"
     with lessor.embedded() as small, lessor.connect(small.endpoints) as client:
         for _ in range(10):
@@ -109,4 +109,4 @@ def test_the_tables_contain_every_field_kind_and_cause() -> None:
     documented = re.findall(r"`(\w+)`", kinds)
     codes = {value for name, value in vars(causes).items() if name.isupper()}
     assert {*documented} == {*KINDS} | codes - {causes.TAKEN_OVER}, "nobody is taken over without keeping it"
-    assert f"{limits.EVENTS_KEPT:,} events" in PAGE
+    assert f"{limits.EVENTS_RETAINED:,} events" in PAGE

@@ -17,9 +17,9 @@ import pytest
 from lessor.core import limits
 from lessor.transport.ingress import guard as guard_module
 from lessor.transport.ingress.guard import CHECK_MS, CHECK_SUSPECT_MS, Guard
-from lessor.transport.ingress.inspection import connections_at
-from lessor.transport.ingress.watchdog import Unattended
-from lessor.transport.sockets import Context, Socket, publisher, router, send
+from lessor.transport.ingress.inspection import iter_connections
+from lessor.transport.ingress.watchdog import IngressWatchdog
+from lessor.transport.sockets import Context, Socket, bind_publisher, bind_router, send
 
 from ..support.sockets import RawPeer, free_port, zmtp_frame
 from ..support.waiting import until
@@ -52,7 +52,7 @@ class GuardedPort:
 
     def __init__(self, context: Context, endpoint: str, *, feed_bytes: int | None = None) -> None:
         self.number = int(endpoint.rpartition(":")[2])
-        self.socket: Socket = (router if feed_bytes is None else publisher)(context, endpoint)
+        self.socket: Socket = (bind_router if feed_bytes is None else bind_publisher)(context, endpoint)
         self.counts = FakeCounters()
         self.read = 0
         self.guard = Guard(self.socket, self.counts, total_max=feed_bytes)
@@ -60,19 +60,19 @@ class GuardedPort:
     def peer(self, kind: bytes = b"DEALER") -> RawPeer:
         """Return a connection that has completed its handshake and is tracked by the guard."""
         before = self._connections_so_far()
-        peer = RawPeer(self.number).greet(kind)
-        until(lambda: self.guard.look() and self._connections_so_far() > before, "the connection", every=0.002)
+        peer = RawPeer(self.number).handshake(kind)
+        until(lambda: self.guard.check() and self._connections_so_far() > before, "the connection", interval=0.002)
         return peer
 
     def _connections_so_far(self) -> int:
         """Count open and closed connections together, since a disconnect can be noticed at any time."""
-        return self.guard.connections + self.counts["connections_ended"]
+        return self.guard.connection_count + self.counts["connections_ended"]
 
     def turn(self) -> list[list[bytes]]:
         """Do what an actor does in one turn: read, then check the connections."""
-        messages = list(self.guard.arriving())
+        messages = list(self.guard.iter_messages())
         self.read += len(messages)
-        self.guard.look()
+        self.guard.check()
         return messages
 
     def send_until_closed(self, peer: RawPeer, data: bytes = PART) -> int:
@@ -85,7 +85,7 @@ class GuardedPort:
 
         sender = threading.Thread(target=keep_sending)
         sender.start()
-        until(lambda: self.turn() is not None and not sender.is_alive(), "the connection to be closed", every=0.001)
+        until(lambda: self.turn() is not None and not sender.is_alive(), "the connection to be closed", interval=0.001)
         return sent[0]
 
 
@@ -118,26 +118,30 @@ def test_the_connection_of_an_endless_message_is_closed(port: GuardedPort, size:
         port.send_until_closed(peer, part * (100_000 // len(part) + 1))
         assert port.counts["messages_endless"] == 1
         assert "127.0.0.1 port" in port.counts.texts[0]
-        until(lambda: port.turn() is not None and port.guard.connections == 1, "the disconnect", every=0.002)
+        until(lambda: port.turn() is not None and port.guard.connection_count == 1, "the disconnect", interval=0.002)
         assert (port.counts["connections_open"], port.counts["connections_ended"]) == (1, 1)
         other.send(zmtp_frame(b"still served"))
-        assert until(port.turn, "the other's message", every=0.002)[0][1:] == [b"still served"]
+        assert until(port.turn, "the other's message", interval=0.002)[0][1:] == [b"still served"]
 
 
 def test_a_message_without_a_known_source_is_read_while_a_connection_is_suspect(port: GuardedPort) -> None:  # P11
     with port.peer() as suspect, RawPeer(port.number) as old:
         suspect.send(PART * 5)
-        until(lambda: port.turn() is not None and port.guard.suspects, "the connection to become suspect", every=0.002)
+        until(
+            lambda: port.turn() is not None and port.guard.suspect_count,
+            "the connection to become suspect",
+            interval=0.002,
+        )
         old.send(b"\x01\x00" + b"\x06\x00hello")  # ZMTP 1.0: no greeting, an empty identity, and a message
-        assert until(port.turn, "the message", every=0.002)[0][1:] == [b"hello"]
-        assert port.guard.suspects == 1
+        assert until(port.turn, "the message", interval=0.002)[0][1:] == [b"hello"]
+        assert port.guard.suspect_count == 1
 
 
 def test_an_endless_message_after_whole_messages_is_detected(port: GuardedPort) -> None:  # P10, P11
     with port.peer() as peer:
         for _ in range(20):
             peer.send(zmtp_frame(bytes(500_000)))
-            until(port.turn, "a whole message", every=0.001)
+            until(port.turn, "a whole message", interval=0.001)
         port.send_until_closed(peer)
         assert port.counts["messages_endless"] == 1
 
@@ -156,10 +160,10 @@ def test_an_endless_message_among_whole_messages_of_others_is_detected(port: Gua
         worker.start()
         port.send_until_closed(peer)
         stop.set()
-        until(lambda: port.turn() is not None and not worker.is_alive(), "the worker to end", every=0.001)
+        until(lambda: port.turn() is not None and not worker.is_alive(), "the worker to end", interval=0.001)
         assert port.counts["messages_endless"] == 1
         busy.send(zmtp_frame(b"last"))
-        until(lambda: any(b"last" in frames for frames in port.turn()), "the last message", every=0.001)
+        until(lambda: any(b"last" in frames for frames in port.turn()), "the last message", interval=0.001)
 
 
 def is_closed_while_sending_slowly(port: GuardedPort, peer: RawPeer) -> bool:
@@ -168,13 +172,13 @@ def is_closed_while_sending_slowly(port: GuardedPort, peer: RawPeer) -> bool:
 
     def all_read() -> bool:
         try:
-            return guard_module._unread(number) == 0
+            return guard_module._get_kernel_backlog(number) == 0
         except OSError:
             return True  # the connection is closed
 
     for _ in range(100):
         peer.send(PART)
-        until(all_read, "ZeroMQ to read the data", every=0.001)
+        until(all_read, "ZeroMQ to read the data", interval=0.001)
         port.turn()
         if port.counts["messages_endless"]:
             return True
@@ -184,7 +188,7 @@ def is_closed_while_sending_slowly(port: GuardedPort, peer: RawPeer) -> bool:
 def test_endless_message_is_detected_after_zeromq_has_read_its_data(
     port: GuardedPort, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P10, P11
-    monkeypatch.setattr(guard_module, "ROUND_CONNECTIONS", 0)
+    monkeypatch.setattr(guard_module, "ROUND_ROBIN_CONNECTIONS", 0)
     with port.peer() as peer:
         assert is_closed_while_sending_slowly(port, peer)
 
@@ -193,7 +197,7 @@ def test_a_connection_that_reads_nothing_is_also_checked(port: GuardedPort) -> N
     """epoll reports a connection when it is readable or writable, and this one is never writable."""
     with port.peer() as peer:
         peer.send(zmtp_frame(b"ask"))
-        [[identity, _]] = until(port.turn, "the request", every=0.002)
+        [[identity, _]] = until(port.turn, "the request", interval=0.002)
         for _ in range(1_000):
             send(port.socket, [identity, bytes(100_000)])
         assert is_closed_while_sending_slowly(port, peer)
@@ -208,7 +212,7 @@ def test_a_reader_of_the_feed_may_send_only_a_limited_number_of_bytes(
         # One chunk per turn. ZeroMQ does not return from a read while subscriptions come faster than it stores them;
         # in a node, a `FeedGuard` on a thread of its own ends such a flood.
         chunk = b"".join(zmtp_frame(b"\x01%d" % index + bytes(1_000)) for index in range(10))
-        until(lambda: port.turn() is not None and not peer.send(chunk), "the connection to be closed", every=0.001)
+        until(lambda: port.turn() is not None and not peer.send(chunk), "the connection to be closed", interval=0.001)
         assert port.counts["subscriptions_endless"] == 1
         port.socket.send_multipart([b"topic", b"news"])
         message = zmtp_frame(b"topic", more=True) + zmtp_frame(b"news")
@@ -219,8 +223,8 @@ def test_a_reader_of_the_feed_may_send_only_a_limited_number_of_bytes(
 def test_a_connection_with_only_heartbeats_is_renewed_without_a_warning(
     port: GuardedPort, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "UNSUSPECTED_BYTES_MAX", 1_000)
-    monkeypatch.setattr(limits, "UNFINISHED_BYTES_MAX", 1_000)
+    monkeypatch.setattr(limits, "UNCHECKED_BYTES_MAX", 1_000)
+    monkeypatch.setattr(limits, "PARTIAL_MESSAGE_BYTES_MAX", 1_000)
     monkeypatch.setattr(limits, "HEARTBEAT_BYTES_S", 10**9)
     with port.peer() as peer:
         port.send_until_closed(peer, b"\x04\x07\x04PING\0\0" * 10)
@@ -238,7 +242,7 @@ def test_the_largest_message_is_accepted_even_if_it_arrives_slowly(port: Guarded
                 peer.send(message[offset : offset + 50_000])
                 if offset + 50_000 < len(message):
                     assert port.turn() == []
-            [[_, body]] = until(port.turn, "the message", every=0.001)
+            [[_, body]] = until(port.turn, "the message", interval=0.001)
             assert len(body) == limits.SOCKET_MESSAGE_BYTES_MAX
         assert port.counts.texts == []
 
@@ -253,11 +257,11 @@ def test_a_connection_with_many_whole_messages_is_not_closed(port: GuardedPort, 
         suspected = False
         while received < len(messages):
             assert port.socket.poll(30_000), port.counts.texts
-            for frames in itertools.islice(port.guard.arriving(), 1):
+            for frames in itertools.islice(port.guard.iter_messages(), 1):
                 assert struct.unpack(">I", frames[-1][:4]) == (received,), "nothing is lost, and nothing out of order"
                 received += 1
-            port.guard.look()
-            suspected |= bool(port.guard.suspects)
+            port.guard.check()
+            suspected |= bool(port.guard.suspect_count)
         sender.join()
         assert suspected, "the guard had reason to look closer"
         assert port.counts.texts == []
@@ -275,17 +279,17 @@ def test_a_connection_that_sends_while_the_reader_is_paused_is_not_closed(port: 
 
         def is_blocked() -> bool:
             for _ in range(50):
-                port.guard.look()
+                port.guard.check()
             totals.append(sum(connection.received for connection in port.guard._connections.values()))
-            return len(totals) > 10 and totals[-10] == totals[-1] > limits.UNSUSPECTED_BYTES_MAX
+            return len(totals) > 10 and totals[-10] == totals[-1] > limits.UNCHECKED_BYTES_MAX
 
         until(is_blocked, "the sender to block or finish")
-        assert port.guard.suspects == 1
-        received = [frames[-1][:4] for frames in port.guard.arriving()]
+        assert port.guard.suspect_count == 1
+        received = [frames[-1][:4] for frames in port.guard.iter_messages()]
         while len(received) < len(messages):
             assert port.socket.poll(30_000), port.counts.texts
-            received += [frames[-1][:4] for frames in port.guard.arriving()]
-            port.guard.look()
+            received += [frames[-1][:4] for frames in port.guard.iter_messages()]
+            port.guard.check()
         assert received == [zlib.crc32(b"%d" % number).to_bytes(4) for number in range(len(messages))]
         sender.join()
         assert port.counts.texts == []
@@ -295,16 +299,18 @@ def test_data_that_zeromq_has_not_read_does_not_make_a_connection_suspect(
     port: GuardedPort, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After a pause the kernel buffers are full, and ZeroMQ's threads do not all resume at once."""
-    unread = [limits.UNFINISHED_BYTES_MAX * 10]
-    monkeypatch.setattr(guard_module, "_unread", lambda _: unread[0])
+    unread = [limits.PARTIAL_MESSAGE_BYTES_MAX * 10]
+    monkeypatch.setattr(guard_module, "_get_kernel_backlog", lambda _: unread[0])
     with port.peer() as peer:
         for _ in range(100):
             peer.send(PART)
             port.turn()
-        until(lambda: port.turn() is not None and port.guard._again, "the connection to become suspect", every=0.002)
+        until(
+            lambda: port.turn() is not None and port.guard._recheck, "the connection to become suspect", interval=0.002
+        )
         assert port.counts.texts == []
         unread[0] = 0
-        until(lambda: port.turn() is not None and port.counts.texts, "the connection to be closed", every=0.002)
+        until(lambda: port.turn() is not None and port.counts.texts, "the connection to be closed", interval=0.002)
 
 
 # --- bookkeeping -----------------------------------------------------------------------------------------------------
@@ -315,13 +321,15 @@ def test_short_lived_connections_leak_nothing_in_the_guard(port: GuardedPort) ->
     for index in range(1_000):
         with RawPeer(port.number) as peer:
             if index % 2:
-                peer.greet(b"DEALER").send(PART * (index % 7))
+                peer.handshake(b"DEALER").send(PART * (index % 7))
         if index % 50 == 0:
             port.turn()
-    until(lambda: port.turn() is not None and port.counts["connections_ended"] == 1_000, "all disconnects", every=0.002)
-    assert (port.guard.connections, port.guard.suspects, port.counts["connections_open"]) == (0, 0, 0)
+    until(
+        lambda: port.turn() is not None and port.counts["connections_ended"] == 1_000, "all disconnects", interval=0.002
+    )
+    assert (port.guard.connection_count, port.guard.suspect_count, port.counts["connections_open"]) == (0, 0, 0)
     port.turn()
-    assert port.guard._again == port.guard._round == []
+    assert port.guard._recheck == port.guard._round_robin == []
     # one more is the epoll descriptor of the guard; ZeroMQ reports the end of a connection before it closes it
     until(lambda: len(list(Path("/proc/self/fd").iterdir())) <= descriptors + 1, "the descriptors to be closed")
 
@@ -335,14 +343,17 @@ def test_a_descriptor_that_now_belongs_to_another_file_is_forgotten_and_not_clos
             socketlib.create_connection(server.getsockname()) as outgoing,
         ):
             for number in (read, mine.fileno(), outgoing.fileno()):
-                port.guard._open(number)
+                port.guard._track(number)
             remote, _ = server.accept()
             remote.sendall(bytes(300_000))
             remote.sendall(bytes(300_000))
-            until(lambda: port.guard.look() and port.guard.connections == 2, "the two other descriptors to be dropped")
+            until(
+                lambda: port.guard.check() and port.guard.connection_count == 2,
+                "the two other descriptors to be dropped",
+            )
             connection = port.guard._connections[outgoing.fileno()]
-            port.guard._end(outgoing.fileno(), connection, "messages_endless")
-            assert port.guard.connections == 1, "a connection that is not to this port"
+            port.guard._drop_oversized(outgoing.fileno(), connection, "messages_endless")
+            assert port.guard.connection_count == 1, "a connection that is not to this port"
             remote.sendall(b"still open")
             remote.close()
             data = b""
@@ -368,17 +379,17 @@ def test_checks_are_frequent_while_a_suspect_connection_sends(
 ) -> None:
     monkeypatch.setattr(time, "thread_time_ns", lambda: 0)
     with port.peer() as peer:
-        assert port.guard.look() == CHECK_MS
+        assert port.guard.check() == CHECK_MS
         peer.send(PART * 4)
-        until(lambda: port.guard.look() == CHECK_SUSPECT_MS, "the data", every=0.001)
-        until(lambda: port.guard.look() == CHECK_MS, "the peer to pause", every=0.001)
-        assert port.guard.suspects
+        until(lambda: port.guard.check() == CHECK_SUSPECT_MS, "the data", interval=0.001)
+        until(lambda: port.guard.check() == CHECK_MS, "the peer to pause", interval=0.001)
+        assert port.guard.suspect_count
 
 
 def test_long_checks_run_less_often(port: GuardedPort, monkeypatch: pytest.MonkeyPatch) -> None:
     clock = iter(range(0, 10**12, 10_000_000))  # each check takes 10 ms
     monkeypatch.setattr(time, "thread_time_ns", lambda: next(clock))
-    assert port.guard.look() == 500
+    assert port.guard.check() == 500
 
 
 def test_long_checks_are_frequent_enough_while_a_suspect_connection_sends(
@@ -388,16 +399,16 @@ def test_long_checks_are_frequent_enough_while_a_suspect_connection_sends(
     with port.peer() as peer:
         monkeypatch.setattr(time, "thread_time_ns", lambda: next(clock))
         peer.send(PART * 4)
-        until(lambda: port.guard.look() == 50, "the data", every=0.001)
+        until(lambda: port.guard.check() == 50, "the data", interval=0.001)
 
 
 def test_without_suspects_messages_are_read_normally(port: GuardedPort, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Guard, "_arriving_checked", None)
+    monkeypatch.setattr(Guard, "_iter_inspected_messages", None)
     with port.peer() as peer:
         peer.send(zmtp_frame(b"hello") * 3)
         count = 0
         while count < 3:
-            count += len(until(port.turn, "three messages", every=0.002))
+            count += len(until(port.turn, "three messages", interval=0.002))
 
 
 # --- unread messages --------------------------------------------------------------------------------------------------
@@ -416,14 +427,14 @@ def test_a_connection_that_sends_much_more_than_is_read_is_closed(
             port.turn()
         assert port.counts["connections_flooding"] == 1
         assert "still unread" in port.counts.texts[0]
-        assert sent > guard_module.AHEAD_BYTES
-        assert port.guard._admission.closed, "nobody can connect and send as much again"
+        assert sent > guard_module.BACKLOG_BYTES
+        assert port.guard._admission.is_blocking, "nobody can connect and send as much again"
         other.send(zmtp_frame(b"still served"))
-        until(lambda: any(b"still served" in frames for frames in port.turn()), "the other's message", every=0)
-        until(lambda: port.turn() == [] and not port.guard._admission.closed, "the port to be drained", every=0)
+        until(lambda: any(b"still served" in frames for frames in port.turn()), "the other's message", interval=0)
+        until(lambda: port.turn() == [] and not port.guard._admission.is_blocking, "the port to be drained", interval=0)
     with port.peer() as late:
         late.send(zmtp_frame(b"admitted"))
-        assert until(port.turn, "its message", every=0.002)[0][1:] == [b"admitted"]
+        assert until(port.turn, "its message", interval=0.002)[0][1:] == [b"admitted"]
 
 
 def test_port_is_shut_even_if_a_connection_closes_concurrently(
@@ -431,9 +442,9 @@ def test_port_is_shut_even_if_a_connection_closes_concurrently(
 ) -> None:  # P10
     """An exception in the gateway's thread would stop the node."""
     with port.peer() as peer, socketlib.socket() as ended:
-        [(number, accepted)] = [(descriptor, other.dup()) for descriptor, other in connections_at(port.number)]
-        monkeypatch.setattr(guard_module, "connections_at", lambda _: [(0, ended), (number, accepted)])
-        port.guard.shut()
+        [(number, accepted)] = [(descriptor, other.dup()) for descriptor, other in iter_connections(port.number)]
+        monkeypatch.setattr(guard_module, "iter_connections", lambda _: [(0, ended), (number, accepted)])
+        port.guard.shut_port()
         assert peer.is_closed()
         accepted.close()
 
@@ -441,29 +452,29 @@ def test_port_is_shut_even_if_a_connection_closes_concurrently(
 def test_unread_port_is_shut_when_its_backlog_exceeds_the_limit(
     port: GuardedPort, context: Context, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P10
-    monkeypatch.setattr(limits, "UNATTENDED_BYTES_MAX", 1_000_000)
+    monkeypatch.setattr(limits, "HUNG_ROLE_BYTES_MAX", 1_000_000)
     other_port = GuardedPort(context, f"tcp://127.0.0.1:{free_port()}")
-    watchdog = Unattended([port.guard, other_port.guard])
+    watchdog = IngressWatchdog([port.guard, other_port.guard])
     with port.peer() as peer, other_port.peer() as other:
         for _ in range(3):
-            watchdog.look()
+            watchdog.check()
             other_port.turn()
         peer.send(zmtp_frame(bytes(400_000)))
         other.send(zmtp_frame(bytes(400_000)) * 5)
-        until(lambda: watchdog.look() and sum(watchdog._unread.values()) > 400_000, "the first message to be counted")
+        until(lambda: watchdog.check() and sum(watchdog._backlog.values()) > 400_000, "the first message to be counted")
         assert port.counts.texts == []
         peer.send(zmtp_frame(bytes(400_000)) * 2)
         until(
-            lambda: other_port.turn() is not None and watchdog.look() and port.counts["ports_shut"],
+            lambda: other_port.turn() is not None and watchdog.check() and port.counts["ports_shut"],
             "the port to be shut",
         )
         assert peer.is_closed()
-        assert port.guard._admission.closed
+        assert port.guard._admission.is_blocking
         assert other_port.counts.texts == []
-        until(lambda: port.turn() == [] and not port.guard._admission.closed, "the port to be read again")
+        until(lambda: port.turn() == [] and not port.guard._admission.is_blocking, "the port to be read again")
         other.send(zmtp_frame(b"still served"))
         until(lambda: any(b"still served" in frames for frames in other_port.turn()), "the other port's message")
     with port.peer() as late:
         late.send(zmtp_frame(b"admitted"))
-        assert until(port.turn, "its message", every=0.002)[0][1:] == [b"admitted"]
+        assert until(port.turn, "its message", interval=0.002)[0][1:] == [b"admitted"]
     other_port.guard.close()

@@ -65,7 +65,7 @@ def test_a_client_needs_the_key_of_the_service(tmp_path: Path) -> None:
         make_key(tmp_path, "alice")
     _, service = make_key(tmp_path / "there", "service")
     private, _ = make_key(tmp_path, "alice", services=[service])
-    assert len(read_client(private).services) == 1
+    assert len(read_client(private).service_keys) == 1
     with pytest.raises(BadRequest, match="lacks the service's public key"):
         read_client(tmp_path / "there/service.key")
 
@@ -117,7 +117,7 @@ def test_a_damaged_public_file_makes_only_its_own_keys_invalid(keys: Path, caplo
     assert "each line of" in caplog.text
     assert directory.identify(alice, client=True) is None
     assert directory.identify(node, client=False) == Identity("node-1")
-    assert directory.removals == 1
+    assert directory.revocations == 1
 
 
 def test_error_reports_a_zeromq_build_without_curve(keys: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -172,7 +172,7 @@ def test_a_key_is_valid_only_while_the_file_behind_its_link_exists(keys: Path) -
     (keys / "alice.pub").symlink_to(target)
     directory = KeyDirectory(keys, 1)
     target.rename(keys / "away")
-    assert (are_accepted(directory, alice), directory.removals) == ([False], 1)
+    assert (are_accepted(directory, alice), directory.revocations) == ([False], 1)
     (keys / "away").rename(target)
     assert are_accepted(directory, alice) == [True]
 
@@ -218,11 +218,11 @@ def test_a_key_in_two_files_is_logged(copy: str, keys: Path, caplog: pytest.LogC
 
 def test_only_a_node_without_state_needs_the_keys_of_all_members(keys: Path, caplog: pytest.LogCaptureFixture) -> None:
     directory = KeyDirectory(keys, 1)
-    directory.require([1])
+    directory.require_member_keys([1])
     assert not caplog.text
     with pytest.raises(BadRequest, match="no public key for node 2"):
-        directory.require([1, 2])
-    directory.require([1, 2], has_state=True)
+        directory.require_member_keys([1, 2])
+    directory.require_member_keys([1, 2], has_state=True)
     assert "node-2.pub: copy it there, unless that node was removed" in caplog.text
 
 
@@ -230,7 +230,7 @@ def test_new_key_trusts_the_current_service_key_but_not_a_retired_one(
     keys: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     make_key(keys / "next", "service")[0].replace(keys / "service.key")
-    assert read_client(make_key(keys, "carl")[0]).services == (read_private(keys / "service.key").public,)
+    assert read_client(make_key(keys, "carl")[0]).service_keys == (read_private(keys / "service.key").public,)
     KeyDirectory(keys, 1)
     assert "service.pub does not match" in caplog.text
     assert "node-1.key lacks the line `service " in caplog.text
@@ -239,7 +239,7 @@ def test_new_key_trusts_the_current_service_key_but_not_a_retired_one(
 def test_a_key_made_during_a_rotation_trusts_both_keys_of_the_service(keys: Path) -> None:
     old = read_private(keys / "service.key").public
     new = read_private(make_key(keys, "service", replace=True)[0]).public
-    assert read_client(make_key(keys, "carl")[0]).services == (new, old)
+    assert read_client(make_key(keys, "carl")[0]).service_keys == (new, old)
 
 
 def test_node_warns_if_its_own_public_key_file_is_outdated(keys: Path, caplog: pytest.LogCaptureFixture) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from lessor.transport import resolver
-from lessor.transport.resolver import unresolved, why_unresolved
+from lessor.transport.resolver import describe_unresolved_hosts, find_unresolved_hosts
 
 KNOWN = {"h1", "127.0.0.1", "::1"}
 
@@ -34,20 +34,20 @@ def lookups(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[str]]:
 
 
 def test_only_names_without_an_address_are_reported(lookups: list[str]) -> None:
-    assert unresolved(["tcp://h1:1", "tcp://127.0.0.1:1", "tcp://[::1]:1"], 60) == []
-    assert unresolved(["tcp://h1:1", "tcp://h2:1", "tcp://h2:21", "tcp://h3:1"], 60) == ["h2", "h3"]
+    assert find_unresolved_hosts(["tcp://h1:1", "tcp://127.0.0.1:1", "tcp://[::1]:1"], 60) == []
+    assert find_unresolved_hosts(["tcp://h1:1", "tcp://h2:1", "tcp://h2:21", "tcp://h3:1"], 60) == ["h2", "h3"]
     assert lookups.count("h2") == 1
-    assert why_unresolved(["tcp://h1:1"], 60) == ""
-    assert why_unresolved(["tcp://h2:1"], 60) == "the host name 'h2' cannot be resolved"
-    assert why_unresolved(["tcp://h2:1", "tcp://h3:1"], 60) == "the host names 'h2', 'h3' cannot be resolved"
+    assert describe_unresolved_hosts(["tcp://h1:1"], 60) == ""
+    assert describe_unresolved_hosts(["tcp://h2:1"], 60) == "the host name 'h2' cannot be resolved"
+    assert describe_unresolved_hosts(["tcp://h2:1", "tcp://h3:1"], 60) == "the host names 'h2', 'h3' cannot be resolved"
 
 
 def test_a_resolver_that_hangs_does_not_block_for_long(lookups: list[str]) -> None:
     start = time.monotonic()
-    hosts = unresolved(["tcp://slow1:1", "tcp://slow2:1", "tcp://h1:1"], timeout_s=0.1)
+    hosts = find_unresolved_hosts(["tcp://slow1:1", "tcp://slow2:1", "tcp://h1:1"], timeout_s=0.1)
     assert time.monotonic() - start < 30, "it waited for the resolver"
     assert hosts[:2] == ["slow1", "slow2"], "and the third, if its thread had no turn in this short time"
 
 
 def test_overlong_name_is_reported_as_unresolved() -> None:
-    assert unresolved([f"tcp://{'x' * 70}.invalid:1"]) == [f"{'x' * 70}.invalid"]
+    assert find_unresolved_hosts([f"tcp://{'x' * 70}.invalid:1"]) == [f"{'x' * 70}.invalid"]

@@ -20,8 +20,8 @@ from lessor.transport.packets import (
     decode_peer_packet,
     encode_packet,
     encode_peer_packet,
-    payload,
-    split,
+    extract_packet,
+    split_into_packets,
 )
 
 from ..support.wire_values import CLASSES, random_instance
@@ -77,7 +77,10 @@ BAD: dict[str, tuple[Any, str]] = {
         [VERSION - 1, [GOOD]],
         f"speaks version {VERSION} of the protocol, but the packet uses another",
     ),
-    "a newer version": ([VERSION + 1, [GOOD]], f"speaks version {VERSION} of the protocol, but the packet uses another"),
+    "a newer version": (
+        [VERSION + 1, [GOOD]],
+        f"speaks version {VERSION} of the protocol, but the packet uses another",
+    ),
     "a newer version of another shape": ([VERSION + 1, {"what": "ever"}, 1, 2], "another"),
     "a version that is true": ([True, [GOOD]], "another"),
     "a version that is a float": ([float(VERSION), [GOOD]], "another"),
@@ -196,7 +199,7 @@ def test_malformed_message_keeps_its_position_among_valid_ones(raw: Any, reason:
 
 
 def split_packets(messages: Sequence[Any]) -> list[bytes]:
-    return split(messages, lambda part: encode_peer_packet(SENDER, part))
+    return split_into_packets(messages, lambda part: encode_peer_packet(SENDER, part))
 
 
 def test_messages_that_fit_into_one_packet_are_sent_in_one() -> None:
@@ -223,9 +226,9 @@ def test_a_message_too_large_for_any_packet_does_not_block_the_others() -> None:
 
 def test_the_packet_is_in_the_last_of_a_few_frames() -> None:
     for count in range(1, limits.PACKET_FRAMES_MAX + 1):
-        assert payload([b""] * (count - 1) + [b"packet"]) == b"packet"
+        assert extract_packet([b""] * (count - 1) + [b"packet"]) == b"packet"
 
 
 def test_a_message_of_too_many_frames_is_malformed() -> None:  # P10
     with pytest.raises(Malformed, match=f"at most {limits.PACKET_FRAMES_MAX} frames"):
-        payload([encode_packet([Busy(1)])] * 10_000)
+        extract_packet([encode_packet([Busy(1)])] * 10_000)

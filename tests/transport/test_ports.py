@@ -13,7 +13,7 @@ import pytest
 
 from lessor.core import limits
 from lessor.transport import ports
-from lessor.transport.ports import AddressInUse, ReservedPorts, free_base_port, outgoing_ports
+from lessor.transport.ports import AddressInUse, ReservedPorts, free_base_port, get_ephemeral_range
 
 HOST = "127.0.0.1"
 
@@ -22,7 +22,7 @@ def test_offered_ports_do_not_overlap_and_avoid_the_ephemeral_range() -> None:
     with closing(ReservedPorts(5)) as reserved:
         bases = reserved.bases
     assert all(later - earlier >= limits.PORTS_PER_NODE for earlier, later in pairwise(bases))
-    low, high = outgoing_ports()
+    low, high = get_ephemeral_range()
     assert not [base for base in bases if low <= base + limits.PORTS_PER_NODE - 1 and base <= high]
 
 
@@ -94,7 +94,7 @@ def test_the_kernels_range_is_read_once_and_only_offered_ports_are_tried(monkeyp
     monkeypatch.setattr(Path, "read_text", spy_read_text)
     monkeypatch.setattr(ports, "_is_free", spy_is_free)
     ReservedPorts(3).close()
-    assert reads == [ports.PORT_RANGE]
+    assert reads == [ports.EPHEMERAL_RANGE_FILE]
     assert len(tried) < 20 * limits.PORTS_PER_NODE
 
 
@@ -102,8 +102,8 @@ def test_ports_are_found_even_if_the_kernels_range_is_unknown_or_covers_all(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     range_file = tmp_path / "range"
-    monkeypatch.setattr(ports, "PORT_RANGE", range_file)
-    assert outgoing_ports() == ports.PORT_RANGE_ELSEWHERE
+    monkeypatch.setattr(ports, "EPHEMERAL_RANGE_FILE", range_file)
+    assert get_ephemeral_range() == ports.DEFAULT_EPHEMERAL_RANGE
     range_file.write_text("1024\t65535\n")
     with closing(ReservedPorts(2)) as reserved:
         assert len(reserved.bases) == 2

@@ -13,13 +13,13 @@ from lessor.transport import sockets
 from lessor.transport.sockets import (
     Context,
     Socket,
+    bind_publisher,
+    bind_router,
+    make_subscriber,
     monitor_connection,
     monitor_port,
-    publisher,
     read_events,
-    router,
     send,
-    subscriber,
 )
 
 from ..support.sockets import RawPeer
@@ -36,7 +36,7 @@ SO_ATTACH_FILTER = 26
 
 @pytest.fixture(autouse=True)
 def short_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sockets, "PEER_LOST_S", 2)
+    monkeypatch.setattr(sockets, "DEAD_PEER_TIMEOUT_S", 2)
 
 
 def vanish(connection: socketlib.socket) -> None:
@@ -45,21 +45,21 @@ def vanish(connection: socketlib.socket) -> None:
     connection.setsockopt(socketlib.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HL", 1, ctypes.addressof(drop_all)))
 
 
-@pytest.mark.parametrize(("bind", "kind"), [(router, b"DEALER"), (publisher, b"SUB")])
+@pytest.mark.parametrize(("bind", "kind"), [(bind_router, b"DEALER"), (bind_publisher, b"SUB")])
 def test_idle_client_that_vanishes_is_disconnected(
     context: Context, endpoint: str, bind: Callable[[Context, str], Socket], kind: bytes
 ) -> None:  # P10
     monitor = monitor_port(bind(context, endpoint))
     with RawPeer(int(endpoint.rpartition(":")[2])) as peer:
-        vanish(peer.greet(kind).socket)
+        vanish(peer.handshake(kind).socket)
         wait_for(monitor, zmq.EVENT_DISCONNECTED)
 
 
 def test_client_that_vanishes_with_a_response_in_flight_is_disconnected(context: Context, endpoint: str) -> None:  # P10
-    port = router(context, endpoint)
+    port = bind_router(context, endpoint)
     monitor = monitor_port(port)
     with RawPeer(int(endpoint.rpartition(":")[2])) as peer:
-        peer.greet(b"DEALER").send(b"\0\x05hello")
+        peer.handshake(b"DEALER").send(b"\0\x05hello")
         [[identity, _]] = until(lambda: sockets.receive(port), "the request")
         vanish(peer.socket)
         assert send(port, [identity, b"answer"])
@@ -67,19 +67,19 @@ def test_client_that_vanishes_with_a_response_in_flight_is_disconnected(context:
 
 
 def test_idle_but_live_client_stays_connected(context: Context, endpoint: str) -> None:
-    monitor = monitor_port(router(context, endpoint))
+    monitor = monitor_port(bind_router(context, endpoint))
     with RawPeer(int(endpoint.rpartition(":")[2])) as peer, RawPeer(int(endpoint.rpartition(":")[2])) as other:
-        peer.greet(b"DEALER")
-        vanish(other.greet(b"DEALER").socket)
+        peer.handshake(b"DEALER")
+        vanish(other.handshake(b"DEALER").socket)
         wait_for(monitor, zmq.EVENT_DISCONNECTED)
         assert not peer.is_closed(timeout=1)
 
 
 def test_a_subscriber_disconnects_from_a_node_that_vanished(context: Context, endpoint: str) -> None:
     """A subscriber never sends, so it would otherwise wait forever for that node's events."""
-    port = publisher(context, endpoint)
+    port = bind_publisher(context, endpoint)
     connections = monitor_port(port)
-    reader = subscriber(context)
+    reader = make_subscriber(context)
     monitor = monitor_connection(reader)
     reader.connect(endpoint)
     assert until(lambda: sockets.receive(port), "the subscription") == [[b"\x01"]]

@@ -29,7 +29,7 @@ def is_readable(waker: Waker, timeout: float = 0) -> bool:
 
 def test_a_waker_is_readable_only_between_ringing_and_clearing(waker: Waker) -> None:
     assert not is_readable(waker)
-    waker.ring()
+    waker.wake()
     assert is_readable(waker)
     assert is_readable(waker), "looking does not clear"
     waker.clear()
@@ -44,7 +44,7 @@ def test_clearing_an_idle_waker_neither_blocks_nor_fails(waker: Waker) -> None:
 
 def test_many_rings_count_as_one_and_never_block(waker: Waker) -> None:  # P10: nothing grows with them
     for _ in range(100_000):
-        waker.ring()
+        waker.wake()
     assert is_readable(waker)
     for _ in range(100_000 // 4096 + 1):
         waker.clear()
@@ -56,7 +56,7 @@ def test_a_ring_from_another_thread_wakes_the_poller(waker: Waker) -> None:
     sleeper = threading.Thread(target=lambda: woken.append(is_readable(waker, timeout=60)))
     sleeper.start()
     assert not woken
-    waker.ring()
+    waker.wake()
     sleeper.join()
     assert woken == [True]
 
@@ -109,7 +109,7 @@ def test_ring_after_close_does_not_write_to_a_reused_descriptor(waker: Waker, tm
     waker.close()
     with ExitStack() as files:
         opened = [files.enter_context((tmp_path / str(index)).open("wb", buffering=0)) for index in range(3)]
-        waker.ring()
+        waker.wake()
         assert [os.fstat(file.fileno()).st_size for file in opened] == [0, 0, 0]
 
 

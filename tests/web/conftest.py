@@ -13,11 +13,11 @@ import uvicorn
 from websockets.sync.client import ClientConnection, connect
 
 import lessor
-from lessor.client.status import ask_status
+from lessor.client.status import query_status
 from lessor.core import limits
 from lessor.web import make_app
 
-from ..support.patience import unhurried_ends
+from ..support.patience import extended_close_timeouts
 from ..support.sockets import HOST, free_port
 from ..support.waiting import until
 
@@ -25,7 +25,7 @@ from ..support.waiting import until
 @pytest.fixture(scope="module")
 def service() -> Iterator[str]:
     with lessor.embedded() as node:
-        until(lambda: ask_status([node.endpoints]).healthy, "the node is the leader")
+        until(lambda: query_status([node.endpoints]).healthy, "the node is the leader")
         yield node.endpoints
 
 
@@ -101,5 +101,5 @@ def serve(loop: str) -> Callable[..., "AbstractContextManager[WebClient]"]:
 
 @pytest.fixture(autouse=True)
 def relaxed_shutdown_timeouts() -> Iterator[None]:
-    with unhurried_ends():
+    with extended_close_timeouts():
         yield

@@ -14,9 +14,9 @@ from websockets.sync.client import ClientConnection, connect
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.cli.commands.web import exposure
+from lessor.cli.commands.web import check_exposure
 
-from ..cli.commands import Done, finish, lessor_process, read_until, run_main
+from ..cli.commands import CliResult, finish, lessor_process, read_until, run_main
 from ..support.progress import without_progress
 from ..support.sockets import HOST, free_port
 
@@ -131,15 +131,20 @@ def test_the_access_token_is_read_from_a_private_file(service: str, tmp_path: Pa
 
 @pytest.mark.parametrize("address", ["0.0.0.0", "::", "192.0.2.7", "2001:db8::7"])
 def test_a_public_address_without_a_token_causes_a_warning(address: str) -> None:
-    assert "set --access-token-file or LESSOR_ACCESS_TOKEN" in exposure(address, None)
-    assert exposure(address, "t0ken-of-the-tests") == exposure("127.0.0.1", None) == exposure("::1", None) == ""
+    assert "set --access-token-file or LESSOR_ACCESS_TOKEN" in check_exposure(address, None)
+    assert (
+        check_exposure(address, "t0ken-of-the-tests")
+        == check_exposure("127.0.0.1", None)
+        == check_exposure("::1", None)
+        == ""
+    )
 
 
 def test_a_port_in_use_is_reported(service: str) -> None:
     with run_web_process(service, "--port", "0") as (_, address):
         port = address.rpartition(":")[2]
         result = finish(lessor_process("web", "--endpoints", service, "--port", port))
-    assert result == Done(exit_codes.FAILED, "", result.err)
+    assert result == CliResult(exit_codes.FAILED, "", result.err)
     assert f"cannot listen on 127.0.0.1 port {port}: Address already in use; choose another" in result.err
 
 

@@ -128,6 +128,6 @@ def test_navigation_leaves_no_open_connections(web: WebClient, page: Page, clien
 
 @needs_browser
 def test_a_condition_is_shown_with_its_remedy(web: WebClient, page: Page, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("lessor.core.diagnostics.capacity.DISK_FULL", 1 << 62)
+    monkeypatch.setattr("lessor.core.diagnostics.capacity.DISK_FULL_BYTES", 1 << 62)
     page.open(f"http://{web.address}/")
     page.wait_for("#conditions", "fault", "the disk of node 1 has", "free some space")

@@ -15,7 +15,7 @@ from lessor.client.aio.client import Client, connect
 from lessor.client.shared.sockets import Pump
 from lessor.web import clients
 
-from ..cli.commands import NOBODY
+from ..cli.commands import DEAD_ENDPOINT
 from ..support.waiting import until
 from .conftest import WebClient
 
@@ -69,7 +69,7 @@ def test_an_event_stream_returns_504_if_the_nodes_are_unreachable(
     serve: Serve, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(clients, "connect", partial(connect, request_timeout=0.1))
-    with serve(NOBODY) as web:
+    with serve(DEAD_ENDPOINT) as web:
         for query in ("", "?name=x", "?since=3"):
             status, headers, _ = web.request("GET", f"/api/events{query}")
             assert (status, headers["Content-Type"]) == (504, "application/json")

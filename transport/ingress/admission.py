@@ -16,7 +16,7 @@ from socket import socket as KernelSocket  # noqa: N812 - it is a class, and `So
 from typing import Final
 
 from ...core import limits
-from ..fd_limits import limit, lowest_free
+from ..fd_limits import get_fd_limit, get_lowest_free_fd
 
 TEMPORARY_LIFETIME_S: Final = 0.5
 """How long a temporary connection may stay open."""
@@ -24,7 +24,7 @@ TEMPORARY_LIFETIME_S: Final = 0.5
 EXHAUSTED_LIFETIME_S: Final = 0.05
 """Its lifetime while no descriptor is free. ZeroMQ spins until it has drained the kernel's accept queue."""
 
-AGAIN_S: Final = 10.0
+RECOVERY_S: Final = 10.0
 """The shortage is considered over after this long without a temporary connection."""
 
 PEER_RESERVE_DIVISOR: Final = 4
@@ -38,7 +38,7 @@ DROP_ALL: Final = struct.pack("HBBI", 0x06, 0, 0, 0)
 log = logging.getLogger("lessor.transport.admission")
 
 
-class Admission:
+class AdmissionControl:
     """Admission control for one port. Owned by the thread that runs the port's guard."""
 
     def __init__(self, port: int, listeners: tuple[int, ...], *, peers_only: bool) -> None:
@@ -54,29 +54,29 @@ class Admission:
         self._reserve_divisor = PEER_RESERVE_DIVISOR if peers_only else 1
         self._temporary: dict[int, float] = {}  # descriptor -> time of acceptance
         self._last_temporary_at = 0.0
-        self.short = False
-        self.closed = False
+        self.has_shortage = False
+        self.is_blocking = False
         """Whether the kernel is dropping new connections."""
-        self.held = False
+        self.is_held = False
         """Whether new connections stay blocked until the port has been drained."""
 
     @property
-    def kept(self) -> int:
+    def reserve_size(self) -> int:
         """The size of the reserve. A connection to this port that gets one of these descriptors is temporary."""
-        return min(limits.DESCRIPTORS_KEPT, limit() // 8) // self._reserve_divisor
+        return min(limits.DESCRIPTORS_RESERVED, get_fd_limit() // 8) // self._reserve_divisor
 
     @property
     def is_urgent(self) -> bool:
         """Whether connections may soon need to be blocked or closed."""
         return bool(self._temporary)
 
-    def accepted(self, fd: int) -> None:
-        reserve, max_fds = self.kept, limit()
+    def on_accept(self, fd: int) -> None:
+        reserve, max_fds = self.reserve_size, get_fd_limit()
         if fd < max_fds - reserve:
             return
         self._temporary[fd] = self._last_temporary_at = time.monotonic()
-        if not self.short:
-            self.short = True
+        if not self.has_shortage:
+            self.has_shortage = True
             log.warning(
                 "port %d: file descriptors are running out: of %d, only the last %d are free. New connections will be "
                 "closed shortly after they open until others end; raise the limit (`ulimit -n`, LimitNOFILE)",
@@ -84,32 +84,32 @@ class Admission:
                 max_fds,
                 reserve,
             )
-        if not self.closed and fd >= max_fds - reserve // 2:
+        if not self.is_blocking and fd >= max_fds - reserve // 2:
             self._set_filter(drop=True)
 
-    def ended(self, fd: int) -> None:
+    def on_close(self, fd: int) -> None:
         self._temporary.pop(fd, None)
 
     def hold(self) -> None:
         """Block new connections until `release`. Another thread may call this while the owner is stalled."""
         self._set_filter(drop=True)
-        self.held = True
+        self.is_held = True
 
     def release(self) -> None:
         """Admit new connections again."""
-        self.held = False
+        self.is_held = False
         self._set_filter(drop=False)
 
-    def look(self) -> list[int]:
+    def poll(self) -> list[int]:
         """Return the temporary connections that are due to be closed, and unblock the port if descriptors allow."""
-        if not self.short:
+        if not self.has_shortage:
             return []
         now = time.monotonic()
-        next_fd, max_fds, reserve = lowest_free(), limit(), self.kept
-        if self.closed and not self.held and next_fd < max_fds - reserve * 3 // 4:
+        next_fd, max_fds, reserve = get_lowest_free_fd(), get_fd_limit(), self.reserve_size
+        if self.is_blocking and not self.is_held and next_fd < max_fds - reserve * 3 // 4:
             self._set_filter(drop=False)
-        if next_fd < max_fds - reserve and not self._temporary and now - self._last_temporary_at >= AGAIN_S:
-            self.short = False
+        if next_fd < max_fds - reserve and not self._temporary and now - self._last_temporary_at >= RECOVERY_S:
+            self.has_shortage = False
             log.warning("port %d: there are enough file descriptors again", self._port)
         lifetime_s = TEMPORARY_LIFETIME_S if next_fd < max_fds else EXHAUSTED_LIFETIME_S
         return [fd for fd, accepted_at in self._temporary.items() if now - accepted_at >= lifetime_s]
@@ -130,4 +130,4 @@ class Admission:
                 log.debug("port %d: cannot change the socket filter: %s", self._port, error)
             finally:
                 listener.detach()  # ZeroMQ owns the descriptor
-        self.closed = drop
+        self.is_blocking = drop

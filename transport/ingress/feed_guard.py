@@ -35,7 +35,7 @@ class FeedGuard:
     def close(self) -> None:
         """Stop the thread. Must be called by the thread that owns the socket."""
         self._closing.set()
-        self._waker.ring()
+        self._waker.wake()
         self._thread.join()
         self._waker.close()
         self._guard.close()
@@ -43,10 +43,10 @@ class FeedGuard:
     def _run(self) -> None:
         try:
             poller = zmq.Poller()
-            for pollable in (self._waker, *self._guard.sources):
+            for pollable in (self._waker, *self._guard.pollables):
                 poller.register(pollable, zmq.POLLIN)
             while not self._closing.is_set():
-                if poller.poll(self._guard.look()):
+                if poller.poll(self._guard.check()):
                     self._closing.wait(MIN_INTERVAL_S)
         except Exception as error:  # noqa: BLE001 - the node must not run without this thread
             self._on_failure(error)

@@ -29,9 +29,9 @@ import zmq
 from ...core import limits
 from ..security.handshakes import CRYPTOGRAPHIC_ERROR, MECHANISM_MISMATCH
 from ..security.keys import Identity
-from ..sockets import Port, Socket, arriving, end_monitor, monitor_port, read_events, read_frames, readable
-from .admission import Admission
-from .inspection import connections_at
+from ..sockets import Port, Socket, close_monitor, is_readable, iter_messages, monitor_port, read_events, read_frames
+from .admission import AdmissionControl
+from .inspection import iter_connections
 
 if sys.platform == "linux":
     import fcntl
@@ -52,11 +52,11 @@ CHECK_SUSPECT_CPU_SHARE = 0.2
 CHECK_CONNECTIONS_MAX = 200
 """The number of active connections covered by one check, which takes about 1 ms. The rest wait for the next check."""
 
-ROUND_CONNECTIONS = 3
+ROUND_ROBIN_CONNECTIONS = 3
 """The number of connections added to each check regardless of epoll, which misses new data from a peer that reads
 nothing we send."""
 
-AHEAD_BYTES = 2 * 1024 * 1024
+BACKLOG_BYTES = 2 * 1024 * 1024
 """Once a connection has sent this much since the port was last drained, we track how much of it has been read."""
 
 FRAME_MEMORY_OVERHEAD = 64
@@ -68,7 +68,7 @@ FRAME_ENCRYPTION_OVERHEAD = 33
 TCP_INFO, TCP_INFO_BYTES, BYTES_RECEIVED = 11, 136, slice(128, 136)
 """Locates tcpi_bytes_received in struct tcp_info (linux/tcp.h). The struct has only ever been extended at the end."""
 
-SHORT = "descriptors_short"
+DESCRIPTOR_SHORTAGE_COUNTER = "descriptors_short"
 """The name of the counter of ports that are currently short of file descriptors."""
 
 
@@ -141,59 +141,59 @@ class Guard:
         self._backlogged: dict[int, ConnectionStats] = {}  # over `BACKLOG_BYTES` since the last drain
         self._drain_count = 0
         self._message_count = 0  # only advances while some connection is a suspect or backlogged
-        self.looks = 0
+        self.check_count = 0
         """The number of checks so far. It stops increasing when the reading thread stalls."""
-        self._again: list[int] = []
-        self._round: list[int] = []
+        self._recheck: list[int] = []
+        self._round_robin: list[int] = []
         self._epoll: Any = select.epoll() if sys.platform == "linux" else None
         self._spare_fd = os.dup(self._epoll.fileno()) if self._epoll is not None else -1
-        self.number = _get_bound_port(socket)
-        self._admission = Admission(self.number, self.socket.listeners, peers_only=self.socket.peers_only)
+        self.port = _get_bound_port(socket)
+        self._admission = AdmissionControl(self.port, self.socket.listeners, peers_only=self.socket.peers_only)
         self._shortage_reported = False
         self.sender: Identity | None = None
         """The authenticated sender of the last message from `iter_messages`, or None on an unencrypted port."""
         self.address = ""
         """That sender's IP address, or "" on an unencrypted port."""
         self._identify = self.socket.identify
-        self._revocations = self.socket.removals()
+        self._revocations = self.socket.revocations()
 
     @property
-    def sources(self) -> list[Any]:
+    def pollables(self) -> list[Any]:
         """Objects to poll. One of them becomes readable when a connection opens, closes or receives data."""
         return [self._monitor] if self._epoll is None else [self._monitor, self._epoll]
 
     @property
-    def connections(self) -> int:
+    def connection_count(self) -> int:
         """The number of connections known to be open."""
         return len(self._connections)
 
     @property
-    def suspects(self) -> int:
+    def suspect_count(self) -> int:
         """The number of connections that have sent a lot since their last complete message."""
         return len(self._suspects)
 
-    def arriving(self) -> Iterator[list[bytes]]:
+    def iter_messages(self) -> Iterator[list[bytes]]:
         """Yield pending messages, attributing them to connections and keys when necessary."""
         needs_inspection = self._suspects or self._backlogged or self._identify
-        return self._arriving_checked() if needs_inspection else arriving(self.socket)
+        return self._iter_inspected_messages() if needs_inspection else iter_messages(self.socket)
 
-    def drained(self, count: int) -> bool:
+    def is_drained(self, count: int) -> bool:
         """Return whether the socket is known to be empty, given that `iter_messages` stopped after `count` messages."""
         # On an encrypted port, dropped messages count toward the burst without being yielded.
         return count < limits.RECEIVE_BURST and self._identify is None
 
-    def look(self) -> int:
+    def check(self) -> int:
         """Check the connections. Return the delay in milliseconds until the next call.
 
         Do not call this while iterating over `iter_messages`: a running iterator would not attribute messages to a
         newly found suspect.
         """
         started_ns = time.thread_time_ns()
-        self.looks += 1
-        if self._total_max is None and not readable(self.socket):
+        self.check_count += 1
+        if self._total_max is None and not is_readable(self.socket):
             self._drain_count += 1
             self._backlogged.clear()
-            if self._admission.held:
+            if self._admission.is_held:
                 self._admission.release()
         self._read_monitor()
         self._enforce_admission()
@@ -205,22 +205,22 @@ class Guard:
             return max(CHECK_SUSPECT_MS, int(elapsed_ms / CHECK_SUSPECT_CPU_SHARE))
         return max(CHECK_MS, int(elapsed_ms / CHECK_CPU_SHARE))
 
-    def shut(self) -> None:
+    def shut_port(self) -> None:
         """Close all connections, and block new ones until the port has been drained.
 
         Called from another thread while the owner is stalled.
         """
         self._admission.hold()
-        for _, sock in connections_at(self.number):
+        for _, sock in iter_connections(self.port):
             with suppress(OSError):  # already disconnected
                 _reset(sock)
         self._counters.warn(
-            "ports_shut", f"port {self.number} is closed: its role is stalled with a large backlog. Is the disk slow?"
+            "ports_shut", f"port {self.port} is closed: its role is stalled with a large backlog. Is the disk slow?"
         )
 
     def close(self) -> None:
         """Stop monitoring. Idempotent."""
-        end_monitor(self.socket, self._monitor)
+        close_monitor(self.socket, self._monitor)
         if self._spare_fd >= 0:
             os.close(self._spare_fd)
             self._epoll.close()
@@ -228,7 +228,7 @@ class Guard:
 
     # --- reading -----------------------------------------------------------------------------------------------------
 
-    def _arriving_checked(self) -> Iterator[list[bytes]]:
+    def _iter_inspected_messages(self) -> Iterator[list[bytes]]:
         for _ in range(limits.RECEIVE_BURST):
             try:
                 first = self.socket.recv(zmq.NOBLOCK, copy=False)
@@ -263,20 +263,20 @@ class Guard:
     def _read_monitor(self) -> None:
         for event, value in read_events(self._monitor):
             if event == zmq.EVENT_ACCEPTED:
-                self._open(value)
+                self._track(value)
             elif event == zmq.EVENT_DISCONNECTED:
                 self._untrack(value)
             else:
                 self._report_handshake_failure(event, value)
 
     def _enforce_admission(self) -> None:
-        for fd in self._admission.look():
+        for fd in self._admission.poll():
             self._refuse(fd)
-        if self._admission.short != self._shortage_reported:
-            self._shortage_reported = self._admission.short
-            self._counters.count(SHORT, 1 if self._shortage_reported else -1)
-        if self._total_max is not None and self.socket.removals() != self._revocations:
-            self._revocations = self.socket.removals()
+        if self._admission.has_shortage != self._shortage_reported:
+            self._shortage_reported = self._admission.has_shortage
+            self._counters.count(DESCRIPTOR_SHORTAGE_COUNTER, 1 if self._shortage_reported else -1)
+        if self._total_max is not None and self.socket.revocations() != self._revocations:
+            self._revocations = self.socket.revocations()
             # We cannot tell which subscriber holds a revoked key, so drop them all. The others will reconnect.
             for fd in list(self._connections):
                 self._refuse(fd)
@@ -284,18 +284,21 @@ class Guard:
     def _select_connections(self) -> list[int]:
         if self._epoll is None:
             return []
-        if not self._round:
-            self._round = list(self._connections)
-        fds, self._round = self._round[:ROUND_CONNECTIONS], self._round[ROUND_CONNECTIONS:]
-        fds += self._again
-        self._again = []
+        if not self._round_robin:
+            self._round_robin = list(self._connections)
+        fds, self._round_robin = (
+            self._round_robin[:ROUND_ROBIN_CONNECTIONS],
+            self._round_robin[ROUND_ROBIN_CONNECTIONS:],
+        )
+        fds += self._recheck
+        self._recheck = []
         fds += [fd for fd, _ in self._epoll.poll(0, CHECK_CONNECTIONS_MAX)]
         return list(dict.fromkeys(fds))
 
     def _report_handshake_failure(self, event: int, detail: int) -> None:
         if event == zmq.EVENT_HANDSHAKE_FAILED_AUTH:
             return  # `KeyAuthenticator` has already reported it, with the address
-        attempt = f"someone tried to connect to port {self.number}"
+        attempt = f"someone tried to connect to port {self.port}"
         if self._identify is not None and detail != CRYPTOGRAPHIC_ERROR:
             # A client without a key may hang up before ZeroMQ detects the mismatch, so the two cases look the same.
             self._counters.warn("keys_missing", f"{attempt} without a key, or does not speak ZeroMQ")
@@ -322,22 +325,22 @@ class Guard:
             return False
         if stats.drain_count != self._drain_count:
             stats.drain_count, stats.consumed = self._drain_count, previous
-        elif stats.unread > AHEAD_BYTES:
+        elif stats.unread > BACKLOG_BYTES:
             self._backlogged[fd] = stats
             sample_bytes, sample_frames = stats.sample
             if sample_frames:
                 stats.mean_frame_bytes, stats.sample = sample_bytes / sample_frames, (0, 0)
         if self._total_max is not None:
             if stats.received > self._total_max:
-                self._end(fd, stats, "subscriptions_endless")
+                self._drop_oversized(fd, stats, "subscriptions_endless")
         elif stats.unread_memory > limits.UNREAD_MEMORY_MAX:
             self._drop_flooding(fd, stats)
         elif fd not in self._suspects:
-            if stats.incomplete > limits.UNSUSPECTED_BYTES_MAX:
+            if stats.incomplete > limits.UNCHECKED_BYTES_MAX:
                 stats.baseline, stats.since = stats.received, time.monotonic()
                 self._suspects[fd] = stats
                 return True
-        elif stats.incomplete > limits.UNFINISHED_BYTES_MAX:
+        elif stats.incomplete > limits.PARTIAL_MESSAGE_BYTES_MAX:
             self._check_suspect(fd, stats)
             return True
         else:
@@ -346,13 +349,13 @@ class Guard:
 
     def _check_suspect(self, fd: int, suspect: ConnectionStats) -> None:
         try:
-            buffered_by_zmq = suspect.incomplete - _unread(fd)
+            buffered_by_zmq = suspect.incomplete - _get_kernel_backlog(fd)
         except OSError:
             return  # already closed
-        if buffered_by_zmq > limits.UNFINISHED_BYTES_MAX and self._has_had_turn(suspect):
-            self._end(fd, suspect, "messages_endless")
+        if buffered_by_zmq > limits.PARTIAL_MESSAGE_BYTES_MAX and self._has_had_turn(suspect):
+            self._drop_oversized(fd, suspect, "messages_endless")
         else:
-            self._again.append(fd)
+            self._recheck.append(fd)
 
     def _has_had_turn(self, suspect: ConnectionStats) -> bool:
         """Return whether a complete message from this connection would have been read by now.
@@ -362,11 +365,11 @@ class Guard:
         if suspect.over_limit_at is None:
             suspect.over_limit_at = self._message_count
         messages_since = self._message_count - suspect.over_limit_at
-        return not readable(self.socket) or messages_since > 2 * len(self._connections) + limits.RECEIVE_BURST
+        return not is_readable(self.socket) or messages_since > 2 * len(self._connections) + limits.RECEIVE_BURST
 
     # --- disconnecting -----------------------------------------------------------------------------------------------
 
-    def _end(self, fd: int, stats: ConnectionStats, counter: str) -> None:
+    def _drop_oversized(self, fd: int, stats: ConnectionStats, counter: str) -> None:
         peer = self._disconnect(fd, stats)
         if peer is None:
             return
@@ -394,7 +397,7 @@ class Guard:
         """Reset a connection. Return the peer's address for logging, or None if the connection was already gone."""
         try:
             with self._duplicate(fd) as sock:
-                if sock.getsockname()[1] != self.number or get_bytes_received(sock) < stats.received:
+                if sock.getsockname()[1] != self.port or get_bytes_received(sock) < stats.received:
                     self._untrack(fd)  # the descriptor has been reused
                     return None
                 host, port = sock.getpeername()[:2]
@@ -424,13 +427,13 @@ class Guard:
 
     # --- tracking connections ----------------------------------------------------------------------------------------
 
-    def _open(self, fd: int) -> None:
+    def _track(self, fd: int) -> None:
         self._untrack(fd)
         self._connections[fd] = ConnectionStats(time.monotonic(), drain_count=self._drain_count)
         self._counters.count("connections_open")
         if self._epoll is None:
             return
-        self._admission.accepted(fd)
+        self._admission.on_accept(fd)
         try:
             # EPOLLOUT stays set, so epoll reports new data even if ZeroMQ has already read it.
             self._epoll.register(fd, select.EPOLLIN | select.EPOLLOUT | select.EPOLLET)
@@ -441,7 +444,7 @@ class Guard:
         if self._connections.pop(fd, None) is not None:
             self._suspects.pop(fd, None)
             self._backlogged.pop(fd, None)
-            self._admission.ended(fd)
+            self._admission.on_close(fd)
             self._counters.count("connections_open", -1)
             self._counters.count("connections_ended")
 
@@ -478,7 +481,7 @@ def _get_fd_bytes_received(fd: int) -> int:
         sock.detach()  # ZeroMQ owns the descriptor
 
 
-def _unread(fd: int) -> int:
+def _get_kernel_backlog(fd: int) -> int:
     """Return the number of bytes in the kernel's receive buffer that ZeroMQ has not read yet."""
     size = array.array("i", [0])
     fcntl.ioctl(fd, termios.FIONREAD, size)

@@ -27,7 +27,7 @@ def close_ports(ports: Iterable[int]) -> None:
                 sock.detach()
 
 
-def connections_at(port: int) -> Iterator[tuple[int, socket.socket]]:
+def iter_connections(port: int) -> Iterator[tuple[int, socket.socket]]:
     """Yield the descriptor and a duplicate socket for each connection accepted on `port`.
 
     Each duplicate is closed when the iteration advances.

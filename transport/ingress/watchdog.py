@@ -9,39 +9,39 @@ from typing import Final
 
 from ...core import limits
 from .guard import Guard, get_bytes_received
-from .inspection import connections_at
+from .inspection import iter_connections
 
 CHECK_INTERVAL_MS: Final = 1_000
 """Longer than a healthy guard's own interval, so a guard that has not run since the last check is stalled."""
 
 
-class Unattended:
+class IngressWatchdog:
     """Watches a node's guards. It must run in a role that never blocks on the disk."""
 
     def __init__(self, guards: list[Guard]) -> None:
         self._guards = guards  # other threads may append to this list
         self._check_counts: dict[Guard, int] = {}
         self._received: dict[Guard, dict[int, int]] = {}  # bytes per descriptor, for stalled guards only
-        self._unread: dict[Guard, int] = {}
+        self._backlog: dict[Guard, int] = {}
 
-    def look(self) -> int:
+    def check(self) -> int:
         """Shut any stalled port whose backlog is too large. Return the delay in milliseconds until the next call."""
         for guard in list(self._guards) if sys.platform == "linux" else ():
-            if guard.looks != self._check_counts.get(guard):
-                self._check_counts[guard] = guard.looks
+            if guard.check_count != self._check_counts.get(guard):
+                self._check_counts[guard] = guard.check_count
                 self._received.pop(guard, None)
             else:
                 self._check_backlog(guard)
         return CHECK_INTERVAL_MS
 
     def _check_backlog(self, guard: Guard) -> None:
-        current = {fd: get_bytes_received(sock) for fd, sock in connections_at(guard.number)}
+        current = {fd: get_bytes_received(sock) for fd, sock in iter_connections(guard.port)}
         previous = self._received.get(guard)
         if previous is None:
-            self._unread[guard] = 0
+            self._backlog[guard] = 0
             previous = current
         self._received[guard] = current
-        self._unread[guard] += sum(max(0, total - previous.get(fd, 0)) for fd, total in current.items())
-        if self._unread[guard] > limits.UNATTENDED_BYTES_MAX:
-            self._unread[guard] = 0
-            guard.shut()
+        self._backlog[guard] += sum(max(0, total - previous.get(fd, 0)) for fd, total in current.items())
+        if self._backlog[guard] > limits.HUNG_ROLE_BYTES_MAX:
+            self._backlog[guard] = 0
+            guard.shut_port()

@@ -45,7 +45,7 @@ class HandshakeTracker:
     def __init__(self, endpoint: str, credentials: Credentials | None) -> None:
         self.refusal = ""
         """Why the peer refuses the connection, if known."""
-        self.unsure = False
+        self.is_diagnosing = False
         """Whether the cause of a failed handshake is still being determined."""
         self._endpoint = endpoint
         self._credentials = credentials
@@ -57,7 +57,7 @@ class HandshakeTracker:
         """Handle a monitor event."""
         match event:
             case zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_CLOSED:  # CLOSED means that nothing is listening
-                self.refusal, self.unsure, self._failures = "", False, 0
+                self.refusal, self.is_diagnosing, self._failures = "", False, 0
             case zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL if detail == MECHANISM_MISMATCH:
                 self.refusal = self._describe_mismatch()
             case zmq.EVENT_HANDSHAKE_FAILED_AUTH if self._credentials is not None:
@@ -68,14 +68,14 @@ class HandshakeTracker:
                 )
             case zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL if not self._is_probing:
                 self._failures += 1
-                if self._credentials is not None and self._failures < len(self._credentials.services):
-                    self.unsure = True  # the next service key may work
+                if self._credentials is not None and self._failures < len(self._credentials.service_keys):
+                    self.is_diagnosing = True  # the next service key may work
                 elif time.monotonic() - self._probed_at >= PROBE_INTERVAL_S:
-                    self.unsure = self._is_probing = True
+                    self.is_diagnosing = self._is_probing = True
                     try:
                         native.start_thread(self._probe, "lessor-greeting")
                     except RuntimeError:  # out of threads
-                        self.unsure = self._is_probing = False
+                        self.is_diagnosing = self._is_probing = False
 
     def _probe(self) -> None:
         host, _, port = self._endpoint.removeprefix("tcp://").rpartition(":")
@@ -85,7 +85,7 @@ class HandshakeTracker:
         elif mechanism == "CURVE" and self._credentials is not None:
             self.refusal = f"{self._endpoint} has another service key than the one in {self._credentials.path}"
         self._probed_at = time.monotonic()
-        self.unsure = self._is_probing = False
+        self.is_diagnosing = self._is_probing = False
 
     def _describe_mismatch(self) -> str:
         if self._credentials is None:

@@ -27,7 +27,7 @@ from ...core import limits
 from ...core.errors import BadRequest
 from ...core.value import frozen
 from ...core.wire.access import AccessRule, Grant
-from ...core.wire.validation import KEY_NAME
+from ...core.wire.validation import KEY_NAME_PATTERN
 
 SERVICE: Final = "service"
 CLIENT: Final = "client"
@@ -52,7 +52,7 @@ class Credentials:
     name: str
     path: Path
     secret: bytes = field(repr=False)
-    services: tuple[bytes, ...] = field(repr=False)
+    service_keys: tuple[bytes, ...] = field(repr=False)
     """The service's public keys: the current one and, during a rotation, its successor."""
 
     @property
@@ -103,7 +103,7 @@ def make_key(directory: Path, name: str, *, services: Sequence[str] = (), replac
         OSError: a file cannot be written.
     """
     require_curve()
-    if KEY_NAME.fullmatch(name) is None:
+    if KEY_NAME_PATTERN.fullmatch(name) is None:
         raise BadRequest(
             "the name of a key must be 1 to 64 letters, digits or ._@- and start with a letter or digit, "
             f"got {name!r:.80}"
@@ -113,9 +113,9 @@ def make_key(directory: Path, name: str, *, services: Sequence[str] = (), replac
         raise BadRequest(
             f"{directory} already has a key {name!r}; --replace generates a new one and keeps the old one valid"
         )
-    trusted_keys = [checked(key, "the service's public key") for key in services]
+    trusted_keys = [validate_key(key, "the service's public key") for key in services]
     if name != SERVICE and not trusted_keys:
-        trusted_keys = service_keys(directory)[0]
+        trusted_keys = read_service_keys(directory)[0]
         if not trusted_keys:
             raise BadRequest(
                 f"{directory} has no service key; create it first with `lessor keys new {SERVICE}`, or pass its "
@@ -134,7 +134,7 @@ def make_key(directory: Path, name: str, *, services: Sequence[str] = (), replac
     return private_path, public
 
 
-def service_keys(directory: Path) -> tuple[list[str], str]:
+def read_service_keys(directory: Path) -> tuple[list[str], str]:
     """Return the service keys that a new key should trust, and a warning if the public file is out of date.
 
     The private file takes precedence, because after a rotation the public file may still list only the retired key.
@@ -180,10 +180,11 @@ def read_private(path: Path) -> Credentials:
         if label not in fields:
             raise BadRequest(malformed)
         fields[label].append(value.strip())
-    if len(fields["name"]) != 1 or len(fields["secret"]) != 1 or KEY_NAME.fullmatch(fields["name"][0]) is None:
+    if len(fields["name"]) != 1 or len(fields["secret"]) != 1 or KEY_NAME_PATTERN.fullmatch(fields["name"][0]) is None:
         raise BadRequest(malformed)
     secret, *trusted_keys = (
-        z85.encode(bytes.fromhex(checked(key, f"each key in {path}"))) for key in (*fields["secret"], *fields[SERVICE])
+        z85.encode(bytes.fromhex(validate_key(key, f"each key in {path}")))
+        for key in (*fields["secret"], *fields[SERVICE])
     )
     return Credentials(fields["name"][0], path, secret, tuple(trusted_keys))
 
@@ -195,7 +196,7 @@ def read_client(path: Path) -> Credentials:
         BadRequest: `read_private` rejects the file, or it lacks the service's public key.
     """
     credentials = read_private(path)
-    if not credentials.services:
+    if not credentials.service_keys:
         raise BadRequest(f"{path} lacks the service's public key, so it cannot be used to connect")
     return credentials
 
@@ -219,7 +220,7 @@ class KeyDirectory:
         if missing:
             raise BadRequest(f"{path} has no private key {missing[0]!r}; create it with `lessor keys new {missing[0]}`")
         service = read_private(path / f"{SERVICE}{PRIVATE}")
-        self.service = service.secret
+        self.service_secret = service.secret
         self.credentials = read_client(path / f"{node_key_name(node)}{PRIVATE}")
         self._refresh_lock = threading.Lock()  # keeps a stale scan from overwriting a newer one and reviving a key
         self._files: dict[Path, _PublicFile] = {}
@@ -227,13 +228,13 @@ class KeyDirectory:
         self._names: dict[str, str] = {}  # public key -> name, from files
         self._rules: Mapping[str, AccessRule] = {}
         self._identities: dict[str, Identity] = {}  # public key -> identity, from the replicated state
-        self.removals = 0
+        self.revocations = 0
         """How many times keys have been revoked or their grants changed."""
         self._scan_files()
-        self.require(members)
+        self.require_member_keys(members)
         self._warn_about_mismatches(service)
 
-    def require(self, members: Iterable[int], *, has_state: bool = False) -> None:
+    def require_member_keys(self, members: Iterable[int], *, has_state: bool = False) -> None:
         """Check that every member's public key is present.
 
         If the node already has state, a missing key is only logged. That member may have been removed while this node
@@ -253,9 +254,9 @@ class KeyDirectory:
         """Log the leftovers of an incomplete rotation. They are not fatal, because peers may have different files."""
         own = self.credentials
         with suppress(BadRequest):  # the node itself does not need the service's public file
-            if warning := service_keys(self.path)[1]:
+            if warning := read_service_keys(self.path)[1]:
                 log.warning("%s", warning)
-        if service.public not in own.services:
+        if service.public not in own.service_keys:
             log.warning(
                 "%s lacks the line `%s %s`, so this node cannot connect to nodes with the same %s",
                 *(own.path, SERVICE, _z85_to_hex(service.public), service.path.name),
@@ -273,7 +274,7 @@ class KeyDirectory:
             return Identity(name)
         return self._identities.get(public) if client and not name else None
 
-    def follow(self, rules: Mapping[str, AccessRule]) -> None:
+    def apply_rules(self, rules: Mapping[str, AccessRule]) -> None:
         """Replace the keys that come from the replicated state with those in `rules`."""
         if rules is self._rules:
             return
@@ -284,7 +285,7 @@ class KeyDirectory:
             for key in rule.keys
         }
         if any(self._identities.get(key) != identity for key, identity in previous.items()):
-            self.removals += 1
+            self.revocations += 1
         for key in self._names.keys() & (previous.keys() | self._identities.keys()):
             if previous.get(key) != self._identities.get(key):
                 file = self.path / f"{self._names[key]}{PUBLIC}"
@@ -323,7 +324,7 @@ class KeyDirectory:
                 log.warning("%s", problem)
         previous, self._names, self._files, self._problems = self._names, names, files, set(problems)
         if any(names.get(key) != name for key, name in previous.items()):
-            self.removals += 1
+            self.revocations += 1
         return names != previous
 
 
@@ -379,7 +380,7 @@ def read_public(path: Path) -> list[str]:
     Raises:
         BadRequest: the file is unreadable or malformed.
     """
-    return [checked(line, f"each line of {path}") for line in _read_lines(path, private=False)]
+    return [validate_key(line, f"each line of {path}") for line in _read_lines(path, private=False)]
 
 
 def is_key(text: str) -> bool:
@@ -387,7 +388,7 @@ def is_key(text: str) -> bool:
     return _HEX_KEY.fullmatch(text) is not None
 
 
-def checked(text: str, description: str) -> str:
+def validate_key(text: str, description: str) -> str:
     """Return `text` if it is a valid key, or raise `BadRequest`."""
     if not is_key(text):
         # Do not echo the text, which may be a secret.

@@ -28,7 +28,7 @@ from typing import Any, Final, Self
 from starlette.requests import Request
 
 from ...client.aio.client import Client, Lease
-from ...client.durations import ttl_milliseconds
+from ...client.durations import ttl_to_milliseconds
 from ...client.errors import (
     AcquireTimeout,
     BadRequest,
@@ -303,5 +303,5 @@ def _in_progress_error() -> AcquireTimeout:
 def _compute_fingerprint(params: AcquireParams) -> str:
     """Hash the parameters that define the lease. The timeout is excluded, because a retry may use a shorter one."""
     resources = [(resource.path, int(resource.mode), resource.count, resource.limit) for resource in params.resources]
-    fields = (params.namespace, resources, ttl_milliseconds(params.ttl), params.holder, params.data.hex())
+    fields = (params.namespace, resources, ttl_to_milliseconds(params.ttl), params.holder, params.data.hex())
     return hashlib.sha256(json.dumps(fields).encode()).hexdigest()

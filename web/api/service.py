@@ -11,8 +11,8 @@ from starlette.routing import BaseRoute, Route
 
 from ...client.aio.client import Lease
 from ...client.errors import AcquireTimeout, LessorError, NotHeldError, Refused, ServiceBusy, Unavailable
-from ...client.overview import overview_of
-from ...client.status import ask_status
+from ...client.overview import build_overview
+from ...client.status import query_status
 from ...client.views import LeaseView
 from ...core import limits
 from ...core.errors import BadRequest
@@ -147,14 +147,14 @@ class HttpApi:
         return JSONResponse(build_spec())
 
     async def _fetch_nodes(self) -> dict[str, Any]:
-        cluster = await asyncio.to_thread(ask_status, self._clients.endpoints, STATUS_TIMEOUT_S)
+        cluster = await asyncio.to_thread(query_status, self._clients.endpoints, STATUS_TIMEOUT_S)
         nodes = [serialize_node(node, cluster.leader) for node in cluster.nodes]
-        conditions = [condition.as_json() for condition in cluster.conditions]
+        conditions = [condition.to_json() for condition in cluster.conditions]
         return {"healthy": cluster.healthy, "leader": cluster.leader or None, "nodes": nodes, "conditions": conditions}
 
     async def _fetch_overview(self) -> dict[str, Any]:
         async with self._clients.borrow(DEFAULT_NAMESPACE) as client:
-            return serialize_overview(overview_of(await client.leases(all_namespaces=True)))
+            return serialize_overview(build_overview(await client.leases(all_namespaces=True)))
 
 
 def _http_status(error: LessorError) -> int:

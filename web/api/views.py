@@ -82,7 +82,7 @@ def serialize_missed(missed: Missed) -> dict[str, Any]:
 
 def serialize_node(node: NodeStatus, leader: int) -> dict[str, Any]:
     """Serialize a node's status. An unreachable node has only an endpoint and an error."""
-    status = node.answer
+    status = node.response
     return {
         "endpoint": node.endpoint,
         "error": node.error or None,

@@ -35,7 +35,7 @@ class BadBackup(LessorError):
 
 
 @dataclass(frozen=True, slots=True)
-class Contents:
+class BackupHeader:
     """The JSON header of a backup.
 
     `slot` is the last log entry included, `bytes` is the size of the snapshot, and `made_at` is a Unix timestamp.
@@ -49,7 +49,7 @@ class Contents:
     release: str
 
 
-def write_backup(path: Path, header: Contents, chunks: Iterable[BackupChunk], *, overwrite: bool) -> Contents:
+def write_backup(path: Path, header: BackupHeader, chunks: Iterable[BackupChunk], *, overwrite: bool) -> BackupHeader:
     """Write a backup file atomically and return its final header.
 
     If `path` is a symlink, write to its target and leave the link in place.
@@ -77,7 +77,7 @@ def write_backup(path: Path, header: Contents, chunks: Iterable[BackupChunk], *,
     return header
 
 
-def stream_backup(fd: int, header: Contents, chunks: Iterable[BackupChunk]) -> Contents:
+def stream_backup(fd: int, header: BackupHeader, chunks: Iterable[BackupChunk]) -> BackupHeader:
     """Write a backup to a pipe or device and return its final header.
 
     The backup is buffered in memory first, because the transfer may restart and a stream cannot be rewound.
@@ -97,7 +97,9 @@ def stream_backup(fd: int, header: Contents, chunks: Iterable[BackupChunk]) -> C
     return header
 
 
-def _assemble(file: io.BufferedRandom | io.BytesIO, header: Contents, chunks: Iterable[BackupChunk]) -> Contents:
+def _assemble(
+    file: io.BufferedRandom | io.BytesIO, header: BackupHeader, chunks: Iterable[BackupChunk]
+) -> BackupHeader:
     for chunk in chunks:
         if not chunk.offset:  # the transfer starts, or restarts
             header = replace(header, slot=chunk.slot, bytes=chunk.total)
@@ -112,7 +114,7 @@ def _assemble(file: io.BufferedRandom | io.BytesIO, header: Contents, chunks: It
     return header
 
 
-def read_backup(path: Path) -> tuple[Contents, bytes]:
+def read_backup(path: Path) -> tuple[BackupHeader, bytes]:
     """Read and verify a backup file. Return its header and snapshot.
 
     Raises:
@@ -123,7 +125,7 @@ def read_backup(path: Path) -> tuple[Contents, bytes]:
         return read_stream(file, str(path))
 
 
-def read_stream(file: BinaryIO, name: str) -> tuple[Contents, bytes]:
+def read_stream(file: BinaryIO, name: str) -> tuple[BackupHeader, bytes]:
     """Like `read_backup`, but read from an open file or pipe. `name` identifies it in error messages."""
     magic_line = file.readline(LINE_BYTES_MAX)
     match = MAGIC_LINE.fullmatch(magic_line)
@@ -137,7 +139,7 @@ def read_stream(file: BinaryIO, name: str) -> tuple[Contents, bytes]:
     header_line = file.readline(LINE_BYTES_MAX)
     body = file.read()
     try:
-        header = Contents(**json.loads(header_line))
+        header = BackupHeader(**json.loads(header_line))
         expected_size = header.bytes + CHECKSUM_BYTES
     except (ValueError, TypeError):
         raise BadBackup(f"{name} is corrupt: invalid header; use another backup") from None

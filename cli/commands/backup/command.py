@@ -13,17 +13,17 @@ from typing import Final
 
 from ....client.backup import fetch_state, find_source
 from ....client.errors import KeyRefused, Unavailable
-from ....core.diagnostics.diagnosis import WAY_OUT
+from ....core.diagnostics.diagnosis import RECOVERY_HINT
 from ....core.errors import BadRequest, LessorError
 from ....core.wire.requests import BackupChunk
 from ... import exit_codes
-from ...errors import ServerMissing, needs_server, what_is_missing
-from ...options import add_endpoints, add_json, add_request_timeout, client, word
-from ...output import complain, print_json
+from ...errors import ServerNotInstalled, diagnose_outage, guard_server_import
+from ...options import add_endpoints, add_json, add_request_timeout, connect_client, non_empty_str
+from ...output import print_error, print_json
 from ...parser import Commands, Parser
 from ...tempdir import temporary_directory
 from ..serve import parse_store_url
-from .archive import Contents
+from .archive import BackupHeader
 from .destination import Destination, open_destination
 
 SUMMARY: Final = "Save the state of a running cluster, or of a stopped node, to a file."
@@ -58,21 +58,21 @@ def register(commands: "Commands[Parser]") -> None:
         codes="0 1 2 74 121 128+N",
         failure="the cluster does not support backups, or the --from-data node is running, empty or corrupt",
     )
-    parser.name("the file to write, or - for stdout", metavar="FILE")
+    parser.positional("the file to write, or - for stdout", metavar="FILE")
     parser.switch("--overwrite", help="replace the file if it exists")
     parser.option(
         "--from-data",
         metavar="DIR",
-        read=lambda text: Path(word(text)),
-        shown="back up the running cluster",
+        parse=lambda text: Path(non_empty_str(text)),
+        default_text="back up the running cluster",
         help="read the data directory of a stopped node",
     )
     parser.option(
         "--store",
         metavar="URL",
-        read=parse_store_url,
-        shown="none",
-        masked=lambda text: str(parse_store_url(text)),
+        parse=parse_store_url,
+        default_text="none",
+        redact=lambda text: str(parse_store_url(text)),
         help="with --from-data: the node's PostgreSQL database, if it uses one",
     )
     add_endpoints(parser)
@@ -89,18 +89,18 @@ def run(options: argparse.Namespace) -> int:
             is_stream = destination.directory is None
             header = back_up(options, destination)
     except Unavailable as error:
-        reason = "" if isinstance(error, KeyRefused) else what_is_missing(options.endpoints)
+        reason = "" if isinstance(error, KeyRefused) else diagnose_outage(options.endpoints)
         if not reason:
             raise
-        hint = "" if WAY_OUT in reason else f". {WAY_OUT}"
-        complain("backup", f"the service is unavailable: {reason}{hint}")
+        hint = "" if RECOVERY_HINT in reason else f". {RECOVERY_HINT}"
+        print_error("backup", f"the service is unavailable: {reason}{hint}")
         return exit_codes.UNAVAILABLE
     except OSError as error:
         if isinstance(error, LessorError):
             raise
         outcome = "the backup is incomplete" if is_stream else "no file was written"
-        complain("backup", f"cannot write {options.file}: {error.strerror}; {outcome}")
-        return exit_codes.NOT_WRITTEN
+        print_error("backup", f"cannot write {options.file}: {error.strerror}; {outcome}")
+        return exit_codes.OUTPUT_ERROR
     with redirect_stdout(sys.stderr if destination.is_stdout else sys.stdout):
         if options.json:
             print_json({"file": str(destination.path), **asdict(header)})
@@ -110,21 +110,21 @@ def run(options: argparse.Namespace) -> int:
     return exit_codes.OK
 
 
-def _back_up_cluster(options: argparse.Namespace, destination: Destination) -> Contents:
-    with client(options) as service:
+def _back_up_cluster(options: argparse.Namespace, destination: Destination) -> BackupHeader:
+    with connect_client(options) as service:
         _, status = find_source(service, options.endpoints, options.request_timeout)
         with closing(fetch_state(service, options.endpoints, options.request_timeout)) as chunks:
             return destination.write(_new_header(status.cluster, status.identity), chunks)
 
 
-def _back_up_stopped_node(options: argparse.Namespace, destination: Destination) -> Contents:
-    with needs_server("lessor backup --from-data"):
-        from ....storage.stopped_node import UnusableNode, read_stopped_node, require_node
+def _back_up_stopped_node(options: argparse.Namespace, destination: Destination) -> BackupHeader:
+    with guard_server_import("lessor backup --from-data"):
+        from ....storage.stopped_node import UnusableNode, read_stopped_node, require_data_directory
     if options.store and find_spec("psycopg") is None:
-        raise ServerMissing('psycopg is not installed; run: pip install "lessor[postgresql]"')
+        raise ServerNotInstalled('psycopg is not installed; run: pip install "lessor[postgresql]"')
     data_dir = options.from_data
     try:
-        require_node(data_dir)
+        require_data_directory(data_dir)
     except OSError as error:
         raise UnusableNode(f"cannot read {data_dir}: {error.strerror}; run this command as the node's user") from None
     # Prefer a scratch directory next to the file: in containers, /tmp is often small or read-only.
@@ -142,11 +142,11 @@ def _back_up_stopped_node(options: argparse.Namespace, destination: Destination)
     header = destination.write(_new_header(node.owner.cluster, node.state.header.cluster), [chunk])
     stale_warning = f"this is the state of node {node.owner.node} when it stopped; recent writes may be missing"
     for warning in (*node.warnings, stale_warning):
-        complain("backup", f"warning: {warning}")
+        print_error("backup", f"warning: {warning}")
     return header
 
 
-def _new_header(cluster: str, identity: int) -> Contents:
+def _new_header(cluster: str, identity: int) -> BackupHeader:
     from .... import __version__
 
-    return Contents(cluster, identity, 0, 0, int(time.time()), __version__)
+    return BackupHeader(cluster, identity, 0, 0, int(time.time()), __version__)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from ....core.errors import BadRequest
 from ....core.wire.requests import BackupChunk
-from .archive import STANDARD_STREAM, Contents, require_absent, stream_backup, write_backup
+from .archive import STANDARD_STREAM, BackupHeader, require_absent, stream_backup, write_backup
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +27,7 @@ class Destination:
         """The directory that will contain the file, or None for a stream."""
         return Path(os.path.realpath(self.path)).parent if self.fd is None else None
 
-    def write(self, header: Contents, chunks: Iterable[BackupChunk]) -> Contents:
+    def write(self, header: BackupHeader, chunks: Iterable[BackupChunk]) -> BackupHeader:
         """Write the backup and return its final header."""
         if self.fd is None:
             return write_backup(self.path, header, chunks, overwrite=self.overwrite)

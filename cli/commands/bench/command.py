@@ -11,16 +11,16 @@ from pathlib import Path
 from typing import Any, Final
 
 from ....client.errors import Unavailable
-from ....client.interpreter import environment, python
-from ....client.status import ask_status
+from ....client.interpreter import build_command, build_environment
+from ....client.status import query_status
 from ....core import limits
 from ....core.errors import LessorError
 from ....testing.local_cluster import LocalCluster
 from ... import exit_codes
 from ...errors import require_server
-from ...options import add_json, endpoints, positive, positives, some_time
-from ...output import print_json, table
-from ...parser import Commands, Parser, variable_of
+from ...options import add_json, endpoint_list, positive_duration, positive_int, positive_int_list
+from ...output import format_table, print_json
+from ...parser import Commands, Parser, env_var_for
 from ...tempdir import temporary_directory
 
 SUMMARY = "Measure how fast leases are acquired and released. Each worker uses its own lease."
@@ -79,28 +79,35 @@ def register(commands: "Commands[Parser]") -> None:
     parser.option(
         "--workers",
         metavar="LIST",
-        read=positives,
+        parse=positive_int_list,
         default=[1, 16, 64],
-        shown="1,16,64",
+        default_text="1,16,64",
         help="worker counts to measure, one run each",
     )
-    parser.option("--seconds", metavar="TIME", read=some_time, default=5.0, shown="5s", help="the duration of each run")
     parser.option(
-        "--processes", metavar="N", read=positive, default=1, help="spread the workers over N client processes"
+        "--seconds",
+        metavar="TIME",
+        parse=positive_duration,
+        default=5.0,
+        default_text="5s",
+        help="the duration of each run",
     )
-    parser.option("--nodes", metavar="N", read=_parse_node_count, default=3, help="the size of the local cluster")
+    parser.option(
+        "--processes", metavar="N", parse=positive_int, default=1, help="spread the workers over N client processes"
+    )
+    parser.option("--nodes", metavar="N", parse=_parse_node_count, default=3, help="the size of the local cluster")
     parser.option(
         "--directory",
         metavar="DIR",
-        read=_parse_directory,
-        shown="the system's temporary directory",
+        parse=_parse_directory,
+        default_text="the system's temporary directory",
         help="an existing directory for the local cluster's data",
     )
     parser.option(
         "--endpoints",
         metavar="LIST",
-        read=endpoints,
-        variable="",
+        parse=endpoint_list,
+        env_var="",
         help="measure this service instead of starting a cluster",
     )
     parser.switch("--secure", help="encrypt the local cluster's connections")
@@ -137,7 +144,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _parse_node_count(text: str) -> int:
-    count = positive(text)
+    count = positive_int(text)
     if count > limits.NODES_MAX:
         raise argparse.ArgumentTypeError(f"must be between 1 and {limits.NODES_MAX}, got {count}")
     return count
@@ -157,7 +164,7 @@ def _parse_directory(text: str) -> Path:
 def _describe_service(options: argparse.Namespace, filesystem: str | None) -> str:
     if options.endpoints:
         return f"the service at {','.join(options.endpoints)}"
-    ignored = os.environ.get(variable_of("--endpoints"))
+    ignored = os.environ.get(env_var_for("--endpoints"))
     hint = f", not the service in LESSOR_ENDPOINTS (for that, use --endpoints {ignored})" if ignored else ""
     encryption = ", encrypted" if options.secure else ""
     return f"a new cluster of {options.nodes} node(s) on this machine, data on {filesystem}{encryption}{hint}"
@@ -167,7 +174,7 @@ def _describe_service(options: argparse.Namespace, filesystem: str | None) -> st
 def _open_service(options: argparse.Namespace) -> Iterator[tuple[list[str], dict[str, int], Path | None]]:
     """Yield the endpoints to measure and, if a local cluster was started, its PIDs and data directory."""
     if options.endpoints:
-        if not ask_status(options.endpoints).answers:
+        if not query_status(options.endpoints).responses:
             raise Unavailable(f"no node answers at {','.join(options.endpoints)}", indefinite=False)
         yield options.endpoints, {}, None
         return
@@ -224,8 +231,8 @@ def _measure(
 def _spawn_client(service: list[str], workers: int, seconds: float, number: int) -> "subprocess.Popen[str]":
     arguments = [",".join(service), str(workers), str(seconds), f"lock-{os.getpid()}-{number}", str(os.getpid())]
     return subprocess.Popen(  # noqa: S603 - trusted command
-        python("lessor.cli.commands.bench.worker", *arguments),
-        env=environment(),
+        build_command("lessor.cli.commands.bench.worker", *arguments),
+        env=build_environment(),
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
@@ -245,8 +252,8 @@ def _read_report(client: "subprocess.Popen[str]", timeout: float) -> Any:
 
 def _query_leader_counters(service: list[str]) -> tuple[int, dict[str, int]]:
     """Return the leader's node ID and its counters."""
-    cluster = ask_status(service)
-    status = next((status for status in cluster.answers if status.node == cluster.leader), None)
+    cluster = query_status(service)
+    status = next((status for status in cluster.responses if status.node == cluster.leader), None)
     return cluster.leader, {counter.name: counter.value for counter in status.counters} if status else {}
 
 
@@ -299,5 +306,5 @@ def _print_result(result: BenchResult, *, with_header: bool) -> None:
     for name, cores in result.cpu.items():
         cells[f"CPU {name}"] = f"{'*' if name == f'node{result.leader}' else ''}{cores * 100:.0f}%"
     row = [f"{cell:>{len(title)}}" for title, cell in cells.items()]
-    lines = table(list(cells), [row], cells).splitlines()
+    lines = format_table(list(cells), [row], cells).splitlines()
     print("\n".join(lines if with_header else lines[1:]), flush=True)

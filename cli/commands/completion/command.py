@@ -4,7 +4,7 @@ import argparse
 from typing import Final
 
 from ... import exit_codes
-from ...command_tree import tree_of
+from ...command_tree import build_command_tree
 from ...options import add_group
 from ...parser import Commands, Parser
 from .scripts import bash_script, fish_script, zsh_script
@@ -53,5 +53,5 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    print(SCRIPTS[options.shell](tree_of(options.build_parser())), end="")
+    print(SCRIPTS[options.shell](build_command_tree(options.build_parser())), end="")
     return exit_codes.OK

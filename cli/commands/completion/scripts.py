@@ -66,8 +66,8 @@ def bash_script(root: CommandNode) -> str:
 
 def _bash_case(command: CommandNode) -> str:
     """Build the `case` branch that selects a command's completions based on the previous word."""
-    name = f"'{command.words}'"
-    candidates = " ".join([*[child.name for child in command.below], *_flags(command.options)])
+    name = f"'{command.full_name}'"
+    candidates = " ".join([*[child.name for child in command.subcommands], *_flags(command.options)])
     cases = [
         f"{'|'.join(option.flags)}) words='{' '.join(option.choices)}' ;;"
         for option in command.options
@@ -135,19 +135,19 @@ def zsh_script(root: CommandNode) -> str:
 
 
 def _zsh_case(command: CommandNode) -> str:
-    if command.below:
-        entries = " ".join(_quote(f"{child.name}:{child.help}") for child in command.below)
+    if command.subcommands:
+        entries = " ".join(_quote(f"{child.name}:{child.help}") for child in command.subcommands)
         flags = " ".join(_quote(f"{flag}:{option.help}") for option in command.options for flag in option.flags)
         describe = "_describe -t commands command entries"
         return (
-            f"    ('{command.words}')\n        entries=({entries})\n        {describe}\n"
+            f"    ('{command.full_name}')\n        entries=({entries})\n        {describe}\n"
             f"        entries=({flags})\n        _describe -t options option entries -o\n        ;;"
         )
     arguments = [spec for option in command.options for spec in _zsh_specs(option)]
     if command.positionals:
         arguments.append(_quote(f"*:{' or '.join(command.positionals)}:()"))
     joined = " \\\n            ".join(arguments)
-    return f"    ('{command.words}')\n        _arguments \\\n            {joined}\n        ;;"
+    return f"    ('{command.full_name}')\n        _arguments \\\n            {joined}\n        ;;"
 
 
 def _zsh_specs(option: OptionSpec) -> list[str]:
@@ -203,16 +203,18 @@ def fish_script(root: CommandNode) -> str:
 
 def _fish_lines(command: CommandNode) -> list[str]:
     at_command, in_command = (
-        f"complete -c lessor -n \"{test} '{command.words}'\"" for test in ("__lessor_after", "__lessor_in")
+        f"complete -c lessor -n \"{test} '{command.full_name}'\"" for test in ("__lessor_after", "__lessor_in")
     )
-    lines = [f"{at_command} -a {child.name} -d {_fish_quote(child.help)}" for child in command.below]
+    lines = [f"{at_command} -a {child.name} -d {_fish_quote(child.help)}" for child in command.subcommands]
     for option in command.options:
         flags = " ".join(f"-{'l' if flag.startswith('--') else 's'} {flag.lstrip('-')}" for flag in option.flags)
         choices = f" -a '{' '.join(option.choices)}'" if option.choices else ""
         value = " -r -F" if option.takes_path else f" -x{choices}" if option.metavar else ""
-        lines.append(f"{at_command if command.below else in_command} {flags}{value} -d {_fish_quote(option.help)}")
+        lines.append(
+            f"{at_command if command.subcommands else in_command} {flags}{value} -d {_fish_quote(option.help)}"
+        )
     if command.parser.runs_command:
-        lines.append(f"complete -c lessor -a '(__lessor_delegate {command.words})'")
+        lines.append(f"complete -c lessor -a '(__lessor_delegate {command.full_name})'")
     return lines
 
 
@@ -224,8 +226,8 @@ def _fish_quote(text: str) -> str:
 
 
 def _render(script: str, root: CommandNode, separator: str, commands: str) -> str:
-    groups = separator.join(command.words for command in root.below if command.below)
-    runners = separator.join(command.words for command in root.walk() if command.parser.runs_command)
+    groups = separator.join(command.full_name for command in root.subcommands if command.subcommands)
+    runners = separator.join(command.full_name for command in root.walk() if command.parser.runs_command)
     return script.replace("@GROUPS@", groups).replace("@RUNNERS@", runners).replace("@COMMANDS@", commands)
 
 

@@ -9,7 +9,7 @@ from contextlib import closing
 from dataclasses import asdict, dataclass
 from typing import Any, Final, NoReturn
 
-from ....client.interpreter import python
+from ....client.interpreter import build_command
 from ....client.sync.client import Client, Lease, connect
 from ....core.errors import LessorError
 from ....testing.launcher import ClusterFailed, spawn
@@ -17,9 +17,9 @@ from ....testing.local_cluster import LocalCluster
 from ... import exit_codes
 from ...errors import require_server
 from ...options import add_json, duration
-from ...output import complain, print_json
+from ...output import print_error, print_json
 from ...parser import Commands, Parser
-from ...tempdir import Made, temporary_directory
+from ...tempdir import TempDir, temporary_directory
 from .contender import NAMESPACE
 from .ledger import ENTER, Audit, LedgerReader, audit_ledger
 from .narrator import Narrator
@@ -93,9 +93,9 @@ def register(commands: "Commands[Parser]") -> None:
     parser.option(
         "--seconds",
         metavar="TIME",
-        read=duration,
+        parse=duration,
         default=DEFAULT_SECONDS,
-        shown="12s",
+        default_text="12s",
         help=f"how long the clients compete, {SECONDS_MIN:g}s to {SECONDS_MAX:g}s",
     )
     parser.switch("--secure", help="encrypt all connections, with keys for the nodes and the clients")
@@ -114,10 +114,10 @@ def run(options: argparse.Namespace) -> int:
         with temporary_directory("lessor-demo-") as directory:
             summary = _run_demo(directory, narrator, options.seconds, secure=options.secure)
     except KeyboardInterrupt as interrupt:
-        complain("demo", "interrupted; all processes have ended")
-        return exit_codes.of_interrupt(interrupt)
+        print_error("demo", "interrupted; all processes have ended")
+        return exit_codes.from_interrupt(interrupt)
     except LessorError as error:
-        complain("demo", str(error))
+        print_error("demo", str(error))
         return exit_codes.FAILED
     finally:
         signal.alarm(0)
@@ -126,7 +126,7 @@ def run(options: argparse.Namespace) -> int:
     return exit_codes.OK if summary.passed else exit_codes.FAILED
 
 
-def _run_demo(directory: Made, narrator: Narrator, seconds: float, *, secure: bool) -> Summary:
+def _run_demo(directory: TempDir, narrator: Narrator, seconds: float, *, secure: bool) -> Summary:
     """Run the demo in `directory`, which is kept for inspection if anything goes wrong."""
     try:
         with (
@@ -141,7 +141,7 @@ def _run_demo(directory: Made, narrator: Narrator, seconds: float, *, secure: bo
     finally:
         narrator.clear_progress()
         if directory.keep:
-            complain("demo", f"logs and data are kept in {directory.path}")
+            print_error("demo", f"logs and data are kept in {directory.path}")
     return summary
 
 
@@ -156,7 +156,7 @@ class Contenders:
         directory = self._cluster.directory
         for name in CONTENDER_NAMES:
             arguments = (name, self._cluster.endpoints, str(directory), str(os.getpid()))
-            command = python("lessor.cli.commands.demo.contender", *arguments)
+            command = build_command("lessor.cli.commands.demo.contender", *arguments)
             self._processes[name] = spawn(command, directory / f"client{name}.log")
 
     def stop(self) -> None:

@@ -5,7 +5,7 @@ import sys
 from collections.abc import Sequence
 from typing import Final, TextIO
 
-from ...output import colourful, paint
+from ...output import colourize, supports_colour
 
 LABEL_WIDTH: Final = 11
 UNICODE_BARS: Final = " ▁▂▃▄▅▆▇█"
@@ -19,7 +19,7 @@ class Narrator:
     def __init__(self, stream: TextIO | None = None, *, quiet: bool = False) -> None:
         self._stream = stream or sys.stdout
         self._quiet = quiet
-        self._use_colour = colourful(self._stream)
+        self._use_colour = supports_colour(self._stream)
         self._progress_enabled = self._stream.isatty() and not quiet
         self._progress_visible = False
         self._bars = UNICODE_BARS if "utf" in (self._stream.encoding or "").lower() else ASCII_BARS
@@ -63,4 +63,4 @@ class Narrator:
         return "".join(self._bars[-(-count * top // peak)] for count in counts)
 
     def _style(self, text: str, *styles: str) -> str:
-        return paint(text, *styles) if self._use_colour else text
+        return colourize(text, *styles) if self._use_colour else text

@@ -9,10 +9,10 @@ from typing import Any, Final
 from ....core.diagnostics.conditions import FAULT, WARNING
 from ... import exit_codes
 from ...options import add_endpoints, add_json, add_request_timeout
-from ...output import colourful, counted, paint, print_json, printable
+from ...output import colourize, pluralize, print_json, printable, supports_colour
 from ...parser import Commands, Parser
 from ..status import node_to_json
-from .findings import findings
+from .findings import run_checks
 from .model import GOOD, Finding
 from .probe import probe_cluster
 
@@ -60,7 +60,7 @@ def register(commands: "Commands[Parser]") -> None:
 
 def run(options: argparse.Namespace) -> int:
     probe = probe_cluster(options.endpoints, options.request_timeout)
-    results = findings(probe)
+    results = run_checks(probe)
     faults, warnings = [sum(finding.level == level for finding in results) for level in (FAULT, WARNING)]
     if options.json:
         print_json(
@@ -85,15 +85,15 @@ def _finding_to_json(finding: Finding) -> dict[str, Any]:
 
 def _format_finding(finding: Finding) -> str:
     level = f"{finding.level:8}"
-    if colourful(sys.stdout):
-        level = paint(level, COLOURS[finding.level])
+    if supports_colour(sys.stdout):
+        level = colourize(level, COLOURS[finding.level])
     # Escape control characters: the cluster name, release and role come from the node and cannot be trusted.
     return f"{level} {printable('; '.join(part for part in (finding.text, finding.remedy) if part))}"
 
 
 def _format_summary(results: Sequence[Finding], faults: int, warnings: int) -> str:
     if not faults and not warnings:
-        return f"all is well: {counted(len(results), 'check')} passed"
+        return f"all is well: {pluralize(len(results), 'check')} passed"
     leader = next((finding.text for finding in results if finding.check == "leader" and finding.level == GOOD), "")
-    summary = f"{counted(faults, 'fault')}, {counted(warnings, 'warning')}"
+    summary = f"{pluralize(faults, 'fault')}, {pluralize(warnings, 'warning')}"
     return f"{summary}; {leader}" if leader else summary

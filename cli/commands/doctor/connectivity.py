@@ -1,36 +1,38 @@
 """Checks that the nodes are reachable from this machine and belong to the same cluster."""
 
-from ....client.status import UNREACHED, NodeStatus
-from ....core.diagnostics.conditions import FAULT, WARNING, Kind
+from ....client.status import UNREACHABLE_ERROR, NodeStatus
+from ....core.diagnostics.conditions import FAULT, WARNING, ConditionKind
 from ....core.effects import Role
 from ....core.endpoints import parse
-from ....transport.resolver import host_of
-from ...output import counted
+from ....transport.resolver import parse_host
+from ...output import pluralize
 from .model import GOOD, Finding, ProbedCluster, format_nodes
 
 
 def check_endpoints(cluster: ProbedCluster) -> list[Finding]:
     findings = [
-        _diagnose_endpoint(cluster, node) if node.endpoint in cluster.probe.given else _diagnose_member(cluster, node)
+        _diagnose_endpoint(cluster, node)
+        if node.endpoint in cluster.probe.user_endpoints
+        else _diagnose_member(cluster, node)
         for node in dict.fromkeys(cluster.probe.nodes)
-        if node.answer is None
+        if node.response is None
     ]
     endpoints_by_node: dict[int, list[str]] = {}
     for node in cluster.nodes:
-        assert node.answer is not None
-        member = cluster.statuses.get(node.answer.node)
-        if member is not None and member.incarnation == node.answer.incarnation:
+        assert node.response is not None
+        member = cluster.statuses.get(node.response.node)
+        if member is not None and member.incarnation == node.response.incarnation:
             endpoints_by_node.setdefault(member.node, []).append(node.endpoint)
     for node_id, endpoints in endpoints_by_node.items():
         if len(endpoints) > 1:
             text = f"{' and '.join(endpoints)} point to the same node {node_id}"
             findings.append(Finding(WARNING, "endpoints", text, "list each node only once", node_id))
-    return findings or [Finding(GOOD, "endpoints", f"{counted(len(cluster.nodes), 'node')} can be reached from here")]
+    return findings or [Finding(GOOD, "endpoints", f"{pluralize(len(cluster.nodes), 'node')} can be reached from here")]
 
 
 def _diagnose_endpoint(cluster: ProbedCluster, node: NodeStatus) -> Finding:
     """Explain why an endpoint in `--endpoints` did not respond."""
-    endpoint, host = node.endpoint, host_of(node.endpoint)
+    endpoint, host = node.endpoint, parse_host(node.endpoint)
     node_id = cluster.node_id_at(endpoint)
     if host in cluster.probe.unresolved:
         cause = f"the host name {host!r} cannot be resolved"
@@ -41,9 +43,9 @@ def _diagnose_endpoint(cluster: ProbedCluster, node: NodeStatus) -> Finding:
     elif peers := cluster.peers_in_contact(node_id):
         cause = f"{node.error}, although {format_nodes(peers)} recently heard from it"
         remedy = f"allow connections from this machine to port {parse(endpoint)[1]}"
-        if node.error == UNREACHED:
+        if node.error == UNREACHABLE_ERROR:
             remedy += ", or restart the node if it has just exited"
-    elif node.error == UNREACHED:
+    elif node.error == UNREACHABLE_ERROR:
         cause = "connection refused or host unreachable"
         remedy = f"start the node, open port {parse(endpoint)[1]} to this machine, or correct the endpoint"
     elif node.error.startswith("no response"):
@@ -69,33 +71,35 @@ def _diagnose_member(cluster: ProbedCluster, node: NodeStatus) -> Finding:
 
 
 def check_identity(cluster: ProbedCluster) -> list[Finding]:
-    first = next((node.answer for node in cluster.nodes), None)
+    first = next((node.response for node in cluster.nodes), None)
     if first is None:
         return []
     endpoints = ", ".join(node.endpoint for node in cluster.nodes)
     remedy = f"correct the endpoint: the others ({endpoints}) belong to {first.cluster!r}"
     findings = []
     for node in cluster.foreign_nodes:
-        assert node.answer is not None
-        name = node.answer.cluster
+        assert node.response is not None
+        name = node.response.cluster
         detail = " of the same name, created separately" if name == first.cluster else f", {name!r}"
         text = f"{node.endpoint} belongs to another cluster{detail}"
-        findings.append(Finding(FAULT, "identity", text, remedy, node.answer.node, node.endpoint, Kind.TWO_CLUSTERS))
+        findings.append(
+            Finding(FAULT, "identity", text, remedy, node.response.node, node.endpoint, ConditionKind.TWO_CLUSTERS)
+        )
     return findings or [Finding(GOOD, "identity", f"all nodes belong to cluster {first.cluster!r}")]
 
 
 def check_feeds(cluster: ProbedCluster) -> list[Finding]:
-    nodes = [node for node in cluster.nodes if node.endpoint in cluster.probe.given]
+    nodes = [node for node in cluster.nodes if node.endpoint in cluster.probe.user_endpoints]
     findings = [
         Finding(
             WARNING,
             "feed",
-            f"the event feed of node {node.answer.node} cannot be reached from here, so watches will be delayed",
+            f"the event feed of node {node.response.node} cannot be reached from here, so watches will be delayed",
             f"open port {parse(node.endpoint)[1] + int(Role.FEED)} to this machine",
-            node.answer.node,
+            node.response.node,
             node.endpoint,
         )
         for node in nodes
-        if node.answer is not None and node.endpoint not in cluster.probe.feeds
+        if node.response is not None and node.endpoint not in cluster.probe.feeds
     ]
     return findings or ([Finding(GOOD, "feed", "the event feeds can be reached from here")] if nodes else [])

@@ -3,10 +3,10 @@
 from typing import Final
 
 from ....core import limits
-from ....core.diagnostics.conditions import FAULT, WARNING, Kind, first_of
+from ....core.diagnostics.conditions import FAULT, WARNING, ConditionKind, find_condition
 from ....core.endpoints import parse
-from ....core.wire.requests import Member
-from ...output import short
+from ....core.wire.requests import MemberStatus
+from ...output import format_duration
 from .model import GOOD, Finding, ProbedCluster, format_nodes
 
 SETTLED_US: Final = 10_000_000
@@ -28,7 +28,7 @@ def check_peers(cluster: ProbedCluster) -> list[Finding]:
     findings = []
     for node_id, status in cluster.statuses.items():
         if status.members and node_id not in settled:
-            uptime = short(status.counter("uptime_us") / 1e6)
+            uptime = format_duration(status.counter("uptime_us") / 1e6)
             remedy = "check again in ten seconds; if it keeps restarting, see its log"
             findings.append(Finding(WARNING, "peers", f"node {node_id} started {uptime} ago", remedy, node_id))
             continue
@@ -41,7 +41,7 @@ def check_peers(cluster: ProbedCluster) -> list[Finding]:
     return findings
 
 
-def _check_link(cluster: ProbedCluster, node_id: int, peer: Member) -> list[Finding]:
+def _check_link(cluster: ProbedCluster, node_id: int, peer: MemberStatus) -> list[Finding]:
     """Check the connection from a node to one of its peers."""
     if peer.unreached:
         ports = ", ".join(str(parse(peer.endpoint)[1] + role) for role in peer.unreached)
@@ -84,7 +84,7 @@ def check_progress(cluster: ProbedCluster) -> list[Finding]:
     findings = []
     for node_id, status in cluster.statuses.items():
         lag = last_chosen - status.applied_upto
-        if lag > limits.JOURNAL_RETAIN_SLOTS and not first_of(status.conditions, Kind.CATCHING_UP):
+        if lag > limits.JOURNAL_RETAIN_SLOTS and not find_condition(status.conditions, ConditionKind.CATCHING_UP):
             text = f"node {node_id} is {lag} log entries behind and will catch up from a snapshot"
             remedy = "check again later; if it falls further behind, its disk or network is too slow"
             findings.append(Finding(WARNING, "progress", text, remedy, node_id))

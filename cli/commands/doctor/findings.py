@@ -3,18 +3,40 @@
 from collections.abc import Callable
 from typing import Final
 
-from ....core.diagnostics.conditions import FAULT, WARNING, Kind
+from ....core.diagnostics.conditions import FAULT, WARNING, ConditionKind
 from . import connectivity, consensus, hosts
-from .model import LEVELS, Finding, ProbedCluster, Seen
+from .model import LEVELS, Finding, ProbedCluster, ProbeResult
 
 _KINDS_BY_CHECK: Final = {
-    "members": (Kind.WAITING_FOR_INIT, Kind.WAITING_FOR_ADMISSION, Kind.REMOVED, Kind.MEMBER_DOWN),
-    "identity": (Kind.DISOWNED,),
-    "leader": (Kind.NO_MAJORITY, Kind.NO_LEADER, Kind.NO_SPARE, Kind.LEADER_DIFFERS, Kind.NEW_LEADER),
-    "peers": (Kind.ADDRESS_DIFFERS,),
-    "progress": (Kind.CATCHING_UP, Kind.CLOSED_AFTER_RESTORE, Kind.STATE_FULL, Kind.STATE_NEARLY_FULL),
-    "disks": (Kind.DISK_FULL, Kind.DISK_LOW, Kind.DISK_TOO_SLOW, Kind.DISK_SLOW, Kind.WAL_GROWING),
-    "descriptors": (Kind.NO_DESCRIPTORS, Kind.FEW_DESCRIPTORS),
+    "members": (
+        ConditionKind.WAITING_FOR_INIT,
+        ConditionKind.WAITING_FOR_ADMISSION,
+        ConditionKind.REMOVED,
+        ConditionKind.MEMBER_DOWN,
+    ),
+    "identity": (ConditionKind.DISOWNED,),
+    "leader": (
+        ConditionKind.NO_MAJORITY,
+        ConditionKind.NO_LEADER,
+        ConditionKind.NO_SPARE,
+        ConditionKind.LEADER_DIFFERS,
+        ConditionKind.NEW_LEADER,
+    ),
+    "peers": (ConditionKind.ADDRESS_DIFFERS,),
+    "progress": (
+        ConditionKind.CATCHING_UP,
+        ConditionKind.CLOSED_AFTER_RESTORE,
+        ConditionKind.STATE_FULL,
+        ConditionKind.STATE_NEARLY_FULL,
+    ),
+    "disks": (
+        ConditionKind.DISK_FULL,
+        ConditionKind.DISK_LOW,
+        ConditionKind.DISK_TOO_SLOW,
+        ConditionKind.DISK_SLOW,
+        ConditionKind.WAL_GROWING,
+    ),
+    "descriptors": (ConditionKind.NO_DESCRIPTORS, ConditionKind.FEW_DESCRIPTORS),
 }
 _CHECK_BY_KIND: Final[dict[str, str]] = {kind: check for check, kinds in _KINDS_BY_CHECK.items() for kind in kinds}
 """Conditions that are not listed, including those from newer releases, are reported under "nodes"."""
@@ -33,7 +55,7 @@ def check_conditions(cluster: ProbedCluster) -> list[Finding]:
             condition=condition.name,
         )
         for condition in cluster.conditions
-        if not (condition.name == Kind.MEMBER_DOWN and condition.node in covered)
+        if not (condition.name == ConditionKind.MEMBER_DOWN and condition.node in covered)
     ]
 
 
@@ -52,7 +74,7 @@ CHECKS: Final[tuple[Callable[[ProbedCluster], list[Finding]], ...]] = (
 )
 
 
-def findings(probe: Seen) -> list[Finding]:
+def run_checks(probe: ProbeResult) -> list[Finding]:
     """Run every check and return the findings, most severe first."""
     cluster = ProbedCluster(probe)
     results = [finding for check in CHECKS for finding in check(cluster)]

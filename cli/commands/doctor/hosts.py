@@ -5,8 +5,8 @@ from typing import Final
 from ....client.status import NodeStatus
 from ....core import limits
 from ....core.diagnostics.capacity import format_size
-from ....core.diagnostics.conditions import FAULT, WARNING, Kind, first_of
-from ...output import short
+from ....core.diagnostics.conditions import FAULT, WARNING, ConditionKind, find_condition
+from ...output import format_duration
 from .model import GOOD, Finding, ProbedCluster
 
 DRIFT_PPM_MAX: Final = 2 * limits.CLOCK_RATE_DRIFT_PPM
@@ -18,24 +18,24 @@ SKEW_MS_MAX: Final = 1_000
 
 def check_clocks(cluster: ProbedCluster) -> list[Finding]:
     """Compare each node's clocks with the local ones, as precisely as the round-trip time allows."""
-    earlier = {node.endpoint: node for node in cluster.probe.earlier if node.answer is not None}
+    earlier = {node.endpoint: node for node in cluster.probe.earlier if node.response is not None}
     drifts, skews = {}, {}
     for node in cluster.nodes:
-        assert node.answer is not None
-        if wall_ms := node.answer.counter("wall_clock_ms"):
-            low, high = [
-                wall_ms - (ns + cluster.probe.wall_ns) // 1_000_000 for ns in (node.answered_ns, node.asked_ns)
-            ]
-            skews[node.answer.node] = _significant_error(low, high, SKEW_MS_MAX)
+        assert node.response is not None
+        if wall_ms := node.response.counter("wall_clock_ms"):
+            low, high = [wall_ms - (ns + cluster.probe.wall_ns) // 1_000_000 for ns in (node.received_ns, node.sent_ns)]
+            skews[node.response.node] = _significant_error(low, high, SKEW_MS_MAX)
         if node.endpoint in earlier:
-            drifts[node.answer.node] = _measure_drift(earlier[node.endpoint], node)
+            drifts[node.response.node] = _measure_drift(earlier[node.endpoint], node)
     findings = []
     for node_id, ppm in _find_faulty_clocks(drifts, 2 * DRIFT_PPM_MAX).items():
         text = f"the clock of {_format_machine(node_id)} runs {abs(ppm) / 10_000:.2g} % too {_format_direction(ppm)}"
         remedy = "fix its clock source; until then, leases can expire early or have two holders"
         findings.append(Finding(FAULT, "clocks", text, remedy, node_id))
     for node_id, ms in _find_faulty_clocks(skews, 2 * SKEW_MS_MAX).items():
-        text = f"the wall clock of {_format_machine(node_id)} is {short(abs(ms) / 1000)} {_format_direction(ms)}"
+        text = (
+            f"the wall clock of {_format_machine(node_id)} is {format_duration(abs(ms) / 1000)} {_format_direction(ms)}"
+        )
         remedy = "synchronize it with NTP; leases are not affected, but event and log timestamps are"
         findings.append(Finding(WARNING, "clocks", text, remedy, node_id))
     if findings or not skews:
@@ -45,10 +45,10 @@ def check_clocks(cluster: ProbedCluster) -> list[Finding]:
 
 def _measure_drift(before: NodeStatus, after: NodeStatus) -> float:
     """Return a node's minimum drift from the local clock in ppm (positive if fast), or 0 if it is within tolerance."""
-    assert before.answer is not None
-    assert after.answer is not None
-    elapsed_ns = 1_000 * (after.answer.counter("uptime_us") - before.answer.counter("uptime_us"))
-    longest, shortest = after.answered_ns - before.asked_ns, after.asked_ns - before.answered_ns
+    assert before.response is not None
+    assert after.response is not None
+    elapsed_ns = 1_000 * (after.response.counter("uptime_us") - before.response.counter("uptime_us"))
+    longest, shortest = after.received_ns - before.sent_ns, after.sent_ns - before.received_ns
     if elapsed_ns <= 0 or shortest <= 0:  # the node restarted, or does not report its uptime
         return 0
     return _significant_error((elapsed_ns / longest - 1) * 1e6, (elapsed_ns / shortest - 1) * 1e6, DRIFT_PPM_MAX)
@@ -80,17 +80,21 @@ def check_disks(cluster: ProbedCluster) -> list[Finding]:
     """Report write latency and free space, unless a condition already covers them."""
     findings = []
     latencies_us = [us for status in cluster.statuses.values() if (us := status.counter("journal_commit_us"))]
-    if latencies_us and not first_of(cluster.conditions, Kind.DISK_SLOW, Kind.DISK_TOO_SLOW, Kind.ROLE_UNRESPONSIVE):
+    if latencies_us and not find_condition(
+        cluster.conditions, ConditionKind.DISK_SLOW, ConditionKind.DISK_TOO_SLOW, ConditionKind.ROLE_UNRESPONSIVE
+    ):
         findings.append(Finding(GOOD, "disks", f"journal writes take {_format_range(latencies_us)}"))
     free_bytes = [size for status in cluster.statuses.values() if (size := status.counter("disk_free_bytes"))]
-    if free_bytes and not first_of(cluster.conditions, Kind.DISK_LOW, Kind.DISK_FULL):
+    if free_bytes and not find_condition(cluster.conditions, ConditionKind.DISK_LOW, ConditionKind.DISK_FULL):
         findings.append(Finding(GOOD, "disks", f"every disk has at least {format_size(min(free_bytes))} free"))
     return findings
 
 
 def check_descriptors(cluster: ProbedCluster) -> list[Finding]:
     is_reported = any(status.counter("descriptors_max") for status in cluster.statuses.values())
-    if not is_reported or first_of(cluster.conditions, Kind.NO_DESCRIPTORS, Kind.FEW_DESCRIPTORS):
+    if not is_reported or find_condition(
+        cluster.conditions, ConditionKind.NO_DESCRIPTORS, ConditionKind.FEW_DESCRIPTORS
+    ):
         return []
     return [Finding(GOOD, "descriptors", "every node can accept more clients")]
 
@@ -101,4 +105,4 @@ def _format_range(durations_us: list[int]) -> str:
     >>> _format_range([2_000, 9_000]), _format_range([2_000])
     ('2ms to 9ms', '2ms')
     """
-    return " to ".join(dict.fromkeys(short(us / 1e6) for us in (min(durations_us), max(durations_us))))
+    return " to ".join(dict.fromkeys(format_duration(us / 1e6) for us in (min(durations_us), max(durations_us))))

@@ -7,18 +7,18 @@ from typing import Final
 
 from ....client.status import NodeStatus
 from ....core.diagnostics.conditions import FAULT, WARNING
-from ....core.diagnostics.diagnosis import diagnose_cluster, members_among, newest_of
-from ....core.wire.requests import Condition, StatusAnswer
+from ....core.diagnostics.diagnosis import diagnose_cluster, filter_members, newest_status
+from ....core.wire.requests import Condition, StatusResponse
 
 GOOD: Final = "good"
 LEVELS: Final = (FAULT, WARNING, GOOD)
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class ProbeResult:
     """The raw observations from probing a cluster."""
 
-    given: tuple[str, ...]
+    user_endpoints: tuple[str, ...]
     """The endpoints that the user specified."""
     nodes: tuple[NodeStatus, ...]
     """The latest status of those endpoints and of the members discovered through them."""
@@ -49,9 +49,9 @@ class Finding:
 class ProbedCluster:
     """The largest group of probed nodes that share a cluster identity. Ties go to the first group."""
 
-    def __init__(self, probe: Seen) -> None:
+    def __init__(self, probe: ProbeResult) -> None:
         self.probe = probe
-        responses = [(node, node.answer) for node in dict.fromkeys(probe.nodes) if node.answer is not None]
+        responses = [(node, node.response) for node in dict.fromkeys(probe.nodes) if node.response is not None]
         identity_by_name: dict[str, str | int] = {
             status.cluster: status.identity for _, status in responses if status.identity
         }
@@ -64,17 +64,17 @@ class ProbedCluster:
         """The nodes of this cluster that responded."""
         self.foreign_nodes = [node for node, _ in responses if node not in self.nodes]
         """The nodes that belong to other clusters."""
-        self._responses = [node.answer for node in self.nodes if node.answer is not None]
+        self._responses = [node.response for node in self.nodes if node.response is not None]
 
     @cached_property
-    def statuses(self) -> dict[int, StatusAnswer]:
+    def statuses(self) -> dict[int, StatusResponse]:
         """The status of each member by node ID. Excludes non-voting nodes, which can share a member's ID."""
-        return {status.node: status for status in members_among(self._responses)}
+        return {status.node: status for status in filter_members(self._responses)}
 
     @cached_property
     def conditions(self) -> tuple[Condition, ...]:
         """The conditions of the cluster and its nodes. Empty if no node responded."""
-        responses = {node.endpoint: node.answer for node in self.probe.nodes if node not in self.foreign_nodes}
+        responses = {node.endpoint: node.response for node in self.probe.nodes if node not in self.foreign_nodes}
         return diagnose_cluster(responses) if self.nodes else ()
 
     @cached_property
@@ -82,7 +82,7 @@ class ProbedCluster:
         """The address of each member by node ID. Empty if every responding node runs the first release."""
         if not self._responses:
             return {}
-        return {member.node: member.endpoint for member in newest_of(self._responses).members}
+        return {member.node: member.endpoint for member in newest_status(self._responses).members}
 
     @cached_property
     def unresponsive(self) -> list[int]:

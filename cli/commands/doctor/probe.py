@@ -4,15 +4,15 @@ import time
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from ....client.shared.credentials import credentials_of
-from ....client.status import NodeStatus, ask_status
+from ....client.shared.credentials import load_credentials
+from ....client.status import NodeStatus, query_status
 from ....core.effects import Role
-from ....core.endpoints import of_role
+from ....core.endpoints import for_role
 from ....transport import sockets
 from ....transport.clock import awake_ns
 from ....transport.feed import FeedSubscriber
-from ....transport.resolver import unresolved
-from .model import Seen
+from ....transport.resolver import find_unresolved_hosts
+from .model import ProbeResult
 
 SAMPLE_INTERVAL_S: Final = 1.0
 """The minimum time between the two clock samples. A clock that is 1 % fast gains 10 ms, more than a round trip."""
@@ -21,26 +21,26 @@ FEED_POLL_MS: Final = 20
 """How long to wait for one feed to connect before polling the next."""
 
 
-def probe_cluster(endpoints: Sequence[str], timeout_s: float) -> Seen:
+def probe_cluster(endpoints: Sequence[str], timeout_s: float) -> ProbeResult:
     """Query the nodes, connect to their feeds, and query the nodes again.
 
     Each of the three steps takes at most `timeout_s`. Everything else takes a few seconds at most.
     """
-    latest = {node.endpoint: node for node in ask_status(endpoints, timeout_s).nodes}
-    responsive = [node for node in latest.values() if node.answer is not None]
+    latest = {node.endpoint: node for node in query_status(endpoints, timeout_s).nodes}
+    responsive = [node for node in latest.values() if node.response is not None]
     feeds: list[str] = []
     if responsive:
         start = time.monotonic()
         feeds = _probe_feeds([node.endpoint for node in responsive], timeout_s)
         time.sleep(max(0.0, start + SAMPLE_INTERVAL_S - time.monotonic()))
         targets = dict.fromkeys([*(node.endpoint for node in responsive), *_discover_members(responsive, latest)])
-        latest |= {node.endpoint: node for node in ask_status(list(targets), timeout_s).nodes}
-    unresponsive = [endpoint for endpoint, node in latest.items() if node.answer is None]
-    return Seen(
-        given=tuple(endpoints),
+        latest |= {node.endpoint: node for node in query_status(list(targets), timeout_s).nodes}
+    unresponsive = [endpoint for endpoint, node in latest.items() if node.response is None]
+    return ProbeResult(
+        user_endpoints=tuple(endpoints),
         nodes=tuple(latest.values()),
         earlier=tuple(responsive),
-        unresolved=tuple(unresolved(unresponsive)) if unresponsive else (),
+        unresolved=tuple(find_unresolved_hosts(unresponsive)) if unresponsive else (),
         feeds=tuple(feeds),
         wall_ns=time.time_ns() - awake_ns(),
     )
@@ -48,7 +48,7 @@ def probe_cluster(endpoints: Sequence[str], timeout_s: float) -> Seen:
 
 def _discover_members(responsive: Sequence[NodeStatus], queried: Iterable[str]) -> list[str]:
     """Return the `--cluster` addresses of the members that have neither responded nor been queried there."""
-    statuses = [node.answer for node in responsive if node.answer is not None]
+    statuses = [node.response for node in responsive if node.response is not None]
     node_ids = {status.node for status in statuses}
     members = [member for status in statuses for member in status.members]
     return [member.endpoint for member in members if member.node not in node_ids and member.endpoint not in queried]
@@ -56,12 +56,12 @@ def _discover_members(responsive: Sequence[NodeStatus], queried: Iterable[str]) 
 
 def _probe_feeds(endpoints: Sequence[str], timeout_s: float) -> list[str]:
     """Return the endpoints whose event feed is reachable. Subscribes to a namespace that has no events."""
-    context = sockets.make_context(credentials_of())
+    context = sockets.make_context(load_credentials())
     subscribers: dict[str, FeedSubscriber] = {}
     reachable: list[str] = []
     try:
         for endpoint in endpoints:
-            subscribers[endpoint] = FeedSubscriber(context, of_role(endpoint, Role.FEED), namespace="lessor doctor")
+            subscribers[endpoint] = FeedSubscriber(context, for_role(endpoint, Role.FEED), namespace="lessor doctor")
         deadline = time.monotonic() + timeout_s
         while len(reachable) < len(subscribers) and time.monotonic() < deadline:
             for endpoint, subscriber in subscribers.items():

@@ -13,10 +13,10 @@ from ....core.errors import LessorError
 from ....core.wire.resources import Mode, Resource
 from ... import exit_codes
 from ...claims import claims_at, conflicts_with, find_closed_ancestors, format_mode, resource_at
-from ...errors import what_is_missing
-from ...names import called
-from ...options import command_of
-from ...output import complain, printable, short
+from ...errors import diagnose_outage
+from ...names import quote_path
+from ...options import get_command_name
+from ...output import format_duration, print_error, printable
 from .messages import report
 from .signals import TERMINATING, SignalReceiver
 
@@ -58,7 +58,7 @@ class Acquisition:
         self._signals.wake()
 
 
-def wait_for(acquisition: Acquisition, signals: SignalReceiver, options: argparse.Namespace) -> int:
+def wait_for_lease(acquisition: Acquisition, signals: SignalReceiver, options: argparse.Namespace) -> int:
     """Wait for the acquisition to finish. Return 0, or the exit code if a signal interrupts the wait."""
     report_after = FIRST_REPORT_S
     reported = False
@@ -72,9 +72,9 @@ def wait_for(acquisition: Acquisition, signals: SignalReceiver, options: argpars
         elif received.number in TERMINATING:
             return exit_codes.SIGNALLED + received.number  # closing the client withdraws the claim
     if reported and isinstance(acquisition.outcome, Lease):
-        elapsed = short(time.monotonic() - acquisition.started)
+        elapsed = format_duration(time.monotonic() - acquisition.started)
         message = f"acquired {format_names(options)} after {elapsed} with token {acquisition.outcome.token}"
-        report(command_of(options), message)
+        report(get_command_name(options), message)
     return 0
 
 
@@ -84,24 +84,24 @@ def report_not_granted(service: Client, options: argparse.Namespace) -> None:
         reason = _describe_blockers(service, options.resources)
     except LessorError:
         reason = ""  # the outcome is already definite; this only adds detail
-    status = "is not free" if options.timeout == 0 else f"was not granted within {short(options.timeout)}"
-    complain(command_of(options), f"{format_names(options)} {status}{': ' + reason if reason else ''}")
+    status = "is not free" if options.timeout == 0 else f"was not granted within {format_duration(options.timeout)}"
+    print_error(get_command_name(options), f"{format_names(options)} {status}{': ' + reason if reason else ''}")
 
 
 def format_names(options: argparse.Namespace) -> str:
     """Format the requested names for use in a message."""
-    return ", ".join(called(resource.path) for resource in options.resources)
+    return ", ".join(quote_path(resource.path) for resource in options.resources)
 
 
 def _report_progress(acquisition: Acquisition, options: argparse.Namespace) -> None:
     """Report why the lease has not been granted yet, unless the acquisition finishes during the lookup."""
     reason = _diagnose_wait(options)
     if reason and not acquisition.done:
-        complain(command_of(options), f"waiting for {format_names(options)}: {reason}")
+        print_error(get_command_name(options), f"waiting for {format_names(options)}: {reason}")
 
 
 def _diagnose_wait(options: argparse.Namespace) -> str:
-    outage = what_is_missing(options.endpoints)
+    outage = diagnose_outage(options.endpoints)
     if outage:
         return f"{outage}; still trying"
     try:
@@ -130,8 +130,10 @@ def _describe_blockers(service: Client, resources: Sequence[Resource]) -> str:
     longest = max(lapses, key=lambda lapse: lapse.closed_for, default=None)
     if not holders and longest is not None and longest.closed_for:
         if not longest.token:  # closed by a restore from backup, not by a lease
-            return f"closed for {short(longest.closed_for)}: {printable(longest.why)}"
-        return f"closed for {short(longest.closed_for)} after its last lease expired or was broken (lock delay)"
+            return f"closed for {format_duration(longest.closed_for)}: {printable(longest.why)}"
+        return (
+            f"closed for {format_duration(longest.closed_for)} after its last lease expired or was broken (lock delay)"
+        )
     parts = list(holders.values())[:1]
     if len(holders) > 1:
         parts.append(f"also blocked by {len(holders) - 1} more")
@@ -142,6 +144,6 @@ def _describe_blockers(service: Client, resources: Sequence[Resource]) -> str:
 
 def _describe_holder(view: LeaseView, requested: Resource, *, include_name: bool) -> str:
     resource = resource_at(view, requested.path)
-    prefix = f"{called(resource.path)} is " if include_name or resource.path != requested.path else ""
+    prefix = f"{quote_path(resource.path)} is " if include_name or resource.path != requested.path else ""
     details = f"token {view.token}" if resource.mode == Mode.WRITE else f"{format_mode(resource)}, token {view.token}"
-    return f"{prefix}held by {printable(view.holder)} for {short(view.held_for)} ({details})"
+    return f"{prefix}held by {printable(view.holder)} for {format_duration(view.held_for)} ({details})"

@@ -12,12 +12,20 @@ from ....client.sync.client import Lease
 from ....core.errors import LessorError
 from ....core.wire.resources import Mode, Resource
 from ... import exit_codes
-from ...errors import explain
-from ...names import called, parse_name
-from ...options import add_client_options, client, command_of, duration, positive, some_time, word
-from ...output import complain
+from ...errors import explain_error
+from ...names import parse_name, quote_path
+from ...options import (
+    add_client_options,
+    connect_client,
+    duration,
+    get_command_name,
+    non_empty_str,
+    positive_duration,
+    positive_int,
+)
+from ...output import print_error
 from ...parser import Parser
-from .acquire import Acquisition, report_not_granted, wait_for
+from .acquire import Acquisition, report_not_granted, wait_for_lease
 from .messages import report
 from .signals import FORWARDED, SignalReceiver
 
@@ -30,39 +38,43 @@ Work = Callable[[Lease, SignalReceiver], int]
 
 def add_claim_options(parser: Parser, *, max_hold_help: str) -> None:
     parser.switch("--read", help="acquire a shared lease, which excludes writers but not other readers")
-    parser.option("--count", metavar="N", read=positive, help="acquire N units of the semaphore NAME")
+    parser.option("--count", metavar="N", parse=positive_int, help="acquire N units of the semaphore NAME")
     parser.option(
         "--limit",
         metavar="N",
-        read=positive,
-        shown="the semaphore's own limit",
+        parse=positive_int,
+        default_text="the semaphore's own limit",
         help="with --count, the total number of units if the semaphore was not created beforehand",
     )
     parser.option(
         "--ttl",
         metavar="TIME",
-        read=duration,
+        parse=duration,
         default=30.0,
-        shown="30s",
+        default_text="30s",
         help="how long the lease lasts after each renewal, and thus how long it outlives a crash of this machine",
     )
     parser.option(
         "--timeout",
         metavar="TIME",
-        read=duration,
-        shown="no limit",
+        parse=duration,
+        default_text="no limit",
         help="how long to wait for the lease, including any time the service is down; with 0, fail if the lease is "
         "taken, and wait only for the service to respond (see --request-timeout)",
     )
-    parser.option("--max-hold", metavar="TIME", read=some_time, shown="no limit", help=max_hold_help)
+    parser.option("--max-hold", metavar="TIME", parse=positive_duration, default_text="no limit", help=max_hold_help)
     parser.option(
-        "--holder", metavar="TEXT", read=word, shown="HOST:PID", help="the holder name shown to other clients"
+        "--holder",
+        metavar="TEXT",
+        parse=non_empty_str,
+        default_text="HOST:PID",
+        help="the holder name shown to other clients",
     )
     parser.option(
         "-E",
         "--conflict-exit-code",
         metavar="CODE",
-        read=_exit_code,
+        parse=_exit_code,
         default=exit_codes.NOT_ACQUIRED,
         help="the exit code if the lease is not granted in time",
     )
@@ -92,7 +104,7 @@ def work_under_lease(options: argparse.Namespace, work: Work) -> int:
         return _acquire_and_work(options, signals, work)
     except Refused as error:
         # Avoid exit code 1, which could be mistaken for the exit code of the command that `lessor lock` runs.
-        complain(command_of(options), explain(error))
+        print_error(get_command_name(options), explain_error(error))
         return exit_codes.USAGE
     finally:
         PROGRESS_LOG.disabled = False
@@ -100,9 +112,9 @@ def work_under_lease(options: argparse.Namespace, work: Work) -> int:
 
 
 def _acquire_and_work(options: argparse.Namespace, signals: SignalReceiver, work: Work) -> int:
-    with client(options, holder=options.holder) as service:
+    with connect_client(options, holder=options.holder) as service:
         acquisition = Acquisition(service, options, signals)
-        signal_exit_code = wait_for(acquisition, signals, options)
+        signal_exit_code = wait_for_lease(acquisition, signals, options)
         if signal_exit_code:
             return signal_exit_code
         outcome = acquisition.outcome
@@ -114,7 +126,7 @@ def _acquire_and_work(options: argparse.Namespace, signals: SignalReceiver, work
         assert isinstance(outcome, Lease)
         code = work(outcome, signals)
         if outcome.held and code != exit_codes.LEASE_LOST:
-            release(outcome, command_of(options))
+            release(outcome, get_command_name(options))
         return code
 
 
@@ -137,7 +149,7 @@ def release(lease: Lease, command: str) -> bool:
     thread.join(RELEASE_TIMEOUT_S)
     if errors or thread.is_alive():
         reason = errors[0] if errors else "the service is not responding"
-        report(command, f"cannot release {called(lease.path)}: {reason}; others may have to wait until it expires")
+        report(command, f"cannot release {quote_path(lease.path)}: {reason}; others may have to wait until it expires")
     return released == [True]
 
 

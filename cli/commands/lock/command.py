@@ -8,12 +8,12 @@ from pathlib import Path
 from typing import Final
 
 from ... import exit_codes
-from ...names import PATHS, add_name
+from ...names import PATH_HELP, add_name_argument
 from ...options import duration
-from ...output import complain, short
+from ...output import format_duration, print_error
 from ...parser import Commands, Parser
 from .claim import add_claim_options, resolve_resources, work_under_lease
-from .supervisor import run_under
+from .supervisor import run_under_lease
 
 SUMMARY = "Acquire a lease on NAME, run a command while holding it, and release it when the command exits."
 NOTES = """
@@ -65,17 +65,17 @@ def register(commands: "Commands[Parser]") -> None:
         help="run a command while holding a lease",
         usage="lessor lock NAME... [options] -- COMMAND [ARGUMENT...]",
         summary=SUMMARY,
-        notes=NOTES + PATHS,
+        notes=NOTES + PATH_HELP,
         examples=EXAMPLES,
         codes="120 121 122 126 127 128+N 2",
     )
-    add_name(parser, "the name to lock; multiple names are acquired atomically", runs_command=True)
+    add_name_argument(parser, "the name to lock; multiple names are acquired atomically", runs_command=True)
     add_claim_options(parser, max_hold_help="the maximum time to hold the lease; the command is stopped before then")
     parser.option(
         "--grace",
         metavar="TIME",
-        read=duration,
-        shown="a sixth of the TTL, at most 5s",
+        parse=duration,
+        default_text="a sixth of the TTL, at most 5s",
         help="how long the command gets to shut down before a lease that cannot be renewed expires",
     )
     parser.set_defaults(run=run, parser=parser)
@@ -86,14 +86,14 @@ def run(options: argparse.Namespace) -> int:
         options.parser.error("put the command after --, as in: lessor lock NAME -- COMMAND")
     options.grace = min(options.ttl / 6, GRACE_S_MAX) if options.grace is None else options.grace
     if not 0 <= options.grace <= options.ttl / 2:
-        limit = f"half the TTL ({short(options.ttl / 2)})"
-        options.parser.error(f"--grace must be between 0 and {limit}, got {short(options.grace)}")
+        limit = f"half the TTL ({format_duration(options.ttl / 2)})"
+        options.parser.error(f"--grace must be between 0 and {limit}, got {format_duration(options.grace)}")
     if options.max_hold is not None and options.max_hold <= options.grace:
-        grace = f"--grace ({short(options.grace)})"
-        options.parser.error(f"--max-hold must be longer than {grace}, got {short(options.max_hold)}")
+        grace = f"--grace ({format_duration(options.grace)})"
+        options.parser.error(f"--max-hold must be longer than {grace}, got {format_duration(options.max_hold)}")
     resolve_resources(options)
     error_code = _check_command(options.command_line[0])
-    return error_code or work_under_lease(options, lambda lease, signals: run_under(lease, options, signals))
+    return error_code or work_under_lease(options, lambda lease, signals: run_under_lease(lease, options, signals))
 
 
 def _check_command(command: str) -> int:
@@ -102,9 +102,9 @@ def _check_command(command: str) -> int:
         return 0
     if os.sep in command and Path(command).exists():
         reason = "it is a directory" if Path(command).is_dir() else "permission denied"
-        complain("lock", f"cannot run {command}: {reason}")
+        print_error("lock", f"cannot run {command}: {reason}")
         return exit_codes.NOT_EXECUTABLE
-    complain("lock", f"command not found: {command}{_shell_syntax_hint(command)}")
+    print_error("lock", f"command not found: {command}{_shell_syntax_hint(command)}")
     return exit_codes.NOT_FOUND
 
 

@@ -28,7 +28,7 @@ class ProcessId(NamedTuple):
     start_time: str
 
 
-class Command:
+class ProcessTree:
     """A running command and its descendants.
 
     The command shares our terminal and process group, so Ctrl-C and Ctrl-Z work as usual.

@@ -27,7 +27,7 @@ _SignalInfo = ctypes.c_int * 32  # siginfo_t, which begins with si_signo, si_err
 _Timespec = ctypes.c_long * 2  # struct timespec
 
 
-class Received(NamedTuple):
+class ReceivedSignal(NamedTuple):
     number: int
     from_terminal: bool
 
@@ -45,7 +45,7 @@ class SignalReceiver:
         mask = {number for number in numbers if signal.getsignal(number) is not signal.SIG_IGN} | {signal.SIGCHLD}
         self._source = _BlockedSignals(mask) if hasattr(signal, "sigtimedwait") else _PipedSignals(mask)
 
-    def next(self, timeout: float) -> Received | None:
+    def next(self, timeout: float) -> ReceivedSignal | None:
         """Return the next signal, or None after `timeout` seconds."""
         deadline = time.monotonic() + timeout
         while True:
@@ -72,7 +72,7 @@ class _BlockedSignals:
         signal.signal(signal.SIGRTMIN, lambda *_: None)
         self._previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, self._numbers)
 
-    def receive(self, timeout: float) -> Received | None:
+    def receive(self, timeout: float) -> ReceivedSignal | None:
         """Return the next signal, or None on timeout or if the wait was interrupted.
 
         This calls libc directly because Python's `sigtimedwait` returns uninitialised memory as a signal if the process
@@ -84,7 +84,7 @@ class _BlockedSignals:
         if _libc.sigtimedwait(mask, info, _Timespec(*divmod(int(timeout * 10**9), 10**9))) < 0:
             return None
         number, _, code = info[:3]
-        return Received(number, code == SI_KERNEL)
+        return ReceivedSignal(number, code == SI_KERNEL)
 
     def wake(self) -> None:
         signal.pthread_kill(self._main_thread, signal.SIGRTMIN)
@@ -103,14 +103,14 @@ class _PipedSignals:
         self._previous_wakeup_fd = signal.set_wakeup_fd(self._write_fd, warn_on_full_buffer=False)
         self._previous_handlers = {number: signal.signal(number, lambda *_: None) for number in numbers}
 
-    def receive(self, timeout: float) -> Received | None:
+    def receive(self, timeout: float) -> ReceivedSignal | None:
         poll = select.poll()
         poll.register(self._read_fd, select.POLLIN)
         if not poll.poll(timeout * 1000):
             return None
         (number,) = os.read(self._read_fd, 1)
         # The sender is unknown. If in doubt assume the terminal, since many programs abort on a second Ctrl-C.
-        return Received(number, number in KEYBOARD_SIGNALS and _is_foreground())
+        return ReceivedSignal(number, number in KEYBOARD_SIGNALS and _is_foreground())
 
     def wake(self) -> None:
         with suppress(BlockingIOError):  # if the pipe is full, the reader wakes up anyway

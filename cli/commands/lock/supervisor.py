@@ -9,10 +9,10 @@ from ....client import clock
 from ....client.shared.lease import ends_by_max_hold
 from ....client.sync.client import Lease
 from ... import exit_codes
-from ...output import short
-from ...process import for_environment
+from ...output import format_duration
+from ...process import encode_for_environment
 from .messages import report
-from .processes import Command, diagnose_process_listing
+from .processes import ProcessTree, diagnose_process_listing
 from .signals import FORWARDED, SignalReceiver
 
 CHECK_INTERVAL_S: Final = 0.25
@@ -21,16 +21,16 @@ CHECK_INTERVAL_S: Final = 0.25
 OTHER_USER_HINT: Final = "it runs as another user (use: sudo lessor lock NAME -- COMMAND)"
 
 
-def run_under(lease: Lease, options: argparse.Namespace, signals: SignalReceiver) -> int:
+def run_under_lease(lease: Lease, options: argparse.Namespace, signals: SignalReceiver) -> int:
     """Run the command under the lease. Return its exit code, or LEASE_LOST if it had to be stopped."""
     variables = {
         "LESSOR_LOCK_NAME": "\n".join(["/".join(resource.path) for resource in options.resources]),
         "LESSOR_LOCK_NAMESPACE": lease.namespace,
         "LESSOR_LOCK_TOKEN": str(lease.token),
     }
-    environment = os.environ | {name: for_environment(text) for name, text in variables.items()}
+    environment = os.environ | {name: encode_for_environment(text) for name, text in variables.items()}
     try:
-        command = Command(options.command_line, environment, signals.restore)
+        command = ProcessTree(options.command_line, environment, signals.restore)
     except OSError as error:
         no_interpreter = error.errno == errno.ENOEXEC
         hint = "; a script must start with an interpreter line, such as #!/bin/sh" if no_interpreter else ""
@@ -43,7 +43,7 @@ def run_under(lease: Lease, options: argparse.Namespace, signals: SignalReceiver
         raise
 
 
-def _supervise(command: Command, lease: Lease, options: argparse.Namespace, signals: SignalReceiver) -> int:
+def _supervise(command: ProcessTree, lease: Lease, options: argparse.Namespace, signals: SignalReceiver) -> int:
     """Forward signals until the command exits, and stop it if the lease is about to end."""
     name, grace = options.command_line[0], options.grace
     # Use the lease's own clock. Other clocks may pause during a suspend, which would let the command outlive the lease.
@@ -90,7 +90,7 @@ def _now() -> float:
 
 def _format_stop_reason(lease: Lease, remaining: float, max_hold: float | None) -> str:
     if max_hold is not None and remaining > 0 and ends_by_max_hold(lease):
-        return f"the lease reaches its --max-hold of {short(max_hold)} in {short(remaining)}"
+        return f"the lease reaches its --max-hold of {format_duration(max_hold)} in {format_duration(remaining)}"
     if remaining > 0:
-        return f"the lease could not be renewed and expires in {short(remaining)}"
+        return f"the lease could not be renewed and expires in {format_duration(remaining)}"
     return f"the lease was lost: {lease.why_lost}"

@@ -7,12 +7,12 @@ import time
 from typing import Final
 
 from ... import exit_codes
-from ...errors import ServerMissing
-from ...options import add_endpoints, client, some_time
+from ...errors import ServerNotInstalled
+from ...options import add_endpoints, connect_client, positive_duration
 from ...parser import Commands, Parser
 from .keyboard import cbreak_mode
-from .poller import Observer
-from .screen import screen
+from .poller import ClusterPoller
+from .screen import render_screen
 
 SUMMARY = "Show a live view of lease holders, wait queues and recently lost leases."
 NOTES = """
@@ -41,7 +41,9 @@ def register(commands: "Commands[Parser]") -> None:
         failure="the service is unavailable (only when printing once)",
     )
     add_endpoints(parser)
-    parser.option("--every", metavar="TIME", read=some_time, default=1.0, shown="1s", help="the refresh interval")
+    parser.option(
+        "--every", metavar="TIME", parse=positive_duration, default=1.0, default_text="1s", help="the refresh interval"
+    )
     parser.switch("--once", help="print once, without truncating to the terminal height")
     parser.set_defaults(run=run, parser=parser, request_timeout=2.0)
 
@@ -52,19 +54,19 @@ def run(options: argparse.Namespace) -> int:
     except ModuleNotFoundError as error:
         if str(error.name).partition(".")[0] != "rich":
             raise
-        raise ServerMissing('rich is not installed; run: pip install "lessor[top]"') from None
+        raise ServerNotInstalled('rich is not installed; run: pip install "lessor[top]"') from None
     console = Console(highlight=False)
-    with client(options, description="lessor top") as service:
-        poller = Observer(service, options.endpoints)
+    with connect_client(options, description="lessor top") as service:
+        poller = ClusterPoller(service, options.endpoints)
         if options.once or not sys.stdout.isatty():
-            result = poller.look()
-            console.print(screen(result, console.width))
+            result = poller.poll()
+            console.print(render_screen(result, console.width))
             return exit_codes.FAILED if result.problem else exit_codes.OK
         signal.signal(signal.SIGTERM, _exit_on_signal)
         with cbreak_mode() as wait_for_key, console.screen(hide_cursor=True) as display:
             while True:
                 start = time.monotonic()
-                display.update(screen(poller.look(), console.width, console.height))
+                display.update(render_screen(poller.poll(), console.width, console.height))
                 pause = max(options.every, BACKOFF_FACTOR * (time.monotonic() - start))
                 if wait_for_key(b"q", pause):
                     return exit_codes.OK

@@ -7,22 +7,22 @@ from dataclasses import dataclass
 from typing import Final
 
 from ....client.errors import ServiceBusy, Unavailable
-from ....client.overview import SHOWN, Overview, overview_of
-from ....client.status import ClusterStatus, ask_status
+from ....client.overview import LIST_LENGTH_MAX, Overview, build_overview
+from ....client.status import ClusterStatus, query_status
 from ....client.sync.client import Client
 from ....core.wire.events import Event
 from ..status import explain_unhealthy
 
-STATUS_S: Final = 1.0
+STATUS_TIMEOUT_S: Final = 1.0
 
-REMEMBERED: Final = 2_000
+EVENT_WINDOW: Final = 2_000
 """Only this many recent events are scanned for losses, which bounds the cost of polling a busy service."""
 
 LOSS_KINDS: Final = ("expired", "broken")
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class PollResult:
     """The state of the cluster at one poll."""
 
     cluster: ClusterStatus
@@ -38,7 +38,7 @@ class Look:
     """Events per second since the previous poll."""
 
 
-class Observer:
+class ClusterPoller:
     """Polls a cluster, keeping the overview and the position in the event log between polls."""
 
     def __init__(self, service: Client, endpoints: Sequence[str]) -> None:
@@ -46,25 +46,25 @@ class Observer:
         self._endpoints = endpoints
         self._overview: Overview | None = None
         self._overview_at = 0.0
-        self._losses: deque[Event] = deque(maxlen=SHOWN)
+        self._losses: deque[Event] = deque(maxlen=LIST_LENGTH_MAX)
         self._cursor = 0
         self._last_sample: tuple[float, int] | None = None  # (time, revision)
 
-    def look(self) -> Look:
+    def poll(self) -> PollResult:
         """Poll the cluster. An unresponsive node delays this by up to a second."""
-        cluster = ask_status(self._endpoints, STATUS_S)
+        cluster = query_status(self._endpoints, STATUS_TIMEOUT_S)
         problem = "" if cluster.healthy else explain_unhealthy(cluster)
         rate = None
         if not problem:
             try:
-                self._overview = overview_of(self._service.leases(all_namespaces=True))
+                self._overview = build_overview(self._service.leases(all_namespaces=True))
                 rate = self._read_events()
             except (Unavailable, ServiceBusy) as error:
                 problem = str(error)
             else:
                 self._overview_at = time.monotonic()
         age_s = time.monotonic() - self._overview_at
-        return Look(cluster, problem, self._overview, age_s, tuple(self._losses), rate)
+        return PollResult(cluster, problem, self._overview, age_s, tuple(self._losses), rate)
 
     def _read_events(self) -> float | None:
         """Record the losses since the previous poll and return the event rate per second."""
@@ -74,7 +74,7 @@ class Observer:
             self._cursor = 0
             self._last_sample = None
         previous, self._last_sample = self._last_sample, (now, revision)
-        self._cursor = max(self._cursor, revision - REMEMBERED)
+        self._cursor = max(self._cursor, revision - EVENT_WINDOW)
         while self._cursor < revision:
             page = self._service.events(since=self._cursor)
             self._losses.extendleft(event for event in page.events if event.kind in LOSS_KINDS)

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Final
 from ....client.status import NodeStatus
 from ....core.wire.commands import DEFAULT_NAMESPACE
 from ....core.wire.events import Event
-from ....core.wire.reasons import in_words
-from ...names import Path, shown
-from ...output import printable, short
-from .poller import Look
+from ....core.wire.reasons import format_reason
+from ...names import Path, format_path
+from ...output import format_duration, printable
+from .poller import PollResult
 
 if TYPE_CHECKING:
     from rich.console import Group
@@ -29,7 +29,7 @@ Row = Sequence[tuple[str, str] | str]
 """Each cell is either plain text or a (text, style) pair."""
 
 
-def screen(result: Look, width: int, height: int | None = None) -> "Group":
+def render_screen(result: PollResult, width: int, height: int | None = None) -> "Group":
     """Render the whole screen. If `height` is None, the lists are not truncated."""
     from rich.columns import Columns
     from rich.console import Group
@@ -42,7 +42,7 @@ def screen(result: Look, width: int, height: int | None = None) -> "Group":
     )
 
 
-def _row_limit(result: Look, width: int, height: int | None) -> int | None:
+def _row_limit(result: PollResult, width: int, height: int | None) -> int | None:
     """Return the maximum number of rows per list."""
     if height is None:
         return None
@@ -50,7 +50,7 @@ def _row_limit(result: Look, width: int, height: int | None) -> int | None:
     return max(ROWS_MIN, (height - FIXED_LINES - len(result.cluster.nodes)) // stacked_lists)
 
 
-def _render_summary(result: Look) -> "Table":
+def _render_summary(result: PollResult) -> "Table":
     """Render the top line: service health, totals and the event rate."""
     parts: list[tuple[str, str] | str] = []
     if result.problem:
@@ -60,7 +60,7 @@ def _render_summary(result: Look) -> "Table":
     if result.overview is not None:
         parts += [f"{result.overview.held} held", f"{result.overview.waiting} waiting"]
         if result.problem:
-            parts.append(f"as of {short(result.age_s)} ago")
+            parts.append(f"as of {format_duration(result.age_s)} ago")
     if result.rate is not None:
         parts.append(f"{result.rate:.0f} events/s")
     return _build_table("", [parts])
@@ -69,7 +69,7 @@ def _render_summary(result: Look) -> "Table":
 def _render_nodes(nodes: Iterable[NodeStatus]) -> "Table":
     rows: list[Row] = []
     for node in nodes:
-        status = node.answer
+        status = node.response
         if status is None:
             rows.append(["?", node.endpoint, (node.error, "red")])
             continue
@@ -79,28 +79,31 @@ def _render_nodes(nodes: Iterable[NodeStatus]) -> "Table":
     return _build_table("NODE ENDPOINT ROLE SESSIONS> APPLIED> VERSION", rows)
 
 
-def _render_holders(result: Look, limit: int | None) -> "Table":
+def _render_holders(result: PollResult, limit: int | None) -> "Table":
     leases = result.overview.oldest[:limit] if result.overview else ()
     rows = [
         [
             _format_name(lease.namespace, lease.path),
             printable(lease.holder),
             str(lease.token),
-            short(lease.held_for),
-            f"in {short(lease.expires_in)}",
+            format_duration(lease.held_for),
+            f"in {format_duration(lease.expires_in)}",
         ]
         for lease in leases
     ]
     return _build_table("OLDEST_HOLDERS HOLDER TOKEN> HELD> EXPIRES>", rows, placeholder="no leases held")
 
 
-def _render_queues(result: Look, limit: int | None) -> "Table":
+def _render_queues(result: PollResult, limit: int | None) -> "Table":
     queues = result.overview.queues[:limit] if result.overview else ()
-    rows = [[_format_name(queue.namespace, queue.path), str(queue.waiting), short(queue.longest)] for queue in queues]
+    rows = [
+        [_format_name(queue.namespace, queue.path), str(queue.waiting), format_duration(queue.longest)]
+        for queue in queues
+    ]
     return _build_table("LONGEST_QUEUES WAITING> LONGEST>", rows, placeholder="no waiters")
 
 
-def _render_losses(result: Look, limit: int | None) -> "Table":
+def _render_losses(result: PollResult, limit: int | None) -> "Table":
     rows = [
         [_format_name(event.namespace, event.path), printable(event.holder), _format_time(event), _format_cause(event)]
         for event in result.losses[:limit]
@@ -110,7 +113,7 @@ def _render_losses(result: Look, limit: int | None) -> "Table":
 
 def _format_name(namespace: str, path: Path) -> str:
     """Format a path, prefixed with its namespace unless that is the default."""
-    return shown(path) if namespace == DEFAULT_NAMESPACE else f"{printable(namespace)}: {shown(path)}"
+    return format_path(path) if namespace == DEFAULT_NAMESPACE else f"{printable(namespace)}: {format_path(path)}"
 
 
 def _format_time(event: Event) -> str:
@@ -120,7 +123,7 @@ def _format_time(event: Event) -> str:
 
 
 def _format_cause(event: Event) -> str:
-    reason = in_words(event)
+    reason = format_reason(event)
     return printable(f"{event.kind}: {reason}" if reason else event.kind)
 
 

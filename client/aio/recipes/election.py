@@ -6,7 +6,7 @@ from typing import Self
 
 from ...durations import Duration
 from ...resources import Name
-from ...shared.recipes import Leader, candidates_of, checked, leader_of, under
+from ...shared.recipes import Leader, check_recipe, find_leader, list_candidates, subpath
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 from .observation import Observation
@@ -81,12 +81,12 @@ class Election:
     """
 
     def __init__(self, client: LeaseClient, name: Name, *, ttl: Duration | None = 30.0) -> None:
-        checked(name, ttl)
+        check_recipe(name, ttl)
         self._client = client
         self._name, self._ttl = name, ttl
 
     def __repr__(self) -> str:
-        return f"<Election {'/'.join(under(self._name))!r}>"
+        return f"<Election {'/'.join(subpath(self._name))!r}>"
 
     async def campaign(
         self,
@@ -127,11 +127,11 @@ class Election:
 
     async def leader(self) -> Leader | None:
         """Return the current leader, or None if there is none."""
-        return leader_of(await self._client.describe(self._name), self._name)
+        return find_leader(await self._client.describe(self._name), self._name)
 
     async def candidates(self) -> list[Leader]:
         """Return the leader, followed by the waiting candidates in queue order. Their `token` is 0."""
-        return candidates_of(await self._client.describe(self._name), self._name)
+        return list_candidates(await self._client.describe(self._name), self._name)
 
     def observe(self) -> Observation[Leader | None]:
         """Return an iterator that yields the leader, or None, now and after each change. Close it after use."""

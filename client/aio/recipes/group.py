@@ -2,7 +2,7 @@
 
 from ...durations import Duration
 from ...errors import AcquireTimeout, NoSuchSemaphore, SemaphoreExists, SemaphoreInUse
-from ...plain import plain
+from ...plain import normalize
 from ...resources import Name, units, write
 from ...shared.recipes import (
     GROUP_SIZE_MAX,
@@ -10,9 +10,9 @@ from ...shared.recipes import (
     Member,
     MemberExists,
     NoSuchGroup,
-    checked,
-    members_of,
-    under,
+    check_recipe,
+    list_members,
+    subpath,
 )
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
@@ -39,8 +39,8 @@ class Group:
 
     def __init__(self, client: LeaseClient, name: Name, *, ttl: Duration | None = 30.0) -> None:
         self._client = client
-        self._members, self._names = under(name, "members"), under(name, "names")
-        checked(self._members, ttl)
+        self._members, self._names = subpath(name, "members"), subpath(name, "names")
+        check_recipe(self._members, ttl)
         self._ttl = ttl
 
     def __repr__(self) -> str:
@@ -83,7 +83,7 @@ class Group:
             MemberExists: the member name is taken. A dead process keeps its name for up to one ttl.
             AcquireTimeout: the group's own name is held, for example by a lock.
         """
-        member = plain(member)
+        member = normalize(member)
         resources = [units(self._members), write(*self._names, member)]
         try:
             return await self._client.acquire(
@@ -105,7 +105,7 @@ class Group:
         about = await self._client.about(self._members)
         if not about.created:
             raise NoSuchGroup(f"{self!r} does not exist")
-        return members_of(about.leases, self._members)
+        return list_members(about.leases, self._members)
 
     def observe(self) -> Observation[list[Member]]:
         """Return an iterator that yields the member list now and after each change. Close it after use."""

@@ -5,7 +5,7 @@ from types import TracebackType
 from typing import Generic, Self, TypeVar
 
 from ...resources import Name
-from ...shared.recipes import owners_may_differ
+from ...shared.recipes import may_change_holders
 from ..lease_client import LeaseClient
 
 T = TypeVar("T")
@@ -39,7 +39,7 @@ class Observation(Generic[T]):
                 raise StopAsyncIteration
         while True:
             if not self._stale:
-                self._stale = owners_may_differ(await anext(self._watch))
+                self._stale = may_change_holders(await anext(self._watch))
                 continue
             value = await self._fetch()
             self._stale = False

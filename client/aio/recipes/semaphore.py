@@ -5,12 +5,12 @@ from types import TracebackType
 from ....core.wire.resources import ALL_FREE
 from ...durations import Duration
 from ...errors import LockMisused
-from ...plain import plain
+from ...plain import normalize
 from ...resources import Name, units
 from ...shared.acquire_options import acquire_options
-from ...shared.lease import gone
-from ...shared.recipes import Entry, LeaseStack, checked, under
-from ...shared.with_statement import With, entering, for_each_with
+from ...shared.lease import was_released
+from ...shared.recipes import Entry, LeaseStack, check_recipe, subpath
+from ...shared.with_statement import WithStatement, current_statement, pass_statement
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 from ..task_id import current_task_id
@@ -37,16 +37,16 @@ class Semaphore:
     def __init__(
         self, client: LeaseClient, name: Name, limit: int | None = None, *, ttl: Duration | None = 30.0
     ) -> None:
-        checked(name, ttl)
+        check_recipe(name, ttl)
         units(name, 1, limit)  # validates the limit
         self._client = client
-        self._name, self._limit, self._ttl = name, plain(limit), ttl
-        self._stack: LeaseStack[Lease] = LeaseStack(is_released=gone)
+        self._name, self._limit, self._ttl = name, normalize(limit), ttl
+        self._stack: LeaseStack[Lease] = LeaseStack(is_released=was_released)
         self._unit_lock = client.lock(units(name, 1, limit), ttl)
 
     def __repr__(self) -> str:
         limit = "" if self._limit is None else f" limit={self._limit}"
-        return f"<Semaphore {'/'.join(under(self._name))!r}{limit}>"
+        return f"<Semaphore {'/'.join(subpath(self._name))!r}{limit}>"
 
     async def acquire(
         self,
@@ -106,16 +106,16 @@ class Semaphore:
         releaser = object()
         try:
             entry = self._find_for_release()
-            while not entry.take_release(releaser):  # lost the race to another thread
+            while not entry.claim_release(releaser):  # lost the race to another thread
                 entry = self._find_for_release()
             return await entry.lease.release()
         except BaseException:  # a signal handler may have raised before the release was sent
-            if entry is not None and entry.take_release(releaser):
+            if entry is not None and entry.claim_release(releaser):
                 entry.lease._release_in_background()  # noqa: SLF001 - package-private
             raise
 
     def _find_for_release(self) -> Entry[Lease]:
-        entries = self._stack.releasable()
+        entries = self._stack.list_releasable()
         if own := [entry for entry in entries if entry.task_id == current_task_id()]:
             return own[-1]
         if not entries:
@@ -132,14 +132,14 @@ class Semaphore:
 
     async def __aenter__(self) -> Lease:
         """Acquire one unit, waiting in the queue if necessary."""
-        return await self._unit_lock._begin(*entering())  # noqa: SLF001 - package-private
+        return await self._unit_lock._begin(*current_statement())  # noqa: SLF001 - package-private
 
     async def _end(
         self,
         exc_type: type[BaseException] | None,
         error: BaseException | None,
         traceback: TracebackType | None,
-        this: With,
+        this: WithStatement,
     ) -> None:
         """Release the unit.
 
@@ -149,4 +149,4 @@ class Semaphore:
         """
         await self._unit_lock._end(exc_type, error, traceback, this)  # noqa: SLF001 - package-private
 
-    __aexit__ = for_each_with(_end)
+    __aexit__ = pass_statement(_end)

@@ -8,11 +8,11 @@ from contextlib import AsyncExitStack
 from contextvars import ContextVar
 from typing import Final, ParamSpec, TypeVar
 
-from ...durations import Duration, milliseconds
+from ...durations import Duration, to_milliseconds
 from ...errors import AcquireTimeout, LockMisused
 from ...resources import Name
-from ...shared.functions import check_decorated, finished
-from ...shared.recipes import ENDPOINTS, SKIPPED, Deadline, Skipped, check_job, started, under
+from ...shared.functions import check_decorated, ensure_finished
+from ...shared.recipes import ENDPOINTS, SKIPPED, Deadline, Skipped, check_job, cooldown_path, subpath
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 
@@ -83,7 +83,7 @@ def singleton(
 
         @functools.wraps(function)
         async def wrapper(*args: P.args, **kwargs: P.kwargs) -> R | Skipped:
-            return finished(function, await run_job(lambda: function(*args, **kwargs)))
+            return ensure_finished(function, await run_job(lambda: function(*args, **kwargs)))
 
         return wrapper
 
@@ -96,7 +96,7 @@ def singleton(
     async def run_locked(job_client: LeaseClient, job: Callable[[], Awaitable[R]]) -> R | Skipped:
         deadline = Deadline(time.monotonic, timeout)
         lock = job_client.lock(
-            under(name),
+            subpath(name),
             ttl,
             timeout=timeout,
             on_lost=on_lost,
@@ -105,10 +105,10 @@ def singleton(
         async with AsyncExitStack() as stack:
             try:
                 lease = await stack.enter_async_context(lock)
-                if milliseconds(min_hold):
+                if to_milliseconds(min_hold):
                     # This lease ends only when its ttl expires, so it outlives the job, the client and the process.
                     await job_client.acquire(
-                        started(name), min_hold, timeout=deadline.left(), detached=True, auto_renew=False
+                        cooldown_path(name), min_hold, timeout=deadline.remaining(), detached=True, auto_renew=False
                     )
             except AcquireTimeout as error:
                 if error.indefinite:  # the service is unreachable, so the job may not be running anywhere

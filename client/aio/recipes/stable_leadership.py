@@ -5,7 +5,7 @@ from types import TracebackType
 from typing import Protocol, Self
 
 from ...errors import ServiceBusy, Unavailable
-from ...shared.recipes import Leader, LeadershipChanged, changed, same_leader, untold
+from ...shared.recipes import Leader, LeadershipChanged, is_same_leader, leader_changed_error, leader_unknown_error
 from .observation import Observation
 
 
@@ -80,7 +80,7 @@ class StableLeadership:
         # Do not swallow a concurrent cancellation from another source.
         only_cause = self._cancelled and task is not None and task.uncancel() <= self._initial_cancelling
         if only_cause and isinstance(error, asyncio.CancelledError):
-            raise self._change or changed(self.leader) from error
+            raise self._change or leader_changed_error(self.leader) from error
         if error is None:
             self.check()
 
@@ -93,10 +93,10 @@ class StableLeadership:
             except StopAsyncIteration:
                 return
             except Exception as error:  # noqa: BLE001 - reported as LeadershipChanged
-                self._report_change(untold(error))
+                self._report_change(leader_unknown_error(error))
                 return
-            if not same_leader(leader, self.leader):
-                self._report_change(changed(self.leader))
+            if not is_same_leader(leader, self.leader):
+                self._report_change(leader_changed_error(self.leader))
 
     def _report_change(self, change: LeadershipChanged) -> None:
         self._change = change

@@ -9,7 +9,7 @@ from typing import Self
 
 from ...durations import Duration
 from ...resources import Name
-from ...shared.recipes import TRY_AGAIN_S, Deadline, Share, check_ttl
+from ...shared.recipes import TASK_RETRY_INTERVAL_S, Deadline, TaskAllocator, check_ttl
 from ..lease import Lease
 from ..lease_client import LeaseClient
 
@@ -39,7 +39,7 @@ class Workers:
         check_ttl(ttl)
         self._client = client
         self._ttl = ttl
-        self._share: Share[Lease] = Share(names, capacity)
+        self._share: TaskAllocator[Lease] = TaskAllocator(names, capacity)
         self._watch = client.watch((), below=True)
         self._started = False
 
@@ -58,22 +58,24 @@ class Workers:
         if not self._started:
             await self._watch.__aenter__()
             self._started = True
-        rescan = Deadline(time.monotonic, TRY_AGAIN_S)
+        rescan = Deadline(time.monotonic, TASK_RETRY_INTERVAL_S)
         while not self._is_closed():
             self._share.prune()
-            await self._try_tasks(self._share.to_try())
+            await self._try_tasks(self._share.pop_candidates())
             if self._is_closed():
                 break
             if self._share.won:
                 return self._share.won.popleft()
-            event = await self._watch.next(timeout=deadline.left_at_most(rescan.left_at_most(TRY_AGAIN_S)))
+            event = await self._watch.next(
+                timeout=deadline.remaining_at_most(rescan.remaining_at_most(TASK_RETRY_INTERVAL_S))
+            )
             if event is not None:
-                self._share.told(event)
-            elif deadline.over:
+                self._share.handle_event(event)
+            elif deadline.expired:
                 return None
-            if rescan.over:
-                self._share.told(None)
-                rescan = Deadline(time.monotonic, TRY_AGAIN_S)
+            if rescan.expired:
+                self._share.handle_event(None)
+                rescan = Deadline(time.monotonic, TASK_RETRY_INTERVAL_S)
         await _release_all(self._share.held)  # including grants that arrived after `close`
         return None
 
@@ -92,10 +94,10 @@ class Workers:
             await _release_all(_granted_leases(attempts))
             raise
         leases = _granted_leases(attempts)
-        await _release_all(self._share.take(leases))
+        await _release_all(self._share.accept(leases))
         errors = [error for attempt in attempts if (error := attempt.exception())]
         if errors:
-            self._share.told(None)  # retry the tasks whose requests failed
+            self._share.handle_event(None)  # retry the tasks whose requests failed
             if not leases:
                 raise errors[0]
 

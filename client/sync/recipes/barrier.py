@@ -8,7 +8,16 @@ from typing import Self
 from ...durations import Duration
 from ...errors import AcquireTimeout, Unavailable
 from ...resources import Name, read
-from ...shared.recipes import LEAVE_S, LOOK_S, Deadline, arrived, check_count, checked, may_open, under
+from ...shared.recipes import (
+    LEASE_CHECK_INTERVAL_S,
+    LEAVE_TIMEOUT_S,
+    Deadline,
+    check_count,
+    check_recipe,
+    count_arrivals,
+    may_open_gate,
+    subpath,
+)
 from ..lease import Lease
 from ..lease_client import LeaseClient
 
@@ -31,8 +40,8 @@ class Barrier:
         self._client = client
         self._parties = check_count("parties", parties)
         self._ttl = ttl
-        self._gate, self._presence = under(name, "gate"), under(name, "here")
-        checked(self._gate, ttl)
+        self._gate, self._presence = subpath(name, "gate"), subpath(name, "here")
+        check_recipe(self._gate, ttl)
 
     def wait(self, timeout: Duration | None = None) -> int:
         """Wait until all parties have arrived, and return the number that arrived before this one.
@@ -43,7 +52,7 @@ class Barrier:
         """
         deadline = Deadline(time.monotonic, timeout)
         with self._client.acquire(read(*self._presence), self._ttl, timeout=timeout) as presence:
-            with self._client.lock(self._gate, self._ttl, timeout=deadline.left()) as gate:
+            with self._client.lock(self._gate, self._ttl, timeout=deadline.remaining()) as gate:
                 round_id = self._client.read_register(self._gate).data or str(gate.token).encode()
                 index = self._count_arrivals(round_id)
                 if not index:  # the first party to arrive records the round ID, and the last one erases it
@@ -59,18 +68,18 @@ class Barrier:
     def _wait_until_open(self, round_id: bytes, presence: Lease, since: int, deadline: Deadline) -> None:
         with self._client.watch(self._gate, since=since) as watch:
             while True:
-                event = watch.next(timeout=deadline.left_at_most(LOOK_S))
-                if may_open(event) and self._has_opened(round_id):
+                event = watch.next(timeout=deadline.remaining_at_most(LEASE_CHECK_INTERVAL_S))
+                if may_open_gate(event) and self._has_opened(round_id):
                     return  # if this party lost its presence lease, `wait` raises on releasing it
                 presence.check()
-                if event is None and deadline.over:
+                if event is None and deadline.expired:
                     self._withdraw(round_id, presence)
                     return
 
     def _withdraw(self, round_id: bytes, presence: Lease) -> None:
         gate: Lease | None
         try:
-            gate = self._client.acquire(self._gate, self._ttl, timeout=LEAVE_S)
+            gate = self._client.acquire(self._gate, self._ttl, timeout=LEAVE_TIMEOUT_S)
         except (AcquireTimeout, Unavailable):
             gate = self._client.try_acquire(self._gate, self._ttl)
         if gate is None:
@@ -91,7 +100,7 @@ class Barrier:
         return self._client.read_register(self._gate).data != round_id
 
     def _count_arrivals(self, round_id: bytes) -> int:
-        return arrived(self._client.describe(self._presence), self._presence, round_id)
+        return count_arrivals(self._client.describe(self._presence), self._presence, round_id)
 
 
 class DoubleBarrier:
@@ -110,8 +119,8 @@ class DoubleBarrier:
     """
 
     def __init__(self, client: LeaseClient, name: Name, parties: int, *, ttl: Duration | None = 30.0) -> None:
-        self._entry = Barrier(client, under(name, "begin"), parties, ttl=ttl)
-        self._exit = Barrier(client, under(name, "end"), parties, ttl=ttl)
+        self._entry = Barrier(client, subpath(name, "begin"), parties, ttl=ttl)
+        self._exit = Barrier(client, subpath(name, "end"), parties, ttl=ttl)
 
     def enter(self, timeout: Duration | None = None) -> int:
         """Wait until all parties are ready to start. See `Barrier.wait`."""

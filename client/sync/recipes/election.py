@@ -7,7 +7,7 @@ from typing import Self
 
 from ...durations import Duration
 from ...resources import Name
-from ...shared.recipes import Leader, candidates_of, checked, leader_of, under
+from ...shared.recipes import Leader, check_recipe, find_leader, list_candidates, subpath
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 from .observation import Observation
@@ -80,12 +80,12 @@ class Election:
     """
 
     def __init__(self, client: LeaseClient, name: Name, *, ttl: Duration | None = 30.0) -> None:
-        checked(name, ttl)
+        check_recipe(name, ttl)
         self._client = client
         self._name, self._ttl = name, ttl
 
     def __repr__(self) -> str:
-        return f"<Election {'/'.join(under(self._name))!r}>"
+        return f"<Election {'/'.join(subpath(self._name))!r}>"
 
     def campaign(
         self,
@@ -119,11 +119,11 @@ class Election:
 
     def leader(self) -> Leader | None:
         """Return the current leader, or None if there is none."""
-        return leader_of(self._client.describe(self._name), self._name)
+        return find_leader(self._client.describe(self._name), self._name)
 
     def candidates(self) -> list[Leader]:
         """Return the leader, followed by the waiting candidates in queue order. Their `token` is 0."""
-        return candidates_of(self._client.describe(self._name), self._name)
+        return list_candidates(self._client.describe(self._name), self._name)
 
     def observe(self) -> Observation[Leader | None]:
         """Return an iterator that yields the leader, or None, now and after each change. Close it after use."""

@@ -6,7 +6,7 @@ import time
 from ...durations import Duration
 from ...errors import NoSuchSemaphore, SemaphoreExists
 from ...resources import Name
-from ...shared.recipes import Deadline, checked, under
+from ...shared.recipes import Deadline, check_recipe, subpath
 from ..lease_client import LeaseClient
 
 
@@ -25,8 +25,8 @@ class Gate:
     def __init__(self, client: LeaseClient, name: Name) -> None:
         self._client = client
         # This semaphore exists only while the gate is shut, so opening and shutting each take a single request.
-        self._marker = under(name, "shut")
-        checked(self._marker, None)
+        self._marker = subpath(name, "shut")
+        check_recipe(self._marker, None)
 
     def __repr__(self) -> str:
         return f"<Gate {'/'.join(self._marker[:-1])!r}>"
@@ -58,8 +58,8 @@ class Gate:
         if not self.is_shut():
             return True
         with self._client.watch(self._marker, since=since) as watch:
-            while not deadline.over:
-                watch.next(timeout=deadline.left())
+            while not deadline.expired:
+                watch.next(timeout=deadline.remaining())
                 if not self.is_shut():
                     return True
         return False

@@ -6,7 +6,7 @@ from types import TracebackType
 from typing import Generic, Self, TypeVar
 
 from ...resources import Name
-from ...shared.recipes import owners_may_differ
+from ...shared.recipes import may_change_holders
 from ..lease_client import LeaseClient
 
 T = TypeVar("T")
@@ -40,7 +40,7 @@ class Observation(Generic[T]):
                 raise StopIteration
         while True:
             if not self._stale:
-                self._stale = owners_may_differ(next(self._watch))
+                self._stale = may_change_holders(next(self._watch))
                 continue
             value = self._fetch()
             self._stale = False

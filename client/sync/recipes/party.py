@@ -3,7 +3,7 @@
 
 from ...durations import Duration
 from ...resources import Name, read
-from ...shared.recipes import Member, checked, members_of, under
+from ...shared.recipes import Member, check_recipe, list_members, subpath
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 from .observation import Observation
@@ -21,17 +21,17 @@ class Party:
     """
 
     def __init__(self, client: LeaseClient, name: Name, *, ttl: Duration | None = 30.0) -> None:
-        checked(name, ttl)
+        check_recipe(name, ttl)
         self._client = client
         self._name, self._ttl = name, ttl
 
     def join(self, data: bytes = b"", *, on_lost: OnLost | None = None) -> Lease:
         """Join the party and publish `data`. Membership lasts until the lease is released or lost."""
-        return self._client.acquire(read(*under(self._name)), self._ttl, data=data, on_lost=on_lost)
+        return self._client.acquire(read(*subpath(self._name)), self._ttl, data=data, on_lost=on_lost)
 
     def members(self) -> list[Member]:
         """Return the current members in the order in which they joined."""
-        return members_of(self._client.describe(self._name), self._name)
+        return list_members(self._client.describe(self._name), self._name)
 
     def observe(self) -> Observation[list[Member]]:
         """Return an iterator that yields the member list now and after each change. Close it after use."""

@@ -6,9 +6,9 @@ from types import TracebackType
 from ...durations import Duration
 from ...resources import Name
 from ...shared.acquire_options import AcquireOptions, acquire_options
-from ...shared.lease import gone
-from ...shared.recipes import Entry, LeaseStack, checked
-from ...shared.with_statement import With, entering, for_each_with
+from ...shared.lease import was_released
+from ...shared.recipes import Entry, LeaseStack, check_recipe
+from ...shared.with_statement import WithStatement, current_statement, pass_statement
 from ..lease import Lease
 from ..lease_client import LeaseClient
 from ..task_id import current_task_id
@@ -29,10 +29,10 @@ class ReentrantLock:
     """
 
     def __init__(self, client: LeaseClient, name: Name, *, ttl: Duration | None = 30.0) -> None:
-        checked(name, ttl)
+        check_recipe(name, ttl)
         self._client = client
         self._name, self._ttl = name, ttl
-        self._stack: LeaseStack[Lease] = LeaseStack(is_released=gone)
+        self._stack: LeaseStack[Lease] = LeaseStack(is_released=was_released)
 
     def acquire(self, *, timeout: Duration | None = None) -> Lease:
         """Return the lease if this thread already holds it. Otherwise wait for it in the queue.
@@ -51,7 +51,7 @@ class ReentrantLock:
         Raises:
             LockMisused: this thread has not acquired the lock.
         """
-        entry = self._stack.acquired(current_task_id())
+        entry = self._stack.last_unscoped(current_task_id())
         try:
             return self._stack.leave(entry) and entry.lease.release()
         except BaseException:
@@ -60,7 +60,7 @@ class ReentrantLock:
             raise
 
     def __enter__(self) -> Lease:
-        this, _ = entering()
+        this, _ = current_statement()
         return self._enter(None, this)
 
     def _end(
@@ -68,29 +68,29 @@ class ReentrantLock:
         exc_type: type[BaseException] | None,
         error: BaseException | None,
         traceback: TracebackType | None,
-        this: With,
+        this: WithStatement,
     ) -> None:
         """Exit one level of nesting. Only the outermost exit releases the lease.
 
         Raises:
             LeaseLost: the lease was lost inside the block.
         """
-        entry: Entry[Lease] | None = this.begun
+        entry: Entry[Lease] | None = this.entry
         try:
-            entry = entry or self._stack.entered(current_task_id())
+            entry = entry or self._stack.last_scoped(current_task_id())
             if self._stack.leave(entry):
                 entry.lease.__exit__(exc_type, error, traceback)
         except BaseException:  # a signal handler may have raised before the release was sent
-            entry = entry or self._stack.entered(current_task_id())
+            entry = entry or self._stack.last_scoped(current_task_id())
             if self._stack.leave(entry):
                 entry.lease._release_in_background()  # noqa: SLF001 - package-private
             raise
         finally:
-            this.begun = None
+            this.entry = None
 
-    __exit__ = for_each_with(_end)
+    __exit__ = pass_statement(_end)
 
-    def _enter(self, timeout: Duration | None, this: With | None = None) -> Lease:
+    def _enter(self, timeout: Duration | None, this: WithStatement | None = None) -> Lease:
         entries: list[Entry[Lease]] = []
         outermost = False
 
@@ -98,7 +98,7 @@ class ReentrantLock:
             entries.append(Entry(current_task_id(), lease, scoped=this is not None))
             self._stack.add(entries[0])
             if this is not None:
-                this.begun = entries[0]
+                this.entry = entries[0]
                 if outermost:
                     self._client._connection.release_on_collect(entries[0], lease._record)  # noqa: SLF001 - package-private
 
@@ -113,7 +113,7 @@ class ReentrantLock:
                 push(lease)
         except BaseException:
             for entry in entries:
-                entry.left = True
+                entry.exited = True
             raise
         else:  # no calls follow, so a signal handler cannot raise and leak the lease
             return lease

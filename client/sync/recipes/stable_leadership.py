@@ -8,7 +8,7 @@ from typing import Protocol, Self
 from ....transport import native
 from ...errors import ServiceBusy, Unavailable
 from ...shared import green
-from ...shared.recipes import Leader, LeadershipChanged, changed, same_leader, untold
+from ...shared.recipes import Leader, LeadershipChanged, is_same_leader, leader_changed_error, leader_unknown_error
 from .observation import Observation
 
 
@@ -81,11 +81,11 @@ class StableLeadership:
             except StopIteration:
                 return
             except Exception as error:  # noqa: BLE001 - reported as LeadershipChanged
-                change = untold(error)
+                change = leader_unknown_error(error)
             else:
-                if same_leader(leader, self.leader):
+                if is_same_leader(leader, self.leader):
                     continue
-                change = changed(self.leader)
+                change = leader_changed_error(self.leader)
             if observation is self._observation:  # otherwise the object has been reused for a new block
                 self._change = change
                 self.changed.set()

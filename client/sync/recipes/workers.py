@@ -12,7 +12,7 @@ from ...errors import ClientClosed, LessorError, ServiceBusy, Unavailable, to_er
 from ...resources import Name
 from ...sansio.records import DEFAULT_TERMS, AcquireResult, LeaseRecord
 from ...shared.acquire_options import acquire_options
-from ...shared.recipes import TRY_AGAIN_S, Deadline, Share, check_ttl
+from ...shared.recipes import TASK_RETRY_INTERVAL_S, Deadline, TaskAllocator, check_ttl
 from ..connection import PendingResult
 from ..lease import Lease
 from ..lease_client import LeaseClient
@@ -44,7 +44,7 @@ class Workers:
         check_ttl(ttl)
         self._client = client
         self._ttl = ttl
-        self._share: Share[Lease] = Share(names, capacity)
+        self._share: TaskAllocator[Lease] = TaskAllocator(names, capacity)
         self._watch = client.watch((), below=True)
         self._started = False
         self._entered = False
@@ -65,22 +65,24 @@ class Workers:
         if not self._started:
             self._watch.__enter__()
             self._started = True
-        rescan = Deadline(time.monotonic, TRY_AGAIN_S)
+        rescan = Deadline(time.monotonic, TASK_RETRY_INTERVAL_S)
         while not self._is_closed():
             self._share.prune()
-            self._try_tasks(self._share.to_try())
+            self._try_tasks(self._share.pop_candidates())
             if self._is_closed():
                 break
             if self._share.won:
                 return self._share.won.popleft()
-            event = self._watch.next(timeout=deadline.left_at_most(rescan.left_at_most(TRY_AGAIN_S)))
+            event = self._watch.next(
+                timeout=deadline.remaining_at_most(rescan.remaining_at_most(TASK_RETRY_INTERVAL_S))
+            )
             if event is not None:
-                self._share.told(event)
-            elif deadline.over:
+                self._share.handle_event(event)
+            elif deadline.expired:
                 return None
-            if rescan.over:
-                self._share.told(None)
-                rescan = Deadline(time.monotonic, TRY_AGAIN_S)
+            if rescan.expired:
+                self._share.handle_event(None)
+                rescan = Deadline(time.monotonic, TASK_RETRY_INTERVAL_S)
         _release_all(self._share.held)  # including grants that arrived after `close`
         return None
 
@@ -93,12 +95,12 @@ class Workers:
         outcomes = _try_each(self._client, names, self._ttl, on_results=self._accept_grants)
         errors = [outcome for outcome in outcomes if isinstance(outcome, LessorError)]
         if errors:
-            self._share.told(None)  # retry the tasks whose requests failed
+            self._share.handle_event(None)  # retry the tasks whose requests failed
             if not any(isinstance(outcome, Lease) for outcome in outcomes):
                 raise errors[0]
 
     def _accept_grants(self, outcomes: Sequence[Outcome]) -> None:
-        _release_all(self._share.take([outcome for outcome in outcomes if isinstance(outcome, Lease)]))
+        _release_all(self._share.accept([outcome for outcome in outcomes if isinstance(outcome, Lease)]))
         if self._entered:
             self._guards = {
                 lease.token: self._guards.get(lease.token) or _ReleaseGuard(lease) for lease in self._share.held

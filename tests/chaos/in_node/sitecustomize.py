@@ -26,13 +26,13 @@ if "serve" in sys.orig_argv:  # not a health check
     from lessor.core.paxos.learner import Applied
     from lessor.core.wire.results import ClaimStatus
 
-    answer = Gateway._applied
+    answer = Gateway._handle_applied
 
     def answer_or_die(gateway: Gateway, applied: Applied, effects: Effects) -> None:
-        for _, result in applied.answers if asked[1] and gateway.leads else ():
+        for _, result in applied.responses if asked[1] and gateway.is_leader else ():
             if isinstance(result, ClaimStatus) and result.token:
                 os.write(2, f"killed before answering with token {result.token}\n".encode())
                 os.kill(os.getpid(), signal.SIGKILL)
         answer(gateway, applied, effects)
 
-    Gateway._applied = answer_or_die
+    Gateway._handle_applied = answer_or_die

@@ -11,10 +11,10 @@ from lessor import AcquireTimeout, BadRequest, LeaseLost, Unavailable
 from lessor.actors.embedded import Embedded
 from lessor.client.aio.recipes import barrier
 from lessor.client.shared import recipes
-from lessor.client.shared.recipes import Share
+from lessor.client.shared.recipes import TaskAllocator
 from lessor.recipes import SKIPPED, LeadershipChanged, aio
 
-from ...support.patience import longer, timed_out_awaited
+from ...support.patience import escalating_timeouts, timed_out_async
 from ..loops import Body, Client, play, until
 
 SOON_S = 45.0
@@ -204,7 +204,7 @@ def test_barriers_open_for_all_parties_except_cancelled_ones(run: Callable[[Body
         await until(one_is_here, "it is here")
         quitter.cancel()
         await asyncio.wait([quitter])
-        await timed_out_awaited(lambda timeout: barrier.wait(timeout=timeout))
+        await timed_out_async(lambda timeout: barrier.wait(timeout=timeout))
         for _ in range(3):
             assert sorted(await soon(asyncio.gather(*[barrier.wait() for _ in range(3)]))) == [0, 1, 2]
         assert await client.registers() == []
@@ -224,9 +224,9 @@ def test_two_parties_giving_up_at_a_barrier_both_time_out(
     """P9: one used to take the round that the other had erased for an opened one."""
     leave_s = 123.0
     ends: list[bool] = []
-    monkeypatch.setattr(recipes.Deadline, "over", property(lambda _: bool(ends)))
-    monkeypatch.setattr(barrier, "LOOK_S", 0.05)
-    monkeypatch.setattr(barrier, "LEAVE_S", leave_s)
+    monkeypatch.setattr(recipes.Deadline, "expired", property(lambda _: bool(ends)))
+    monkeypatch.setattr(barrier, "LEASE_CHECK_INTERVAL_S", 0.05)
+    monkeypatch.setattr(barrier, "LEAVE_TIMEOUT_S", leave_s)
 
     async def body(one: Client) -> None:
         given_up, left = asyncio.Event(), asyncio.Event()
@@ -272,7 +272,7 @@ def test_giving_up_at_a_barrier_leaves_nothing_behind_when_its_gate_does_not_ans
 ) -> None:
     """P10: the register with the round number used to stay until the next round."""
     leave_s = 123.0
-    monkeypatch.setattr(barrier, "LEAVE_S", leave_s)
+    monkeypatch.setattr(barrier, "LEAVE_TIMEOUT_S", leave_s)
 
     async def body(client: Client) -> None:
         acquire = client.acquire
@@ -283,7 +283,7 @@ def test_giving_up_at_a_barrier_leaves_nothing_behind_when_its_gate_does_not_ans
             return await acquire(*arguments, **options)
 
         monkeypatch.setattr(client, "acquire", slow)
-        await timed_out_awaited(lambda timeout: client.barrier("b", 2).wait(timeout=timeout))
+        await timed_out_async(lambda timeout: client.barrier("b", 2).wait(timeout=timeout))
         assert (await client.leases(), await client.registers()) == ([], [])
 
     run(body)
@@ -293,7 +293,7 @@ def test_a_barrier_times_out_while_its_name_or_gate_is_held(run: Callable[[Body]
     async def body(client: Client) -> None:
         for part in ((), ("gate",)):
             async with client.lock(("b", *part), ttl=600):
-                await timed_out_awaited(lambda timeout: client.barrier("b", 2).wait(timeout=timeout))
+                await timed_out_async(lambda timeout: client.barrier("b", 2).wait(timeout=timeout))
 
         async def gives_up(within: float) -> bool:
             waiting_there = asyncio.create_task(client.barrier("b", 2).wait(timeout=within))
@@ -311,7 +311,7 @@ def test_a_barrier_times_out_while_its_name_or_gate_is_held(run: Callable[[Body]
             return isinstance(told, AcquireTimeout)
 
         gave_up = False
-        for timeout in longer(2.0):
+        for timeout in escalating_timeouts(2.0):
             gave_up = gave_up or await gives_up(timeout)
         assert gave_up
 
@@ -405,13 +405,13 @@ def test_a_cancelled_worker_releases_grants_beyond_its_capacity(
     run: Callable[[Body], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def body(client: Client) -> None:
-        really = Share.take
+        really = TaskAllocator.accept
 
-        def cancelled(share: Share, leases: Any) -> Any:
+        def cancelled(share: TaskAllocator, leases: Any) -> Any:
             taken.cancel()  # while it waits for the first release
             return really(share, leases)
 
-        monkeypatch.setattr(Share, "take", cancelled)
+        monkeypatch.setattr(TaskAllocator, "accept", cancelled)
         async with client.workers(["a", "b", "c", "d"], 1, ttl=600) as worker:
             taken = asyncio.create_task(worker.take())
             with pytest.raises(asyncio.CancelledError):

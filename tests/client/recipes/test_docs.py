@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 import lessor
-from lessor.core.limits import EVENTS_KEPT
+from lessor.core.limits import EVENTS_RETAINED
 
 from ...support.project import ROOT
 
@@ -48,4 +48,4 @@ def test_the_page_names_every_recipe_and_the_event_limit() -> None:
     offered = [name for name in vars(lessor.Client) if not name.startswith("_")]
     assert len(offered) > 5
     assert [name for name in offered if name not in PAGE] == []
-    assert f"{EVENTS_KEPT:,} events" in PAGE
+    assert f"{EVENTS_RETAINED:,} events" in PAGE

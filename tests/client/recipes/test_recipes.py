@@ -15,7 +15,7 @@ from lessor.client.sync.recipes import barrier, workers
 from lessor.recipes import LeadershipChanged
 from lessor.testing import Cluster
 
-from ...support.patience import longer, timed_out
+from ...support.patience import escalating_timeouts, timed_out
 from ...support.waiting import until
 
 SOON_S = 60.0
@@ -276,7 +276,7 @@ def test_a_party_that_gave_up_at_a_barrier_does_not_count(
     background: Callable[..., "Future[Any]"],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(barrier, "LEAVE_S", SOON_S)
+    monkeypatch.setattr(barrier, "LEAVE_TIMEOUT_S", SOON_S)
     timed_out(one.barrier("b", 2).wait)
     until(lambda: (one.registers(), one.leases()) == ([], []), "nothing is left of it")
     early = background(other.barrier("b", 2).wait, SOON_S)
@@ -294,9 +294,9 @@ def test_two_parties_giving_up_at_a_barrier_both_time_out(
 ) -> None:
     """P9: he took the round, which the other had erased as one that all had left, for one that had been opened."""
     over, given_up, left, leave_s = threading.Event(), threading.Event(), threading.Event(), 123.0
-    monkeypatch.setattr(recipes.Deadline, "over", property(lambda _: over.is_set()))
-    monkeypatch.setattr(barrier, "LOOK_S", 0.05)
-    monkeypatch.setattr(barrier, "LEAVE_S", leave_s)
+    monkeypatch.setattr(recipes.Deadline, "expired", property(lambda _: over.is_set()))
+    monkeypatch.setattr(barrier, "LEASE_CHECK_INTERVAL_S", 0.05)
+    monkeypatch.setattr(barrier, "LEAVE_TIMEOUT_S", leave_s)
     acquire, try_acquire, acquire_of_other = one.acquire, one.try_acquire, other.acquire
 
     def unanswered(*arguments: Any, **options: Any) -> lessor.Lease:
@@ -329,14 +329,14 @@ def test_a_party_that_lost_its_place_is_not_let_through_when_the_round_is_erased
     one: lessor.Client, other: lessor.Client, background: Callable[..., "Future[Any]"], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P9: an erased round looks like an opened one."""
-    monkeypatch.setattr(barrier, "LOOK_S", SOON_S)
-    acquire, places, seen, may_open = one.acquire, [], [], recipes.may_open
+    monkeypatch.setattr(barrier, "LEASE_CHECK_INTERVAL_S", SOON_S)
+    acquire, places, seen, may_open = one.acquire, [], [], recipes.may_open_gate
 
     def looked(told: Any) -> bool:
         seen.append(getattr(told, "token", 0))
         return may_open(told)
 
-    monkeypatch.setattr(barrier, "may_open", looked)
+    monkeypatch.setattr(barrier, "may_open_gate", looked)
 
     def noted(*arguments: Any, **options: Any) -> lessor.Lease:
         places.append(acquire(*arguments, **options))
@@ -364,7 +364,7 @@ def test_giving_up_at_a_barrier_leaves_nothing_behind_when_its_gate_does_not_ans
             raise Unavailable("no answer", indefinite=True)
         return acquire(*arguments, **options)
 
-    monkeypatch.setattr(barrier, "LEAVE_S", leave_s)
+    monkeypatch.setattr(barrier, "LEAVE_TIMEOUT_S", leave_s)
     monkeypatch.setattr(one, "acquire", slow)
     timed_out(one.barrier("b", 2).wait)
     assert (other.leases(), other.registers()) == ([], [])
@@ -393,7 +393,7 @@ def test_a_barrier_times_out_when_its_gate_is_taken_during_the_wait(
             gate.erase()
         return isinstance(error, AcquireTimeout)
 
-    assert any(gives_up(timeout) for timeout in longer(2.0))
+    assert any(gives_up(timeout) for timeout in escalating_timeouts(2.0))
 
 
 def test_a_double_barrier_holds_everybody_until_all_have_finished(

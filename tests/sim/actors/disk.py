@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from lessor.core.effects import Role
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.storage.directory import DataDirectory, Identity
 from lessor.storage.journal import Journal, JournalContents
 from lessor.storage.lease_tables import LeaseTables
@@ -23,7 +23,7 @@ class WatchedJournal(Journal):
         """Return the contents, which must be exactly what was committed."""
         contents, disk = super().load(), self.node.disk
         on_disk = (contents.promised, contents.votes, contents.truncated_upto, contents.watermark)
-        boot_marks = (contents.lives, contents.heard)
+        boot_marks = (contents.boots, contents.peer_positions)
         votes = [disk.votes[slot] for slot in sorted(disk.votes)]
         committed = (disk.promised, votes, disk.truncated_upto, disk.watermark)
         if (on_disk, boot_marks) != (committed, (disk.lives, disk.heard)):
@@ -40,15 +40,15 @@ class WatchedTables(LeaseTables):
 
     node: "ShellNode"
 
-    def save(self, state: LeaseState) -> None:
+    def save(self, state: StateMachine) -> None:
         save = super().save
         self.node.commit(Role.LEARNER, (), lambda: save(state))
 
-    def save_some(self, state: LeaseState, count: int) -> None:
-        save_some = super().save_some
+    def save_partial(self, state: StateMachine, count: int) -> None:
+        save_some = super().save_partial
         self.node.commit(Role.LEARNER, (), lambda: save_some(state, count))
 
-    def replace(self, state: LeaseState) -> None:
+    def replace(self, state: StateMachine) -> None:
         replace = super().replace
         self.node.commit(Role.LEARNER, (), lambda: replace(state), replaced=True)
 

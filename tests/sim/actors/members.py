@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from lessor.core.effects import Role
-from lessor.core.paxos.admission import Verdict
-from lessor.core.wire.messages import Compare
+from lessor.core.paxos.admission import SenderKind
+from lessor.core.wire.messages import PositionQuery
 from lessor.transport.headers import Header
 from lessor.transport.packets import Sender
 
@@ -19,12 +19,12 @@ class Packet:
     """A packet from another node, and what its receiver did with it."""
 
     sender: "ShellNode"
-    verdict: Verdict = Verdict.MEMBER
+    verdict: SenderKind = SenderKind.MEMBER
     stale: bool = False  # from an earlier boot of its sender
 
     def skips(self, message: Any) -> bool:
         """Return whether this message of the packet was not given to the core."""
-        return not self.verdict.allows(message) or (self.stale and type(message) is not Compare)
+        return not self.verdict.allows(message) or (self.stale and type(message) is not PositionQuery)
 
 
 class AdmissionMonitor:
@@ -42,13 +42,13 @@ class AdmissionMonitor:
 
     def watch(self, role: Role, links: Any) -> None:
         """Intercept the admission verdict for each packet that a role reads."""
-        decide, node = links._judge, self.node
+        decide, node = links._classify_sender, self.node
 
-        def judge(sender: Sender, header: Header, *args: Any) -> Verdict:
+        def judge(sender: Sender, header: Header, *args: Any) -> SenderKind:
             packet = self.arrived[role].popleft()
             packet.verdict = decide(sender, header, *args)
-            accepted = packet.verdict is Verdict.MEMBER
-            packet.stale = accepted and links.headers.is_over((sender.node, sender.incarnation), header.journal.life)
+            accepted = packet.verdict is SenderKind.MEMBER
+            packet.stale = accepted and links.headers.is_over((sender.node, sender.incarnation), header.journal.boot)
             law, membership = node.world.contract, links.admission.membership
             is_member = packet.sender in node.world.member_changes.epochs[membership.epoch]
             # a node that joins hides its incarnation until it is called
@@ -57,4 +57,4 @@ class AdmissionMonitor:
                 raise law.fail(f"the {role.name.lower()} of node {node.number} {action} in epoch {membership.epoch}")
             return packet.verdict
 
-        links._judge = judge
+        links._classify_sender = judge

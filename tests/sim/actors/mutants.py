@@ -196,7 +196,7 @@ def _members_not_followed() -> Iterator[None]:
     update = Links._update_routes
 
     def once(self: Links) -> None:
-        if self._current is None:
+        if self._current_routes is None:
             update(self)
 
     with mock.patch.object(Links, "_update_routes", once):
@@ -207,5 +207,5 @@ def _members_not_followed() -> Iterator[None]:
     "a node that waits to be admitted is taken for the member with its number", ActorContract, 100, CHANGING_MEMBERS
 )
 def _new_node_taken_for_member() -> Iterator[None]:
-    with _replacing(Admission, "judge", judge_by_number):
+    with _replacing(Admission, "classify", judge_by_number):
         yield

@@ -67,7 +67,7 @@ class SimSocket:
         self.peers_only = True
         self.identify = None  # it has no keys
         self.resets = 0
-        self.removals = lambda: 0
+        self.revocations = lambda: 0
 
     def setsockopt(self, option: int, value: Any) -> None:
         """Accept an option; tests/transport tests that ZeroMQ applies it."""
@@ -87,7 +87,7 @@ class SimSocket:
         self.address = _parse_address(endpoint)
         self.node.dealers.append(self)
 
-    go = connect
+    connect_endpoint = connect
 
     def getsockopt(self, option: int) -> bytes:
         assert option == zmq.LAST_ENDPOINT
@@ -99,7 +99,7 @@ class SimSocket:
         self.monitor = SimSocket(self.node, zmq.PAIR)
         return self.monitor
 
-    def learn(self, monitor: Any) -> list[tuple[int, str]]:
+    def read_monitor(self, monitor: Any) -> list[tuple[int, str]]:
         """Return the monitor's events. None has a refusal reason, since simulated handshakes never fail."""
         return [(event, "") for event, _ in sockets_module.read_events(monitor)]
 
@@ -175,16 +175,16 @@ class SimInbox(Inbox):
         self.node = node
         self.role = Role.GATEWAY  # until it is known
 
-    def read_from(self, socket: Any, reader: Reader) -> None:
+    def add_reader(self, socket: Any, reader: Reader) -> None:
         """Let the socket signal this inbox."""
-        super().read_from(socket, reader)
+        super().add_reader(socket, reader)
         socket.inbox = self
 
-    def stop_reading(self, socket: Any) -> None:
-        super().stop_reading(socket)
+    def remove_reader(self, socket: Any) -> None:
+        super().remove_reader(socket)
         socket.inbox = None
 
-    def call_regularly(self, function: Callable[[], int]) -> None:
+    def call_periodically(self, function: Callable[[], int]) -> None:
         """Ignore the callback: simulated connections have no kernel state to poll."""
 
     def put(self, envelope: Envelope, /) -> None:
@@ -270,7 +270,7 @@ def simulated(world: "ShellWorld") -> Iterator[None]:
         patch(directory_module, "secrets", SimpleNamespace(randbelow=world.rng.randrange))
         patch(node_module, "threading", threads)
         patch(learner_module, "FeedGuard", mock.Mock())  # it would start a thread
-        patch(sockets_module, "look_up", lambda endpoint: [])
+        patch(sockets_module, "resolve_endpoint", lambda endpoint: [])
         patch(node_module, "make_context", lambda credentials=None: SimContext(world.running))
         patch(node_module, "DataDirectory", world.open_directory)
         patch(Shell, "_create_actor_inbox", staticmethod(lambda: SimInbox(world.running)))

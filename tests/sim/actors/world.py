@@ -22,9 +22,9 @@ from lessor.actors.base import Shell
 from lessor.actors.inbox import NEVER
 from lessor.actors.node import Node as ProductionNode
 from lessor.actors.node import NodeConfig
-from lessor.core.effects import Address, Connection, Direct, Role, Send
+from lessor.core.effects import Address, ClientConnection, DirectAddress, Role, Send
 from lessor.core.errors import ForeignDatabase, Malformed
-from lessor.core.gateway import FromClient
+from lessor.core.gateway import ClientMessage
 from lessor.core.paxos.admission import Admission
 from lessor.core.paxos.learner import Learner
 from lessor.core.paxos.proposer import Proposer
@@ -33,7 +33,7 @@ from lessor.core.wire.messages import Alive, HandOver, LivenessCheck, LostJourna
 from lessor.core.wire.requests import Redirect
 from lessor.storage.directory import DataDirectory, Identity
 from lessor.storage.failures import StorageFailed
-from lessor.transport.feed import topic_of
+from lessor.transport.feed import encode_topic
 from lessor.transport.packets import decode_packet, decode_peer_packet
 
 from ..checkers.base import Checker, Violation
@@ -396,13 +396,13 @@ class ShellNode(Node):
         if socket.kind == zmq.XPUB:
             events = decode_packet(frames[1])
             # changes to a set are published once more under each further path
-            events = [event for event in events if frames[0] == topic_of(event.namespace, event.path)]
+            events = [event for event in events if frames[0] == encode_topic(event.namespace, event.path)]
             if self.turn is not None:
                 self.turn.sent += [Send(Address(self.number, Role.FEED), event) for event in events]
             for checker in world.hooks.events:
                 checker.events(self, events)
         elif socket.kind == zmq.ROUTER:
-            connection = Connection(frames[0])
+            connection = ClientConnection(frames[0])
             responses = [Send(connection, message) for message in decode_packet(frames[-1])]
             if any(type(send.message) is Redirect and not send.message.number for send in responses):
                 world.mark("a client told that its node leads no more")
@@ -418,11 +418,15 @@ class ShellNode(Node):
                 packet = (role, self, frames, messages)
                 transmit = partial(world.network.send, self.number, other.number, other.arrive_packet, *packet)
             to = Address(host % HOSTS, role)
-            self._queue_output([Send(to, message) for message in messages], transmit, Direct(endpoint(host), role))
+            self._queue_output(
+                [Send(to, message) for message in messages], transmit, DirectAddress(endpoint(host), role)
+            )
             if other is None or not other.up:
                 raise zmq.Again  # no peer is connected
 
-    def _queue_output(self, sends: list[Send], output: Callable[[], None], destination: Direct | None = None) -> None:
+    def _queue_output(
+        self, sends: list[Send], output: Callable[[], None], destination: DirectAddress | None = None
+    ) -> None:
         """Report messages to the checkers now, and defer their delivery until the turn has committed."""
         turn, world = self.turn, self.world
         if self.dying:
@@ -445,13 +449,13 @@ class ShellNode(Node):
                 self.world.contract.arrived(self, role, messages, local=False, skips=packet.skips)
             self.ports[role].arrive([b"peer", *frames])
 
-    def arrive_from_client(self, boot: int, connection: Connection, frame: bytes) -> None:
+    def arrive_from_client(self, boot: int, connection: ClientConnection, frame: bytes) -> None:
         """Receive a packet from a client."""
         if not self.up or boot != self.boot:
             self.world.refuse_connection(connection)
             return
         try:
-            messages = [FromClient(connection, message) for message in decode_packet(frame)]
+            messages = [ClientMessage(connection, message) for message in decode_packet(frame)]
         except Malformed as error:
             raise self.world.violation_error("P11", f"a client sent what cannot be read: {error}") from error
         if self.world.contract is not None:

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from lessor.core.effects import Role, Send
-from lessor.core.state.machine import LeaseState, Outcome
+from lessor.core.state.machine import Outcome, StateMachine
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.events import Event
 
@@ -19,9 +19,9 @@ if TYPE_CHECKING:
 _as_json = json.JSONEncoder(default=lambda data: {"bytes": data.hex()}, check_circular=False).encode
 
 
-def fingerprint(state: LeaseState) -> str:
+def fingerprint(state: StateMachine) -> str:
     """Return a string that is equal for two states exactly when their snapshots are. A third faster than a snapshot."""
-    return _as_json(state.plain())
+    return _as_json(state.to_primitives())
 
 
 class Violation(AssertionError):

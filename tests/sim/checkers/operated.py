@@ -9,7 +9,7 @@ from lessor.core.state.machine import Outcome
 from lessor.core.wire import versions
 from lessor.core.wire.entries import Entry, Members
 from lessor.core.wire.messages import VersionQuery
-from lessor.core.wire.requests import Change
+from lessor.core.wire.requests import ChangeKind
 
 from .base import Checker
 
@@ -53,12 +53,12 @@ class OperatorSafety(Checker):
         stored = {voter.node: voter.endpoint for voter in entry.voters}
         for request in changes.requested:
             if request.epoch != entry.epoch - 1 or differing != (
-                {request.node} if request.kind != Change.UPDATE else set()
+                {request.node} if request.kind != ChangeKind.UPDATE else set()
             ):
                 continue
             node = self.world.nodes.get(request.node)
-            if node is None or request.kind == Change.REMOVE:
-                if node is None and request.kind == Change.REMOVE:
+            if node is None or request.kind == ChangeKind.REMOVE:
+                if node is None and request.kind == ChangeKind.REMOVE:
                     return
                 continue
             reachable = stored[request.node] in node.past_endpoints

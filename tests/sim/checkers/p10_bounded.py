@@ -58,21 +58,21 @@ class ResourceBounds(Checker):
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         """Measure the replicated state."""
         state = self.world.referee.state
-        claims, sessions = state.claims.all, state.sessions_open._sessions
+        claims, sessions = state.claims.by_number, state.open_sessions._sessions
         self._check_limit("claims", len(claims), limits.CLAIMS_MAX)
         self._check_limit("sessions", len(sessions), limits.SESSIONS_MAX)
         self._check_limit(
-            "deadlines", len(state._deadlines), 2 * (len(claims) + len(sessions) + len(state.ended_leases)) + 1000
+            "deadlines", len(state._deadlines), 2 * (len(claims) + len(sessions) + len(state.tombstones)) + 1000
         )
         # a name may stay closed, or be an unused semaphore
-        others = len(state.ended_leases) + len(state.semaphores.table)
+        others = len(state.tombstones) + len(state.semaphores.table)
         self._check_limit("queues", len(state.claims.queues), len(claims) + others)
         max_replies = max((len(session.replies) for session in sessions.values()), default=0)
         self._check_limit("kept answers", max_replies, limits.REPLIES_PER_SESSION_MAX)
         for claim in claims.values():
             if not claim.token and claim.session not in sessions:
                 raise self.fail(f"claim {claim.claim} waits although its session has ended")
-        for command, (_, result) in zip(self.world.ledger.commands, outcome.answers, strict=False):
+        for command, (_, result) in zip(self.world.ledger.commands, outcome.responses, strict=False):
             if isinstance(result, Failed):
                 continue
             if isinstance(command.operation, CloseSession) and command.session in sessions:
@@ -83,7 +83,7 @@ class ResourceBounds(Checker):
         if not node.up:
             return
         acceptor, learner = node.acceptor, node.learner
-        unsaved = limits.SAVE_EVERY_SLOTS * limits.SAVE_SLICED_TIMES
+        unsaved = limits.SAVE_EVERY_SLOTS * limits.SAVE_LAG_FACTOR
         retained = limits.JOURNAL_RETAIN_SLOTS * 5 // 4 + unsaved + MAX_APPLIED_PER_BATCH
         if learner._log_retained_after or self._boots.get(node.number) != node.boot:
             self._retaining[node.number] = None  # slots retained before a restart are deleted at the next progress
@@ -102,7 +102,7 @@ class ResourceBounds(Checker):
     def client_turn(self, client: "SimClient") -> None:
         """Measure a client."""
         protocol = client.protocol
-        in_flight = len(protocol._requests.under_way())
+        in_flight = len(protocol._requests.list_pending())
         if in_flight > 40:
             expected = len(client.app.open_calls) + len(protocol.leases)
             in_doubt = len(self._in_doubt_us.get(client.number, ()))
@@ -114,14 +114,16 @@ class ResourceBounds(Checker):
             state = node.learner.state
             leftovers: dict[str, Any] = {
                 "queues": state.claims.queues,
-                "keys": state.sessions_open._by_key,
+                "keys": state.open_sessions._by_key,
                 "tokens": state.claims.by_token,
             }
             for label, table in leftovers.items():
                 if table:
                     raise self.fail(f"node {node.number} still has {label}: {table}")
-            tombstones = state.ended_leases.records()
-            overdue = [record for record in tombstones if record.ended_at_ms + limits.LAPSED_KEPT_MS < state.clock_ms]
+            tombstones = state.tombstones.records()
+            overdue = [
+                record for record in tombstones if record.ended_at_ms + limits.TOMBSTONE_RETENTION_MS < state.clock_ms
+            ]
             if overdue:
                 raise self.fail(f"node {node.number} remembers too long: {overdue[0]}")
             tombstone_bytes = sum(len(dumps(to_list(record))) for record in tombstones)

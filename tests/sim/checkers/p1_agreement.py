@@ -75,7 +75,7 @@ class Agreement(Checker):
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         """From the slot with the new state version on, nodes save the events and send them with snapshots."""
         state = self.world.referee.state
-        if self.retained_after is None and state.header.version >= versions.EVENTS_ARE_SAVED:
+        if self.retained_after is None and state.header.version >= versions.PERSISTENT_EVENTS:
             self.retained_after = state.revision
 
     def _check_event_history(self, node: "Node") -> None:
@@ -88,7 +88,7 @@ class Agreement(Checker):
             raise self.fail(f"node {node.number} lacks events between {first} and {state.revision}")
         if (
             self.retained_after is not None
-            and first > max(self.retained_after, state.revision - limits.EVENTS_KEPT) + 1
+            and first > max(self.retained_after, state.revision - limits.EVENTS_RETAINED) + 1
         ):
             raise self.fail(f"node {node.number} has lost the events before revision {first}")
 

@@ -10,9 +10,9 @@ from lessor.core.wire.messages import (
     Chosen,
     Fetched,
     Learn,
+    Nack,
     Prepare,
     Promise,
-    Refuse,
     Vote,
     Watermark,
 )
@@ -46,7 +46,7 @@ class Durability(Checker):
                 case Chosen(vote):
                     stored = disk.votes.get(vote.slot)
                     durable = (stored is not None and stored.entry == vote.entry) or vote.slot <= disk.truncated_upto
-                case Refuse(_, _, promised):
+                case Nack(_, _, promised):
                     durable = disk.promised >= promised
                 case Fetched(_, votes, _):
                     durable = all(_is_on_disk(disk, vote) for vote in votes)

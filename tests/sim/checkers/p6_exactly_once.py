@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 from lessor.core.effects import Send
 from lessor.core.paxos.learner import Applied
 from lessor.core.state.machine import Outcome
-from lessor.core.wire.commands import REPEATABLE, Cancel, Claim, CloseSession, Command, Release, Renew, Transact
+from lessor.core.wire.commands import IDEMPOTENT, Cancel, Claim, CloseSession, Command, Release, Renew, Transact
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.results import ClaimStatus, Failed, Result
 
@@ -32,7 +32,7 @@ class ExactlyOnce(Checker):
         if not commands and not outcome.events:
             return
         claimed = 0
-        for command, (_, result) in zip(commands, outcome.answers, strict=True):
+        for command, (_, result) in zip(commands, outcome.responses, strict=True):
             claimed += self._check_result(command, result)
         claim_ids = {event.claim: None for event in outcome.events if event.kind in ("queued", "granted")}
         claims = self.world.ledger.claims
@@ -57,7 +57,7 @@ class ExactlyOnce(Checker):
                 continue
             if send.message.ballot.node != node.number:
                 raise self.fail(f"node {node.number} answers for the leader of {send.message.ballot}")
-            for tag, _ in send.message.answers:
+            for tag, _ in send.message.responses:
                 key = (node.number, node.boot, tag)
                 if tag and key in self.answered:
                     raise self.fail(f"node {node.number} answers command {tag} twice")
@@ -67,7 +67,7 @@ class ExactlyOnce(Checker):
 
     def _check_result(self, command: Command, result: Result) -> int:
         """Compare a result with the first one for this request. Return 1 if it may have created a claim."""
-        if isinstance(command.operation, REPEATABLE) or isinstance(result, Failed):
+        if isinstance(command.operation, IDEMPOTENT) or isinstance(result, Failed):
             return 0
         key = (command.session, command.number)
         first = self.first_results.get(key)

@@ -62,10 +62,12 @@ class FullModelBounds(Checker):
 
     def _check_tombstones(self, view: View) -> None:
         reopened = [tombstone for tombstone in view.tombstones if not tombstone.closed_until_ms]
-        if len(reopened) > limits.LAPSED_MAX:
-            raise self.fail(f"{len(reopened)} ended leases are stored, more than {limits.LAPSED_MAX}")
+        if len(reopened) > limits.TOMBSTONES_MAX:
+            raise self.fail(f"{len(reopened)} ended leases are stored, more than {limits.TOMBSTONES_MAX}")
         for tombstone in view.tombstones:
-            overdue = not tombstone.closed_until_ms and tombstone.ended_at_ms + limits.LAPSED_KEPT_MS < view.clock_ms
+            overdue = (
+                not tombstone.closed_until_ms and tombstone.ended_at_ms + limits.TOMBSTONE_RETENTION_MS < view.clock_ms
+            )
             if overdue and self.world.ledger.commands:  # the last batch has deleted old ones
                 raise self.fail(f"{tombstone} is stored too long, at {view.clock_ms} ms")
             if tombstone.closed_until_ms and tombstone.closed_until_ms <= view.clock_ms:
@@ -92,7 +94,7 @@ class FullModelBounds(Checker):
         ]
         self._check_equal("places in queues", actual, expected)
         for namespace, queue in queues.items():
-            if queue.empty():
+            if queue.is_empty():
                 raise self.fail(f"namespace {namespace!r} has empty queues")
             for path, node in _walk(queue._root, ()):
                 below = [other for subpath, other in _walk(node, ()) if subpath]
@@ -106,13 +108,13 @@ class FullModelBounds(Checker):
         claims = state.claims
         self._check_equal("tokens", claims.by_token, [record.token for record in view.claims.values() if record.token])
         self._check_equal("tokens of claims", claims._tokens, [record.claim for record in view.held])
-        chains = [number for chain in claims.chains.values() for number in chain]
+        chains = [number for chain in claims.by_task.values() for number in chain]
         self._check_equal(
             "claims of chains",
             chains,
             [record.claim for record in view.claims.values() if record.chain and record.session],
         )
-        for session in state.sessions_open.every():
+        for session in state.open_sessions.in_order():
             number = session.record.session
             own = [record.claim for record in view.claims.values() if record.session == number]
             self._check_equal(f"claims of session {number}", session.claims, own)

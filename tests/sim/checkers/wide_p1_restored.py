@@ -4,14 +4,14 @@ from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
 from lessor.core.errors import Malformed
-from lessor.core.state.machine import LeaseState, Outcome
+from lessor.core.state.machine import Outcome, StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.commands import ReadEvents
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.results import ClaimPage, Result
 
-from ...support.lease_histories import wrongly_missed
-from ...support.other_python import another_python
+from ...support.lease_histories import find_false_gaps
+from ...support.other_python import different_unicode_version
 from .base import Checker, fingerprint
 
 if TYPE_CHECKING:
@@ -23,12 +23,12 @@ RESTORE_EVERY_SLOTS = 6
 def _unordered(result: Result) -> object:
     """Normalize a result: the order of claims below a path is undefined."""
     if isinstance(result, ClaimPage):
-        return sorted(result.claims, key=lambda claim: claim.claim), result.waiting, result.revision, result.about
+        return sorted(result.claims, key=lambda claim: claim.claim), result.waiting, result.revision, result.path_info
     return result
 
 
-def _claims_by_task(state: LeaseState) -> object:
-    return {task: list(claims) for task, claims in state.claims.chains.items()}
+def _claims_by_task(state: StateMachine) -> object:
+    return {task: list(claims) for task, claims in state.claims.by_task.items()}
 
 
 class RestoreEquivalence(Checker):
@@ -39,17 +39,17 @@ class RestoreEquivalence(Checker):
 
     def __init__(self, world: "World") -> None:
         super().__init__(world)
-        self.twin = LeaseState()
+        self.twin = StateMachine()
 
     def founded(self) -> None:
         """Start with the state that an operator has made."""
-        self.twin = LeaseState.restore(self.world.referee.state.snapshot())
+        self.twin = StateMachine.restore(self.world.referee.state.snapshot())
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         """Apply the slot to the twin, too, and compare all effects."""
         state = self.world.referee.state
         try:
-            with another_python() if state.header.version >= versions.CODES else nullcontext():
+            with different_unicode_version() if state.header.version >= versions.REASON_CODES else nullcontext():
                 twin_outcome = self.twin.apply(slot, entry)
         except Exception as error:
             raise self.fail(f"slot {slot}: after a restart it could not be applied: {error!r}") from error
@@ -61,10 +61,10 @@ class RestoreEquivalence(Checker):
             raise self.fail(
                 f"slot {slot}: after a restart {twin_outcome.notices} would be pushed, not {outcome.notices}"
             )
-        if wrongly_missed(state, outcome) or wrongly_missed(self.twin, twin_outcome):
+        if find_false_gaps(state, outcome) or find_false_gaps(self.twin, twin_outcome):
             raise self.fail(f"slot {slot}: events that a node keeps are reported as missed")
         for command, expected, actual in zip(
-            self.world.ledger.commands, outcome.answers, twin_outcome.answers, strict=True
+            self.world.ledger.commands, outcome.responses, twin_outcome.responses, strict=True
         ):
             # each node has its own memory of events
             if _unordered(expected[1]) != _unordered(actual[1]) and not isinstance(command.operation, ReadEvents):
@@ -75,7 +75,7 @@ class RestoreEquivalence(Checker):
             if fingerprint(self.twin) != fingerprint(state):
                 raise self.fail(f"after slot {slot} the restored state differs")
             try:
-                self.twin = LeaseState.restore(state.snapshot())
+                self.twin = StateMachine.restore(state.snapshot())
             except Malformed as error:
                 raise self.fail(f"after slot {slot} the state cannot be restored: {error}") from error
             if _claims_by_task(self.twin) != _claims_by_task(state):  # the order affects the bounded deadlock search

@@ -30,7 +30,7 @@ class FullModelExclusion(Checker):
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         """Check all grants after each slot that produced events."""
         _, view = slot_views(self.world)
-        for _, result in outcome.answers:
+        for _, result in outcome.responses:
             if isinstance(result, SessionOpened):
                 self.attach[result.session] = result.attach
         if not outcome.events:

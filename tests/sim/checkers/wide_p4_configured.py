@@ -50,7 +50,7 @@ class NamespaceSettings(Checker):
                 raise self.fail(f"claim {claim.claim} was held until {old.ends_at_ms} ms, now {claim.ends_at_ms} ms")
         state = self.world.referee.state
         if isinstance(entry, Lead) and entry.ballot == state.header.term:
-            for session in state.sessions_open.every():
+            for session in state.open_sessions.in_order():
                 record = session.record
                 config = after.configs.get(record.namespace)
                 grace_ms = config.session_grace_ms if config is not None else 0

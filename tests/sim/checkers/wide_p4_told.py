@@ -18,12 +18,12 @@ class HolderNotified(Checker):
     full_model = True
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
-        if self.world.referee.state.header.version < versions.HOLDERS_ARE_TOLD or not outcome.events:
+        if self.world.referee.state.header.version < versions.HOLDER_NOTIFICATIONS or not outcome.events:
             return
         before, after = slot_views(self.world)
         renewals = {
             (command.session, command.operation.token, result.expires_at_ms)
-            for command, (_, result) in zip(self.world.ledger.commands, outcome.answers, strict=False)
+            for command, (_, result) in zip(self.world.ledger.commands, outcome.responses, strict=False)
             if isinstance(command.operation, Renew) and isinstance(result, Renewed)
         }
         notified = {(notice.session, notice.status.claim) for notice in outcome.notices}

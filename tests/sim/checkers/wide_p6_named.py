@@ -29,7 +29,7 @@ from lessor.core.wire.commands import (
     Unheld,
     Unpin,
     UpdateSemaphore,
-    proof_of,
+    derive_proof,
 )
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.resources import Mode
@@ -39,7 +39,7 @@ from lessor.core.wire.results import (
     Declined,
     Done,
     Failed,
-    KeptAlive,
+    KeepAliveResult,
     Register,
     Released,
     SessionOpened,
@@ -99,7 +99,7 @@ class AtomicTransactions(Checker):
         due = ("expired", "session_expired", "timed_out", "granted", "cancelled")  # may have happened before it
         if len(commands) != 1 or any(event.kind in due for event in outcome.events):
             return
-        operation, result = commands[0].operation, outcome.answers[0][1]
+        operation, result = commands[0].operation, outcome.responses[0][1]
         if not isinstance(operation, Transact) or retries[0]:
             return
         unmet = [index for index, check in enumerate(operation.checks) if not _passes(check, before)]
@@ -215,13 +215,13 @@ class SessionTakeover(Checker):
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         slot_views(self.world)
-        for command, (_, result) in zip(self.world.ledger.commands, outcome.answers, strict=True):
+        for command, (_, result) in zip(self.world.ledger.commands, outcome.responses, strict=True):
             operation = command.operation
             if isinstance(operation, OpenSession) and isinstance(result, SessionOpened):
                 self.keys[result.session] = operation.key
             elif isinstance(operation, AttachSession) and isinstance(result, SessionOpened):
                 self._check_attach(operation, result)
-            elif isinstance(operation, KeepAlive) and isinstance(result, KeptAlive):
+            elif isinstance(operation, KeepAlive) and isinstance(result, KeepAliveResult):
                 for index, alive in enumerate(result.expires_at_ms):
                     session, number, _, proof = operation.pings[4 * index : 4 * index + 4]
                     self._check_owner(session, number, proof, operation, served=alive > 1)
@@ -247,7 +247,7 @@ class SessionTakeover(Checker):
             self.world.mark("a request of a stolen session")
             if served:
                 raise self.fail(f"request {number} was executed after session {session} was taken over: {request}")
-        elif number >= (attach + 1) * ATTACH_STEP or proof != proof_of(self.keys.get(session, b"")):
+        elif number >= (attach + 1) * ATTACH_STEP or proof != derive_proof(self.keys.get(session, b"")):
             self.world.mark("a request of a stranger")
             if served:
                 raise self.fail(f"request {number} of a stranger was executed in session {session}: {request}")

@@ -7,8 +7,8 @@ from lessor.core.state.machine import Outcome
 from lessor.core.state.records import ClaimRecord
 from lessor.core.wire.commands import Claim
 from lessor.core.wire.entries import Entry
-from lessor.core.wire.reasons import in_words
-from lessor.core.wire.resources import reduced
+from lessor.core.wire.reasons import format_reason
+from lessor.core.wire.resources import drop_covered
 from lessor.core.wire.results import ClaimPhase, ClaimStatus, DeadlockDetected
 
 from .base import Checker
@@ -39,7 +39,7 @@ class FullModelFairness(Checker):
             claim = view.claims.get(event.claim)
             if event.kind == "granted" and claim is not None:
                 self._check_first(view, claim)
-            if event.kind == "cancelled" and in_words(event) == "it is free":
+            if event.kind == "cancelled" and format_reason(event) == "it is free":
                 self._check_free(view, before.claims.get(event.claim), event)
         for claim in view.waiting:
             if not find_blockers(view, claim):
@@ -95,7 +95,7 @@ class DeadlockDetection(Checker):
             number = self.world.referee.state.header.last_claim + 1
             requested = _make_record(operation, number, command.session)
             if not self._closes_cycle(view, requested):
-                raise self.fail(f"{operation} would cause no deadlock but is refused for {result.circle}")
+                raise self.fail(f"{operation} would cause no deadlock but is refused for {result.cycle}")
 
     def _task_key(self, claim: ClaimRecord) -> TaskKey:
         """Identify a claim's task by both its reported ID and its true identity."""
@@ -132,7 +132,7 @@ def _make_record(operation: Claim, number: int, session: int) -> ClaimRecord:
     return ClaimRecord(
         number,
         operation.namespace,
-        reduced(operation.resources),
+        drop_covered(operation.resources),
         operation.holder,
         b"",
         session,

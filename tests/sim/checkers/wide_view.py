@@ -5,23 +5,23 @@ from dataclasses import dataclass, field, fields
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from lessor.core.state.machine import LeaseState, Outcome
-from lessor.core.state.records import ClaimRecord, LapsedRecord, PinRecord, RegisterRecord, SemaphoreRecord
-from lessor.core.wire.commands import REPEATABLE, Command
+from lessor.core.state.machine import Outcome, StateMachine
+from lessor.core.state.records import ClaimRecord, PinRecord, RegisterRecord, SemaphoreRecord, TombstoneRecord
+from lessor.core.wire.commands import IDEMPOTENT, Command
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import Failed, Result
 
 if TYPE_CHECKING:
     from ..world import World
 
-T = TypeVar("T", ClaimRecord, LapsedRecord, RegisterRecord)
+T = TypeVar("T", ClaimRecord, TombstoneRecord, RegisterRecord)
 
 PathKey = tuple[str, tuple[str, ...]]
 """Namespace and path."""
 
 
 _VALUES = {
-    kind: attrgetter(*(each.name for each in fields(kind))) for kind in (ClaimRecord, LapsedRecord, RegisterRecord)
+    kind: attrgetter(*(each.name for each in fields(kind))) for kind in (ClaimRecord, TombstoneRecord, RegisterRecord)
 }
 
 
@@ -48,14 +48,14 @@ class View:
 
     clock_ms: int = 0
     claims: dict[int, ClaimRecord] = field(default_factory=dict)
-    tombstones: list[LapsedRecord] = field(default_factory=list)
+    tombstones: list[TombstoneRecord] = field(default_factory=list)
     limits: dict[PathKey, int] = field(default_factory=dict)
     pins: dict[PathKey, tuple[str, ...]] = field(default_factory=dict)
     registers: dict[PathKey, RegisterRecord] = field(default_factory=dict)
     configs: dict[str, Any] = field(default_factory=dict)
 
     @classmethod
-    def capture(cls, state: LeaseState) -> "View":
+    def capture(cls, state: StateMachine) -> "View":
         """Copy the records of a state."""
         tables = state.tables
         semaphores: list[SemaphoreRecord] = tables["semaphores"].records()
@@ -228,10 +228,10 @@ class Deduplicator:
 
     def executed(self, commands: list[Command], outcome: Outcome) -> Iterator[tuple[Command, Result]]:
         """Yield each command that took effect in this slot with its result, in order."""
-        for command, (_, result) in zip(commands, outcome.answers, strict=True):
+        for command, (_, result) in zip(commands, outcome.responses, strict=True):
             if isinstance(result, Failed):
                 continue
-            if not isinstance(command.operation, REPEATABLE):
+            if not isinstance(command.operation, IDEMPOTENT):
                 key = (command.session, command.number)
                 if key in self._seen:
                     continue

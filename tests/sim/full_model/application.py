@@ -41,8 +41,8 @@ from lessor.core.wire.commands import (
     Validate,
 )
 from lessor.core.wire.resources import Mode, Resource
-from lessor.core.wire.results import LISTED, ClaimStatus, DeadlockDetected, Denied, Transacted
-from lessor.core.wire.validation import touched_by
+from lessor.core.wire.results import RECORD_KINDS, ClaimStatus, DeadlockDetected, Denied, Transacted
+from lessor.core.wire.validation import get_step_target
 
 from ..application import Application
 from ..clock import MS
@@ -515,7 +515,7 @@ class FullModelApplication(Application):
                     UpdateSemaphore(namespace, ("s",), b"t%d" % rng.randrange(9)),
                 )
             )
-            steps[touched_by(step)] = step
+            steps[get_step_target(step)] = step
         for step in steps.values():
             if isinstance(step, Release) and step.token not in self.holding:
                 self.world.released_by_others[step.token] = None
@@ -578,7 +578,7 @@ class FullModelApplication(Application):
             Validate(token),
             GetRegister(namespace, path),
             DescribeNamespace(namespace),
-            ListRecords(rng.choice(LISTED), rng.choice(("", namespace)), 0, rng.choice((1, 50))),
+            ListRecords(rng.choice(RECORD_KINDS), rng.choice(("", namespace)), 0, rng.choice((1, 50))),
             ReadEvents(namespace, path, rng.random() < 0.5, 0, 20),
         )
         self._request("look", rng.choice(queries))

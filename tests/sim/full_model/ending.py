@@ -16,7 +16,7 @@ def maybe_end_session(program: "FullModelApplication") -> bool:
     """
     world = program.world
     sessions = [session for session in program.shared.session_files if session != program.saved_session]
-    if world.referee.state.header.version < versions.ENDED_SESSION_BREAKS or not sessions or world.random() < 0.7:
+    if world.referee.state.header.version < versions.END_SESSION_BREAKS_LEASES or not sessions or world.random() < 0.7:
         return False
     world.mark("a session ended by an operator")
     program._request("end_session", EndSession(world.rng.choice(sessions[-4:])))

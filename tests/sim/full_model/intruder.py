@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING
 
 from lessor.client.sansio.session import SessionTicket
-from lessor.core.effects import Connection
+from lessor.core.effects import ClientConnection
 from lessor.core.wire.commands import (
     ATTACH_STEP,
     FOREVER,
@@ -14,7 +14,7 @@ from lessor.core.wire.commands import (
     Operation,
     Ping,
     Release,
-    proof_of,
+    derive_proof,
 )
 from lessor.core.wire.requests import Request
 from lessor.core.wire.resources import Resource
@@ -32,11 +32,11 @@ def intrude(client: "SimClient", session: int) -> None:
     attach = current.attach + world.rng.choice((0, 0, 0, 0, 1))
     number = attach * ATTACH_STEP + world.rng.randint(1, 99)
     acked_below = world.rng.choice((0, (attach + 1) * ATTACH_STEP))
-    proof = proof_of(previous.key) if previous is not None else 0
+    proof = derive_proof(previous.key) if previous is not None else 0
     request = Request(session, number, acked_below, _draw_operation(client), proof)
     # over a separate connection without a reader, so that the answer does not reach the client
     world.last_connection += 1
-    node, stranger = world.hosts.get(client.protocol.target), Connection(b"%d" % world.last_connection)
+    node, stranger = world.hosts.get(client.protocol.target), ClientConnection(b"%d" % world.last_connection)
     if node is not None and not node.stray:
         frame = encode_packet([request])
         world.network.send(client.number, node.number, node.arrive_from_client, node.boot, stranger, frame)

@@ -12,15 +12,15 @@ from unittest import mock
 from lessor.client.sansio.protocol import Protocol
 from lessor.core.state import queues as queues_module
 from lessor.core.state.claims import Claims
-from lessor.core.state.deadlocks import Deadlocks
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.deadlocks import DeadlockDetector
+from lessor.core.state.machine import StateMachine
 from lessor.core.state.namespaces import Namespaces
 from lessor.core.state.queues import Queues
 from lessor.core.state.registers import Registers
 from lessor.core.state.sessions import Session, Sessions
-from lessor.core.state.tombstones import EndedLeases
-from lessor.core.state.transactions import Transactions, _facts
-from lessor.core.wire.commands import ATTACH_STEP, AttachSession, Operation, Transact, proof_of
+from lessor.core.state.tombstones import Tombstones
+from lessor.core.state.transactions import Transactions, _refusal_details
+from lessor.core.wire.commands import ATTACH_STEP, AttachSession, Operation, Transact, derive_proof
 from lessor.core.wire.resources import ALL_UNITS, Mode, Resource
 from lessor.core.wire.results import (
     NOT_COVERED,
@@ -83,7 +83,7 @@ def _no_waiter(_: Any) -> int:
 
 @_mutant("the first waiter lets everybody pass", FullModelFairness, 40)
 def _head_of_line_broken() -> Iterator[None]:
-    with mock.patch.object(queues_module, "_first", _no_waiter):
+    with mock.patch.object(queues_module, "_head", _no_waiter):
         yield
 
 
@@ -102,7 +102,7 @@ def _prefix_below_missed() -> Iterator[None]:
 
         return passes
 
-    with _replacing(Queues, "_ready_on", wrap):
+    with _replacing(Queues, "_is_ready_on", wrap):
         yield
 
 
@@ -120,7 +120,7 @@ def _root_path_forgotten() -> Iterator[None]:
 
         return passes
 
-    with _replacing(Queues, "_ready_on", wrap):
+    with _replacing(Queues, "_is_ready_on", wrap):
         yield
 
 
@@ -129,21 +129,21 @@ def _reader_overtakes_writer() -> Iterator[None]:
     def wrap(original: Any) -> Any:
         def passes(self: Queues, claim: int, resource: Resource) -> bool:
             reads = resource.mode == Mode.READ
-            with mock.patch.object(queues_module, "_first", _no_waiter) if reads else nullcontext():
+            with mock.patch.object(queues_module, "_head", _no_waiter) if reads else nullcontext():
                 return bool(original(self, claim, resource))
 
         return passes
 
-    with _replacing(Queues, "_ready_on", wrap):
+    with _replacing(Queues, "_is_ready_on", wrap):
         yield
 
 
 @_mutant("a set is granted as soon as the first of its resources is free", FullModelExclusion, 40, LockDelay)
 def _set_granted_in_part() -> Iterator[None]:
     def ready(self: Queues, claim: int, resources: tuple[Resource, ...]) -> bool:
-        return self._ready_on(claim, resources[0])
+        return self._is_ready_on(claim, resources[0])
 
-    with mock.patch.object(Queues, "ready", ready):
+    with mock.patch.object(Queues, "is_ready", ready):
         yield
 
 
@@ -155,7 +155,7 @@ def _count_over_the_limit() -> Iterator[None]:
 
         return units_for
 
-    with _replacing(Queues, "_units_for", wrap):
+    with _replacing(Queues, "_effective_limit", wrap):
         yield
 
 
@@ -181,39 +181,39 @@ def _ghost_on_the_other_path() -> Iterator[None]:
         return leave
 
     def serve(self: Claims, namespace: str, resources: tuple[Resource, ...], **_: Any) -> None:
-        queues = self.queues_of(namespace)
-        heads = list(queues.may_be_ready(resources))
+        queues = self.ensure_queues(namespace)
+        heads = list(queues.grant_candidates(resources))
         heapq.heapify(heads)
         while heads:
-            claim = self.all.get(heapq.heappop(heads))
-            if claim is None or claim.token or not queues.ready(claim.claim, claim.resources):
+            claim = self.by_number.get(heapq.heappop(heads))
+            if claim is None or claim.token or not queues.is_ready(claim.claim, claim.resources):
                 continue
             self._grant(claim, waited=True)
             self._context.notify(claim.session, self.status(claim))
 
-    with _replacing(Queues, "leave", wrap), mock.patch.object(Claims, "grant_ready", serve):
+    with _replacing(Queues, "dequeue", wrap), mock.patch.object(Claims, "grant_ready", serve):
         yield
 
 
 @_mutant("observers are not told when their name is free", FullModelFairness, 150)
 def _observer_not_woken() -> Iterator[None]:
-    with mock.patch.object(Claims, "_free_observers", return_value=None):
+    with mock.patch.object(Claims, "_wake_observers", return_value=None):
         yield
 
 
 @_mutant("a deadlock is not found", DeadlockDetection, 200)
 def _deadlock_not_found() -> Iterator[None]:
-    with mock.patch.object(Deadlocks, "find", return_value=None):
+    with mock.patch.object(DeadlockDetector, "find", return_value=None):
         yield
 
 
 @_mutant("holding one name while waiting for another is reported as a deadlock", DeadlockDetection, 60)
 def _deadlock_invented() -> Iterator[None]:
-    def find(self: Deadlocks, claim: Any) -> DeadlockDetected | None:
-        own = self._claims.chains.get((claim.session, claim.chain), {})
-        return DeadlockDetected(()) if any(self._claims.all[number].token for number in own) else None
+    def find(self: DeadlockDetector, claim: Any) -> DeadlockDetected | None:
+        own = self._claims.by_task.get((claim.session, claim.chain), {})
+        return DeadlockDetected(()) if any(self._claims.by_number[number].token for number in own) else None
 
-    with mock.patch.object(Deadlocks, "find", find):
+    with mock.patch.object(DeadlockDetector, "find", find):
         yield
 
 
@@ -275,7 +275,7 @@ def _old_owner_served() -> Iterator[None]:
 
         return refuses
 
-    with _replacing(Session, "refuses", wrap):
+    with _replacing(Session, "authenticate", wrap):
         yield
 
 
@@ -284,7 +284,7 @@ def _stranger_served() -> Iterator[None]:
     def refuses(self: Session, number: int, proof: int) -> str:
         return SESSION_STOLEN if number < self.record.attach * ATTACH_STEP else ""
 
-    with mock.patch.object(Session, "refuses", refuses):
+    with mock.patch.object(Session, "authenticate", refuses):
         yield
 
 
@@ -293,7 +293,7 @@ def _stranger_keeps_alive() -> Iterator[None]:
     def wrap(original: Any) -> Any:
         def keep_alive(self: Sessions, session: int, number: int, acked_below: int, proof: int) -> int:
             existing = self.get(session)
-            forged_proof = proof if existing is None else proof_of(existing.record.key)
+            forged_proof = proof if existing is None else derive_proof(existing.record.key)
             return int(original(self, session, number, acked_below, forged_proof))
 
         return keep_alive
@@ -311,7 +311,7 @@ def _pin_lost() -> Iterator[None]:
         def grant(self: Claims, claim: Any, *, waited: bool) -> None:
             original(self, claim, waited=waited)
             for resource in claim.resources:
-                if waited and self._pins.of(claim.namespace, resource.path):
+                if waited and self._pins.get_entities(claim.namespace, resource.path):
                     self._pins.table.drop((claim.namespace, resource.path))
 
         return grant
@@ -322,38 +322,38 @@ def _pin_lost() -> Iterator[None]:
 
 @_mutant("removing the last pin does not end the overdue lease", PinnedLeases, 150, HolderNotified)
 def _unpin_ends_nothing() -> Iterator[None]:
-    with mock.patch.object(Claims, "unpinned", return_value=None):
+    with mock.patch.object(Claims, "on_unpinned", return_value=None):
         yield
 
 
 @_mutant("a closed name is open after a restart", RestoreEquivalence, 300, Agreement)
 def _delay_lost_at_restart() -> Iterator[None]:
     def wrap(original: Any) -> Any:
-        def restore(self: LeaseState, claims: Any, lapses: Any) -> None:
+        def restore(self: StateMachine, claims: Any, lapses: Any) -> None:
             for record in lapses:
                 record.closed_until_ms = 0
             original(self, claims, lapses)
 
         return restore
 
-    with _replacing(LeaseState, "_restore_claims", wrap):
+    with _replacing(StateMachine, "_restore_claims", wrap):
         yield
 
 
 @_mutant("a namespace's lock delay is ignored", LockDelay, 300)
 def _no_delay() -> Iterator[None]:
     def wrap(original: Any) -> Any:
-        def add(self: EndedLeases, claim: Any, cause: str, reason: str, delay_ms: int) -> int:
+        def add(self: Tombstones, claim: Any, cause: str, reason: str, delay_ms: int) -> int:
             return int(original(self, claim, cause, reason, min(delay_ms, 1)))
 
         return add
 
     def end_grant(self: Claims, claim: Any, kind: str, cause: str, reason: str) -> None:
         if kind in ("expired", "broken"):
-            self._ended_leases.add(claim, cause, reason, 0)
-        self.open(claim.claim, claim.namespace, claim.resources)
+            self._tombstones.add(claim, cause, reason, 0)
+        self.release_resources(claim.claim, claim.namespace, claim.resources)
 
-    with _replacing(EndedLeases, "add", wrap), mock.patch.object(Claims, "_end_grant", end_grant):
+    with _replacing(Tombstones, "add", wrap), mock.patch.object(Claims, "_end_grant", end_grant):
         yield
 
 
@@ -370,7 +370,7 @@ def _written_under_an_old_token() -> Iterator[None]:
 
         return refusal
 
-    with _replacing(Registers, "refusal", wrap):
+    with _replacing(Registers, "check_write", wrap):
         yield
 
 
@@ -383,7 +383,7 @@ def _written_by_a_reader() -> Iterator[None]:
 
         return refusal
 
-    with _replacing(Registers, "refusal", wrap):
+    with _replacing(Registers, "check_write", wrap):
         yield
 
 
@@ -394,7 +394,7 @@ def _version_begins_anew() -> Iterator[None]:
             before = self.version(operation.namespace, operation.path)
             result = original(self, operation)
             if isinstance(result, Register):
-                record = self.table.of((operation.namespace, operation.path))
+                record = self.table.lookup((operation.namespace, operation.path))
                 assert record is not None
                 record.version = before + 1
                 return Register(record.version, record.token, b"")
@@ -408,19 +408,19 @@ def _version_begins_anew() -> Iterator[None]:
 
 @_mutant("a transaction is executed up to the first impossible step", AtomicTransactions, 100)
 def _transaction_in_part() -> Iterator[None]:
-    def transact(self: LeaseState, operation: Transact, session: Any) -> Any:
-        declined = self._transactions.first_refusal(Transact(operation.checks, ()))
+    def transact(self: StateMachine, operation: Transact, session: Any) -> Any:
+        declined = self._transactions.validate(Transact(operation.checks, ()))
         if declined is not None:
             return declined
         results: list[Any] = []
         for index, step in enumerate(operation.steps):
-            refusal = self._transactions._refusal(step, operation.steps[:index])
+            refusal = self._transactions._check_step(step, operation.steps[:index])
             if refusal is not None:
-                return Declined("step", index, "", (_facts(refusal),))
+                return Declined("step", index, "", (_refusal_details(refusal),))
             results.append(self._run(step, session))
         return Transacted(tuple(results))
 
-    with mock.patch.object(LeaseState, "_transact", transact):
+    with mock.patch.object(StateMachine, "_transact", transact):
         yield
 
 
@@ -429,25 +429,25 @@ def _break_by_name() -> Iterator[None]:
     names: dict[tuple[int, int], Any] = {}
 
     def wrap(original: Any) -> Any:
-        def do_break(self: LeaseState, operation: Any, session: Any) -> Any:
-            for claim in self.claims.all.values():
+        def do_break(self: StateMachine, operation: Any, session: Any) -> Any:
+            for claim in self.claims.by_number.values():
                 if claim.token:
                     names[id(self), claim.token] = claim.resources
-            for claim in list(self.claims.all.values()):
+            for claim in list(self.claims.by_number.values()):
                 if claim.token and claim.resources == names.get((id(self), operation.token)):
-                    self.claims.end(claim, "broken", notify=True, why=operation.reason)
+                    self.claims.end(claim, "broken", notify=True, reason=operation.reason)
                     return Released()
             return original(self, operation, session)
 
         return do_break
 
-    with _replacing(LeaseState, "_break", wrap):
+    with _replacing(StateMachine, "_break", wrap):
         yield
 
 
 @_mutant("a transaction is executed although its checks fail", AtomicTransactions, 100)
 def _checks_not_looked_at() -> Iterator[None]:
-    with mock.patch.object(Transactions, "_failed_check", return_value=None):
+    with mock.patch.object(Transactions, "_check_condition", return_value=None):
         yield
 
 
@@ -476,7 +476,7 @@ def _claim_that_grows() -> Iterator[None]:
 
         return smaller
 
-    with _replacing(Claims, "_smaller", wrap):
+    with _replacing(Claims, "_shrink_resources", wrap):
         yield
 
 
@@ -484,7 +484,7 @@ def _claim_that_grows() -> Iterator[None]:
 def _hold_without_end() -> Iterator[None]:
     def wrap(original: Any) -> Any:
         def renew(self: Claims, token: int, ttl_ms: int, session: int) -> Any:
-            claim = self.granted(token)
+            claim = self.find_grant(token)
             until_ms = claim.hold_until_ms if claim is not None else 0
             if claim is not None:
                 claim.hold_until_ms = 0
@@ -503,7 +503,7 @@ def _hold_without_end() -> Iterator[None]:
 def _renewal_that_shortens() -> Iterator[None]:
     def wrap(original: Any) -> Any:
         def renew(self: Claims, token: int, ttl_ms: int, session: int) -> Any:
-            claim = self.granted(token)
+            claim = self.find_grant(token)
             if claim is not None and claim.ends_at_ms > self._context.clock_ms + 2:
                 claim.ends_at_ms = self._context.clock_ms + 1
             return original(self, token, ttl_ms // 2, session)
@@ -528,7 +528,7 @@ def _no_default_ttl() -> Iterator[None]:
 
 @_mutant("sessions get no grace after a change of leader", NamespaceSettings, 200)
 def _no_grace() -> Iterator[None]:
-    with mock.patch.object(LeaseState, "_add_grace", return_value=None):
+    with mock.patch.object(StateMachine, "_add_grace", return_value=None):
         yield
 
 

@@ -61,14 +61,14 @@ class Sweeper:
         app, world = self.app, self.world
 
         def others_ended() -> bool:  # with them, late copies of their requests
-            return world.referee.state.sessions_open._sessions.keys() <= {self.client.protocol._requests.session}
+            return world.referee.state.open_sessions._sessions.keys() <= {self.client.protocol._requests.session}
 
         world.wait_until("every other session ends", others_ended, timeout_ms)
         world.wait_until("the operator is done", lambda: not app.open_calls, timeout_ms)
         assert isinstance(app, Operator)
         app.sweep()
         world.wait_until("the operator is done again", lambda: not app.open_calls, timeout_ms)
-        tombstones = world.referee.state.ended_leases
+        tombstones = world.referee.state.tombstones
         all_open = lambda: not any(record.closed_until_ms for record in tombstones.records())  # noqa: E731
         world.wait_until("no name is closed any more", all_open, timeout_ms)
         app.close()

@@ -6,7 +6,7 @@ from lessor.core.state.machine import Outcome
 from lessor.core.wire.commands import AttachSession, DropNamespace, Transact
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.events import Event
-from lessor.core.wire.reasons import in_words
+from lessor.core.wire.reasons import format_reason
 from lessor.core.wire.resources import Mode
 from lessor.core.wire.results import (
     OUT_OF_SEQUENCE,
@@ -16,7 +16,7 @@ from lessor.core.wire.results import (
     Failed,
     NotHeld,
     SessionOpened,
-    VersionDiffers,
+    VersionMismatch,
 )
 
 from ..checkers.base import Checker
@@ -83,7 +83,7 @@ class FullModelCoverage(Checker):
             granted = any(event.kind == "granted" and event.claim in before.claims for event in outcome.events)
             if granted and not any(event.kind in ("released", "cancelled", "timed_out") for event in outcome.events):
                 self.world.mark("a closed name that opened to one who waited")
-        for command, (_, result) in zip(self.world.ledger.commands, outcome.answers, strict=True):
+        for command, (_, result) in zip(self.world.ledger.commands, outcome.responses, strict=True):
             self._mark_result(command.operation, result, before)
 
     def _mark_event(self, event: Event, earlier: list[Event], before: View, after: View) -> None:
@@ -95,11 +95,11 @@ class FullModelCoverage(Checker):
                 mark("a lease broken")
             case "adopted":
                 mark("a lease adopted")
-            case "cancelled" if in_words(event) == "it is free":
+            case "cancelled" if format_reason(event) == "it is free":
                 mark("an observer told that it is free")
-            case "expired" if "as long as it may be" in in_words(event):
+            case "expired" if "as long as it may be" in format_reason(event):
                 mark("a lease held for as long as it may be")
-            case "expired" if "its last pin is gone" in in_words(event):
+            case "expired" if "its last pin is gone" in format_reason(event):
                 mark("an overdue lease that ended with its pin")
             case "semaphore_deleted" if any(other.kind == "broken" for other in earlier):
                 mark("a semaphore deleted while it was held")
@@ -152,7 +152,7 @@ class FullModelCoverage(Checker):
         elif isinstance(operation, DropNamespace) and isinstance(result, Done):
             if self.world.faults_enabled and any(other.namespace == operation.name for other in before.claims.values()):
                 mark("a namespace dropped with claims in it")
-        elif isinstance(result, VersionDiffers):
+        elif isinstance(result, VersionMismatch):
             mark("a register with another version")
         elif isinstance(result, NotHeld):
             mark("an old token refused")

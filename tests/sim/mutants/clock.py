@@ -83,5 +83,5 @@ EXPIRING_LEASES: Final[dict[str, Any]] = {
 
 @_mutant("the margin for clock drift is added instead of subtracted", Exclusion, 150, changes=EXPIRING_LEASES)
 def _drift_margin_added() -> Iterator[None]:
-    with mock.patch.object(client_clock, "MARGIN", -client_clock.MARGIN):
+    with mock.patch.object(client_clock, "DRIFT_MARGIN", -client_clock.DRIFT_MARGIN):
         yield

@@ -21,7 +21,7 @@ def _foreign_version_read() -> Iterator[None]:
             raise Malformed("no packet")
         return decoded
 
-    with mock.patch.object(packets, "_parts", parts):
+    with mock.patch.object(packets, "_decode_envelope", parts):
         yield
 
 
@@ -48,5 +48,5 @@ def _author_not_checked() -> Iterator[None]:
 
         __hash__ = None  # type: ignore[assignment]
 
-    with mock.patch.object(links, "_author", return_value=Anybody()):
+    with mock.patch.object(links, "_get_claimed_sender", return_value=Anybody()):
         yield

@@ -7,7 +7,7 @@ from unittest import mock
 
 from lessor.core.ballot import quorum
 from lessor.core.effects import Effects, Send
-from lessor.core.paxos.admission import Admission, Origin, Verdict
+from lessor.core.paxos.admission import Admission, Origin, SenderKind
 from lessor.core.paxos.learner import Learner
 from lessor.core.paxos.membership import resolve_membership
 from lessor.core.wire.entries import Members
@@ -38,11 +38,11 @@ def _former_majority() -> Iterator[None]:
 def _new_member_counts_early() -> Iterator[None]:
     def by_number(members: Members, founders: tuple[int, ...], node: int, _: int, *, joined: bool) -> Membership:
         membership = resolve_membership(members, founders, node, 0, joined=joined)
-        return replace(membership, votes=node in membership.nodes)
+        return replace(membership, is_voter=node in membership.nodes)
 
     with (
         mock.patch("lessor.core.paxos.learner.resolve_membership", by_number),
-        _replacing(Admission, "judge", judge_by_number),
+        _replacing(Admission, "classify", judge_by_number),
     ):
         yield
 
@@ -50,10 +50,10 @@ def _new_member_counts_early() -> Iterator[None]:
 def judge_by_number(original: Any) -> Any:
     """Wrap the admission check to accept any node that has a member's ID."""
 
-    def judge(self: Admission, origin: Origin) -> Verdict:
-        verdict: Verdict = original(self, origin)
+    def judge(self: Admission, origin: Origin) -> SenderKind:
+        verdict: SenderKind = original(self, origin)
         known = origin.node in self.membership.nodes
-        return Verdict.MEMBER if known and verdict in (Verdict.STRANGER, Verdict.CANDIDATE) else verdict
+        return SenderKind.MEMBER if known and verdict in (SenderKind.STRANGER, SenderKind.CANDIDATE) else verdict
 
     return judge
 

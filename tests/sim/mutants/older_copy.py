@@ -38,7 +38,7 @@ def _admitted_unasked() -> Iterator[None]:
         def follow(self: ComparingAcceptor, changed: Membership, effects: Effects) -> None:
             original(self, changed, effects)
             if self.comparing:
-                self._unanswered = ()
+                self._pending_peers = ()
                 self._start_voting(effects)
 
         return follow

@@ -13,7 +13,7 @@ from unittest import mock
 
 from lessor.client import clock as client_clock
 from lessor.client.errors import Unavailable
-from lessor.client.sansio.held_leases import Leases
+from lessor.client.sansio.held_leases import HeldLeases
 from lessor.client.sansio.requests import RequestTable
 from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot
@@ -24,7 +24,7 @@ from lessor.core.paxos.learner import Learner
 from lessor.core.paxos.proposer import Candidacy, Proposer, Stage
 from lessor.core.state.claims import Claims
 from lessor.core.state.deadlines import LEASE_ENDS, WAIT_ENDS
-from lessor.core.state.machine import LeaseState
+from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import ClaimRecord
 from lessor.core.state.sessions import Sessions
 from lessor.core.wire.commands import Release
@@ -131,7 +131,7 @@ def _journal_row_lost() -> Iterator[None]:
 @_mutant("a state snapshot without its applied slot: the next slot is never applied", Agreement, 100)
 def _snapshot_without_slot() -> Iterator[None]:
     def wrap(original: Any) -> Any:
-        def save(self: Disk, state: LeaseState, *, replaced: bool) -> None:
+        def save(self: Disk, state: StateMachine, *, replaced: bool) -> None:
             state.header.applied_upto += 1
             try:
                 original(self, state, replaced=replaced)
@@ -151,7 +151,7 @@ SNAPSHOTS: Final = {
     "kill": 4,
     "crash_at_install": 0.5,
     "limits": tuple(
-        {"JOURNAL_HELD_MS": 300, "JOURNAL_RETAIN_SLOTS": 6, "SAVE_EVERY_SLOTS": 3, "SNAPSHOT_SLICE_RECORDS": 2}.items()
+        {"JOURNAL_HOLD_MS": 300, "JOURNAL_RETAIN_SLOTS": 6, "SAVE_EVERY_SLOTS": 3, "SNAPSHOT_SLICE_RECORDS": 2}.items()
     ),
 }
 """Worlds in which nodes that were away need snapshots and die while installing them."""
@@ -287,7 +287,7 @@ def _order_of_a_set() -> Iterator[None]:
 @_mutant("stragglers are applied, with the highest stamp found as the new leader's base", MinimumDuration, 600)
 def _stragglers_applied() -> Iterator[None]:
     def wrap(original: Any) -> Any:
-        def apply(self: LeaseState, slot: int, entry: Any, *, answering: bool = True) -> Any:
+        def apply(self: StateMachine, slot: int, entry: Any, *, answering: bool = True) -> Any:
             header = self.header
             if isinstance(entry, Batch) and entry.term != header.term != NO_BALLOT:
                 # treat its stamp as if it belonged to this leader's time
@@ -299,7 +299,7 @@ def _stragglers_applied() -> Iterator[None]:
 
         return apply
 
-    with _replacing(LeaseState, "apply", wrap):
+    with _replacing(StateMachine, "apply", wrap):
         yield
 
 
@@ -350,7 +350,7 @@ def _deadline_from_receipt() -> Iterator[None]:
 
         return learn
 
-    with _replacing(client_clock.Anchor, "learn", wrap):
+    with _replacing(client_clock.Anchor, "update", wrap):
         yield
 
 
@@ -374,18 +374,18 @@ def _anchor_at_the_retry() -> Iterator[None]:
 
         return request
 
-    with _replacing(RequestTable, "_request", wrap):
+    with _replacing(RequestTable, "_build_request", wrap):
         yield
 
 
 @_mutant("expiry ignores the grant's deadline: an old entry ends a renewed lease", MinimumDuration, 100)
 def _expiry_of_a_renewed_lease() -> Iterator[None]:
     def due(self: Claims, number: int, kind: int, deadline_ms: int) -> None:
-        claim = self.all.get(number)
+        claim = self.by_number.get(number)
         if claim is not None and (claim.token == 0) == (kind == WAIT_ENDS):
             self.end(claim, "expired" if claim.token else "timed_out", notify=True)
 
-    with mock.patch.object(Claims, "due", due):
+    with mock.patch.object(Claims, "handle_deadline", due):
         yield
 
 
@@ -402,10 +402,12 @@ def _expiry_by_name() -> Iterator[None]:
 
     def wrap_due(original: Any) -> Any:
         def due(self: Claims, number: int, kind: int, deadline_ms: int) -> None:
-            if number in self.all or kind != LEASE_ENDS:
+            if number in self.by_number or kind != LEASE_ENDS:
                 original(self, number, kind, deadline_ms)
                 return
-            for claim in [other for other in self.all.values() if other.token and other.resources == names.get(number)]:
+            for claim in [
+                other for other in self.by_number.values() if other.token and other.resources == names.get(number)
+            ]:
                 self.end(claim, "expired", notify=True)
 
         return due
@@ -415,8 +417,8 @@ def _expiry_by_name() -> Iterator[None]:
 
     with (
         _replacing(Claims, "_grant", wrap_grant),
-        _replacing(Claims, "due", wrap_due),
-        _replacing(Claims, "outdated", wrap_outdated),
+        _replacing(Claims, "handle_deadline", wrap_due),
+        _replacing(Claims, "is_deadline_stale", wrap_outdated),
     ):
         yield
 
@@ -433,7 +435,7 @@ def _retry_applied_twice() -> Iterator[None]:
 
         return kept
 
-    with _replacing(Sessions, "kept", wrap):
+    with _replacing(Sessions, "find_reply", wrap):
         yield
 
 
@@ -442,13 +444,13 @@ def _release_by_name() -> Iterator[None]:
     def wrap(original: Any) -> Any:
         names: dict[int, Any] = {}
 
-        def execute(self: LeaseState, operation: Any, session: Any) -> Any:
+        def execute(self: StateMachine, operation: Any, session: Any) -> Any:
             if not isinstance(operation, Release):
                 return original(self, operation, session)
-            for claim in self.claims.all.values():
+            for claim in self.claims.by_number.values():
                 if claim.token:
                     names[claim.token] = claim.resources
-            for claim in list(self.claims.all.values()):
+            for claim in list(self.claims.by_number.values()):
                 if claim.token and claim.resources == names.get(operation.token):
                     self.claims.end(claim, "released", notify=True)
                     return Released()
@@ -456,17 +458,17 @@ def _release_by_name() -> Iterator[None]:
 
         return execute
 
-    with _replacing(LeaseState, "_run", wrap):
+    with _replacing(StateMachine, "_run", wrap):
         yield
 
 
 @_mutant("the last waiter is granted first", Fairness, 60)
 def _granted_out_of_turn() -> Iterator[None]:
     def serve(self: Claims, namespace: str, resources: Any, **_: Any) -> None:
-        queues = self.queues_of(namespace)
-        waiting = [claim for claim in queues.claims_on(resources[0].path) if not self.all[claim].token]
-        if waiting and not queues.held(resources[0].path):
-            last = self.all[waiting[-1]]
+        queues = self.ensure_queues(namespace)
+        waiting = [claim for claim in queues.claims_on(resources[0].path) if not self.by_number[claim].token]
+        if waiting and not queues.is_held(resources[0].path):
+            last = self.by_number[waiting[-1]]
             self._grant(last, waited=True)
             self._context.notify(last.session, self.status(last))
 
@@ -478,14 +480,14 @@ def _granted_out_of_turn() -> Iterator[None]:
 def _dead_waiter() -> Iterator[None]:
     def wrap(original: Any) -> Any:
         def end(self: Claims, session: Any, kind: str, **kwargs: bool) -> int:
-            for number in [number for number in session.claims if not self.all[number].token]:
+            for number in [number for number in session.claims if not self.by_number[number].token]:
                 del session.claims[number]
             released: int = original(self, session, kind, **kwargs)
             return released
 
         return end
 
-    with _replacing(Claims, "end_of_session", wrap):
+    with _replacing(Claims, "end_session_claims", wrap):
         yield
 
 
@@ -508,7 +510,7 @@ def _two_holders() -> Iterator[None]:
     def wrap(original: Any) -> Any:
         def claim(self: Claims, operation: Any, session: Any, *, strict: bool) -> Any:
             result = original(self, operation, session, strict=strict)
-            record = self.all.get(getattr(result, "claim", 0))
+            record = self.by_number.get(getattr(result, "claim", 0))
             if record is not None and record.token == 0 and record.claim % 7 == 0:
                 self._grant(record, waited=True)
                 return self.status(record)
@@ -533,7 +535,7 @@ def _answers_never_forgotten() -> Iterator[None]:
     def kept(self: Sessions, session: Any, number: int) -> Any:
         return session.replies.get(number)
 
-    with _replacing(Sessions, "touch", wrap), mock.patch.object(Sessions, "kept", kept):
+    with _replacing(Sessions, "touch", wrap), mock.patch.object(Sessions, "find_reply", kept):
         yield
 
 
@@ -542,10 +544,10 @@ def _answers_never_forgotten() -> Iterator[None]:
 
 @_mutant("a client does not report a lost lease", LossReported, 60)
 def _loss_not_told() -> Iterator[None]:
-    def lose(self: Leases, lease: Any) -> None:
+    def lose(self: HeldLeases, lease: Any) -> None:
         """Keep considering the lease held."""
 
-    with mock.patch.object(Leases, "_lose", lose):
+    with mock.patch.object(HeldLeases, "_expire", lose):
         yield
 
 
@@ -584,15 +586,15 @@ def _refusals_counted() -> Iterator[None]:
 
 @_mutant("a release that continues in the background is reported as definite", DefiniteOutcomes, 300)
 def _release_forgotten() -> Iterator[None]:
-    def release(self: Leases, lease: Any, *, on_done: Any, deadline_ms: int | None) -> None:
+    def release(self: HeldLeases, lease: Any, *, on_done: Any, deadline_ms: int | None) -> None:
         def done(result: Any) -> None:
             if isinstance(result, Unavailable):
                 result.indefinite = False
-                self._session.give_back(lease.token)
+                self._session.release_in_background(lease.token)
             on_done(result)
 
-        self.let_go(lease, "released")
+        self.mark_released(lease, "released")
         self._session.call(Release(lease.token), on_done=done, deadline_ms=deadline_ms)
 
-    with mock.patch.object(Leases, "release", release):
+    with mock.patch.object(HeldLeases, "release", release):
         yield

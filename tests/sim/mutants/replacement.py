@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 from unittest import mock
 
-from lessor.client.sansio.cluster import Origin, Verdict
+from lessor.client.sansio.cluster import ClusterTracker, Verdict
 from lessor.core.state import restore
 
 from ..checkers.p3_exclusion import Exclusion
@@ -21,13 +21,13 @@ NO_OTHER_PHASES: Final[dict[str, Any]] = {"wide": 0, "one_faulty": 0, "older_cop
 )
 def _identity_ignored() -> Iterator[None]:
     def wrap(original: Any) -> Any:
-        def judge(self: Origin, cluster: int, clock_ms: int, **kwargs: Any) -> Verdict:
+        def judge(self: ClusterTracker, cluster: int, clock_ms: int, **kwargs: Any) -> Verdict:
             self.cluster = cluster
             return original(self, cluster, clock_ms, **kwargs)  # type: ignore[no-any-return]
 
         return judge
 
-    with _replacing(Origin, "judge", wrap):
+    with _replacing(ClusterTracker, "classify", wrap):
         yield
 
 
@@ -39,12 +39,12 @@ def _identity_ignored() -> Iterator[None]:
 )
 def _earlier_state_not_noticed() -> Iterator[None]:
     def wrap(original: Any) -> Any:
-        def judge(self: Origin, cluster: int, clock_ms: int, **kwargs: Any) -> Verdict:
+        def judge(self: ClusterTracker, cluster: int, clock_ms: int, **kwargs: Any) -> Verdict:
             return original(self, cluster, clock_ms, **kwargs | {"min_clock_ms": 0})  # type: ignore[no-any-return]
 
         return judge
 
-    with _replacing(Origin, "judge", wrap):
+    with _replacing(ClusterTracker, "classify", wrap):
         yield
 
 
@@ -56,7 +56,7 @@ def _earlier_state_not_noticed() -> Iterator[None]:
     also=(Fencing,),
 )
 def _tokens_repeated() -> Iterator[None]:
-    with mock.patch.object(restore, "_above", lambda number, _: number):
+    with mock.patch.object(restore, "_safe_counter_start", lambda number, _: number):
         yield
 
 
@@ -69,6 +69,6 @@ def _tokens_repeated() -> Iterator[None]:
 def _open_after_a_restore() -> Iterator[None]:
     with (
         mock.patch.object(restore, "ALL_NAMESPACES", "elsewhere"),
-        mock.patch.object(restore, "_lasts_ms", return_value=0),
+        mock.patch.object(restore, "_max_lifetime_ms", return_value=0),
     ):
         yield

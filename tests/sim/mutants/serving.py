@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Any
 from unittest import mock
 
-from lessor.client.sansio.pings import Pings
+from lessor.client.sansio.pings import PingScheduler
 from lessor.core.ballot import NO_BALLOT
 from lessor.core.effects import Role
 from lessor.core.paxos.proposer import Proposer
@@ -56,5 +56,5 @@ QUEUES: dict[str, Any] = ONE_FAULTY | {"nodes": 3, "careless": 0, "duration_ms":
 
 @_mutant("a stored response that says that a claim waits is trusted", Availability, 20, changes=QUEUES)
 def _stale_waiting_trusted() -> Iterator[None]:
-    with mock.patch.object(Pings, "doubt"):
+    with mock.patch.object(PingScheduler, "poll_soon"):
         yield
