@@ -64,7 +64,7 @@ def run(options: argparse.Namespace) -> int:
     except _InitFailed as error:
         print_error("init", str(error))
         return exit_codes.FAILED
-    latest = max(cluster.responses, key=lambda status: status.applied_upto)
+    latest = max(cluster.answers, key=lambda status: status.applied_upto)
     if latest.last_token < options.tokens_above:
         print_error(
             "init",
@@ -90,8 +90,8 @@ def _initialize(options: argparse.Namespace) -> tuple[ClusterStatus, bool]:
     while True:
         cluster = poll_members(options.endpoints)
         _check_endpoints(cluster)
-        joined = [status for status in cluster.responses if status.applied_upto]
-        if joined and (not requested or (cluster.leader and len(joined) == len(cluster.responses))):
+        joined = [status for status in cluster.answers if status.applied_upto]
+        if joined and (not requested or (cluster.leader and len(joined) == len(cluster.answers))):
             return cluster, requested
         if joined:
             message = "the cluster is initialized, but not all nodes have joined yet; run `lessor doctor`"
@@ -117,9 +117,9 @@ def _request_init(cluster: ClusterStatus, tokens_above: int) -> tuple[str, bool]
 
     Return a progress message and whether the request may have been accepted.
     """
-    if not cluster.responses:
+    if not cluster.answers:
         return "no node is responding; start each one with `lessor serve --join` and check --endpoints", False
-    first = cluster.responses[0]
+    first = cluster.answers[0]
     _check_members(cluster, first)
     lowest = min(first.members, key=lambda member: member.node)
     endpoint = next(
@@ -153,4 +153,4 @@ def _check_members(cluster: ClusterStatus, first: StatusResponse) -> None:
 
 def _was_initialized_concurrently(cluster: ClusterStatus) -> bool:
     """Query the nodes again to see whether another `lessor init` won the race."""
-    return any(status.applied_upto for status in poll_members([node.endpoint for node in cluster.nodes]).responses)
+    return any(status.applied_upto for status in poll_members([node.endpoint for node in cluster.nodes]).answers)

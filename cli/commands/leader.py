@@ -4,7 +4,7 @@ import argparse
 import time
 from typing import Final
 
-from ...client.status import ClusterStatus, query_status, transfer_leadership
+from ...client.status import ClusterStatus, ask_status, transfer_leadership
 from .. import exit_codes
 from ..options import add_endpoints, add_group, add_json, add_request_timeout, positive_int
 from ..output import print_error, print_json
@@ -50,7 +50,7 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    before = query_status(options.endpoints, options.request_timeout)
+    before = ask_status(options.endpoints, options.request_timeout)
     if problem := _check_transfer(before, options.to):
         print_error("leader transfer", problem)
         return exit_codes.FAILED
@@ -80,19 +80,19 @@ def _check_transfer(cluster: ClusterStatus, successor: int | None) -> str:
     """Return the reason that leadership cannot be transferred, or "" if it can."""
     if not cluster.healthy:
         return explain_unhealthy(cluster)
-    responsive = {status.node for status in cluster.responses}
+    responsive = {status.node for status in cluster.answers}
     if cluster.leader not in responsive:
         return f"cannot reach the leader: {_describe_unreachable(cluster, cluster.leader)}"
     if successor and successor not in responsive:
         return _describe_unreachable(cluster, successor)
-    if not successor and all(len(status.members) == 1 for status in cluster.responses):
+    if not successor and all(len(status.members) == 1 for status in cluster.answers):
         return "the cluster has only one node"
     return ""
 
 
 def _describe_unreachable(cluster: ClusterStatus, node_id: int) -> str:
     """Report that a node did not respond, and suggest its address if it is a member."""
-    addresses = [member.endpoint for status in cluster.responses for member in status.members if member.node == node_id]
+    addresses = [member.endpoint for status in cluster.answers for member in status.members if member.node == node_id]
     hint = f"; try adding {addresses[0]}" if addresses else ""
     return f"node {node_id} did not respond at any of --endpoints{hint}"
 
@@ -101,7 +101,7 @@ def _wait_for_new_leader(options: argparse.Namespace, before: ClusterStatus) -> 
     """Wait for a leader with a higher ballot. Return its ID, or 0 on timeout."""
     deadline = time.monotonic() + options.request_timeout
     while (remaining := deadline - time.monotonic()) > 0:
-        cluster = query_status(options.endpoints, min(remaining, 1.0))
+        cluster = ask_status(options.endpoints, min(remaining, 1.0))
         if cluster.leader and cluster.ballot > before.ballot:
             return cluster.leader
         time.sleep(POLL_S)

@@ -429,9 +429,8 @@ def _check_range(label: str, value: Any, low: int, high: int) -> None:
 
 def _check_duration(label: str, value_ms: int, low_ms: int, high_ms: int) -> None:
     if not low_ms <= value_ms <= high_ms:
-        raise BadRequest(
-            f"{label} must be between {format_seconds(low_ms)} and {format_seconds(high_ms)}, got {format_seconds(value_ms)}"
-        )
+        low, high, given = map(format_seconds, (low_ms, high_ms, value_ms))
+        raise BadRequest(f"{label} must be between {low} and {high}, got {given}")
 
 
 def format_seconds(ms: int) -> str:

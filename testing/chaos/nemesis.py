@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Final
 
-from ...client.status import query_status
+from ...client.status import ask_status
 from ...core.ballot import quorum
 from ...core.errors import BadRequest
 from ..launcher import find_leader
@@ -184,5 +184,5 @@ class Nemesis:
         endpoints = [self._endpoint_of[node] for node in self._healthy_nodes()]
         if not endpoints:
             return 0
-        statuses = query_status(endpoints, STATUS_TIMEOUT_S).responses
+        statuses = ask_status(endpoints, STATUS_TIMEOUT_S).answers
         return find_leader(statuses, max(min_followers, quorum(len(self._endpoint_of))))

@@ -67,14 +67,14 @@ def test_all_waiting_messages_are_one_batch_in_order(inbox):
 
 def test_messages_from_actors_and_sockets_are_one_batch(inbox):
     for socket in (FakeSocket("a", "b"), FakeSocket("c")):
-        inbox.read_from(socket, socket.read)
+        inbox.add_reader(socket, socket.read)
     tell(inbox, 1, 2)
     assert run_turn(inbox) == [1, 2, "a", "b", "c"]
 
 
 def test_a_socket_is_read_until_it_is_empty_although_its_descriptor_signals_once(inbox):
     socket = FakeSocket(*"abc")
-    inbox.read_from(socket, socket.read)
+    inbox.add_reader(socket, socket.read)
     assert (run_turn(inbox), inbox.woken) == (["a", "b"], True)
     assert (run_turn(inbox), inbox.woken) == (["c"], False)
 
@@ -82,10 +82,10 @@ def test_a_socket_is_read_until_it_is_empty_although_its_descriptor_signals_once
 @pytest.mark.parametrize("periodic", [False, True])
 def test_readiness_signal_consumed_by_another_socket_call_is_not_lost(inbox, periodic):
     socket = FakeSocket()
-    inbox.read_from(socket, socket.read)
+    inbox.add_reader(socket, socket.read)
     assert run_turn(inbox) is None
     socket.messages.append("unsignalled")
-    inbox.call_regularly(lambda: 100) if periodic else inbox.used(socket)
+    inbox.call_periodically(lambda: 100) if periodic else inbox.mark_used(socket)
     assert (run_turn(inbox), inbox.woken) == (None, True)
     assert run_turn(inbox) == ["unsignalled"]
 
@@ -119,7 +119,7 @@ def test_an_actor_gets_an_empty_batch_at_its_requested_time(inbox):
 
 def test_periodic_calls_trigger_turns_without_batches_and_may_run_early(inbox):
     calls = []
-    inbox.call_regularly(lambda: calls.append(now_ms) or 100)
+    inbox.call_periodically(lambda: calls.append(now_ms) or 100)
     for now_ms in (1_000, 1_049, 1_050, 1_060, 1_099, 1_150):
         assert run_turn(inbox, now_ms) is None
         assert inbox.due_ms == calls[-1] + 100
@@ -148,6 +148,6 @@ def test_any_error_while_reading_reaches_the_actor(inbox, error, text):
     def fail(_batch):
         raise error
 
-    inbox.read_from(FakeSocket("a"), fail)
+    inbox.add_reader(FakeSocket("a"), fail)
     inbox.begin_turn(0)
     assert str(inbox.get().error) == text

@@ -133,7 +133,7 @@ def test_packets_that_arrive_while_a_turn_hangs_are_read_afterwards(actors):
     with make_context() as context:
         port, sender_socket = bind_router(context, endpoint), connect_dealer(context, endpoint)
         actor.call(
-            lambda: actor.inbox.read_from(port, lambda batch: batch.extend(frames[-1] for frames in receive(port)))
+            lambda: actor.inbox.add_reader(port, lambda batch: batch.extend(frames[-1] for frames in receive(port)))
         )
         until(lambda: send(sender_socket, [b"first"]), "the connection")
         assert actor.next() == b"first"
@@ -143,7 +143,7 @@ def test_packets_that_arrive_while_a_turn_hangs_are_read_afterwards(actors):
         actors[1].call(lambda: None)
         unblock.set()
         assert actor.next() == b"second"
-        actor.call(lambda: actor.inbox.stop_reading(port))
+        actor.call(lambda: actor.inbox.remove_reader(port))
 
 
 def test_loop_resumes_after_a_long_turn_if_no_thread_can_start(actors, monkeypatch):

@@ -31,7 +31,7 @@ def parse(path: Path, *arguments: str) -> argparse.Namespace:
     """Parse a command line, taking the remaining options from the file at `path`."""
     parser = build_parser()
     options = parser.parse_args(arguments)
-    options.parser.complete(options, load_config(str(path), parser))
+    options.parser.resolve_options(options, load_config(str(path), parser))
     return options
 
 

@@ -51,9 +51,9 @@ def test_every_documented_command_line_is_valid(source: str, line: str, monkeypa
         monkeypatch.setenv(f"LESSOR_{name}", {"NODE_ID": "1", "CLUSTER": CLUSTER, "DATA": "x"}[name])
     arguments, rest = split_command(split_arguments(line))
     options, unknown = build_parser().parse_known_args(arguments)
-    options.parser.take_extras(options, unknown)
-    options.parser.take_after_dashes(options, rest)
-    options.parser.complete(options)
+    options.parser.assign_extra_args(options, unknown)
+    options.parser.assign_trailing_args(options, rest)
+    options.parser.resolve_options(options)
 
 
 def test_the_documented_namespace_and_semaphore_commands_work(service: str, run: Run) -> None:

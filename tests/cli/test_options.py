@@ -110,7 +110,7 @@ def test_each_help_explains_times_and_variables(command: str, run: Run) -> None:
 
 def parse(*arguments: str) -> argparse.Namespace:
     namespace = build_parser().parse_args(arguments)
-    namespace.parser.complete(namespace)
+    namespace.parser.resolve_options(namespace)
     return namespace
 
 
@@ -176,7 +176,7 @@ def test_a_name_after_a_double_dash_can_start_with_a_dash(command: str) -> None:
     def parse_name(*arguments: str) -> tuple[str, list[str] | None]:
         before, rest = split_command([command, *arguments])
         namespace = build_parser().parse_args(before)
-        remaining = namespace.parser.take_after_dashes(namespace, rest)
+        remaining = namespace.parser.assign_trailing_args(namespace, rest)
         return (namespace.name[0] if command == "lock" else namespace.name), remaining
 
     run = ("--", "true", "--", "-y") if command == "lock" else ()
@@ -292,7 +292,7 @@ def test_common_spellings_of_switches_are_accepted(text: str, *, value: bool) ->
 def test_names_can_be_mixed_with_options() -> None:
     def parse_with_extras(*arguments: str) -> argparse.Namespace:
         namespace, unknown = build_parser().parse_known_args(arguments)
-        namespace.parser.take_extras(namespace, unknown)
+        namespace.parser.assign_extra_args(namespace, unknown)
         return namespace
 
     assert parse_with_extras("lock", "a", "--read", "b", "--ttl", "5", "c").name == ["a", "b", "c"]

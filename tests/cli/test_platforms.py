@@ -103,9 +103,9 @@ def test_lock_forwards_signals(start: Start, service: str, tmp_path: Path, signu
 def test_lock_does_not_forward_ctrl_c(start: Start) -> None:
     program = """
 import fcntl, termios
-from lessor.cli.commands.lock.signals import FORWARDED, Signals
+from lessor.cli.commands.lock.signals import FORWARDED, SignalReceiver
 fcntl.ioctl(0, termios.TIOCSCTTY, 0)
-signals = Signals(FORWARDED)
+signals = SignalReceiver(FORWARDED)
 print("ready", flush=True)
 print(signals.next(120).reached_command)
 """

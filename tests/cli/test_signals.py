@@ -15,8 +15,8 @@ from .commands import finish
 TIMEOUT_S = 0.2
 
 RECEIVER = f"""
-from lessor.cli.commands.lock.signals import FORWARDED, Signals
-signals = Signals(FORWARDED)
+from lessor.cli.commands.lock.signals import FORWARDED, SignalReceiver
+signals = SignalReceiver(FORWARDED)
 print("ready", flush=True)
 while (received := signals.next({TIMEOUT_S})) is None:
     pass

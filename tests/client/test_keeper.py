@@ -120,7 +120,7 @@ def test_a_dead_keeper_is_reaped_and_logged_and_the_parent_renews(
         caplog.clear()
         lease = observer.acquire("x", ttl=ttl, keeper="process")
         os.kill(lease._keeper.pid, signal.SIGKILL)
-        until(lambda: not lease.held or "the keeper of 'x' has ended (status -9)" in caplog.text, "it is told")
+        until(lambda: not lease.held or "the keeper of 'x' has exited (status -9)" in caplog.text, "it is told")
         if lease.lost.wait(2 * ttl):  # this process stalled
             return False
         with pytest.raises(ProcessLookupError):

@@ -206,7 +206,7 @@ def test_an_unknown_on_lost_action_is_refused(client: lessor.Client) -> None:
         ({"progress_timeout": 0}, "progress_timeout must be between 0.001 s"),
         ({"progress_timeout": 5, "ttl": None}, "requires a ttl and auto_renew"),
         ({"progress_timeout": 5, "auto_renew": False}, "requires a ttl and auto_renew"),
-        ({"max_hold": "1"}, "not a str"),
+        ({"max_hold": "1"}, "or a timedelta, got str"),
     ],
 )
 def test_invalid_lease_terms_are_refused(client: lessor.Client, terms: dict[str, int], text: str) -> None:

@@ -18,8 +18,8 @@ QUESTION = OpenSession(b"", 1, "", "")
 
 
 def client_with(calls: list[Call]) -> Any:
-    under_way = SimpleNamespace(under_way=lambda: calls)
-    return SimpleNamespace(closed=False, endpoints=["tcp://h1:1", "tcp://h2:1"], _requests=under_way)
+    requests = SimpleNamespace(list_pending=lambda: calls)
+    return SimpleNamespace(closed=False, endpoints=["tcp://h1:1", "tcp://h2:1"], _requests=requests)
 
 
 def asked(operation: Operation, sent_ms: int) -> Call:

@@ -363,7 +363,7 @@ def test_an_observer_is_notified_when_the_name_is_free() -> None:
     world.run(1_000)
     assert not asked.done
     world.finish(holder.release(lease), asked)
-    assert asked.value.why == FREE_REASON
+    assert asked.value.reason == FREE_REASON
 
 
 def test_an_observer_learns_of_a_free_moment_despite_a_lost_push() -> None:  # no lost wake-up
@@ -378,7 +378,7 @@ def test_an_observer_learns_of_a_free_moment_despite_a_lost_push() -> None:  # n
     world.run(200)
     world.heal()
     world.finish(asked, within_ms=5_000)
-    assert asked.value.why == FREE_REASON
+    assert asked.value.reason == FREE_REASON
     assert next_one.held_leases()
 
 
@@ -396,7 +396,7 @@ def test_an_observer_survives_a_new_leader_and_the_end_of_its_session() -> None:
     world.run(1_000)
     assert not asked.done
     world.finish(holder.release(lease), asked)
-    assert asked.value.why == FREE_REASON
+    assert asked.value.reason == FREE_REASON
 
 
 @pytest.mark.parametrize("abandon", [True, False])
@@ -467,7 +467,7 @@ def test_a_former_owner_learns_of_the_move_by_its_pings_at_the_latest() -> None:
     owner, heir = world.client(), world.client()
     lease = acquired(owner, ttl_ms=0)
     world.run(5_000)  # after the connection's first ping, which checks everything
-    world.fate = lambda hop: () if hop.client == owner.number and "taken_over" in str(hop) else (1.0,)
+    world.fate = lambda hop: () if hop.client == owner.number and "'taken_over'" in str(hop) else (1.0,)
     world.finish(resume(heir, lease))
     world.run(40_000)
     assert lease.loss is Loss.ENDED, "by the word of the service"

@@ -204,7 +204,7 @@ def test_a_lease_outlives_a_leader_that_comes_back_as_another_cluster() -> None:
     ours.elect(2, network.now, adopt=False)
     ours.announce_leader(2, 2), ours.announce_leader(3, 2)
     network.run(20_000)
-    assert not lease.over
+    assert not lease.has_ended
     assert is_conflict(network.acquire("y"), A, B)
     assert isinstance(network.result(network.protocol.release, lease), Released)
     assert (ours.state.held, other.state.header.last_token) == (0, 0)

@@ -50,9 +50,9 @@ INVALID_ACQUIRES = [
     pytest.param({"name": "é" * 513}, "1024 bytes in UTF-8, got 1026", id="long name in UTF-8"),
     pytest.param({"name": "a\nb"}, "printable", id="unprintable name"),
     pytest.param({"name": "\ud800"}, "valid Unicode", id="name that is no text"),
-    pytest.param({"name": 5}, "text, got int", id="name that is a number"),
-    pytest.param({"name": None}, "text, got NoneType", id="name that is None"),
-    pytest.param({"name": b"x"}, "text, got bytes", id="name that is bytes"),
+    pytest.param({"name": 5}, "a string, got int", id="name that is a number"),
+    pytest.param({"name": None}, "a string, got NoneType", id="name that is None"),
+    pytest.param({"name": b"x"}, "a string, got bytes", id="name that is bytes"),
     pytest.param({"holder": ""}, "must not be empty", id="no holder"),
     pytest.param({"holder": "x" * 256}, "255 bytes", id="long holder"),
     pytest.param({"holder": 5}, "text, got int", id="holder that is a number"),
@@ -68,7 +68,7 @@ INVALID_ACQUIRES = [
     pytest.param({"ttl": float("inf")}, "got inf", id="ttl without end"),
     pytest.param({"ttl": 10**400}, "604800 s", id="huge ttl"),
     pytest.param({"ttl": "30"}, "number of seconds or a timedelta, got str", id="ttl that is text"),
-    pytest.param({"ttl": True}, "not a bool", id="ttl that is a truth value"),
+    pytest.param({"ttl": True}, "or a timedelta, got bool", id="ttl that is a truth value"),
     pytest.param({"ttl": None, "detached": True}, "needs a ttl", id="detached without ttl"),
 ]
 
@@ -96,7 +96,7 @@ def test_every_way_to_acquire_refuses_invalid_arguments(client: Client, argument
         (604_801, "86400 s, got 604801"),
         (-0.001, "got -0.001"),
         (float("nan"), "got nan"),
-        ("5", "not a str"),
+        ("5", "or a timedelta, got str"),
         (dt.timedelta(seconds=-1), "between 0 s and"),
     ],
 )
@@ -108,14 +108,15 @@ def test_an_invalid_timeout_is_refused(client: Client, timeout: Any, text: str) 
         pass
 
 
-@pytest.mark.parametrize(("name", "text"), [("", "empty"), (LONG, "1024"), ("\0", "printable"), (5, "text, got int")])
+@pytest.mark.parametrize(("name", "text"), [("", "empty"), (LONG, "1024"), ("\0", "printable"), (5, "string, got int")])
 def test_describe_refuses_an_invalid_name(client: Client, name: Any, text: str) -> None:
     with pytest.raises(BadRequest, match=text):
         client.describe(name)
 
 
 @pytest.mark.parametrize(
-    ("ttl", "text"), [(0, "between 0.1 s"), (0.05, "got 0.05"), (604_801, "604800"), (-1, "-1"), ("1", "not a str")]
+    ("ttl", "text"),
+    [(0, "between 0.1 s"), (0.05, "got 0.05"), (604_801, "604800"), (-1, "-1"), ("1", "or a timedelta, got str")],
 )
 def test_renew_refuses_an_invalid_ttl(client: Client, ttl: Any, text: str) -> None:
     record = LeaseRecord("default", ("x",), "me", b"", 1, 1, 30_000, 30_000, auto_renew=True, detached=False, session=1)
@@ -136,8 +137,8 @@ def test_renew_refuses_an_invalid_ttl(client: Client, ttl: Any, text: str) -> No
         ({"endpoints": ""}, "at least one endpoint"),
         ({"endpoints": []}, "at least one endpoint"),
         ({"endpoints": 7}, "or a list of strings such as 'tcp://127.0.0.1:7411', got 7"),
-        ({"endpoints": 7411}, "not 7411"),
-        ({"endpoints": b"tcp://127.0.0.1:7411"}, "not b'tcp"),
+        ({"endpoints": 7411}, "got 7411"),
+        ({"endpoints": b"tcp://127.0.0.1:7411"}, "got b'tcp"),
         ({"endpoints": [ENDPOINT, 7411]}, "a list of strings"),
         ({"endpoints": "127.0.0.1:7411"}, "tcp://HOST:PORT"),
         ({"endpoints": "http://127.0.0.1:7411"}, "tcp://HOST:PORT"),
@@ -150,9 +151,9 @@ def test_renew_refuses_an_invalid_ttl(client: Client, ttl: Any, text: str) -> No
         ({"holder": "x" * 256}, "255 bytes"),
         ({"session_timeout": 0.4}, "session timeout must be between 0.5 s and 1800 s, got 0.4"),
         ({"session_timeout": 1_801}, "between 0.5 s and 1800 s"),
-        ({"session_timeout": "10"}, "not a str"),
+        ({"session_timeout": "10"}, "or a timedelta, got str"),
         ({"request_timeout": -1}, "got -1"),
-        ({"request_timeout": None}, "not a NoneType"),
+        ({"request_timeout": None}, "or a timedelta, got NoneType"),
         ({"request_timeout": 0}, "request timeout must be between 0.001 s and 604800 s, got 0"),
         ({"request_timeout": 0.0001}, "between 0.001 s"),
         ({"description": LONG}, "1024"),
@@ -329,7 +330,7 @@ def test_a_transaction_refuses_an_invalid_part_when_it_is_added(
         (lambda client: client.write_register("x", "", 1), "data must be bytes, got str"),
         (lambda client: client.write_register("", b"", 1), "must not be empty"),
         (lambda client: client.acquire("x", detached="yes"), "True or False, got 'yes'"),
-        (lambda client: client.create_namespace("n", ttl_max="1"), "a ttl_max is a number of seconds"),
+        (lambda client: client.create_namespace("n", ttl_max="1"), "ttl_max must be a number of seconds"),
         (lambda client: client.create_namespace("n", default_ttl=0.05), "between 0.1 s and 604800 s, got 0.05 s"),
         (lambda client: client.create_namespace("n", claims_max=True), "whole number, got bool"),
         (lambda client: client.events("x", since="1"), "whole number, got str"),

@@ -33,7 +33,7 @@ def run(node: Embedded, request: pytest.FixtureRequest) -> Callable[[Body], None
 
 def without_polling(watch: Any) -> Any:
     """Make a watch ask only when the feed announces something."""
-    watch._state._look_after = 3600.0
+    watch._state._poll_interval_s = 3600.0
     return watch
 
 
@@ -213,7 +213,7 @@ def test_a_watch_reads_past_events_across_pages(client: lessor.Client) -> None:
 def test_events_arrive_by_the_feed_not_by_polling(client: lessor.Client) -> None:
     """This watch would poll only after an hour."""
     with client.watch("x") as watch:
-        without_polling(watch)._look_at = time.monotonic() + 3600
+        without_polling(watch)._next_poll_at = time.monotonic() + 3600
 
         def is_heard() -> bool:
             client.acquire("x").release()
@@ -238,7 +238,7 @@ def test_closing_a_watch_ends_its_reader_at_once(client: lessor.Client) -> None:
 
     reader = threading.Thread(target=read, daemon=True)
     reader.start()
-    until(lambda: watch._state.begun, "it has begun")
+    until(lambda: watch._state.has_started, "it has begun")
     watch.close()
     watch.close()
     assert ended.wait(SOON_S)
@@ -321,7 +321,7 @@ def test_closing_the_client_raises_client_closed_in_a_watchs_reader(node: Embedd
 
     reader = threading.Thread(target=read, daemon=True)
     reader.start()
-    until(lambda: watch._state.begun, "it has begun")
+    until(lambda: watch._state.has_started, "it has begun")
     client.close()
     reader.join(SOON_S)
     assert len(told) == 1
@@ -396,7 +396,7 @@ def acquire_and_release(client: lessor.Client) -> int:
 
 async def until_started(watch: Any) -> None:
     async with asyncio.timeout(SOON_S):
-        while not watch._state.begun:  # noqa: ASYNC110 - the watch has no event for it
+        while not watch._state.has_started:  # noqa: ASYNC110 - the watch has no event for it
             await asyncio.sleep(0)
 
 

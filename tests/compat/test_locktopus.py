@@ -237,7 +237,7 @@ def test_withdrawing_a_waiting_claim_unblocks_those_behind_it(anna: User, ben: U
 def test_a_claim_of_another_user_cannot_be_cancelled(anna: User, ben: User) -> None:
     held, waiting = anna.lock("a"), ben.lock("a")
     for turn, other in ((held, ben), (waiting, anna)):
-        assert other.execute(Cancel(turn.number)).was == ClaimPhase.GONE
+        assert other.execute(Cancel(turn.number)).previous_phase == ClaimPhase.GONE
     assert (held.held, waiting.waiting) == (True, True)
 
 

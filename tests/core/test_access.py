@@ -275,8 +275,8 @@ def test_rules_are_limited_and_listed_in_pages(monkeypatch: pytest.MonkeyPatch) 
 
 
 MUTANTS = {
-    "below anything": ("allows", lambda grants, need: any(grant.right >= need.right for grant in grants)),
-    "nothing is needed": ("missing", lambda *_: None),
+    "below anything": ("is_satisfied", lambda grants, need: any(grant.right >= need.right for grant in grants)),
+    "nothing is needed": ("find_unmet_requirement", lambda *_: None),
 }
 
 

@@ -29,7 +29,7 @@ def test_only_the_recorded_data_directory_counts_as_a_member_regardless_of_first
     for node, incarnation, cluster, joined, alike in product(
         range(5), (0, 11, 22, 23), (0, OURS, 6), *[(False, True)] * 2
     ):
-        verdict = admission.judge(Origin(node, incarnation, cluster, joined, alike))
+        verdict = admission.classify(Origin(node, incarnation, cluster, joined, alike))
         assert (verdict is SenderKind.MEMBER) == ((node, incarnation) == (2, 22) and cluster != 6)
         assert verdict in (SenderKind.MEMBER, SenderKind.STRANGER, SenderKind.FOREIGN)
 
@@ -37,41 +37,41 @@ def test_only_the_recorded_data_directory_counts_as_a_member_regardless_of_first
 def test_first_contact_counts_only_for_a_founder_that_is_not_on_record():
     roster = {}
     admission = node1(roster=roster, cluster=0)
-    assert admission.judge(Origin(2, 22, joined=True)) is SenderKind.STRANGER, "it waits to be admitted"
-    assert admission.judge(Origin(2, 22, same_config=False)) is SenderKind.FOREIGN
-    assert admission.judge(Origin(2, 0)) is SenderKind.STRANGER
-    assert admission.judge(Origin(2, 22)) is SenderKind.FIRST_CONTACT
+    assert admission.classify(Origin(2, 22, joined=True)) is SenderKind.STRANGER, "it waits to be admitted"
+    assert admission.classify(Origin(2, 22, same_config=False)) is SenderKind.FOREIGN
+    assert admission.classify(Origin(2, 0)) is SenderKind.STRANGER
+    assert admission.classify(Origin(2, 22)) is SenderKind.FIRST_CONTACT
     roster[2] = 22
-    assert [admission.judge(Origin(2, item)) for item in (22, 23)] == [SenderKind.MEMBER, SenderKind.STRANGER]
+    assert [admission.classify(Origin(2, item)) for item in (22, 23)] == [SenderKind.MEMBER, SenderKind.STRANGER]
 
 
 def test_the_new_node_of_a_planned_change_may_copy_the_log_but_not_vote():
     admission, new = node1(RECORDED), Origin(2, 77, joined=True)
     admission.plan(Members(1, (Voter(1, "tcp://a:1", 11), Voter(2, "tcp://d:1", 77, 1))))
-    assert admission.judge(new) is SenderKind.CANDIDATE
-    assert admission.judge(Origin(2, 22)) is SenderKind.MEMBER
-    assert admission.judge(Origin(2, 77, cluster=6, joined=True)) is SenderKind.FOREIGN
+    assert admission.classify(new) is SenderKind.CANDIDATE
+    assert admission.classify(Origin(2, 22)) is SenderKind.MEMBER
+    assert admission.classify(Origin(2, 77, cluster=6, joined=True)) is SenderKind.FOREIGN
     ballot = Ballot(1, 1)
     votes = (Accepted(ballot, 2, 1), Promise(ballot, 2, 1, (), 0, 0), HeartbeatResponse(ballot, 2, 0))
     assert not any(map(SenderKind.CANDIDATE.allows, votes))
     assert all(map(SenderKind.CANDIDATE.allows, (Fetch(2, 1), FetchSnapshot(2, 0, 0))))
     admission.plan(Members())
-    assert admission.judge(new) is SenderKind.STRANGER
+    assert admission.classify(new) is SenderKind.STRANGER
 
 
 def test_a_joining_node_stays_bound_to_the_first_cluster_across_a_restart():
     admission = node1(joined=True, cluster=0)
-    assert admission.judge(Origin(2, 22)) is SenderKind.UNFOUNDED
-    assert admission.judge(Origin(7, 77, OURS, same_config=False)) is SenderKind.SOURCE
-    assert admission.judge(Origin(2, 22, 6)) is SenderKind.FOREIGN
-    assert node1(joined=True, cluster=0, roster={JOINING: OURS}).judge(Origin(2, 22, 6)) is SenderKind.FOREIGN
+    assert admission.classify(Origin(2, 22)) is SenderKind.UNFOUNDED
+    assert admission.classify(Origin(7, 77, OURS, same_config=False)) is SenderKind.SOURCE
+    assert admission.classify(Origin(2, 22, 6)) is SenderKind.FOREIGN
+    assert node1(joined=True, cluster=0, roster={JOINING: OURS}).classify(Origin(2, 22, 6)) is SenderKind.FOREIGN
 
 
 def test_packets_go_to_the_stored_and_the_configured_address_of_members_only():
     stored = Members(1, (Voter(1, "tcp://a:1", 11), Voter(2, "tcp://x:1", 22), Voter(4, "tcp://d:1", 44, 1)))
     admission = node1(stored)
     assert admission.routes == {2: ("tcp://x:1", "tcp://b:1"), 4: ("tcp://d:1",)}
-    (line,) = admission.differences()
+    (line,) = admission.address_mismatches()
     assert "lessor member update 2 tcp://b:1" in line
 
 
@@ -82,7 +82,7 @@ def test_an_invalid_address_that_an_earlier_release_has_stored_is_skipped():
 def test_a_newly_founded_cluster_yields_only_to_an_older_one():
     admission = node1(Members(0, (Voter(1, "", 11),)), endpoints={1: "tcp://a:1"})
     admission.clock_ms = 900
-    assert [admission.gives_way(age_ms) for age_ms in (899, 901, ESTABLISHED)] == [False, True, True]
+    assert [admission.must_yield(age_ms) for age_ms in (899, 901, ESTABLISHED)] == [False, True, True]
 
 
 @pytest.mark.parametrize(
@@ -97,13 +97,16 @@ def test_a_newly_founded_cluster_yields_only_to_an_older_one():
 def test_no_message_from_a_non_member_stops_an_established_cluster(members, joined, clock_ms):
     admission = node1(members, joined=joined)
     admission.clock_ms = clock_ms
-    assert not admission.gives_way(ESTABLISHED)
+    assert not admission.must_yield(ESTABLISHED)
 
 
 def test_a_removed_node_may_still_copy_the_change_that_removed_it():
     admission = node1(RECORDED)
     admission.change_members(resolve_membership(Members(1, RECORDED.voters[:2]), (), 1, 11, joined=False))
-    assert [admission.judge(Origin(3, item, OURS)) for item in (33, 34)] == [SenderKind.CANDIDATE, SenderKind.FOREIGN]
+    assert [admission.classify(Origin(3, item, OURS)) for item in (33, 34)] == [
+        SenderKind.CANDIDATE,
+        SenderKind.FOREIGN,
+    ]
 
 
 @pytest.mark.parametrize(
@@ -116,16 +119,16 @@ def test_a_removed_node_may_still_copy_the_change_that_removed_it():
 )
 def test_a_newly_initialized_single_node_also_yields(header, gives_way):
     admission = node1(Members(1, (Voter(1, "tcp://a:1", 11, 1),)), joined=True)
-    admission.follow(header)
-    assert admission.gives_way(ESTABLISHED) is gives_way
+    admission.update_cluster(header)
+    assert admission.must_yield(ESTABLISHED) is gives_way
 
 
 def test_a_founder_without_an_identity_accepts_a_known_peer_whose_membership_has_changed():
     admission = node1(roster={2: 22}, cluster=0)
-    assert admission.judge(Origin(2, 22, OURS, same_config=False)) is SenderKind.MEMBER
+    assert admission.classify(Origin(2, 22, OURS, same_config=False)) is SenderKind.MEMBER
     for other in (
         Origin(2, 22, same_config=False),
         Origin(2, 23, OURS, same_config=False),
         Origin(3, 33, OURS, same_config=False),
     ):
-        assert admission.judge(other) is SenderKind.FOREIGN
+        assert admission.classify(other) is SenderKind.FOREIGN

@@ -227,8 +227,8 @@ def test_a_very_long_cycle_is_truncated_to_its_tail_and_a_count_of_omitted_links
     for index in range(size - 1):
         tasks.acquire(index, Resource(paths[index + 1]))
     result = tasks.acquire(size - 1, Resource(paths[0]))
-    assert [link.path for link in result.circle] == paths[-len(result.circle) :], "up to the one who asked"
-    assert len(result.circle) + result.left_out == size
+    assert [link.path for link in result.cycle] == paths[-len(result.cycle) :], "up to the one who asked"
+    assert len(result.cycle) + result.omitted == size
     assert limits.DEADLOCK_BYTES_MAX / 2 < len(encode(result)) < limits.DEADLOCK_BYTES_MAX + 100
 
 
@@ -239,4 +239,4 @@ def test_at_least_one_link_is_reported_however_long_its_path_is(monkeypatch: pyt
     tasks.acquire(1, "b")
     tasks.acquire(0, "b")
     result = tasks.acquire(1, "a")
-    assert (cycle_links(result), result.left_out) == ([("flow 1", "b")], 1)
+    assert (cycle_links(result), result.omitted) == ([("flow 1", "b")], 1)

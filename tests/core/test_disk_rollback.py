@@ -390,8 +390,8 @@ def test_requests_deferred_during_the_comparison_are_answered_afterwards() -> No
     assert queried_nodes(one.step(Tick(0))) == [2, 3]
     assert not one.step(Prepare(Ballot(5, 2), 1)).sends
     assert not one.step(Accept(Ballot(5, 2), 1, b"x", 0)).writes
-    assert not one.step(PositionReport(2, one.life, (JournalPosition(RANDOM_RANGE, 9),))).sends
-    effects = one.step(PositionReport(3, one.life, ()))
+    assert not one.step(PositionReport(2, one.boot, (JournalPosition(RANDOM_RANGE, 9),))).sends
+    effects = one.step(PositionReport(3, one.boot, ()))
     assert effects.writes
     assert {type(send.message).__name__ for send in effects.sends} >= {"Promise", "Accepted"}
     assert one.wake_at_ms is None
@@ -401,11 +401,11 @@ def test_a_response_for_an_earlier_boot_is_ignored() -> None:  # a forged or lat
     one = acceptor(JournalPosition(RANDOM_RANGE, 0))
     one.recover()
     one.step(Tick(0))
-    one.step(PositionReport(2, one.life + 1, (JournalPosition(99 * RANDOM_RANGE, 9),)))
-    one.step(PositionReport(7, one.life, (JournalPosition(99 * RANDOM_RANGE, 9),)))
+    one.step(PositionReport(2, one.boot + 1, (JournalPosition(99 * RANDOM_RANGE, 9),)))
+    one.step(PositionReport(7, one.boot, (JournalPosition(99 * RANDOM_RANGE, 9),)))
     assert one.comparing
     with pytest.raises(JournalRolledBack, match="node 2 remembers more"):
-        one.step(PositionReport(2, one.life, (JournalPosition(99 * RANDOM_RANGE, 9),)))
+        one.step(PositionReport(2, one.boot, (JournalPosition(99 * RANDOM_RANGE, 9),)))
 
 
 def membership(epoch: int, *voters: tuple[int, int], votes: bool = True) -> Membership:
@@ -431,16 +431,16 @@ def test_a_newly_admitted_node_queries_all_members_before_it_votes() -> None:  #
     one.recover()
     one.step(membership(1, (2, 0), (3, 0), votes=False))
     assert not queried_nodes(one.step(Tick(0)))
-    assert not one.is_remembered
+    assert not one.publishes_position
     assert one.step(membership(2, (1, 2), (2, 0), (3, 0))).writes
     assert queried_nodes(one.step(Tick(5))) == [2, 3]
     assert not one.step(Accept(Ballot(2 * EPOCH_STEP + 1, 2), 1, b"x", 0)).writes
-    one.step(PositionReport(2, one.life, ()))
-    assert not one.is_remembered
+    one.step(PositionReport(2, one.boot, ()))
+    assert not one.publishes_position
     with pytest.raises(JournalRolledBack, match="node 3 remembers more"):
-        one.step(PositionReport(3, one.life, (JournalPosition(2 * RANDOM_RANGE, 9),)))
-    assert one.step(PositionReport(3, one.life, ())).writes
-    assert one.is_remembered
+        one.step(PositionReport(3, one.boot, (JournalPosition(2 * RANDOM_RANGE, 9),)))
+    assert one.step(PositionReport(3, one.boot, ())).writes
+    assert one.publishes_position
 
 
 def test_a_node_queries_new_members_before_it_votes_with_them() -> None:  # P1
@@ -448,22 +448,22 @@ def test_a_node_queries_new_members_before_it_votes_with_them() -> None:  # P1
     one = acceptor(JournalPosition(RANDOM_RANGE, 0))
     one.recover()
     one.step(Tick(0))
-    one.step(PositionReport(2, one.life, ()))
-    one.step(PositionReport(3, one.life, ()))
-    assert one.is_remembered
+    one.step(PositionReport(2, one.boot, ()))
+    one.step(PositionReport(3, one.boot, ()))
+    assert one.publishes_position
     one.step(membership(1, (1, 0), (2, 0), (3, 1)))
     assert queried_nodes(one.step(Tick(5_000))) == [3]
     assert not one.step(Prepare(Ballot(EPOCH_STEP + 1, 2), 1)).sends
-    assert one.step(PositionReport(3, one.life, ())).sends
+    assert one.step(PositionReport(3, one.boot, ())).sends
 
 
 def test_an_unreachable_new_member_delays_the_others_only_briefly() -> None:
     one = acceptor(JournalPosition(RANDOM_RANGE, 0))
     one.recover()
     one.step(Tick(0))
-    one.step(PositionReport(2, one.life, ()))
+    one.step(PositionReport(2, one.boot, ()))
     one.step(Tick(1))  # a majority has answered
-    one.step(PositionReport(3, one.life, ()))
+    one.step(PositionReport(3, one.boot, ()))
     one.step(membership(1, (1, 0), (2, 0), (3, 0), (4, 1)))
     one.step(Tick(5_000))
     one.step(Tick(4_999 + limits.POSITION_QUERY_TIMEOUT_MS))

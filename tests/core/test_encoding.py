@@ -274,7 +274,7 @@ def test_a_trusted_value_of_the_wrong_length_does_not_shift_the_others(change: C
 
 def test_an_enum_member_is_encoded_as_its_number() -> None:  # P1: restored and original give the same bytes
     assert encode(Cancelled(ClaimPhase.HELD)) == encode(Cancelled(2))
-    assert type(decode(encode(Cancelled(ClaimPhase.HELD))).was) is int
+    assert type(decode(encode(Cancelled(ClaimPhase.HELD))).previous_phase) is int
 
 
 def test_a_code_cannot_be_registered_twice() -> None:

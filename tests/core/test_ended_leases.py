@@ -109,8 +109,8 @@ def test_after_an_expiry_or_break_the_name_is_closed_for_the_lock_delay(end: str
     assert result is not None
     assert (result.reason, result.closed_until_ms) == (end, 1500)
     denied = service.claim_with_delay(service.anna, X, wait_ms=0)
-    assert denied == Denied("", 0, 1500, denied.why), "closed although nobody holds it"
-    assert denied.why == f"'x' in namespace 'slow' stays closed for a while: a lease of 'h' ended there, {end}"
+    assert denied == Denied("", 0, 1500, denied.reason), "closed although nobody holds it"
+    assert denied.reason == f"'x' in namespace 'slow' stays closed for a while: a lease of 'h' ended there, {end}"
     service.advance(499)
     assert service.pop_notices(service.ben) == []
     service.advance(1)
@@ -124,7 +124,7 @@ def test_a_claim_on_a_closed_name_is_denied_without_a_holder() -> None:
     service.advance(1000)
     denied = service.claim_with_delay(service.ben, X, wait_ms=0)
     assert (denied.holder, denied.token) == ("", 0)
-    assert "'x' in namespace 'slow' stays closed" in denied.why
+    assert "'x' in namespace 'slow' stays closed" in denied.reason
 
 
 def test_a_denial_because_of_a_claim_below_the_path_says_so() -> None:
@@ -133,7 +133,7 @@ def test_a_denial_because_of_a_claim_below_the_path_says_so() -> None:
     for path, named in ((("x",), "something below 'x' in namespace 'slow'"), ((), "below the whole namespace 'slow'")):
         denied = service.claim_with_delay(service.ben, Resource(("y",)), Resource(path), wait_ms=0)
         assert (denied.holder, denied.token, denied.expires_at_ms) == ("", 0, 0)
-        assert named in denied.why
+        assert named in denied.reason
 
 
 def test_a_release_opens_the_name_at_once() -> None:

@@ -109,7 +109,7 @@ def test_a_claim_without_a_ttl_gets_the_default_ttl() -> None:
 def test_no_ttl_is_longer_than_the_maximum() -> None:
     service = Service(ttl_max_ms=1000)
     refused = service.acquire("x", ttl_ms=1001)
-    assert (error_code(refused), "up to 1 s, not 1.001 s" in refused.detail) == ("ttl_too_long", True)
+    assert (error_code(refused), "up to 1 s, not 1.001 s" in refused.message) == ("ttl_too_long", True)
     token = service.acquire("x", ttl_ms=1000).token
     assert error_code(service.do(Renew(token, 1001))) == "ttl_too_long"
     assert service.do(Renew(token, 1000)).expires_at_ms == 1000
@@ -120,7 +120,7 @@ def test_the_limit_on_claims_of_a_namespace_is_enforced() -> None:  # P10
     held = service.acquire("x").token
     service.do(claim("x", wait_ms=FOREVER, namespace="n"))
     refused = service.acquire("y")
-    assert (error_code(refused), "2 claims in namespace 'n'" in refused.detail) == ("too_many", True)
+    assert (error_code(refused), "2 claims in namespace 'n'" in refused.message) == ("too_many", True)
     assert isinstance(service.do(claim("y", namespace="other")), ClaimStatus), "others are free to claim"
     service.release(service.anna, held)
     assert service.acquire("y").phase == ClaimPhase.HELD

@@ -219,7 +219,7 @@ class Rule:
     def peerlost(self, message: PeerLost) -> None:
         """It is handled on the next tick."""
 
-    nudge = peerlost
+    expirydue = peerlost
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.name)

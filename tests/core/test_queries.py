@@ -258,7 +258,7 @@ def test_observing_a_free_path_returns_at_once_and_leaves_nothing_behind() -> No
     service = Service()
     assert service.observe("x") == ClaimStatus(0, ClaimPhase.GONE, 0, 0, 0, reason="it is free")
     service.acquire(Resource(("x",)))
-    assert service.observe("x", wait_ms=0).why == "it is held"
+    assert service.observe("x", wait_ms=0).reason == "it is held"
     assert service.state.waiting == 0
 
 
@@ -323,4 +323,4 @@ def test_registers_and_pins_do_not_block_an_observer() -> None:
     service.execute(service.anna, PutRegister("n", ("x",), held.token, 0, b""))
     service.execute(service.anna, Pin("n", ("x",), "e"))
     service.release(service.anna, held.token)
-    assert service.observe("x").why == "it is free"
+    assert service.observe("x").reason == "it is free"

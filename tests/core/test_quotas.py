@@ -73,7 +73,7 @@ def claim(name: str, ttl_ms: int = 0, wait_ms: int = 0, *, detached: bool = Fals
 def exceeded_quota(result: Any) -> str:
     """Return the name of the quota that the request exceeded, or "" if it exceeded none."""
     is_over = isinstance(result, Failed) and result.code == TOO_MANY
-    return result.facts[0].about if is_over else ""
+    return result.details[0].kind if is_over else ""
 
 
 # --- sessions and claims ---------------------------------------------------------------------------------------------

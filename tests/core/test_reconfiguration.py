@@ -45,7 +45,7 @@ class Network:
             self.copy(gateway)
 
     def copy(self, gateway):
-        settings = gateway.admission.facts
+        settings = gateway.admission.settings
         now = resolve_membership(self.recorded, (), settings.node, settings.incarnation, joined=settings.joined)
         gateway.admission.change_members(now)
         gateway.step(now)
@@ -59,13 +59,13 @@ class Network:
             elif isinstance(send.message, CatchUpFrom):
                 if self.copies:
                     self.copy(gateway)
-            elif not isinstance(to, DirectAddress) and to.node == gateway.facts.node:
+            elif not isinstance(to, DirectAddress) and to.node == gateway.settings.node:
                 self.step(gateway, send.message)
             else:
                 for endpoint in (
                     [to.endpoint] if isinstance(to, DirectAddress) else gateway.admission.routes.get(to.node, ())
                 ):
-                    if endpoint in self.hosts and (gateway.facts.node, endpoint, to.role) not in self.closed:
+                    if endpoint in self.hosts and (gateway.settings.node, endpoint, to.role) not in self.closed:
                         self.step(self.hosts[endpoint], send.message)
 
     def run(self, ms):
@@ -96,7 +96,7 @@ def test_a_new_node_is_proposed_once_and_only_after_it_has_caught_up():
     assert network.outcome(ADD) == "node 4 is catching up: slot 0 of 100"
     network.copies = True
     proposed = network.outcome(ADD)
-    assert (proposed.voters[-1], proposed.who, proposed.address) == (Voter(4, at(4), 77, 1), "ann", "192.0.2.7")
+    assert (proposed.voters[-1], proposed.key_name, proposed.address) == (Voter(4, at(4), 77, 1), "ann", "192.0.2.7")
     network.run(5_000)
     assert network.to_proposer == [proposed]
 

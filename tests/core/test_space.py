@@ -95,7 +95,7 @@ def test_a_purge_is_paginated_identically_on_a_restored_node(monkeypatch: pytest
 def test_older_clients_can_read_rules_and_refusals(version: int | None) -> None:
     service = Service()
     service.execute(service.admin, Allow("ann", b"", (), bytes_max=5_000))
-    assert "quota of 5000" in downgrade_for_client(Response(1, 0, fill(service, "ann")[1]), version).result.detail
+    assert "quota of 5000" in downgrade_for_client(Response(1, 0, fill(service, "ann")[1]), version).result.message
     page: Any = service.execute(0, ListKeys(0, 1))
     assert page.keys[0].bytes_max == 5_000 > page.keys[0].bytes_used > 0
     (info,) = downgrade_for_client(Response(1, 0, page), version).result.keys

@@ -36,7 +36,7 @@ def parse_node_options(
         monkeypatch.setenv(name, str(value))
     parser = build_parser()
     found = parser.parse_args(words)
-    found.parser.complete(found, load_config(config, parser))
+    found.parser.resolve_options(found, load_config(config, parser))
     return found
 
 

@@ -55,18 +55,18 @@ def test_a_journal_counts_commits_once_its_first_boot_is_recorded(directory: Dat
         first = JournalPosition(7, 0)
         journal.commit([WriteBoots((first,))])
         assert journal._database.upgraded
-        assert journal.mark == JournalPosition(7, 1)
+        assert journal.current_position == JournalPosition(7, 1)
         journal.commit([vote(3, Ballot(1, 1))])
         peer_positions = (((2, 0), JournalPosition(5, 6)), ((3, LARGEST), JournalPosition(LARGEST, LARGEST)))
         journal.commit([WritePeerPositions(peer_positions)])
-        assert journal.mark == JournalPosition(7, 3)
+        assert journal.current_position == JournalPosition(7, 3)
     with directory.open_journal() as journal:
         contents = journal.load()
-        assert (contents.position, contents.lives, contents.heard) == (3, (first,), peer_positions)
+        assert (contents.position, contents.boots, contents.peer_positions) == (3, (first,), peer_positions)
         journal.commit([vote(4, Ballot(1, 1))])
         assert journal.load().position == 3, "peers cannot know of commits made before the new boot is recorded"
         journal.commit([WriteBoots((first, JournalPosition(8, 3)))])
-        assert journal.mark == JournalPosition(8, 4)
+        assert journal.current_position == JournalPosition(8, 4)
 
 
 @on_each_store

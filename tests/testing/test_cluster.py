@@ -16,7 +16,7 @@ import pytest
 import lessor
 from lessor.actors.acceptor import AcceptorShell
 from lessor.actors.learner import LearnerShell
-from lessor.client.status import query_status
+from lessor.client.status import ask_status
 from lessor.core.effects import Effects
 from lessor.core.endpoints import parse
 from lessor.core.paxos.acceptor import Acceptor
@@ -135,7 +135,7 @@ def cut_off_leader(cluster: Cluster) -> int:
     while True:
         leader = cluster.wait_for_leader()
         cluster.partition(leader, clients=False)
-        if any(answer.node == leader and answer.role == "leader" for answer in cluster.status().responses):
+        if any(answer.node == leader and answer.role == "leader" for answer in cluster.status().answers):
             return leader
         cluster.heal()
 
@@ -356,7 +356,7 @@ def test_a_secure_cluster_accepts_only_its_key_and_has_the_same_faults(*, proces
     with Cluster(3 if not processes else 1, processes=processes, secure=True) as cluster:
         client = cluster.client(request_timeout=60)
         lease = client.acquire("job", ttl=60)
-        (stranger,) = query_status([cluster.endpoint_of(1)], 60, key="").nodes
+        (stranger,) = ask_status([cluster.endpoint_of(1)], 60, key="").nodes
         assert "accepts only clients with a key" in stranger.error
         cluster.restart(cluster.kill_leader())
         cluster.wait_for_leader()
@@ -404,7 +404,7 @@ def process_of(cluster: Cluster, node: int) -> "subprocess.Popen[bytes]":
 
 def _follows(cluster: Cluster, node: int) -> bool:
     leader = cluster.leader
-    return any(answer.node == node and answer.leader == leader != node for answer in cluster.status().responses)
+    return any(answer.node == node and answer.leader == leader != node for answer in cluster.status().answers)
 
 
 def _takes_part(cluster: Cluster, node: int) -> bool:

@@ -163,7 +163,10 @@ def run_with_limits(lines: str, soft: int, hard: int) -> str:
 
 
 def test_the_descriptor_limit_is_raised_as_far_as_possible() -> None:
-    assert run_with_limits("print(limit(), raise_fd_limit(), limit(), raise_fd_limit())", 200, 300) == "200 300 300 300"
+    assert (
+        run_with_limits("print(get_fd_limit(), raise_fd_limit(), get_fd_limit(), raise_fd_limit())", 200, 300)
+        == "200 300 300 300"
+    )
 
 
 def test_zeromq_is_not_used_when_it_would_abort_the_process() -> None:
