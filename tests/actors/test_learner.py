@@ -14,7 +14,7 @@ from lessor.core import limits
 from lessor.core.effects import Effects
 from lessor.storage.lease_tables import LeaseTables
 
-from ..support.patience import TEST_CLOSE_TIMEOUT_S
+from ..support.timeouts import TEST_CLOSE_TIMEOUT_S
 
 
 def test_a_warning_of_the_core_is_counted_once() -> None:

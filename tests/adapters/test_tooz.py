@@ -17,8 +17,8 @@ from lessor.actors.embedded import Embedded
 from lessor.adapters.tooz import LessorDriver
 from lessor.testing import Cluster
 
-from ..support.patience import extended_close_timeouts
 from ..support.project import ROOT
+from ..support.timeouts import extended_close_timeouts
 from ..support.waiting import until
 
 Start = Callable[..., LessorDriver]

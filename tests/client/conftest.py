@@ -12,7 +12,7 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 
-from ..support.patience import extended_close_timeouts
+from ..support.timeouts import extended_close_timeouts
 from .loops import LOOPS
 
 SOCKET_READING_TESTS = ("test_aio.py", "test_event_loops.py", "test_watches.py")

@@ -19,8 +19,8 @@ from lessor.core.wire.requests import Request
 from lessor.transport import sockets
 from lessor.transport.packets import decode_packet
 
-from ..support.patience import Stopwatch, escalating_timeouts, timed_out_async
 from ..support.sockets import free_port
+from ..support.timeouts import Stopwatch, escalating_timeouts, timed_out_async
 from .loops import Body, Client, play, until
 
 

@@ -8,8 +8,8 @@ import pytest
 
 from lessor.actors.embedded import Embedded
 
-from ..support.patience import EXTEND_CLOSE_TIMEOUTS
 from ..support.progress import without_progress
+from ..support.timeouts import EXTEND_CLOSE_TIMEOUTS
 
 pytestmark = pytest.mark.deep
 

@@ -14,8 +14,8 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 
-from ..support.patience import escalating_timeouts
 from ..support.processes import has_process_exited
+from ..support.timeouts import escalating_timeouts
 from ..support.waiting import until
 
 

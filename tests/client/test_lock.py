@@ -10,7 +10,7 @@ import lessor
 from lessor import AcquireTimeout, LockMisused, Unavailable
 from lessor.actors.embedded import Embedded
 
-from ..support.patience import escalating_timeouts
+from ..support.timeouts import escalating_timeouts
 from ..support.waiting import until
 from . import loops
 

@@ -15,8 +15,8 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 
-from ..support.patience import EXTEND_CLOSE_TIMEOUTS
 from ..support.progress import without_progress
+from ..support.timeouts import EXTEND_CLOSE_TIMEOUTS
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.wire.requests import Rejected, StatusResponse
 from lessor.transport.packets import encode_packet
 
-from ..support.patience import escalating_timeouts
+from ..support.timeouts import escalating_timeouts
 
 ANSWER = StatusResponse(1, 1, "lessor", "0", "leader", Ballot(3, 1), 1, "tcp://a:1", 7, 7, 0, 0, 0, 0, 0, ())
 

@@ -23,9 +23,9 @@ from lessor.core.wire.commands import Release
 
 from ..support.children import default_signal_handling
 from ..support.clients import clients
-from ..support.patience import Stopwatch, escalating_timeouts, outlives, timed_out
 from ..support.progress import without_progress
 from ..support.sockets import free_port
+from ..support.timeouts import Stopwatch, escalating_timeouts, outlives, timed_out
 from ..support.waiting import until
 
 

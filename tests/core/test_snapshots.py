@@ -23,7 +23,7 @@ from lessor.core.wire.commands import Ping
 from lessor.core.wire.messages import FetchSnapshot, SnapshotChunk
 from lessor.core.wire.requests import FetchBackup
 
-from ..support.lease_tales import HistoryGenerator
+from ..support.history_generator import HistoryGenerator
 from ..support.leases import StateDriver
 
 ME = 1

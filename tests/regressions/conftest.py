@@ -9,7 +9,7 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 
-from ..support.patience import EXTEND_CLOSE_TIMEOUTS, extended_close_timeouts
+from ..support.timeouts import EXTEND_CLOSE_TIMEOUTS, extended_close_timeouts
 
 Make = Callable[[], lessor.Client]
 Run = Callable[[str], "subprocess.CompletedProcess[str]"]

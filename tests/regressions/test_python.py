@@ -13,9 +13,9 @@ from lessor.actors.embedded import Embedded
 from lessor.core.wire.commands import Renew
 
 from ..support.fake_service import World
-from ..support.patience import timed_out
 from ..support.progress import without_progress
 from ..support.project import ROOT
+from ..support.timeouts import timed_out
 from .conftest import Make, Run
 from .worlds import TTL_MS, held, queued, requests
 

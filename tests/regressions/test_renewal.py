@@ -16,7 +16,7 @@ from lessor.core.wire.requests import Redirect, Request, Response
 from lessor.core.wire.results import TOO_MANY, Failed
 
 from ..support.fake_service import Hop, World
-from ..support.patience import escalating_timeouts
+from ..support.timeouts import escalating_timeouts
 from ..support.waiting import until
 from .conftest import Run
 from .worlds import TTL_MS, disconnect, held, pause, queued, requests, states

@@ -34,7 +34,7 @@ from lessor.core.wire.codec import decode
 from lessor.core.wire.messages import Vote
 
 from .mutants.registry import MUTANTS
-from .small_nodes import AFTER, BEFORE, CRASHES, MEMBERS, ROLES, Bounds, Label, NodeModel, NodeState, Outcome, spend
+from .node_model import AFTER, BEFORE, CRASHES, MEMBERS, ROLES, Bounds, Label, NodeModel, NodeState, Outcome, spend
 
 State = tuple[tuple[int, int, int], int, tuple[int, ...]]
 """The nodes, the facts (one bit per message sent and vote written), and the remaining budgets."""

@@ -12,7 +12,7 @@ from lessor.core.wire.resources import Resource
 
 from .application import NAMESPACE, Application
 from .clock import MS
-from .one_faulty import STEP_MS, TIMEOUT_MS, ProbeClient, is_settled
+from .single_fault import STEP_MS, TIMEOUT_MS, ProbeClient, is_settled
 
 if TYPE_CHECKING:
     from .world import World

@@ -9,7 +9,7 @@ from lessor.core.wire.entries import Batch, Entry
 from lessor.core.wire.events import Event
 
 from .checkers.base import Checker
-from .reading import decode_cached
+from .decoding import decode_cached
 
 if TYPE_CHECKING:
     from .world import World

@@ -24,8 +24,8 @@ from lessor.transport.packets import decode_packet, encode_packet
 
 from .checkers.base import Hooks
 from .clock import Clock
-from .damage import PeerIngress
 from .disk import Disk, DiskFailed
+from .fuzzer import PeerIngress
 from .learner import WatchedLearner
 from .links import Header, SimLinks
 

@@ -19,8 +19,8 @@ from lessor.core.state.restore import build_initial_state
 from lessor.core.wire.entries import Batch, Lead
 
 from .checkers.base import Checker
-from .checkers.p5_fenced import Fencing
-from .checkers.p5_tokens_grow import MonotonicTokens
+from .checkers.p5_fencing import Fencing
+from .checkers.p5_monotonic_tokens import MonotonicTokens
 from .clock import MS
 from .disk import Disk
 

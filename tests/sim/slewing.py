@@ -7,7 +7,7 @@ guarantees must, including fencing: a store accepts nothing from an older holder
 from typing import TYPE_CHECKING, Any, Final
 
 from .checkers.linearizable import Linearizable
-from .checkers.p4_at_least import MinimumDuration
+from .checkers.p4_duration import MinimumDuration
 from .clock import MS
 
 if TYPE_CHECKING:

@@ -14,8 +14,8 @@ from lessor.core.wire.messages import Accept, CatchUpFrom, Fetched, Prepare, Tru
 from lessor.core.wire.results import TOO_MANY, Failed
 
 from .checkers.base import Checker
+from .decoding import decode_cached
 from .full_model.sometimes import FULL_MODEL_SOMETIMES
-from .reading import decode_cached
 
 if TYPE_CHECKING:
     from .client import SimClient

@@ -13,7 +13,6 @@ from typing import Any
 from .checkers.base import Checker, Violation
 from .checkers.catalogue import ALL
 from .full_model import version_mutants  # noqa: F401 - they register their mutants
-from .mutants import careless, clock, event, hostile, member, older_copy, outdated, replacement, serving, snapshot  # noqa: F401 - they register their mutants
 from .mutants.registry import MUTANTS
 from .sometimes import missed, never
 from .world import World

@@ -11,7 +11,7 @@ from lessor.core.paxos.proposer import Proposer
 
 from .exhaustive import DEEP, MUTANT_CASES, QUICK, RESTARTED, MutantCase, explore
 from .mutants.registry import MUTANTS
-from .small_nodes import Bounds
+from .node_model import Bounds
 
 pytestmark = pytest.mark.timeout(300)  # seconds of work, but a busy machine may need longer
 

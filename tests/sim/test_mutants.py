@@ -6,8 +6,8 @@ import pytest
 
 from .checkers.base import Checker
 from .checkers.catalogue import ALL
+from .checkers.internal_errors import NoInternalErrors
 from .checkers.linearizable import Linearizable
-from .checkers.stops import NoInternalErrors
 from .mutants.registry import MUTANTS, Mutant
 from .swarm import Verdict, run_seed
 

@@ -13,7 +13,7 @@ from lessor.core.effects import Role
 from .actors import swarm
 from .actors.mutants import CHANGING_MEMBERS, MUTANTS
 from .actors.world import ShellWorld
-from .one_faulty import HANGS, MachineFault
+from .single_fault import HANGS, MachineFault
 from .swarm import Figures, run_world
 
 ROOT = Path(__file__).resolve().parents[2]

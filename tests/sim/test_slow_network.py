@@ -7,9 +7,9 @@ import pytest
 
 from .checkers.catalogue import ALL
 from .clock import MS
-from .one_faulty import TIMEOUT_MS, ProbeClient, Prober
-from .reading import decode_cache
+from .decoding import decode_cache
 from .shrink import OFF
+from .single_fault import TIMEOUT_MS, ProbeClient, Prober
 from .world import FIRST_CLIENT, World
 
 SEEDS = range(1, 1 + int(os.environ.get("LESSOR_SLOW_SEEDS", "3")))

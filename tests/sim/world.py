@@ -24,24 +24,24 @@ from .careless import CarelessOperator
 from .checkers.base import Checker, Hooks, Violation
 from .client import SimClient
 from .clock import MS
-from .damage import PacketFuzzer
+from .decoding import decode_cache, decode_cached
+from .disk_rollback import DiskRollback
 from .failover import kill_leader_with_waiters
 from .faults import Faults
 from .full_model.application import FullModelApplication
-from .full_model.board import SharedState, Workload
 from .full_model.operator import Sweeper
+from .full_model.shared_state import SharedState, Workload
 from .full_model.sometimes import FullModelCoverage
+from .fuzzer import PacketFuzzer
 from .history import History
 from .ledger import Ledger
 from .member_changes import SHORT_TIMEOUTS, MemberChanges
 from .network import Network
 from .node import HOSTS, Node, endpoint
-from .older_copy import DiskRollback
-from .one_faulty import TIMEOUT_MS, MachineFault, SingleFaultPhase
 from .options import PER_NODE_LIMITS, Options
-from .reading import decode_cache, decode_cached
 from .repair import Repair
 from .replacement import ANOTHER, Replacement
+from .single_fault import TIMEOUT_MS, MachineFault, SingleFaultPhase
 from .slewing import run_with_slewed_clocks
 from .sometimes import Coverage
 

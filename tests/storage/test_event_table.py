@@ -18,7 +18,7 @@ from lessor.core.wire.results import EventPage
 from lessor.storage import event_table
 from lessor.storage.directory import DataDirectory
 
-from ..support.lease_tales import HistoryGenerator
+from ..support.history_generator import HistoryGenerator
 from .histories import ALICE
 from .processes import crash_copy
 from .stores import on_each_store

@@ -22,7 +22,7 @@ from lessor.core.wire.results import ClaimStatus
 from lessor.storage import lease_tables
 from lessor.storage.directory import DataDirectory
 
-from ..support.lease_tales import HistoryGenerator
+from ..support.history_generator import HistoryGenerator
 from .histories import ALICE, LeaseHistory
 from .processes import crash_copy
 from .stores import on_each_store

@@ -17,8 +17,8 @@ from lessor.client.status import ask_status
 from lessor.core import limits
 from lessor.web import make_app
 
-from ..support.patience import extended_close_timeouts
 from ..support.sockets import HOST, free_port
+from ..support.timeouts import extended_close_timeouts
 from ..support.waiting import until
 
 

@@ -14,7 +14,7 @@ from lessor.client.shared import recipes
 from lessor.client.shared.recipes import TaskAllocator
 from lessor.recipes import SKIPPED, LeadershipChanged, aio
 
-from ...support.patience import escalating_timeouts, timed_out_async
+from ...support.timeouts import escalating_timeouts, timed_out_async
 from ..loops import Body, Client, play, until
 
 SOON_S = 45.0

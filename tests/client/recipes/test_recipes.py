@@ -15,7 +15,7 @@ from lessor.client.sync.recipes import barrier, workers
 from lessor.recipes import LeadershipChanged
 from lessor.testing import Cluster
 
-from ...support.patience import escalating_timeouts, timed_out
+from ...support.timeouts import escalating_timeouts, timed_out
 from ...support.waiting import until
 
 SOON_S = 60.0

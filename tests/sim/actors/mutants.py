@@ -17,12 +17,12 @@ from lessor.core.paxos.admission import Admission
 from lessor.core.wire.messages import Tick
 
 from ..checkers.base import Checker
+from ..checkers.internal_errors import NoInternalErrors
 from ..checkers.p1_agreement import Agreement
-from ..checkers.p2_durable import Durability
-from ..checkers.stops import NoInternalErrors
+from ..checkers.p2_durability import Durability
 from ..mutants.member import judge_by_number
 from ..mutants.registry import Mutant, _replacing
-from .law import ActorContract
+from .contract import ActorContract
 
 MUTANTS: dict[str, Mutant] = {}
 

@@ -41,10 +41,10 @@ from ..checkers.catalogue import ALL
 from ..clock import Clock
 from ..node import HOSTS, OBSERVED_ROLES, Node, endpoint
 from ..world import World
+from .contract import ActorContract, Turn
 from .disk import WatchedDirectory
-from .law import ActorContract, Turn
+from .fakes import SimInbox, SimSocket, simulated
 from .members import AdmissionMonitor
-from .seams import SimInbox, SimSocket, simulated
 
 CHECKERS: tuple[type[Checker], ...] = (*ALL, ActorContract)
 RAM_DISK = Path("/dev/shm")
@@ -525,7 +525,7 @@ class ShellWorld(World):
         changes: dict[str, Any] | None = None,
     ) -> None:
         self.violation: Violation | None = None
-        # tests/actors/test_older_copy.py puts real directories back
+        # tests/actors/test_wrong_directory.py puts real directories back
         super().__init__(
             seed,
             checkers,

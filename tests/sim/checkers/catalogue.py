@@ -1,33 +1,33 @@
 """The list of checkers: at least one per guarantee, plus a few general ones."""
 
+from ..full_model.checkers.p1_restore import RestoreEquivalence
+from ..full_model.checkers.p3_ended_sessions import EndedSessions
+from ..full_model.checkers.p3_exclusion import FullModelExclusion, LockDelay
+from ..full_model.checkers.p4_namespace_settings import NamespaceSettings
+from ..full_model.checkers.p4_notices import HolderNotified
+from ..full_model.checkers.p4_pins import PinnedLeases
+from ..full_model.checkers.p5_registers import FencedRegisters
+from ..full_model.checkers.p6_effects import AtomicTransactions, SessionTakeover, TargetedEffects
+from ..full_model.checkers.p7_fairness import DeadlockDetection, FullModelFairness
+from ..full_model.checkers.p10_bounds import FullModelBounds
+from .availability import Availability
 from .base import Checker
+from .internal_errors import NoInternalErrors
 from .linearizable import Linearizable
-from .operated import OperatorSafety
+from .operator_safety import OperatorSafety
 from .p1_agreement import Agreement
-from .p1_older_copy import RollbackSafety
-from .p2_durable import Durability
+from .p1_rollback import RollbackSafety
+from .p2_durability import Durability
 from .p3_exclusion import Exclusion
-from .p4_at_least import MinimumDuration
-from .p5_fenced import Fencing
-from .p5_tokens_grow import MonotonicTokens
+from .p4_duration import MinimumDuration
+from .p5_fencing import Fencing
+from .p5_monotonic_tokens import MonotonicTokens
 from .p6_exactly_once import ExactlyOnce
-from .p7_fair import Fairness
-from .p8_loss_told import LossReported
+from .p7_fairness import Fairness
+from .p8_loss_reported import LossReported
 from .p9_definite import DefiniteOutcomes
-from .p10_bounded import ResourceBounds
+from .p10_bounds import ResourceBounds
 from .p11_hostile_input import HostileInput
-from .serves import Availability
-from .stops import NoInternalErrors
-from .wide_p1_restored import RestoreEquivalence
-from .wide_p3_ended import EndedSessions
-from .wide_p3_exclusion import FullModelExclusion, LockDelay
-from .wide_p4_configured import NamespaceSettings
-from .wide_p4_pinned import PinnedLeases
-from .wide_p4_told import HolderNotified
-from .wide_p5_registers import FencedRegisters
-from .wide_p6_named import AtomicTransactions, SessionTakeover, TargetedEffects
-from .wide_p7_fair import DeadlockDetection, FullModelFairness
-from .wide_p10_bounded import FullModelBounds
 
 FULL_MODEL: tuple[type[Checker], ...] = (
     RestoreEquivalence,

@@ -12,7 +12,7 @@ from lessor.core.wire.results import NotHeld, Released, Renewed
 from ..clock import MS
 from ..history import Op, Verdict
 from .base import Checker
-from .p4_at_least import ROUNDING_MS
+from .p4_duration import ROUNDING_MS
 
 if TYPE_CHECKING:
     from ..world import World

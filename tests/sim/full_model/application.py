@@ -47,10 +47,10 @@ from lessor.core.wire.validation import get_step_target
 from ..application import Application
 from ..clock import MS
 from ..history import Op, Verdict
-from .board import ACTIONS, NAMESPACES, PATHS, SEMAPHORES, SharedState, Ticket
-from .ending import maybe_end_session
-from .flows import Task, start_task
+from .end_session import maybe_end_session
 from .intruder import draw_stale_attach, intrude
+from .shared_state import ACTIONS, NAMESPACES, PATHS, SEMAPHORES, SharedState, Ticket
+from .tasks import Task, start_task
 
 if TYPE_CHECKING:
     from ..client import SimClient

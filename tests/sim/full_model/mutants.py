@@ -36,19 +36,19 @@ from lessor.core.wire.results import (
 
 from ..checkers.base import Checker
 from ..checkers.p1_agreement import Agreement
-from ..checkers.p10_bounded import ResourceBounds
-from ..checkers.wide_p1_restored import RestoreEquivalence
-from ..checkers.wide_p3_exclusion import FullModelExclusion, LockDelay
-from ..checkers.wide_p4_configured import NamespaceSettings
-from ..checkers.wide_p4_pinned import PinnedLeases
-from ..checkers.wide_p4_told import HolderNotified
-from ..checkers.wide_p5_registers import FencedRegisters
-from ..checkers.wide_p6_named import AtomicTransactions, SessionTakeover, TargetedEffects
-from ..checkers.wide_p7_fair import DeadlockDetection, FullModelFairness
-from ..checkers.wide_p10_bounded import FullModelBounds
+from ..checkers.p10_bounds import ResourceBounds
 from ..mutants.registry import MUTANTS, Mutant, _replacing
-from . import flows
+from . import tasks
 from .application import FullModelApplication
+from .checkers.p1_restore import RestoreEquivalence
+from .checkers.p3_exclusion import FullModelExclusion, LockDelay
+from .checkers.p4_namespace_settings import NamespaceSettings
+from .checkers.p4_notices import HolderNotified
+from .checkers.p4_pins import PinnedLeases
+from .checkers.p5_registers import FencedRegisters
+from .checkers.p6_effects import AtomicTransactions, SessionTakeover, TargetedEffects
+from .checkers.p7_fairness import DeadlockDetection, FullModelFairness
+from .checkers.p10_bounds import FullModelBounds
 
 BUSY_WORLD: Final[dict[str, Any]] = {"duration_ms": 4000, "think_ms": 60, "clients": 4}
 """Busy worlds: these bugs need several things at the same time."""
@@ -223,7 +223,7 @@ def _flow_number_reused() -> Iterator[None]:
         pending = {acquire.operation.chain for _, acquire in program.acquiring.values()}
         return next(number for number in itertools.count(1) if number not in pending)
 
-    with mock.patch.object(flows, "_next_task_id", number):
+    with mock.patch.object(tasks, "_next_task_id", number):
         yield
 
 

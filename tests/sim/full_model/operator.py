@@ -8,7 +8,7 @@ from ..application import Application
 from ..client import SimClient
 from ..clock import MS
 from ..history import Op
-from .board import NAMESPACES
+from .shared_state import NAMESPACES
 
 if TYPE_CHECKING:
     from ..world import World

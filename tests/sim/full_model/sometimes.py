@@ -20,7 +20,7 @@ from lessor.core.wire.results import (
 )
 
 from ..checkers.base import Checker
-from ..checkers.wide_view import View, slot_views
+from .checkers.view import View, slot_views
 
 if TYPE_CHECKING:
     from ..world import World

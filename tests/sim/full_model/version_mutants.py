@@ -7,11 +7,11 @@ from unittest import mock
 from lessor.core.state.claims import Claims
 from lessor.core.state.context import Context
 
-from ..checkers.wide_p1_restored import RestoreEquivalence
-from ..checkers.wide_p3_ended import EndedSessions
-from ..checkers.wide_p3_exclusion import FullModelExclusion
-from ..checkers.wide_p4_told import HolderNotified
 from ..mutants.registry import _replacing
+from .checkers.p1_restore import RestoreEquivalence
+from .checkers.p3_ended_sessions import EndedSessions
+from .checkers.p3_exclusion import FullModelExclusion
+from .checkers.p4_notices import HolderNotified
 from .mutants import _mutant
 
 

@@ -10,8 +10,8 @@ from lessor.core.paxos.progress import VersionUpgrade
 from lessor.core.paxos.rollback import Peer, PeerJournals
 from lessor.core.wire.messages import VersionReport
 
-from ..checkers.operated import OperatorSafety
-from ..checkers.stops import NoInternalErrors
+from ..checkers.internal_errors import NoInternalErrors
+from ..checkers.operator_safety import OperatorSafety
 from .member import CHANGING, judge_by_number
 from .registry import _mutant, _replacing
 

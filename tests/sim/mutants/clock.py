@@ -8,7 +8,7 @@ from lessor.client import clock as client_clock
 from lessor.fencing import gate
 
 from ..checkers.p3_exclusion import Exclusion
-from ..checkers.p5_fenced import Fencing
+from ..checkers.p5_fencing import Fencing
 from ..world import World
 from .registry import _mutant
 

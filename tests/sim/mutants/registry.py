@@ -34,16 +34,16 @@ from lessor.core.wire.results import NotHeld, Released
 
 from ..checkers.base import Checker
 from ..checkers.p1_agreement import Agreement
-from ..checkers.p2_durable import Durability
+from ..checkers.p2_durability import Durability
 from ..checkers.p3_exclusion import Exclusion
-from ..checkers.p4_at_least import MinimumDuration
-from ..checkers.p5_fenced import Fencing
-from ..checkers.p5_tokens_grow import MonotonicTokens
+from ..checkers.p4_duration import MinimumDuration
+from ..checkers.p5_fencing import Fencing
+from ..checkers.p5_monotonic_tokens import MonotonicTokens
 from ..checkers.p6_exactly_once import ExactlyOnce
-from ..checkers.p7_fair import Fairness
-from ..checkers.p8_loss_told import LossReported
+from ..checkers.p7_fairness import Fairness
+from ..checkers.p8_loss_reported import LossReported
 from ..checkers.p9_definite import DefiniteOutcomes
-from ..checkers.p10_bounded import ResourceBounds
+from ..checkers.p10_bounds import ResourceBounds
 from ..disk import Disk
 from ..world import World
 

@@ -8,8 +8,8 @@ from lessor.client.sansio.cluster import ClusterTracker, Verdict
 from lessor.core.state import restore
 
 from ..checkers.p3_exclusion import Exclusion
-from ..checkers.p5_fenced import Fencing
-from ..checkers.p5_tokens_grow import MonotonicTokens
+from ..checkers.p5_fencing import Fencing
+from ..checkers.p5_monotonic_tokens import MonotonicTokens
 from ..replacement import ANOTHER, OLD_COPIES, RESTORED
 from .registry import _mutant, _replacing
 

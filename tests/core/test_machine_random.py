@@ -20,8 +20,8 @@ from lessor.core.wire.commands import Operation
 from lessor.core.wire.events import KINDS
 from lessor.core.wire.results import FAILURE_MESSAGES, NOT_ALLOWED
 
-from ..support.lease_histories import Run, find_failure, format_entry, run_with_model, run_with_restored_nodes, shrink
-from ..support.lease_tales import HistoryGenerator
+from ..support.history_checks import Run, find_failure, format_entry, run_with_model, run_with_restored_nodes, shrink
+from ..support.history_generator import HistoryGenerator
 from ..support.leases import StateDriver
 
 HISTORIES = int(os.environ.get("LESSOR_HISTORIES", "300"))

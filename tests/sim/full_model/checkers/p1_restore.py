@@ -10,12 +10,12 @@ from lessor.core.wire.commands import ReadEvents
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.results import ClaimPage, Result
 
-from ...support.lease_histories import find_false_gaps
-from ...support.other_python import different_unicode_version
-from .base import Checker, fingerprint
+from ....support.history_checks import find_false_gaps
+from ....support.other_python import different_unicode_version
+from ...checkers.base import Checker, fingerprint
 
 if TYPE_CHECKING:
-    from ..world import World
+    from ...world import World
 
 RESTORE_EVERY_SLOTS = 6
 

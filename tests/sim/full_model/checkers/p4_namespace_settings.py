@@ -7,11 +7,11 @@ from lessor.core.wire.commands import AlterNamespace, Claim, CreateNamespace, Dr
 from lessor.core.wire.entries import Entry, Lead
 from lessor.core.wire.results import ClaimStatus
 
-from .base import Checker
-from .wide_view import Deduplicator, View, slot_views
+from ...checkers.base import Checker
+from .view import Deduplicator, View, slot_views
 
 if TYPE_CHECKING:
-    from ..world import World
+    from ...world import World
 
 CHANGES = (CreateNamespace, AlterNamespace, DropNamespace)
 

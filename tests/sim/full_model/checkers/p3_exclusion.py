@@ -8,12 +8,12 @@ from lessor.core.wire.entries import Entry
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import SessionOpened
 
-from .base import Checker
-from .wide_view import Held, View, are_exclusive, find_conflict, slot_views
+from ...checkers.base import Checker
+from .view import Held, View, are_exclusive, find_conflict, slot_views
 
 if TYPE_CHECKING:
-    from ..client import SimClient
-    from ..world import World
+    from ...client import SimClient
+    from ...world import World
 
 
 class FullModelExclusion(Checker):

@@ -7,12 +7,12 @@ from lessor.core import limits
 from lessor.core.state.machine import Outcome
 from lessor.core.wire.entries import Entry
 
-from ..ledger import ENDINGS
-from .base import Checker
-from .wide_view import View, is_observer, slot_views
+from ...checkers.base import Checker
+from ...ledger import ENDINGS
+from .view import View, is_observer, slot_views
 
 if TYPE_CHECKING:
-    from ..world import World
+    from ...world import World
 
 
 class FullModelBounds(Checker):

@@ -6,13 +6,13 @@ from lessor.core.state.machine import Outcome
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.resources import Mode
 
-from .base import Checker
-from .wide_view import PathKey, View, slot_views
+from ...checkers.base import Checker
+from .view import PathKey, View, slot_views
 
 if TYPE_CHECKING:
     from lessor.core.wire.events import Event
 
-    from ..world import World
+    from ...world import World
 
 ENDS = ("released", "expired", "broken")
 

@@ -7,8 +7,8 @@ from lessor.core.wire.commands import Renew
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.results import Renewed
 
-from .base import Checker
-from .wide_view import View, slot_views
+from ...checkers.base import Checker
+from .view import View, slot_views
 
 
 class HolderNotified(Checker):

@@ -9,7 +9,7 @@ from lessor.core.paxos import rollback
 from lessor.core.paxos.rollback import ComparingAcceptor
 from lessor.core.wire.messages import Membership
 
-from ..checkers.p1_older_copy import RollbackSafety
+from ..checkers.p1_rollback import RollbackSafety
 from .registry import _mutant, _replacing
 
 

@@ -7,14 +7,14 @@ from lessor.core.wire.commands import Command, DropNamespace, Pin, Transact, Unp
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.results import Done, Result, Transacted
 
-from .base import Checker
-from .wide_view import Deduplicator, PathKey, View, slot_views
+from ...checkers.base import Checker
+from .view import Deduplicator, PathKey, View, slot_views
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from typing import Any
 
-    from ..world import World
+    from ...world import World
 
 
 class PinnedLeases(Checker):

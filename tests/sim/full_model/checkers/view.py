@@ -12,7 +12,7 @@ from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import Failed, Result
 
 if TYPE_CHECKING:
-    from ..world import World
+    from ...world import World
 
 T = TypeVar("T", ClaimRecord, TombstoneRecord, RegisterRecord)
 

@@ -36,7 +36,7 @@ from lessor.core.wire.results import (
 )
 
 from .lease_model import failed
-from .lease_model_whole import LeaseModel, decode_command
+from .lease_model_full import LeaseModel, decode_command
 from .leases import check_consistent, check_nothing_overdue
 from .naive_queues import can_share, overlap
 

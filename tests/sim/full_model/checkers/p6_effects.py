@@ -46,13 +46,13 @@ from lessor.core.wire.results import (
     Transacted,
 )
 
-from .base import Checker
-from .wide_view import Deduplicator, View, paths_overlap, slot_views
+from ...checkers.base import Checker
+from .view import Deduplicator, View, paths_overlap, slot_views
 
 if TYPE_CHECKING:
     from lessor.core.wire.events import Event
 
-    from ..world import World
+    from ...world import World
 
 UNAMBIGUOUS_EVENTS = ("written", "erased", "pinned", "unpinned", "semaphore_updated")
 """Events that are caused by one kind of operation only."""

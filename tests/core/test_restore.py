@@ -31,7 +31,7 @@ from lessor.core.wire.reasons import format_reason
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimPhase, Declined, Denied
 
-from ..support.lease_tales import HistoryGenerator
+from ..support.history_generator import HistoryGenerator
 from ..support.leases import StateDriver
 
 WALL_MS = 1_798_000_000_000

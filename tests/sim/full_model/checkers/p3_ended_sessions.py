@@ -5,8 +5,8 @@ from lessor.core.wire.commands import EndSession
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.results import ClaimPhase
 
-from .base import Checker
-from .wide_view import slot_views
+from ...checkers.base import Checker
+from .view import slot_views
 
 
 class EndedSessions(Checker):

@@ -22,7 +22,7 @@ from lessor.core.wire.messages import Heartbeat
 from lessor.transport.packets import BadMessage, Sender, decode_packet, encode_packet, encode_peer_packet
 from lessor.transport.sockets import iter_messages
 
-from .actors.seams import SimFrame
+from .actors.fakes import SimFrame
 
 if TYPE_CHECKING:
     from .client import SimClient

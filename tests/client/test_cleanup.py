@@ -13,9 +13,9 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 
-from ..support.patience import EXTEND_CLOSE_TIMEOUTS
 from ..support.progress import without_progress
 from ..support.sockets import free_port
+from ..support.timeouts import EXTEND_CLOSE_TIMEOUTS
 from ..support.waiting import until
 
 

@@ -14,8 +14,8 @@ from lessor.actors.embedded import Embedded
 from lessor.client import clock, ticket
 from lessor.client.sansio import held_leases
 
-from ..support.patience import Stopwatch, escalating_timeouts, outlives
 from ..support.shortages import refuse_thread
+from ..support.timeouts import Stopwatch, escalating_timeouts, outlives
 from ..support.waiting import until
 
 # --- callbacks and events --------------------------------------------------------------------------------------------

@@ -9,8 +9,8 @@ from lessor.core.ballot import NO_BALLOT
 from lessor.core.effects import Role
 from lessor.core.paxos.proposer import Proposer
 
-from ..checkers.serves import Availability
-from ..one_faulty import HANGS, HEARS_NOTHING, PEER_PORTS, MachineFault
+from ..checkers.availability import Availability
+from ..single_fault import HANGS, HEARS_NOTHING, PEER_PORTS, MachineFault
 from ..world import World
 from .registry import _mutant, _replacing
 

@@ -11,13 +11,13 @@ from lessor.core.wire.reasons import format_reason
 from lessor.core.wire.resources import drop_covered
 from lessor.core.wire.results import ClaimPhase, ClaimStatus, DeadlockDetected
 
-from .base import Checker
-from .wide_view import Deduplicator, View, claims_overlap, find_blockers, is_observer, paths_overlap, slot_views
+from ...checkers.base import Checker
+from .view import Deduplicator, View, claims_overlap, find_blockers, is_observer, paths_overlap, slot_views
 
 if TYPE_CHECKING:
     from lessor.core.wire.events import Event
 
-    from ..world import World
+    from ...world import World
 
 
 TaskKey = tuple[int, int, int]
