@@ -288,8 +288,9 @@ inline catch_up(node, source) {
 
 /* --- proposer ---------------------------------------------------------------------------------------------------- */
 
-/* `recovered` of core/paxos/membership.py, followed by the leader's own entries. It decides all slots at once; each is sent
-   whenever the search likes, or never. `slot` is where the operator's change goes, if the leader gets that far. */
+/* `recover_entries` of core/paxos/membership.py, followed by the leader's own entries. It decides all slots at once;
+   each is sent whenever the search likes, or never. `slot` is where the operator's change goes, if the leader gets that
+   far. */
 inline lead() {
   last = from;          /* one past the last slot that is proposed again */
   highest_after = 0;
