@@ -4,7 +4,7 @@ Invariants:
 - Its promise never decreases, and it accepts nothing below it.
 - It responds only after its promise or vote is durable: the shell commits the writes before it sends.
 - It votes only for ballots of the epoch in which its node is a member, according to the lease state on disk.
-- For every slot that its learner has applied, its vote has the chosen value, so it can serve peers that catch up.
+- Its vote in a slot that its learner has applied has the chosen value, so it can serve peers until it truncates it.
 """
 
 from collections.abc import Iterable
@@ -137,7 +137,8 @@ class Acceptor:
         if not self._may_vote(ballot):
             return
         self._promise(ballot, effects)  # or a delayed `Accept` of a lower ballot could overwrite this vote
-        # A truncated slot is chosen, so any later ballot proposes the same value. Acknowledge it without a vote.
+        # A truncated slot is chosen, so acknowledge it without a vote. A later ballot proposes the same value. An
+        # earlier one may not, but then a majority has promised a higher ballot and rejects it.
         if accept.slot > self.truncated_upto:
             vote = self.votes.get(accept.slot)
             if vote is None or vote.ballot != ballot:

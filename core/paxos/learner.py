@@ -235,7 +235,8 @@ class Learner:
         if vote is None:
             return None
         # The watermark says that the slot is chosen, but not with which value. A leader proposes one value per slot,
-        # so a vote under its ballot has that value. A vote under any other ballot may not.
+        # and gives up rather than announce a slot that a higher ballot chose (`Proposer._on_progress`). So a vote under
+        # its ballot has the chosen value. A vote under any other ballot may not.
         ballot, chosen_upto = self.watermark
         if slot <= chosen_upto and vote.ballot == ballot:
             return vote

@@ -413,8 +413,8 @@ class Proposer:
         self._observe_ballot(candidacy.ballot)
         from_slot = self.applied_upto + 1
         candidacy.phase_one = PhaseOne(from_slot, self.now_ms, dict.fromkeys(self.members, from_slot))
-        # Peers see the ballot only after it is on this node's disk. Otherwise the node could restart, use the same
-        # ballot again, and propose a second value in a slot.
+        # Peers are asked for a promise only after the ballot is on this node's disk. Otherwise the node could restart,
+        # use the same ballot again, and propose a second value in a slot.
         effects.send(Address(self.node, Role.ACCEPTOR), Prepare(candidacy.ballot, from_slot))
 
     def _on_promise(self, promise: Promise, effects: Effects) -> None:
