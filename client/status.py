@@ -3,6 +3,7 @@
 import time
 from collections.abc import Sequence
 from dataclasses import replace
+from operator import attrgetter
 
 import zmq
 
@@ -53,6 +54,13 @@ class NodeStatus:
     """Whether the node refused the client's key, or requires one and got none."""
     rejection: str = ""
     """The node's reason for rejecting the request, if it did."""
+
+    # `lessor.testing.Cluster.status()` returns this class, so the field names of earlier releases stay readable.
+    answer = property(attrgetter("response"))
+    asked_ns = property(attrgetter("sent_ns"))
+    answered_ns = property(attrgetter("received_ns"))
+    refused = property(attrgetter("key_refused"))
+    rejected = property(attrgetter("rejection"))
 
 
 @frozen
