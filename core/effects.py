@@ -64,9 +64,7 @@ class Effects:
     sends: list[Send] = field(default_factory=list)
 
     def write(self, row: Any) -> None:
-        """Queue a durable write."""
         self.writes.append(row)
 
     def send(self, to: Address | DirectAddress | ClientConnection, message: Any) -> None:
-        """Queue a message, to be sent once the writes are durable."""
         self.sends.append(Send(to, message))

@@ -1,4 +1,7 @@
-"""Parses and validates endpoints. A node listens for clients on its base port, and for its peers on the next ports."""
+"""Parses and validates endpoints, raising `BadRequest` for invalid ones.
+
+A node listens for clients on its base port and for its peers on the following ports.
+"""
 
 import itertools
 import re
@@ -14,11 +17,7 @@ _HOST: Final = re.compile(r"[0-9A-Za-z][0-9A-Za-z._-]*|\[?[0-9A-Fa-f:.]+(%[0-9A-
 
 
 def parse(endpoint: str) -> tuple[str, int]:
-    """Return the host and base port of an endpoint such as `tcp://10.0.0.1:7411`.
-
-    Raises:
-        BadRequest: the endpoint is invalid.
-    """
+    """Return the host and base port of an endpoint such as `tcp://10.0.0.1:7411`."""
     scheme, separator, rest = endpoint.strip().partition("://")
     host, colon, port = rest.rpartition(":")
     if not separator or scheme != "tcp" or not colon or not host:
@@ -46,25 +45,17 @@ def is_valid(endpoint: str) -> bool:
 
 
 def parse_list(endpoints: str) -> list[str]:
-    """Split and validate a comma-separated list of endpoints.
-
-    Raises:
-        BadRequest: the list is empty, or an endpoint is invalid.
-    """
+    """Split and validate a non-empty, comma-separated list of endpoints."""
     parsed = [endpoint.strip() for endpoint in endpoints.split(",") if endpoint.strip()]
     if not parsed:
-        raise BadRequest("give at least one endpoint, such as tcp://127.0.0.1:7411")
+        raise BadRequest("specify at least one endpoint, such as tcp://127.0.0.1:7411")
     for endpoint in parsed:
         parse(endpoint)
     return parsed
 
 
 def parse_cluster(cluster: str) -> dict[int, str]:
-    """Parse `1=tcp://h1:7411,2=tcp://h2:7411` into endpoints by node ID.
-
-    Raises:
-        BadRequest: a member is invalid or duplicated, there are too many, or their ports overlap.
-    """
+    """Parse `1=tcp://h1:7411,2=tcp://h2:7411` into endpoints by node ID."""
     members: dict[int, str] = {}
     for part in cluster.split(","):
         node_text, equals, endpoint = part.strip().partition("=")
@@ -72,7 +63,7 @@ def parse_cluster(cluster: str) -> dict[int, str]:
         if not equals or node is None:
             raise BadRequest(f"a member must look like 1=tcp://HOST:PORT, got {_quote(part.strip())}")
         if node in members:
-            raise BadRequest(f"node {node} is in the cluster twice")
+            raise BadRequest(f"node {node} is listed twice")
         parse(endpoint)
         members[node] = endpoint.strip()
     if len(members) > limits.NODES_MAX:
@@ -100,11 +91,7 @@ def _quote(text: str) -> str:
 
 
 def check_overlap(members: dict[int, str]) -> None:
-    """Check that no two nodes would use the same port.
-
-    Raises:
-        BadRequest: two nodes overlap, or an endpoint is invalid.
-    """
+    """Check that no two nodes would use the same port."""
     addresses = sorted((parse(endpoint), node) for node, endpoint in members.items())
     for ((host, port), node), ((other_host, other_port), other) in itertools.pairwise(addresses):
         if host == other_host and other_port - port < limits.PORTS_PER_NODE:

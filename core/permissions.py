@@ -9,47 +9,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Protocol
 
 from .value import value
-from .wire import versions
+from .wire import commands, versions
 from .wire.access import ALL_NAMESPACES, Allow, Grant, ListKeys, Revoke, Right
-from .wire.commands import (
-    Adopt,
-    AlterNamespace,
-    Amend,
-    AttachSession,
-    Break,
-    Cancel,
-    Claim,
-    CloseSession,
-    CreateNamespace,
-    CreateSemaphore,
-    DeleteSemaphore,
-    Describe,
-    DescribeNamespace,
-    DropNamespace,
-    EndSession,
-    EraseRegister,
-    GetRegister,
-    HeldBy,
-    KeepAlive,
-    ListClaims,
-    ListRecords,
-    OpenSession,
-    Pin,
-    Ping,
-    PurgeRegisters,
-    PutRegister,
-    ReadEvents,
-    RegisterIs,
-    Release,
-    Renew,
-    ResizeSemaphore,
-    TokenHeld,
-    Transact,
-    Unheld,
-    Unpin,
-    UpdateSemaphore,
-    Validate,
-)
 from .wire.requests import (
     Announce,
     ChangeMember,
@@ -177,24 +138,24 @@ def _in_session(
     return _on_claims(right, lookup.foreign_claims(session, among), versions.INDIRECT_RIGHTS)
 
 
-def _open_session(operation: OpenSession, _: Lookup) -> Iterator[Requirement]:
+def _open_session(operation: commands.OpenSession, _: Lookup) -> Iterator[Requirement]:
     yield Requirement(Right.SEE, operation.namespace, anywhere=True)
 
 
-def _attach_session(operation: AttachSession, lookup: Lookup) -> Iterator[Requirement]:
+def _attach_session(operation: commands.AttachSession, lookup: Lookup) -> Iterator[Requirement]:
     for namespace in lookup.namespace_of(operation.session):
         yield Requirement(Right.SEE, namespace, anywhere=True, since=versions.INDIRECT_RIGHTS)
     yield from _in_session(Right.HOLD, lookup, operation.session)
 
 
-def _end_session(operation: EndSession, lookup: Lookup) -> Iterator[Requirement]:
+def _end_session(operation: commands.EndSession, lookup: Lookup) -> Iterator[Requirement]:
     """Ending a session breaks its leases, which may be in other namespaces than the session itself."""
     for namespace in lookup.namespace_of(operation.session):
         yield Requirement(Right.MANAGE, namespace)
     yield from _on_claims(Right.MANAGE, lookup.claims_of(operation.session), versions.INDIRECT_RIGHTS)
 
 
-def _write_register(operation: PutRegister | EraseRegister, lookup: Lookup) -> Iterator[Requirement]:
+def _write_register(operation: commands.PutRegister | commands.EraseRegister, lookup: Lookup) -> Iterator[Requirement]:
     """Require HOLD on the lease's path too: tokens are guessable, and its holder relies on being the only writer."""
     namespace, path = operation.namespace, operation.path
     yield Requirement(Right.HOLD, namespace, path)
@@ -204,7 +165,7 @@ def _write_register(operation: PutRegister | EraseRegister, lookup: Lookup) -> I
                 yield Requirement(Right.HOLD, namespace, resource.path, since=versions.INDIRECT_RIGHTS)
 
 
-def _delete_semaphore(operation: DeleteSemaphore, lookup: Lookup) -> Iterator[Requirement]:
+def _delete_semaphore(operation: commands.DeleteSemaphore, lookup: Lookup) -> Iterator[Requirement]:
     """A forced delete breaks the semaphore's leases, which may hold other paths as well."""
     yield Requirement(Right.MANAGE, operation.namespace, operation.path)
     if operation.force:
@@ -220,14 +181,14 @@ def _with_data(data: bytes, claims: Iterable[ClaimLike], since: int) -> Iterator
             yield Requirement(Right.HOLD, claim.namespace, claim.resources[0].path, since=versions.INDIRECT_RIGHTS)
 
 
-def _pin(operation: Pin, lookup: Lookup) -> Iterator[Requirement]:
+def _pin(operation: commands.Pin, lookup: Lookup) -> Iterator[Requirement]:
     """A pin keeps the leases on its path from expiring, and they may hold other paths as well."""
     yield Requirement(Right.MANAGE, operation.namespace, operation.path)
     claims = lookup.claims_on(operation.namespace, operation.path)
     yield from _on_claims(Right.MANAGE, claims, versions.INDIRECT_RIGHTS)
 
 
-def _transact(operation: Transact, lookup: Lookup) -> Iterator[Requirement]:
+def _transact(operation: commands.Transact, lookup: Lookup) -> Iterator[Requirement]:
     for part in (*operation.checks, *operation.steps):
         yield from list_requirements(part, lookup)
 
@@ -250,48 +211,48 @@ DECLARATIONS: Final[dict[type, Declaration]] = {
     InitCluster: _operate,
     FetchBackup: _operate,
     # sessions
-    OpenSession: _open_session,
-    AttachSession: _attach_session,
-    CloseSession: lambda _, lookup: _in_session(Right.HOLD, lookup, lookup.session),
-    EndSession: _end_session,
-    Ping: lambda ping, lookup: _in_session(Right.SEE, lookup, lookup.session, ping.claims),
-    KeepAlive: _any_key,  # merged by the gateway from pings without claims
+    commands.OpenSession: _open_session,
+    commands.AttachSession: _attach_session,
+    commands.CloseSession: lambda _, lookup: _in_session(Right.HOLD, lookup, lookup.session),
+    commands.EndSession: _end_session,
+    commands.Ping: lambda ping, lookup: _in_session(Right.SEE, lookup, lookup.session, ping.claims),
+    commands.KeepAlive: _any_key,  # merged by the gateway from pings without claims
     # claims
-    Claim: lambda claim, _: _with_data(claim.data, (claim,), versions.ACCESS_CONTROL),
-    Cancel: lambda cancel, lookup: _in_session(Right.HOLD, lookup, lookup.session, (cancel.claim,)),
-    Amend: lambda amend, lookup: _with_data(amend.data, lookup.claim(amend.claim), versions.INDIRECT_RIGHTS),
-    Renew: _on_lease(Right.HOLD),
-    Release: _on_lease(Right.HOLD),
-    Adopt: _on_lease(Right.HOLD),
-    Break: _on_lease(Right.MANAGE),
+    commands.Claim: lambda claim, _: _with_data(claim.data, (claim,), versions.ACCESS_CONTROL),
+    commands.Cancel: lambda cancel, lookup: _in_session(Right.HOLD, lookup, lookup.session, (cancel.claim,)),
+    commands.Amend: lambda amend, lookup: _with_data(amend.data, lookup.claim(amend.claim), versions.INDIRECT_RIGHTS),
+    commands.Renew: _on_lease(Right.HOLD),
+    commands.Release: _on_lease(Right.HOLD),
+    commands.Adopt: _on_lease(Right.HOLD),
+    commands.Break: _on_lease(Right.MANAGE),
     # semaphores, pins and namespaces
-    CreateSemaphore: _on_path(Right.MANAGE),
-    UpdateSemaphore: _on_path(Right.MANAGE),
-    ResizeSemaphore: _on_path(Right.MANAGE),
-    DeleteSemaphore: _delete_semaphore,
-    Pin: _pin,
-    Unpin: _on_path(Right.MANAGE),
-    CreateNamespace: _on_namespace(Right.MANAGE),
-    AlterNamespace: _on_namespace(Right.MANAGE),
-    DropNamespace: _on_namespace(Right.MANAGE),
+    commands.CreateSemaphore: _on_path(Right.MANAGE),
+    commands.UpdateSemaphore: _on_path(Right.MANAGE),
+    commands.ResizeSemaphore: _on_path(Right.MANAGE),
+    commands.DeleteSemaphore: _delete_semaphore,
+    commands.Pin: _pin,
+    commands.Unpin: _on_path(Right.MANAGE),
+    commands.CreateNamespace: _on_namespace(Right.MANAGE),
+    commands.AlterNamespace: _on_namespace(Right.MANAGE),
+    commands.DropNamespace: _on_namespace(Right.MANAGE),
     # registers and transactions
-    PutRegister: _write_register,
-    EraseRegister: _write_register,
-    PurgeRegisters: _on_path(Right.MANAGE),
-    Transact: _transact,
-    HeldBy: _on_path(Right.SEE),
-    TokenHeld: _on_lease(Right.SEE),
-    Unheld: _on_path(Right.SEE),
-    RegisterIs: _on_path(Right.SEE),
+    commands.PutRegister: _write_register,
+    commands.EraseRegister: _write_register,
+    commands.PurgeRegisters: _on_path(Right.MANAGE),
+    commands.Transact: _transact,
+    commands.HeldBy: _on_path(Right.SEE),
+    commands.TokenHeld: _on_lease(Right.SEE),
+    commands.Unheld: _on_path(Right.SEE),
+    commands.RegisterIs: _on_path(Right.SEE),
     # queries
-    Describe: _on_path(Right.SEE),
-    GetRegister: _on_path(Right.SEE),
-    DescribeNamespace: _on_namespace(Right.SEE),
+    commands.Describe: _on_path(Right.SEE),
+    commands.GetRegister: _on_path(Right.SEE),
+    commands.DescribeNamespace: _on_namespace(Right.SEE),
     # queries whose results are filtered by what the key may see
-    Validate: _any_key,
-    ListClaims: _any_key,
-    ListRecords: _any_key,
-    ReadEvents: _any_key,
+    commands.Validate: _any_key,
+    commands.ListClaims: _any_key,
+    commands.ListRecords: _any_key,
+    commands.ReadEvents: _any_key,
     # keys
     Allow: _operate,
     Revoke: _operate,

@@ -49,9 +49,8 @@ def _check_disk_space(status: StatusResponse) -> Iterator[Condition]:
     node, free = status.node, status.counter("disk_free_bytes", DISK_LOW_BYTES)
     summary = f"the disk of node {node} has {format_size(free)} left"
     if free < DISK_FULL_BYTES:
-        yield ConditionKind.DISK_FULL.create(
-            node, f"{summary}; the node exits when the disk is full", "free some space"
-        )
+        cause = f"{summary}; the node exits when the disk is full"
+        yield ConditionKind.DISK_FULL.create(node, cause, "free some space")
     elif (inodes := status.counter("disk_free_inodes", INODES_MIN)) < INODES_MIN:
         cause = f"the disk of node {node} has {inodes} inodes left; the node cannot restart without any"
         yield ConditionKind.DISK_FULL.create(node, cause, "delete files there (see `df -i`)")
@@ -84,7 +83,7 @@ def _check_wal(status: StatusResponse) -> Iterator[Condition]:
 
 def _check_descriptors(status: StatusResponse) -> Iterator[Condition]:
     node, fd_limit, connections = status.node, status.counter("descriptors_max"), status.counter("connections_open")
-    remedy = "raise its limit (LimitNOFILE or `ulimit -Hn`), and restart it"
+    remedy = "raise its limit (LimitNOFILE or `ulimit -Hn`) and restart it"
     if status.counter("descriptors_short"):
         yield ConditionKind.NO_DESCRIPTORS.create(node, f"node {node} has no file descriptors for more clients", remedy)
     elif fd_limit and connections > DESCRIPTORS_WARNING_RATIO * fd_limit:
@@ -108,11 +107,10 @@ def _check_state_size(status: StatusResponse) -> Iterator[Condition]:
         usage.append((used >= limit, used / limit, f"{used} of at most {limit} {kind}"))
     is_full, ratio, amount = max(usage)
     if is_full:
-        yield ConditionKind.STATE_FULL.create(0, f"the state has {amount}, and rejects whatever does not fit", remedy)
+        yield ConditionKind.STATE_FULL.create(0, f"the state has {amount} and rejects whatever does not fit", remedy)
     elif ratio > STATE_WARNING_RATIO:
-        yield ConditionKind.STATE_NEARLY_FULL.create(
-            0, f"the state has {amount}; once full, it rejects additions", remedy
-        )
+        cause = f"the state has {amount}; once full, it rejects additions"
+        yield ConditionKind.STATE_NEARLY_FULL.create(0, cause, remedy)
 
 
 def format_size(count: int) -> str:

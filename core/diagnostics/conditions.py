@@ -80,11 +80,7 @@ def prevents_readiness(condition: Condition) -> bool:
 
 def sort_by_severity(conditions: Iterable[Condition]) -> tuple[Condition, ...]:
     """Sort conditions into display order. Unknown ones from a later release come last within their level."""
-    return tuple(sorted(conditions, key=_sort_key))
-
-
-def _sort_key(condition: Condition) -> tuple[bool, int]:
-    return condition.level != FAULT, _RANK.get(condition.name, len(_RANK))
+    return tuple(sorted(conditions, key=lambda item: (item.level != FAULT, _RANK.get(item.name, len(_RANK)))))
 
 
 def find_condition(conditions: Iterable[Condition], *kinds: ConditionKind) -> Condition | None:

@@ -139,7 +139,7 @@ def _check_configuration(status: StatusResponse, observations: Observations) -> 
         if address != member.endpoint:
             yield ConditionKind.ADDRESS_DIFFERS.create(
                 node,
-                f"the cluster has stored {member.endpoint} for node {member.node}, and --cluster of node {node} says "
+                f"the cluster has stored {member.endpoint} for node {member.node}, but node {node}'s --cluster says "
                 f"{address}",
                 f"correct --cluster, or run `lessor member update {member.node} {address}` if the node has moved",
             )
@@ -161,7 +161,7 @@ def diagnose_cluster(responses: Mapping[str, StatusResponse | None]) -> tuple[Co
     members = filter_members(statuses)
     conditions = _collect_reported(statuses, members)
     if all(map(_is_empty, statuses)):
-        conditions += _diagnose_unfounded(statuses)
+        conditions += _diagnose_uninitialized(statuses)
     else:
         conditions += [_diagnose_non_member(status, newest) for status in statuses if status not in members]
         reported = [condition for status in members for condition in status.conditions]
@@ -182,7 +182,7 @@ def newest_status(statuses: Iterable[StatusResponse]) -> StatusResponse:
 
 
 def filter_members(statuses: Sequence[StatusResponse]) -> list[StatusResponse]:
-    """Return the statuses of voting members, or all statuses if no cluster has been founded yet."""
+    """Return the statuses of voting members, or all statuses if no cluster has been bootstrapped yet."""
     if all(map(_is_empty, statuses)):
         return list(statuses)
     newest = newest_status(statuses)
@@ -201,9 +201,9 @@ def _collect_reported(statuses: Sequence[StatusResponse], members: Sequence[Stat
     ]
 
 
-def _diagnose_unfounded(statuses: Sequence[StatusResponse]) -> list[Condition]:
+def _diagnose_uninitialized(statuses: Sequence[StatusResponse]) -> list[Condition]:
     contacted = [find_condition(status.conditions, ConditionKind.WAITING_FOR_ADMISSION) for status in statuses]
-    remedy = "found a new cluster with `lessor init`, or start the existing one"
+    remedy = "create a new cluster with `lessor init`, or start the existing one"
     return list(filter(None, contacted)) or [
         ConditionKind.WAITING_FOR_INIT.create(0, "the responding nodes are empty", remedy)
     ]
@@ -258,11 +258,8 @@ def _check_availability(
 ) -> Iterator[Condition]:
     """Yield conditions for a missing leader and for members that are down.
 
-    Args:
-        statuses: the statuses of the responding members.
-        hung: the nodes that have an unresponsive role.
-        unreachable: the endpoints that did not respond.
-        size: the number of members.
+    `statuses` come from those of the `size` members that responded. `hung` lists the nodes with an unresponsive role,
+    and `unreachable` the endpoints that did not respond.
     """
     members, leader, needed = newest_status(statuses).members, _latest_leader(statuses), quorum(size)
     running = {status.node for status in statuses}

@@ -1,4 +1,4 @@
-"""The acceptor: promises, votes, and keeps its votes in the journal (Paxos Made Simple §2.2, for many slots).
+"""The acceptor: makes promises, casts votes and journals both (Paxos Made Simple §2.2, extended to many slots).
 
 Invariants:
 - Its promise never decreases, and it accepts nothing below it.
@@ -57,9 +57,9 @@ class Acceptor:
         assert node in members
         self.node = node
         self.members = members
-        self.epoch = 0  # of these members
+        self.epoch = 0  # the membership epoch
         self.voters: tuple[Voter, ...] = ()  # the members as recorded in the log
-        self.is_voter = True  # whether this node is one of them
+        self.is_voter = True  # whether this node is a voting member
         self.promised = promised
         self.truncated_upto = truncated_upto
         self.watermark = watermark
@@ -71,7 +71,6 @@ class Acceptor:
             self._store(vote)
 
     def step(self, message: Message) -> Effects:
-        """Handle one message."""
         effects = Effects()
         match message:
             case Accept():
@@ -100,7 +99,7 @@ class Acceptor:
         return effects
 
     def recover(self) -> Effects:
-        """After a restart, pass the learner the journal's slots that are not in the saved lease state."""
+        """After a restart, replay to the learner the journalled slots that the saved lease state lacks."""
         effects = Effects()
         for slot in sorted(slot for slot in self.votes if slot > self.applied_upto):
             effects.send(self._learner, Learn(self.votes[slot]))
@@ -121,7 +120,7 @@ class Acceptor:
             return
         if not self._may_vote(ballot):
             return
-        # The promise and the votes are taken in one step. So no vote for a lower ballot can be missing from the
+        # The promise and the votes are taken in one step, so no vote for a lower ballot can be missing from the
         # response. Later pages are safe too, because the promise already rules such votes out.
         self._promise(ballot, effects)
         votes, next_page = self._paginate(sorted(slot for slot in self.votes if slot >= prepare.from_slot))
@@ -136,7 +135,7 @@ class Acceptor:
             return
         if not self._may_vote(ballot):
             return
-        self._promise(ballot, effects)  # or a delayed `Accept` of a lower ballot could overwrite this vote
+        self._promise(ballot, effects)  # otherwise a delayed `Accept` with a lower ballot could overwrite this vote
         # A truncated slot is chosen, so acknowledge it without a vote. A later ballot proposes the same value. An
         # earlier one may not, but then a majority has promised a higher ballot and rejects it.
         if accept.slot > self.truncated_upto:
@@ -163,7 +162,7 @@ class Acceptor:
         return self.is_voter and ballot.epoch == self.epoch
 
     def _change_members(self, membership: Membership, effects: Effects) -> None:
-        """Adopt a membership, and promise not to vote in earlier epochs."""
+        """Adopt a membership and promise not to vote in earlier epochs."""
         if membership.epoch >= self.epoch:
             self.epoch, self.members, self.is_voter = membership.epoch, membership.nodes, membership.is_voter
             self.voters = membership.voters
@@ -177,7 +176,7 @@ class Acceptor:
     # --- catch-up ----------------------------------------------------------------------------------------------------
 
     def _on_fetch(self, fetch: Fetch, effects: Effects) -> None:
-        # `Admission` passes only requests of members and of a node that is joining.
+        # `Admission` only lets through requests from members and joining nodes.
         if fetch.node == self.node or fetch.from_slot > self.applied_upto:
             return
         slots: list[int] = []
@@ -213,7 +212,7 @@ class Acceptor:
         if len(self.votes) <= limits.JOURNAL_RETAIN_SLOTS * 5 // 4 and self._bytes <= limits.JOURNAL_RETAIN_BYTES:
             return
         upto, count, size = self.truncated_upto, len(self.votes), self._bytes
-        # Only slots in the saved lease state may go: a restart replays all later ones from the journal.
+        # Only slots in the saved lease state may be truncated: a restart replays all later ones from the journal.
         while upto < progress.saved_upto and (
             count > limits.JOURNAL_RETAIN_SLOTS or size > limits.JOURNAL_RETAIN_BYTES * 3 // 4
         ):

@@ -1,8 +1,8 @@
-"""Decides whose packets a node accepts, where it sends its own, and when it must yield to an older cluster.
+"""Peer admission and routing, and the rule for when a node must yield to an older cluster.
 
 A member is identified by its node ID and the incarnation of its data directory, both recorded in the log. An address
-proves nothing, so a node may try several. Before state version 4, each peer instead trusts the first incarnation of a
-founder that it sees.
+proves nothing, so a node may try several. Before state version 4, each peer instead trusts the first incarnation that
+it sees for each initial member.
 """
 
 import enum
@@ -39,7 +39,7 @@ class NodeSettings:
     endpoints: dict[int, str]  # where clients reach each member
     strict: bool = False  # whether a namespace must be created before it is used
     incarnation: int = 0
-    joined: bool = False  # whether it votes only if the log names it: it was started with --join, or restored
+    joined: bool = False  # whether it was started with --join or restored, and so votes only if the log lists it
 
 
 @value
@@ -54,10 +54,8 @@ class Origin:
 
 
 class SenderKind(enum.Enum):
-    """The classification of a packet's sender."""
-
     MEMBER = enum.auto()
-    FIRST_CONTACT = enum.auto()  # an unknown founder: store its incarnation, then classify it again
+    FIRST_CONTACT = enum.auto()  # an initial member not seen before: store its incarnation, then classify it again
     CANDIDATE = enum.auto()  # may only copy the log: a new node, or one that must learn that it was removed
     SOURCE = enum.auto()  # any node of the cluster from which this non-voting node catches up
     UNFOUNDED = enum.auto()  # like this node, it belongs to no cluster yet
@@ -65,7 +63,7 @@ class SenderKind(enum.Enum):
     FOREIGN = enum.auto()
 
     def allows(self, message: object) -> bool:
-        """Return whether to deliver a message from such a sender. Only messages of members can count as votes."""
+        """Return whether to deliver a message from this kind of sender. Only members' messages can count as votes."""
         if self is SenderKind.SOURCE:
             return not isinstance(message, _COPY_REQUESTS)
         return self is SenderKind.MEMBER or (self is SenderKind.CANDIDATE and isinstance(message, _FROM_CANDIDATES))
@@ -79,30 +77,27 @@ class SenderKind(enum.Enum):
 
 
 class Admission:
-    """A node's view of its peers, shared by all roles: each attribute has one writer, and is replaced as a whole.
+    """A node's view of its peers, shared by all roles: each attribute has one writer and is replaced atomically.
 
     It may be ahead of a role that has not seen a change yet. That is safe: an acceptor votes only in the epochs in
     which its own directory is a member, and votes count only within their epoch.
     """
 
-    def __init__(self, facts: NodeSettings, roster: Mapping[int, int] | None = None) -> None:
-        """Start with the members in `--cluster`. `roster` has the incarnations of the founders seen so far."""
-        self.settings = facts
+    def __init__(self, settings: NodeSettings, roster: Mapping[int, int] | None = None) -> None:
+        """Start with the members in `--cluster`. `roster` holds the initial members' incarnations seen so far."""
+        self.settings = settings
         self.roster = roster if roster is not None else {}
-        self.cluster = 0
-        """The cluster's identity in the lease state, 0 until it has one."""
-        self.clock_ms = 0
-        """The lease clock."""
-        self._inherited = False  # the state comes from a backup, or from an earlier release
+        self.cluster = 0  # the cluster's identity in the lease state, or 0 until it has one
+        self.clock_ms = 0  # the lease clock
+        self._inherited = False  # the state comes from a backup or an earlier release
         self._binding = {JOINING: self.roster[JOINING]} if JOINING in self.roster else {}
         self._planned = Members()
         self._former_incarnations: dict[int, int] = {}  # the incarnations of the members before the last change
         self._view: tuple[Membership, dict[int, int]] = (Membership(0, (), is_voter=False), {})
         self._routes: tuple[object, object, dict[int, tuple[str, ...]]] = (None, None, {})
-        self.change_members(Membership(0, tuple(sorted(facts.endpoints)), is_voter=not facts.joined))
+        self.change_members(Membership(0, tuple(sorted(settings.endpoints)), is_voter=not settings.joined))
 
     def update_cluster(self, header: StateHeader) -> None:
-        """Update the cluster's identity and age from the lease state."""
         self.cluster, self.clock_ms = header.cluster, header.clock_ms
         restored = header.last_session >= limits.RESTORE_COUNTER_GAP
         self._inherited |= restored or versions.FIRST < header.version < versions.INCARNATIONS
@@ -113,7 +108,7 @@ class Admission:
         self._view = new, {voter.node: voter.incarnation for voter in resolve_voters(new, {})}
 
     def plan(self, members: Members) -> None:
-        """Allow the node that a planned change adds to copy the log. `Members()` revokes that."""
+        """Allow the new node in a planned change to copy the log. Passing `Members()` revokes this."""
         if members != self._planned:
             self._planned = members
 
@@ -124,7 +119,7 @@ class Admission:
 
     @property
     def is_joining(self) -> bool:
-        """Whether this node has no vote and waits to be admitted."""
+        """Whether this node has no vote and is waiting to be admitted."""
         return self.settings.joined and not self.membership.is_voter
 
     @property
@@ -133,7 +128,7 @@ class Admission:
         return self.cluster or self._binding.get(JOINING, 0)
 
     def bind(self, cluster: int) -> bool:
-        """Atomically bind this node to `cluster` unless it is bound. Return whether it is bound to that cluster."""
+        """Atomically bind this node to `cluster` unless it is already bound. Return whether it is bound to it."""
         return cluster == (self.cluster or self._binding.setdefault(JOINING, cluster))
 
     def incarnation_of(self, node: int) -> int:
@@ -144,13 +139,12 @@ class Admission:
     # --- receiving ---------------------------------------------------------------------------------------------------
 
     def classify(self, origin: Origin) -> SenderKind:
-        """Classify the sender of a packet."""
         membership, recorded = self._view
         node, own = origin.node, self.cluster
         if node == self.settings.node or (own and origin.cluster not in (0, own)):
             return SenderKind.FOREIGN
         if self.settings.joined and not membership.is_voter:
-            # The log that it replays names outdated members, so it cannot rely on them.
+            # The log that this node is replaying lists outdated members, so it cannot rely on them.
             if not origin.cluster:
                 return SenderKind.UNFOUNDED if origin.same_config else SenderKind.FOREIGN
             return SenderKind.SOURCE if self.bind(origin.cluster) else SenderKind.FOREIGN
@@ -163,7 +157,7 @@ class Admission:
                     return SenderKind.CANDIDATE
         if node not in recorded and origin.cluster and self._former_incarnations.get(node) == origin.incarnation != 0:
             return SenderKind.CANDIDATE
-        # A founder that has missed the start of its cluster must accept a peer whose --cluster is newer.
+        # An initial member that missed its cluster's startup must accept a peer whose --cluster is newer.
         first_seen = self.roster.get(node)
         if node not in recorded or not (
             origin.same_config or (origin.cluster and (own or first_seen == origin.incarnation))
@@ -177,12 +171,12 @@ class Admission:
 
     @property
     def age_ms(self) -> int:
-        """The lease clock while this node's cluster may be an accident, and `ESTABLISHED` once it cannot.
+        """The lease clock while this cluster could have been created by accident, and `ESTABLISHED` after that.
 
-        A node that has lost its directory and restarts with its old options founds a second cluster, by itself or
+        A node that has lost its directory and restarts with its old options bootstraps a second cluster, on its own or
         through a deployment that runs `lessor init` at every start. That is ruled out if this cluster was restored,
-        changed or run by an earlier release, or if three empty founders have all connected: a cluster that has lost so
-        many nodes at once has lost its majority, too.
+        reconfigured or run by an earlier release, or if three empty initial members have all connected: a cluster that
+        loses that many nodes at once has also lost its majority.
         """
         membership = self.membership
         changed = membership.epoch > 1 or any(voter.since != membership.epoch for voter in membership.voters)
@@ -191,8 +185,8 @@ class Admission:
 
     def is_disowned(self, cluster_name: str, node: int, incarnation: int) -> bool:
         """Return whether a peer's record of a member has this node's ID but a different data directory."""
-        facts = self.settings
-        return (cluster_name, node) == (facts.cluster, facts.node) and incarnation not in (0, facts.incarnation)
+        own = self.settings
+        return (cluster_name, node) == (own.cluster, own.node) and incarnation not in (0, own.incarnation)
 
     def must_yield(self, age_ms: int) -> bool:
         """Return whether this node must stop permanently when a cluster of this age disowns it."""
@@ -203,7 +197,7 @@ class Admission:
 
     @property
     def routes(self) -> dict[int, tuple[str, ...]]:
-        """The addresses of each peer: the stored one, a planned one, and that in `--cluster`. Packets go to all.
+        """Each peer's stored, planned and configured (`--cluster`) addresses. Packets are sent to all of them.
 
         The same object is returned until they change.
         """
@@ -225,7 +219,7 @@ class Admission:
         own = self.settings.endpoints[self.settings.node]
         # An earlier release may have stored an invalid address.
         return {
-            node: tuple([to for to in addresses if to != own and endpoints.is_valid(to)])
+            node: tuple([address for address in addresses if address != own and endpoints.is_valid(address)])
             for node, addresses in candidates.items()
         }
 
@@ -233,8 +227,8 @@ class Admission:
         """Return a warning for each member whose address in `--cluster` differs from the stored one."""
         membership, configured = self.membership, self.settings.endpoints
         return [
-            f"the cluster has stored {voter.endpoint} for node {voter.node}, and --cluster says "
-            f"{configured[voter.node]}; both are tried. Correct --cluster, or run `lessor member update {voter.node} "
+            f"the cluster has stored {voter.endpoint} for node {voter.node}, but --cluster says "
+            f"{configured[voter.node]}; both are tried. Correct --cluster or run `lessor member update {voter.node} "
             f"{configured[voter.node]}`"
             for voter in (membership.voters if membership.is_voter else ())
             if voter.endpoint and configured.get(voter.node, voter.endpoint) != voter.endpoint

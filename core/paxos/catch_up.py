@@ -1,7 +1,7 @@
 """Fetches the chosen slots that a learner lacks from its peers, as votes or as a snapshot.
 
-Any peer can be the source, because a peer serves only what it has applied. So the choice of source and all timeouts
-here affect only how fast a node catches up.
+Peers serve only what they have applied, so any of them can be the source. The choice of source and the timeouts here
+affect only how fast a node catches up.
 """
 
 from dataclasses import dataclass, field
@@ -20,8 +20,6 @@ unresponsive for this long, the other peers are asked in turn as well, and the f
 
 @dataclass
 class SnapshotDownload:
-    """A snapshot that is being received."""
-
     source: int
     received_at_ms: int
     requested_at_ms: int = 0
@@ -31,7 +29,7 @@ class SnapshotDownload:
 
 
 class CatchUp:
-    """Detects that a learner is behind, and requests what it lacks."""
+    """Detects that a learner is behind and requests the missing slots."""
 
     def __init__(self, node: int) -> None:
         self._node = node
@@ -41,7 +39,7 @@ class CatchUp:
         self._gap_since_ms: int | None = None
         self._requested = False
         self._timeouts = 0  # selects the source, so each request that times out moves on to the next peer
-        self._prefers_leader = False  # to the hinted peer, which is unresponsive
+        self._prefers_leader = False  # over the hinted peer, which is unresponsive
         self._download: SnapshotDownload | None = None
 
     def follow_new_leader(self) -> None:
@@ -51,7 +49,6 @@ class CatchUp:
 
     @property
     def wake_at_ms(self) -> int | None:
-        """When the next request is due."""
         since_ms = self._gap_since_ms if self._download is None else self._download.requested_at_ms
         return None if since_ms is None else since_ms + limits.FETCH_RETRY_MS
 
@@ -105,11 +102,7 @@ class CatchUp:
             self._request_chunk(self._download, applied_upto, effects)
 
     def receive_chunk(self, chunk: SnapshotChunk, applied_upto: int, effects: Effects) -> bytearray | None:
-        """Store a chunk and request the next one. Return the snapshot once it is complete.
-
-        Raises:
-            Malformed: the snapshot is too large.
-        """
+        """Store a chunk and request the next one. Return the complete snapshot, or raise `Malformed` if too large."""
         download = self._download
         if download is not None and chunk.node in download.other_sources and not chunk.offset:
             download = self._download = SnapshotDownload(chunk.node, self._now_ms)
@@ -118,7 +111,7 @@ class CatchUp:
         download.other_sources = {}
         if chunk.total > limits.SNAPSHOT_BYTES_MAX:
             self._download = None
-            raise Malformed(f"it has {chunk.total} bytes; the limit is {limits.SNAPSHOT_BYTES_MAX}")
+            raise Malformed(f"its size is {chunk.total} bytes; the limit is {limits.SNAPSHOT_BYTES_MAX}")
         if chunk.slot <= applied_upto or not chunk.data:
             self._download = None
             return None

@@ -1,6 +1,6 @@
 """Decides which acceptors get each `Accept` immediately, and which get them later in batches.
 
-A slot needs the votes of a majority only. The other followers get the same messages later, and sync their journals once
+A slot needs only a majority of the votes. The other followers get the same messages later and sync their journals once
 for all of them. Paxos allows any delay, so this cannot affect safety.
 """
 
@@ -33,7 +33,7 @@ class FanOut:
         return self._flush_at_ms if self._delayed else None
 
     def send(self, accept: Accept, effects: Effects) -> None:
-        """Send to the preferred majority, and queue for the others."""
+        """Send to the preferred majority and queue for the others."""
         for acceptor in self._preferred:
             effects.send(acceptor, accept)
         if self._others:

@@ -39,7 +39,7 @@ class LeaderTerm:
         recovered: list[bytes],
         sealed: bool,
     ) -> None:
-        """Propose the `recovered` entries from `from_slot` on. `sealed` says that the last one changes the members."""
+        """Propose the `recovered` entries from `from_slot` on. `sealed` means that the last one is `Members`."""
         self.ballot = ballot
         self.next_slot = from_slot
         self.lead_slot = from_slot + len(recovered)
@@ -58,7 +58,6 @@ class LeaderTerm:
         self._counters = counters
 
     def submit(self, commands: tuple[bytes, ...]) -> None:
-        """Queue commands for the next batches."""
         assert max(map(len, commands), default=0) <= limits.BATCH_BYTES_MAX, "the gateway bounds it"
         self.pending.extend(commands)
         assert len(self.pending) <= limits.PROPOSER_QUEUE_MAX, "the gateway bounds what is in flight"
@@ -74,7 +73,7 @@ class LeaderTerm:
         """Add the time since the last tick to the term, unless clients could not have been served in it.
 
         A lease clock that runs slow only lengthens leases, which is safe (P4). Counting a stall, or time in which
-        nothing is chosen, would expire sessions whose pings are queued behind the time stamp.
+        nothing is chosen, would expire sessions whose pings are queued behind the timestamp.
         """
         stalled = gap_ms > limits.LEADER_STALL_MS
         for _, first_sent_ms, _ in self.in_flight.values():
@@ -86,7 +85,7 @@ class LeaderTerm:
         self.clock_started = True
 
     def retransmit(self, now_ms: int, applied_upto: int, effects: Effects) -> None:
-        """Send overdue slots again, to every acceptor."""
+        """Resend overdue slots to every acceptor."""
         for slot, (entry, first_sent_ms, sent_ms) in self.in_flight.items():
             if now_ms - sent_ms >= limits.RETRANSMIT_MS:
                 self.in_flight[slot] = (entry, first_sent_ms, now_ms)
@@ -128,7 +127,7 @@ class LeaderTerm:
 
     @property
     def has_queued_work(self) -> bool:
-        """Whether anything waits for a slot to complete."""
+        """Whether anything is waiting for a slot to complete."""
         return bool(self.backlog or self.pending or self.batch_due or self.change or self.sealed)
 
     @property

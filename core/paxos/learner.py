@@ -2,7 +2,7 @@
 
 Invariants:
 - It applies a slot only once it knows the chosen value: see `Learner._chosen_vote`.
-- It applies every slot once, in order, without gaps.
+- It applies every slot exactly once, in order and without gaps.
 - It reports results only for the ballot under which this node leads: only those commands came through its gateway.
 """
 
@@ -95,12 +95,12 @@ class Summary:
     held: int
     waiting: int
     revision: int
-    namespaces: int = 0  # created
-    semaphores: int = 0  # created
+    namespaces: int = 0  # explicitly created ones only
+    semaphores: int = 0  # explicitly created ones only
     pins: int = 0
     registers: int = 0
     tombstones: int = 0
-    version: int = versions.FIRST  # of the state
+    version: int = versions.FIRST  # the state version
     cluster: int = 0  # the cluster's identity
     last_token: int = 0
     closed_until_ms: int = 0  # after a restore: when names can be granted again
@@ -114,7 +114,7 @@ class Learner:
     ) -> None:
         """Start from a saved lease state.
 
-        `members` are the configured ones, which apply until the state records any. For `incarnation` and `joined`, see
+        `members` is the configured membership, used until the state records one. For `incarnation` and `joined`, see
         `resolve_membership`.
         """
         assert node in members
@@ -148,8 +148,7 @@ class Learner:
         self._log_retained_after = 0
         self._log_retained_bytes = 0
         self._unsaved_bytes = 0  # of the entries applied since the last save
-        self.warning = ""
-        """A warning for operators, until the shell has logged it."""
+        self.warning = ""  # for operators; cleared once the shell has logged it
         self._gateway = Address(node, Role.GATEWAY)
         self._proposer = Address(node, Role.PROPOSER)
         self._acceptor = Address(node, Role.ACCEPTOR)
@@ -157,10 +156,9 @@ class Learner:
         self._feed = Address(node, Role.FEED)
 
     def step(self, message: Message) -> Effects:
-        """Handle one message."""
         effects = Effects()
         match message:
-            case Learn():  # positional patterns take several times as long
+            case Learn():  # positional patterns are several times slower
                 vote = message.vote
                 if vote.slot > self.state.header.applied_upto:
                     self._accepted[vote.slot] = vote
@@ -189,7 +187,7 @@ class Learner:
             case SnapshotNeeded(node):
                 self._catch_up.start_download(node, self.applied_upto, effects)
             case FetchSnapshot(node):
-                if node not in (BACKUP_READER, self.node):  # `admission.py` lets only members and new nodes ask
+                if node not in (BACKUP_READER, self.node):  # `Admission` allows only members and joining nodes
                     self._sender().handle_fetch(message, self.state, effects)
             case BackupRequest():
                 self._sender().handle_backup(message, self.state, effects)
@@ -257,9 +255,9 @@ class Learner:
         try:
             entry = decode(vote.entry)
         except Malformed as error:
-            raise Corrupt(f"the chosen entry of slot {vote.slot} cannot be read: {error}") from error
+            raise Corrupt(f"cannot decode the chosen entry in slot {vote.slot}: {error}") from error
         if not isinstance(entry, (Batch, Lead, NoOp, Members)):
-            raise Corrupt(f"the chosen entry of slot {vote.slot} is a {type(entry).__name__}")
+            raise Corrupt(f"the chosen entry in slot {vote.slot} has the unexpected type {type(entry).__name__}")
         self.highest = max(self.highest, vote.ballot)
         self._unsaved_bytes += len(vote.entry)
         if self._log_retained_after:
@@ -268,12 +266,9 @@ class Learner:
         outcome = self.state.apply(vote.slot, entry, responding=is_own)
         if self.state.header.members is not self._recorded_members:
             self._change_members()
-        if isinstance(entry, Batch) and is_own:
-            header = self.state.header
-            applied = Applied(
-                entry.term, header.clock_ms, tuple(outcome.responses), tuple(outcome.notices), header.cluster
-            )
-            effects.send(self._gateway, applied)
+        if is_own:
+            header, responses, notices = self.state.header, tuple(outcome.responses), tuple(outcome.notices)
+            effects.send(self._gateway, Applied(self.leading, header.clock_ms, responses, notices, header.cluster))
         self._events += outcome.events
 
     # --- reporting and saving, at the end of each batch --------------------------------------------------------------
@@ -306,15 +301,13 @@ class Learner:
         # Tell the acceptor first: it drops a `Prepare` of an unknown epoch, and its own proposer sends only one.
         if self.saved_upto != self._reported_saved:
             self._reported_saved = self.saved_upto
-            effects.send(
-                self._acceptor, Progress(applied_upto, self._truncatable_upto(), self.highest, version, changed)
-            )
+            progress = Progress(applied_upto, self._truncatable_upto(), self.highest, version, changed)
+            effects.send(self._acceptor, progress)
         if applied_upto != self._reported_progress:
             self._reported_progress = applied_upto
             voters = tuple(self._voters) if self.leading != NO_BALLOT else ()
-            effects.send(
-                self._proposer, Progress(applied_upto, self.saved_upto, self.highest, version, changed, voters)
-            )
+            progress = Progress(applied_upto, self.saved_upto, self.highest, version, changed, voters)
+            effects.send(self._proposer, progress)
         if changed is not None:
             effects.send(self._gateway, changed)
         if self._now_ms - self._reported_summary_at_ms >= limits.SUMMARY_INTERVAL_MS and self._is_summary_due():
@@ -332,7 +325,7 @@ class Learner:
         """Return the last slot that the journal may drop.
 
         Unsaved slots are needed to recover from a crash. Slots after a snapshot are retained for the peer that is
-        fetching it, or it would need another snapshot right away.
+        fetching it, which would otherwise need another snapshot right away.
         """
         needed_after = self._snapshot_sender.log_needed_after if self._snapshot_sender is not None else 0
         if needed_after != self._log_retained_after:
@@ -343,13 +336,13 @@ class Learner:
 
     @property
     def deferrable(self) -> tuple[type, ...]:
-        """The messages that need not wake this role: its own acceptor's vote, while that alone can choose nothing."""
+        """The messages that need not wake this role: its own acceptor's vote, when that cannot complete a quorum."""
         needs_peers = self.quorum > 1 and not self._accepted_by and self.watermark[1] <= self.state.header.applied_upto
         return (Learn,) if needs_peers else ()
 
     @property
     def wake_at_ms(self) -> int | None:
-        """When this core needs its next tick, on the node's monotonic clock, unless a message arrives first."""
+        """When the next tick is due on the node's monotonic clock, unless a message arrives first."""
         due = [self._publish_at_ms] if self._events else []
         if self.state.header.applied_upto > self.saved_upto:
             due.append(max(self._saved_at_ms + limits.SAVE_EVERY_MS, self._save_slice_at_ms))
@@ -359,7 +352,7 @@ class Learner:
             due.append(retry_at_ms)
         if self._snapshot_sender is not None:
             due.append(self._snapshot_sender.wake_at_ms)
-        return min(due) if due else None
+        return min(due, default=None)
 
     def _is_summary_due(self) -> bool:
         reported = self._reported_summary
@@ -369,7 +362,6 @@ class Learner:
         return max(self.applied_upto, self.watermark[1])
 
     def summary(self) -> Summary:
-        """Return the numbers that `lessor status` shows."""
         state = self.state
         return Summary(
             self._chosen_upto(),
@@ -393,11 +385,11 @@ class Learner:
     def _save(self, effects: Effects, *, force: bool) -> None:
         unsaved = self.state.header.applied_upto - self.saved_upto
         due = unsaved and (force or self._now_ms - self._saved_at_ms >= limits.SAVE_EVERY_MS)
-        behind = max(unsaved / limits.SAVE_EVERY_SLOTS, self._unsaved_bytes / limits.SAVE_EVERY_BYTES)
-        if not due and behind < 1:
+        lag = max(unsaved / limits.SAVE_EVERY_SLOTS, self._unsaved_bytes / limits.SAVE_EVERY_BYTES)
+        if not due and lag < 1:
             return
         in_slices = self.state.count_changes() > limits.SAVE_SLICE_RECORDS and not force
-        if in_slices and behind < limits.SAVE_LAG_FACTOR:
+        if in_slices and lag < limits.SAVE_LAG_FACTOR:
             if self._now_ms >= self._save_slice_at_ms:
                 self._save_slice_at_ms = self._now_ms + limits.SAVE_SLICE_INTERVAL_MS
                 effects.write(SaveSlice(limits.SAVE_SLICE_RECORDS))
@@ -418,7 +410,7 @@ class Learner:
             snapshot = self._catch_up.receive_chunk(chunk, self.applied_upto, effects)
             state = None if snapshot is None else StateMachine.restore(snapshot)
         except Malformed as error:
-            self.warning = f"the snapshot of node {chunk.node} at slot {chunk.slot} cannot be read: {error}"
+            self.warning = f"the snapshot from node {chunk.node} at slot {chunk.slot} cannot be read: {error}"
             return  # it is fetched again later
         if state is not None and state.applied_upto == chunk.slot:
             self._replace_state(state, effects)
@@ -430,9 +422,9 @@ class Learner:
         self.state = state
         self.saved_upto, self._unsaved_bytes = slot, 0
         self._change_members()
-        self._accepted = _after(slot, self._accepted)
-        self._accepted_by = _after(slot, self._accepted_by)
-        self._chosen = _after(slot, self._chosen)
+        self._accepted = _slots_after(slot, self._accepted)
+        self._accepted_by = _slots_after(slot, self._accepted_by)
+        self._chosen = _slots_after(slot, self._chosen)
         effects.write(ReplaceState())
         installed = Installed(slot, self._take_new_membership())
         effects.send(self._acceptor, installed)
@@ -443,5 +435,5 @@ class Learner:
         self._apply_chosen(effects)
 
 
-def _after(last: int, by_slot: dict[int, T]) -> dict[int, T]:
+def _slots_after(last: int, by_slot: dict[int, T]) -> dict[int, T]:
     return {slot: item for slot, item in by_slot.items() if slot > last}

@@ -17,26 +17,26 @@ from ..wire.requests import ChangeKind, ChangeMember
 
 
 def resolve_membership(
-    members: Members, founders: tuple[int, ...], node: int, incarnation: int, *, joined: bool
+    members: Members, configured: tuple[int, ...], node: int, incarnation: int, *, joined: bool
 ) -> Membership:
     """Return the membership as seen by `node`, whose data directory is `incarnation`.
 
-    `founders` are the members in its `--cluster`. `joined` says that its directory did not come from founding a
-    cluster implicitly, so it votes only if the log names it.
+    `configured` lists the members in its `--cluster`. `joined` means that its directory was not created by an implicit
+    bootstrap, so it votes only if the log lists it.
     """
     if not members.voters:
-        return Membership(0, founders, is_voter=not joined)
-    votes = any(is_same_node(voter, node, incarnation, joined=joined) for voter in members.voters)
-    return Membership(members.epoch, tuple([voter.node for voter in members.voters]), votes, members.voters)
+        return Membership(0, configured, is_voter=not joined)
+    is_voter = any(is_same_node(voter, node, incarnation, joined=joined) for voter in members.voters)
+    return Membership(members.epoch, tuple([voter.node for voter in members.voters]), is_voter, members.voters)
 
 
 def is_same_node(voter: Voter, node: int, incarnation: int, *, joined: bool) -> bool:
-    """Return whether `voter` is this node with this directory. A founder's directory may not be recorded yet."""
+    """Return whether `voter` is this node with this directory. An initial member's may not be recorded yet."""
     return voter.node == node and (voter.incarnation == incarnation if voter.incarnation else not joined)
 
 
 def resolve_voters(membership: Membership, configured: Mapping[int, str]) -> tuple[Voter, ...]:
-    """Return the members, with the endpoints in `--cluster` where the log has none."""
+    """Return the members, falling back to `--cluster` for endpoints that the log lacks."""
     voters = membership.voters or tuple([Voter(node, "") for node in membership.nodes])
     return tuple([replace(voter, endpoint=voter.endpoint or configured.get(voter.node, "")) for voter in voters])
 
@@ -44,7 +44,7 @@ def resolve_voters(membership: Membership, configured: Mapping[int, str]) -> tup
 def recover_entries(votes: Mapping[int, Vote], from_slot: int) -> tuple[list[bytes], bool]:
     """Return the entries that a new leader re-proposes from `from_slot` on, and whether they end with `Members`.
 
-    `votes` has the vote with the highest ballot in each slot. A leader proposes nothing after `Members`, so:
+    `votes` holds the highest-ballot vote for each slot. A leader proposes nothing after `Members`, so:
     - If a later slot has a vote with a higher ballot, its leader knew that the change was not chosen. It never will be,
       and a no-op takes its place.
     - Otherwise nothing was chosen in later slots, and their votes are dropped.
@@ -69,49 +69,43 @@ def recover_entries(votes: Mapping[int, Vote], from_slot: int) -> tuple[list[byt
 def plan_change(epoch: int, current: tuple[Voter, ...], request: ChangeMember, leader: int) -> Members | None:
     """Return the members after a change, or None if the change is already in effect.
 
-    Only checks that need no other node are made here; see `reconfiguration.py` for the rest.
-
-    Raises:
-        BadRequest: the change is invalid, or is based on an outdated membership.
+    Raises `BadRequest` if a local check fails. Checks that involve other nodes are in `reconfiguration.py`.
     """
     if request.kind not in list(ChangeKind):
-        raise BadRequest(f"there is no change of kind {request.kind}")
+        raise BadRequest(f"unknown membership change kind {request.kind}")
     node, kind = request.node, ChangeKind(request.kind)
     if not node:
-        raise BadRequest("the number of a node must be at least 1")
+        raise BadRequest("a node ID must be at least 1")
     voters = {voter.node: voter for voter in current}
-    former = voters.pop(node, None)
-    if _is_in_effect(epoch, current, former, request):
+    existing = voters.pop(node, None)
+    if _is_in_effect(epoch, current, existing, request):
         return None
     if request.epoch != epoch:
-        raise BadRequest("the members have changed meanwhile: see `lessor member list`, and try again")
+        raise BadRequest("the membership has changed; check `lessor member list` and try again")
     if epoch >= limits.EPOCHS_MAX:
-        raise BadRequest(f"the members have changed {epoch} times, which is the limit: restore a backup of the cluster")
-    if kind is not ChangeKind.ADD and former is None:
-        raise BadRequest(f"node {node} is not a member: the members are {format_nodes(voters)}")
-    if (
-        kind in (ChangeKind.ADD, ChangeKind.REPLACE)
-        and former is not None
-        and former.incarnation == request.incarnation != 0
-    ):
+        raise BadRequest(f"the limit of {epoch} membership changes has been reached; restore the cluster from a backup")
+    if kind is not ChangeKind.ADD and existing is None:
+        raise BadRequest(f"node {node} is not a member; the members are {format_nodes(voters)}")
+    is_joining = kind in (ChangeKind.ADD, ChangeKind.REPLACE)
+    if is_joining and existing is not None and existing.incarnation == request.incarnation != 0:
         raise BadRequest(
-            f"node {node} is a member with this data directory already, at {former.endpoint}: "
-            f"`lessor member update {node} ENDPOINT` changes its address"
+            f"node {node} is already a member with this data directory, at {existing.endpoint}; "
+            f"to change its address, run `lessor member update {node} ENDPOINT`"
         )
-    if kind is ChangeKind.ADD and former is not None:
-        raise BadRequest(f"node {node} is a member already; replace it if its disk was lost")
+    if kind is ChangeKind.ADD and existing is not None:
+        raise BadRequest(f"node {node} is already a member; replace it if its disk was lost")
     if kind in (ChangeKind.REMOVE, ChangeKind.REPLACE) and node == leader:
-        raise BadRequest(f"node {node} leads: let another node lead first (`lessor leader transfer`)")
+        raise BadRequest(f"node {node} is the leader; transfer leadership first (`lessor leader transfer`)")
     if kind is ChangeKind.UPDATE:
-        assert former is not None
-        voters[node] = replace(former, endpoint=request.endpoint.strip())
-    elif kind is not ChangeKind.REMOVE:
-        endpoint = request.endpoint.strip() or (former.endpoint if former is not None else "")
+        assert existing is not None
+        voters[node] = replace(existing, endpoint=request.endpoint.strip())
+    elif is_joining:
+        endpoint = request.endpoint.strip() or (existing.endpoint if existing is not None else "")
         if not endpoint or not request.incarnation:
-            raise BadRequest(f"node {node} cannot join without an endpoint and a data directory made with --join")
+            raise BadRequest(f"node {node} cannot join without an endpoint and a data directory created with --join")
         voters[node] = Voter(node, endpoint, request.incarnation, epoch + 1)
     if len(voters) > limits.NODES_MAX:
-        raise BadRequest(f"a cluster has at most {limits.NODES_MAX} members")
+        raise BadRequest(f"a cluster can have at most {limits.NODES_MAX} members")
     if node in voters:
         # Check only the changed node: the others may have stale addresses, which are corrected one at a time.
         endpoints.parse(voters[node].endpoint)
@@ -123,8 +117,8 @@ def plan_change(epoch: int, current: tuple[Voter, ...], request: ChangeMember, l
 
 def _is_in_effect(epoch: int, current: tuple[Voter, ...], existing: Voter | None, request: ChangeMember) -> bool:
     if request.kind == ChangeKind.REMOVE:
-        # The log keeps no list of former members. But if every change so far added a current member, none was
-        # ever removed, and the request has a typo.
+        # The log keeps no list of existing members. But if every change so far added a current member, none was
+        # ever removed, so the node ID in the request must be a typo.
         return existing is None and epoch > len({voter.since for voter in current if voter.since})
     if existing is None:
         return False
@@ -134,5 +128,4 @@ def _is_in_effect(epoch: int, current: tuple[Voter, ...], existing: Voter | None
 
 
 def format_nodes(nodes: Iterable[int]) -> str:
-    """Format node IDs for a message."""
     return ", ".join(map(str, sorted(nodes)))

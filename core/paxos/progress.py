@@ -1,4 +1,4 @@
-"""What followers report to their leader, and what the leader concludes: who is active, and which version all know."""
+"""Follower reports, and the leader's tracking of follower liveness and supported state versions."""
 
 from collections.abc import Iterable
 
@@ -21,12 +21,11 @@ class FollowerTracker:
         self._applied_upto: dict[int, int] = {}
 
     def record_response(self, node: int, applied_upto: int) -> None:
-        """Record a follower's response to a heartbeat."""
         self._responded[node] = None
         self._applied_upto[node] = applied_upto
 
     def tick(self, now_ms: int, *, stalled: bool) -> None:
-        """Time-stamp the responses since the last tick. A stall of the leader is not held against its followers."""
+        """Timestamp the responses since the last tick. A leader stall is not held against its followers."""
         for node in self._seen_at_ms:
             if stalled or node in self._responded:
                 self._seen_at_ms[node] = now_ms
@@ -75,12 +74,12 @@ class VersionUpgrade:
 
     def __init__(self, ballot: Ballot, incarnation: int) -> None:
         self.leaving = 0
-        """An unresponsive member that an operator wants to remove or replace. Otherwise a founder that never started
-        would keep the state at version 1, in which members cannot change."""
+        """An unresponsive member that an operator wants to remove or replace. Otherwise an initial member that never
+        started would keep the state at version 1, in which the membership cannot change."""
         self._ballot = ballot
         self._incarnation = incarnation
         self._announced: dict[int, int] = {}  # by peer; older releases would log the query as malformed
-        self._queries: dict[int, dict[int, VersionReport]] = {}  # by the time they were sent: the responses by node
+        self._queries: dict[int, dict[int, VersionReport]] = {}  # send time -> node -> response
         self._query_at_ms = 0
         self._proposed = 0
 
@@ -89,7 +88,6 @@ class VersionUpgrade:
         self._announced[node] = version
 
     def receive(self, report: VersionReport) -> None:
-        """Record a peer's response to a query."""
         if report.ballot == self._ballot and report.sent_ms in self._queries:
             self._queries[report.sent_ms][report.node] = report
 
@@ -116,9 +114,7 @@ class VersionUpgrade:
         for reports in self._queries.values():
             if all(peer in reports and reports[peer].version >= target for peer in peers):
                 self._proposed = target
-                voters = (
-                    () if leaving else tuple([Voter(member, "", reports[member].incarnation) for member in members])
-                )
+                voters = [] if leaving else [Voter(member, "", reports[member].incarnation) for member in members]
                 identity = 1 + int(random * 2**53)
-                return [encode(Command(0, 0, 0, 0, Upgrade(target, identity, voters)))]
+                return [encode(Command(0, 0, 0, 0, Upgrade(target, identity, tuple(voters))))]
         return []

@@ -1,13 +1,13 @@
-"""The proposer: runs elections, and proposes batches as leader (Paxos Made Simple §3, with Ongaro's pre-vote).
+"""The proposer: runs elections and proposes batches as leader (Paxos Made Simple §3, with Ongaro's pre-vote).
 
 Invariants:
 - It proposes under a ballot only after completing phase 1 for it. Its own acceptor promises the ballot first, so that a
   restart cannot use it twice.
 - It proposes one value per slot and ballot.
 - A new leader first re-proposes what phase 1 found (a no-op in each gap), then `Lead`, then its own batches.
-- Its time stamps never advance faster than its monotonic clock, and do not advance while it is stalled.
+- Its timestamps never advance faster than its monotonic clock, and do not advance while it is stalled.
 - It proposes nothing after a membership change, and counts only promises for ballots of its own epoch.
-- It steps down if nothing gets chosen, or if a role of its node hangs.
+- It steps down if nothing gets chosen, or if another role on its node hangs.
 """
 
 import enum
@@ -147,15 +147,14 @@ class Proposer:
         self.now_ms = 0
         self.random = 0.5
         self.counters = BatchCounters()
-        self.warning = ""
-        """Why it stepped down, until the shell has logged it."""
+        self.warning = ""  # why it stepped down; cleared once the shell has logged it
         # Failure detection. Messages carry no time, so they set flags that the next tick turns into deadlines.
         self.leader = NO_BALLOT
         self._reports = FollowerReports(node)
         self._heartbeat_received = False
         self._leader_seen_at_ms: int | None = None  # None before the first tick
         self._leader_lost = False  # the connection to the leader broke, and no heartbeat has arrived since
-        self._leader_just_lost = False  # the same since the last tick
+        self._leader_just_lost = False  # the connection broke since the last tick
         # When to campaign. This depends on how earlier elections and terms went.
         self._election_at_ms = 0
         self._backoff = 0.0  # the minimum delay, in units of the retry spread, that the next tick adds to the election
@@ -168,7 +167,6 @@ class Proposer:
 
     @property
     def stage(self) -> Stage:
-        """The current stage."""
         if self.candidacy is not None:
             return Stage.PRE_CANDIDATE if self.candidacy.phase_one is None else Stage.CANDIDATE
         return Stage.FOLLOWER if self.term is None else Stage.LEADER
@@ -185,7 +183,6 @@ class Proposer:
         return self.stage in (Stage.CANDIDATE, Stage.LEADER)
 
     def step(self, message: Message) -> Effects:
-        """Handle one message."""
         effects = Effects()
         match message:
             case Submit():
@@ -212,7 +209,7 @@ class Proposer:
             case Promise():
                 self._on_promise(message, effects)
             case Nack():
-                self._on_refuse(message, effects)
+                self._on_nack(message, effects)
             case PreVote():
                 self._on_pre_vote(message, effects)
             case PreVoteResponse():
@@ -234,7 +231,7 @@ class Proposer:
 
     @property
     def wake_at_ms(self) -> int:
-        """When this core needs its next tick, on the node's monotonic clock, unless a message arrives first."""
+        """When the next tick is due on the node's monotonic clock, unless a message arrives first."""
         if self.term is not None:
             return self.term.wake_at_ms
         if self.candidacy is not None:
@@ -425,7 +422,7 @@ class Proposer:
             return
         if promise.truncated_upto >= phase_one.from_slot:
             # The peer no longer has votes for slots that this node has not applied. Those slots would look like gaps,
-            # and be overwritten with no-ops. So catch up first.
+            # and be overwritten with no-ops, so catch up first.
             self._give_up(effects)
             effects.send(self._learner, CatchUpFrom(promise.node, promise.truncated_upto))
             return
@@ -450,11 +447,11 @@ class Proposer:
         if len(phase_one.promised) >= self.quorum:
             self._become_leader(candidacy.ballot, phase_one, effects)
 
-    def _on_refuse(self, refuse: Nack, effects: Effects) -> None:
-        self._observe_ballot(refuse.promised)
-        self._catch_up_to_epoch(refuse.promised, refuse.node, effects)
-        if refuse.ballot == self.ballot and self._has_prepared:
-            if refuse.node == self.node and self.candidacy is not None and self.candidacy.phase_one is not None:
+    def _on_nack(self, nack: Nack, effects: Effects) -> None:
+        self._observe_ballot(nack.promised)
+        self._catch_up_to_epoch(nack.promised, nack.node, effects)
+        if nack.ballot == self.ballot and self._has_prepared:
+            if nack.node == self.node and self.candidacy is not None and self.candidacy.phase_one is not None:
                 self._promise_ms = self.now_ms - self.candidacy.phase_one.started_at_ms
             self._give_up(effects)
 
@@ -468,7 +465,7 @@ class Proposer:
 
     def _become_leader(self, ballot: Ballot, phase_one: PhaseOne, effects: Effects) -> None:
         entries, sealed = recover_entries(phase_one.votes, phase_one.from_slot)
-        assert phase_one.from_slot + len(entries) > self.applied_upto, "phase 1 finds every slot that is still there"
+        assert phase_one.from_slot + len(entries) > self.applied_upto, "phase 1 recovers every untruncated slot"
         self.candidacy = None
         self.leader = ballot
         self.term = LeaderTerm(
@@ -495,8 +492,10 @@ class Proposer:
                 term.version_upgrade.record_announcement(node, version)
             case VersionReport() if message.node in self.peers:
                 term.version_upgrade.receive(message)
-            case RaiseVersion(without):
-                term.version_upgrade.leaving = 0 if without in term.followers.active(self.now_ms) else without
+            case RaiseVersion(excluded_node):
+                term.version_upgrade.leaving = (
+                    0 if excluded_node in term.followers.active(self.now_ms) else excluded_node
+                )
             case HandOver(successor) if self.peers:
                 self._step_down(term, effects, successor or term.followers.most_advanced())
             case Members(epoch) if epoch == self.epoch + 1 and self.version >= versions.MEMBERSHIP_CHANGES:
@@ -535,9 +534,9 @@ class Proposer:
             self._roles.discount_stall(stalled_ms)
         stuck_ms = self._progress_timeout.stuck_ms(self.now_ms, stalled_ms, slots_open=bool(term.in_flight))
         if stuck_ms >= self._progress_timeout.timeout_ms:
-            return f"no command was decided for {stuck_ms} ms: does its disk hang, or is one of its ports closed?"
+            return f"no command was decided for {stuck_ms} ms; is its disk hung, or is one of its ports blocked?"
         role = self._roles.hung_role(self.now_ms)
-        return f"its {role.name.lower().replace('_', ' ')} does not answer" if role is not None else ""
+        return f"its {role.name.lower().replace('_', ' ')} is not responding" if role is not None else ""
 
     def _send_heartbeat(
         self, term: LeaderTerm, effects: Effects, *, steps_down: bool = False, successor: int = 0
@@ -553,7 +552,7 @@ class Proposer:
             effects.send(Address(self.node, role), LivenessCheck())
 
     def _step_down(self, term: LeaderTerm, effects: Effects, successor: int = 0) -> None:
-        """End the term, and tell the followers to elect a leader now. A `successor` campaigns first."""
+        """End the term and tell the followers to elect a leader now. A `successor` campaigns first."""
         self._send_heartbeat(term, effects, steps_down=True, successor=successor)
         self._election_at_ms = self._next_election_ms()
         self._become_follower(NO_BALLOT, effects)
@@ -562,7 +561,7 @@ class Proposer:
 
     def _tick(self, tick: Tick, effects: Effects) -> None:
         gap_ms = tick.now_ms - self.now_ms
-        assert gap_ms >= 0 or self._leader_seen_at_ms is None, "a monotonic clock went back"
+        assert gap_ms >= 0 or self._leader_seen_at_ms is None, "the monotonic clock went backwards"
         self.now_ms, self.random = tick.now_ms, tick.random
         self._update_election_timer(effects)
         if self.term is not None:

@@ -1,7 +1,7 @@
 """Validates a membership change with all affected nodes before the leader proposes it.
 
 1. The leader repeatedly sends the planned members to every node (`ChangeCheck`).
-2. A new node copies the log, without voting.
+2. A new node copies the log without voting.
 3. The changed node and the other members probe each other's ports, at the addresses that would be stored.
 4. Every node reports (`ChangeReport`). Once nothing blocks the change, the leader proposes `Members`.
 
@@ -34,14 +34,15 @@ class Participant:
         self._attempt = 0
         self._probes: dict[Probe, None] = {}  # received in this attempt
         self._received = False
-        self.until_ms: int | None = None
-        """When the plan expires, unless the leader repeats it."""
+        self.until_ms: int | None = None  # when the plan expires, unless the leader resends it
 
     def check(self, check: ChangeCheck, applied_upto: int, effects: Effects) -> None:
         """Probe the other side, catch up if this node is new, and report."""
-        facts, membership = self._admission.settings, self._admission.membership
+        settings, membership = self._admission.settings, self._admission.membership
         subject = next((voter for voter in check.members.voters if voter.node == check.subject), None)
-        is_subject = subject is not None and is_same_node(subject, facts.node, facts.incarnation, joined=facts.joined)
+        is_subject = subject is not None and is_same_node(
+            subject, settings.node, settings.incarnation, joined=settings.joined
+        )
         if check.members.epoch <= membership.epoch or not (is_subject or membership.is_voter):
             return
         if check.attempt != self._attempt:
@@ -49,26 +50,25 @@ class Participant:
         self._received = True
         self._admission.plan(check.members)
         for voter in check.members.voters:
-            if voter.node != facts.node and (is_subject or voter is subject) and endpoints.is_valid(voter.endpoint):
+            if voter.node != settings.node and (is_subject or voter is subject) and endpoints.is_valid(voter.endpoint):
                 for role in PEER_ROLES:
-                    effects.send(DirectAddress(voter.endpoint, role), Probe(facts.node, check.attempt, int(role)))
+                    effects.send(DirectAddress(voter.endpoint, role), Probe(settings.node, check.attempt, int(role)))
         is_new = is_subject and subject is not None and subject.since == check.members.epoch
         if is_new and applied_upto < check.applied_upto:
-            effects.send(Address(facts.node, Role.LEARNER), CatchUpFrom(check.node, check.applied_upto))
-        state = (facts.incarnation, facts.joined, facts.cluster, membership.epoch, applied_upto)
-        others = [voter for voter in check.members.voters if voter.node != facts.node]
-        configured = any(facts.endpoints.get(voter.node) == voter.endpoint for voter in others)
-        report = ChangeReport(facts.node, check.attempt, *state, tuple(self._probes), configured)
+            effects.send(Address(settings.node, Role.LEARNER), CatchUpFrom(check.node, check.applied_upto))
+        state = (settings.incarnation, settings.joined, settings.cluster, membership.epoch, applied_upto)
+        others = [voter for voter in check.members.voters if voter.node != settings.node]
+        configured = any(settings.endpoints.get(voter.node) == voter.endpoint for voter in others)
+        report = ChangeReport(settings.node, check.attempt, *state, tuple(self._probes), configured)
         effects.send(Address(check.node, Role.PROPOSER), report)
 
     def receive_probe(self, probe: Probe) -> None:
-        """Record a probe."""
         has_room = len(self._probes) < limits.NODES_MAX * len(PEER_ROLES)
         if probe.attempt == self._attempt and probe.role in PEER_ROLES and has_room:
             self._probes[probe] = None
 
     def tick(self, now_ms: int) -> None:
-        """Drop a plan that the leader no longer repeats, because it was abandoned or has taken effect."""
+        """Drop a plan that the leader has stopped resending because it was abandoned or has taken effect."""
         if self._received:
             self._received, self.until_ms = False, now_ms + limits.CHANGE_REPORT_TIMEOUT_MS
         elif self.until_ms is not None and now_ms >= self.until_ms:
@@ -86,7 +86,7 @@ class _Attempt:
     started_ms: int = 0
     requested: bool = True  # since the last tick
     requested_ms: int = 0
-    unblocked_ms: int = 0  # the last time that at most a node's catch-up was outstanding
+    unblocked_ms: int = 0  # the last time that nothing but a node's catch-up was outstanding
     check_at_ms: int = 0
     target: int = 0  # the slot that the changed node should reach
     target_ms: int = 0
@@ -109,10 +109,8 @@ class Coordinator:
     def request(self, request: ChangeMember, client: ClientConnection, *, key_missing: bool = False) -> str:
         """Start or continue a change. Return what it is waiting for, or "" once it is in effect.
 
-        `key_missing` says that this node uses keys but has none for the changed node.
-
-        Raises:
-            BadRequest: the change is refused, and nothing has changed.
+        `key_missing` means that this node uses keys but has none for the changed node. Raises `BadRequest` if the
+        change is rejected, in which case it had no effect.
         """
         request, membership, attempt = replace(request, number=0), self._admission.membership, self._attempt
         members = plan_change(
@@ -122,7 +120,7 @@ class Coordinator:
             return ""
         if key_missing and request.kind != ChangeKind.REMOVE:
             node = request.node
-            raise BadRequest(f"there is no public key of node {node}: first give every node the file node-{node}.pub")
+            raise BadRequest(f"no public key found for node {node}; copy node-{node}.pub to every node first")
         if attempt is not None and attempt.request == request:
             attempt.requested = True
             if attempt.refusal:
@@ -130,7 +128,7 @@ class Coordinator:
                 raise BadRequest(attempt.refusal)
             return attempt.progress
         if attempt is not None and not attempt.refusal and not self._is_abandoned(attempt):
-            return f"a change of node {attempt.request.node} is in progress"
+            return f"a membership change for node {attempt.request.node} is in progress"
         self._attempt = _Attempt(request, replace(members, key_name=client.key_name, address=client.address))
         return self._attempt.progress
 
@@ -146,14 +144,13 @@ class Coordinator:
 
     @property
     def wake_at_ms(self) -> int | None:
-        """When the next tick is needed."""
         attempt = self._attempt
         if attempt is None or attempt.proposed:
             return None
         return attempt.requested_ms + limits.CHANGE_ABANDONED_MS if attempt.refusal else attempt.check_at_ms
 
     def tick(self, now_ms: int, random: float, summary: Summary, effects: Effects) -> None:
-        """Propose the change if it has passed the check, refuse it if it cannot, and otherwise repeat the check."""
+        """Propose the change if it has passed the check, reject it if it cannot pass, or else repeat the check."""
         self._now_ms, attempt = now_ms, self._attempt
         if attempt is None or attempt.proposed:
             return
@@ -174,7 +171,7 @@ class Coordinator:
         if not blocker:
             attempt.unblocked_ms = now_ms
         if not attempt.progress:
-            attempt.proposed, attempt.progress = True, "the members are agreeing on the change"
+            attempt.proposed, attempt.progress = True, "the change is being committed"
             effects.send(Address(self._node, Role.PROPOSER), attempt.members)
         elif (
             now_ms - attempt.unblocked_ms >= limits.CHANGE_BLOCKED_MS
@@ -186,12 +183,12 @@ class Coordinator:
             members = Members(attempt.members.epoch, attempt.members.voters)
             check = ChangeCheck(self._node, attempt.number, members, attempt.request.node, summary.applied_upto)
             # A new node must not be bound to a cluster without an identity, so it waits for the upgrade.
-            new = [voter.node for voter in members.voters if summary.cluster]
-            for node in dict.fromkeys((*self._admission.membership.nodes, *new)):
+            planned = [voter.node for voter in members.voters if summary.cluster]
+            for node in dict.fromkeys((*self._admission.membership.nodes, *planned)):
                 effects.send(Address(node, Role.PROPOSER), check)
 
     def _fresh_reports(self, attempt: _Attempt) -> dict[int, ChangeReport]:
-        """Return the recent reports, except that of a node that is being replaced."""
+        """Return the recent reports, ignoring any from a node that is being replaced."""
         voters = {voter.node: voter for voter in attempt.members.voters}
         for report in attempt.arrived:
             voter = voters.get(report.node)
@@ -204,7 +201,7 @@ class Coordinator:
     def _describe_blocker(
         self, attempt: _Attempt, reports: dict[int, ChangeReport], summary: Summary, effects: Effects
     ) -> str:
-        """Return what makes the change unsafe now, with the remedy; "" if nothing does."""
+        """Return why the change is currently unsafe and how to fix that, or "" if it is safe."""
         membership, request = self._admission.membership, attempt.request
         others = [voter for voter in attempt.members.voters if voter.node != request.node]
         present = [voter for voter in others if voter.node in reports]
@@ -214,9 +211,9 @@ class Coordinator:
             if settled and not absent and request.kind in (ChangeKind.REMOVE, ChangeKind.REPLACE):
                 effects.send(Address(self._node, Role.PROPOSER), RaiseVersion(excluded_node=request.node))
             return (
-                f"node {absent or request.node} is down or runs an older release: start it with this one"
+                f"node {absent or request.node} is down or is running an older release; start it with this release"
                 if absent or request.node in membership.nodes
-                else "the members have not all confirmed yet that they run this release"
+                else "not all members have confirmed that they are running this release"
             )
         if absent and not settled:
             return f"node {absent} has not responded yet"
@@ -224,56 +221,47 @@ class Coordinator:
         count = len(present) + (request.kind == ChangeKind.UPDATE and request.node in reports)
         needed = quorum(len(attempt.members.voters))
         if count < needed and count < len(membership.nodes) and (absent or request.kind != ChangeKind.UPDATE):
-            remedy = (
-                f"start node {absent} first (with this release), or remove it" if absent else "add another node first"
-            )
+            remedy = f"start node {absent} first (on this release) or remove it" if absent else "add another node first"
             return (
-                f"{needed} of {len(attempt.members.voters)} members would have to answer, and only node "
-                f"{format_nodes(voter.node for voter in present) or request.node} would: {remedy}"
+                f"{needed} of {len(attempt.members.voters)} members would have to respond, but only node "
+                f"{format_nodes(voter.node for voter in present) or request.node} would; {remedy}"
             )
         for voter in present:
             if reports[voter.node].epoch < membership.epoch:  # after several changes, it might know none of the members
-                return f"node {voter.node} does not know the last change yet: wait until it has caught up, or stop it"
+                return f"node {voter.node} has not applied the last change; wait for it to catch up or stop it"
         subject = next((voter for voter in attempt.members.voters if voter.node == request.node), None)
-        return (
-            ""
-            if subject is None
-            else self._describe_unreachable(subject, present, reports, new=request.kind != ChangeKind.UPDATE)
-        )
+        if subject is None:
+            return ""
+        return self._describe_unreachable(subject, present, reports, is_new=request.kind != ChangeKind.UPDATE)
 
     def _describe_unreachable(
-        self, subject: Voter, others: list[Voter], reports: dict[int, ChangeReport], *, new: bool
+        self, subject: Voter, others: list[Voter], reports: dict[int, ChangeReport], *, is_new: bool
     ) -> str:
         """Return why the changed node and another member could not communicate, or "" if all could."""
         report, name = reports.get(subject.node), self._admission.settings.cluster
         if report is None:
-            options = (
-                "with this release and --join on an empty directory" if new else "with this endpoint in its --cluster"
-            )
+            options = "this release and --join on an empty directory" if is_new else "this endpoint in its --cluster"
             return (
-                f"node {subject.node} does not respond to node {self._node} at {subject.endpoint}: start it there "
-                f"{options}, and check that the two can reach each other"
+                f"node {subject.node} is not responding to node {self._node} at {subject.endpoint}; start it there "
+                f"with {options}, and check that the two can reach each other"
             )
         if report.cluster_name != name:
             return (
-                f"node {subject.node} has the --cluster-name {report.cluster_name!r}: start it with {name!r} "
+                f"node {subject.node} is running with --cluster-name {report.cluster_name!r}; start it with {name!r} "
                 "on an empty directory"
             )
         for other in others:
             if role := _find_unprobed_role(report, other.node):
-                return _cannot_reach_message(
-                    other.node, subject, role, "give the address at which the other nodes reach it"
-                )
-            if new and (role := _find_unprobed_role(reports[other.node], subject.node)):
-                return _cannot_reach_message(
-                    subject.node, other, role, f"first run `lessor member update {other.node} ENDPOINT`"
-                )
-        if new and not report.configured and not self._admission.membership.epoch:
+                return _cannot_reach_message(other.node, subject, role, "use an address that the other nodes can reach")
+            if is_new and (role := _find_unprobed_role(reports[other.node], subject.node)):
+                remedy = f"run `lessor member update {other.node} ENDPOINT` first"
+                return _cannot_reach_message(subject.node, other, role, remedy)
+        if is_new and not report.configured and not self._admission.membership.epoch:
             # Its state has no addresses yet. After a restart it could not fetch the very entry that admits it.
             expected = ",".join(f"{voter.node}={voter.endpoint}" for voter in (*others, subject))
-            return f"node {subject.node} has other addresses in its --cluster: start it with {expected}"
+            return f"node {subject.node} has different addresses in its --cluster; start it with {expected}"
         if not others and self._admission.settings.endpoints[self._node] != subject.endpoint:  # no peer can probe it
-            return f"node {subject.node} is the only member: first start it with {subject.endpoint} in its --cluster"
+            return f"node {subject.node} is the only member; restart it with {subject.endpoint} in its --cluster first"
         return ""
 
     def _describe_lag(self, attempt: _Attempt, reports: dict[int, ChangeReport], applied_upto: int) -> str:
@@ -283,9 +271,8 @@ class Coordinator:
             return ""
         if request.kind == ChangeKind.REMOVE:
             # Afterwards no node sends it the log, so it would never learn that it can stop.
-            done = (
-                report.applied_upto >= attempt.target or self._now_ms - attempt.started_ms >= limits.CHANGE_BLOCKED_MS
-            )
+            timed_out = self._now_ms - attempt.started_ms >= limits.CHANGE_BLOCKED_MS
+            done = report.applied_upto >= attempt.target or timed_out
         else:
             done = report.applied_upto >= attempt.target and report.epoch == self._admission.membership.epoch
             if done and self._now_ms - attempt.target_ms >= limits.CHANGE_CATCH_UP_MS:
@@ -295,12 +282,12 @@ class Coordinator:
 
 
 def _find_unprobed_role(report: ChangeReport, sender: int) -> Role | None:
-    """Return a port of the reporting node that no probe of `sender` has reached."""
+    """Return a role on the reporting node that has not received a probe from `sender`."""
     return next((role for role in PEER_ROLES if Probe(sender, report.attempt, int(role)) not in report.probes), None)
 
 
 def _cannot_reach_message(node: int, target: Voter, role: Role, remedy: str) -> str:
     return (
         f"node {node} cannot reach node {target.node} at {target.endpoint} (that port + {int(role)}), the address that "
-        f"would be stored: open the port, or {remedy}"
+        f"would be stored; open the port or {remedy}"
     )

@@ -1,19 +1,19 @@
 """Detects that a node's disk was rolled back to an older copy, before the node votes again.
 
 Such a node has lost promises and votes, and could help to choose a second value in a slot. It cannot detect this by
-itself, so its peers act as witnesses. A journal counts its commits, and records each boot of its node with the count at
+itself, so its peers act as witnesses. A journal counts its commits and records each boot of its node with the count at
 that time. Every packet of a voting node carries the journal's durable position (P2), which its peers remember. A
-journal that is behind such a position was rolled back. Boot numbers are partly random, so two boots from one copy
-differ.
+journal that is behind such a position was rolled back. Boot IDs are partly random, so two boots from the same copy
+get different IDs.
 
-A starting node asks its peers for the positions, and defers requests to promise or accept until
+A starting node queries its peers for these positions and defers `Prepare` and `Accept` messages until
 - every peer has responded, or
 - a majority has responded, and the other peers are unreachable or have had a second to respond.
 
 It does the same when it or another member is admitted: a new member may have joined before the disk was restored.
 
 A peer responds even if it may not vote yet, so nodes that start together do not wait for each other. An unreachable
-peer is asked as soon as it is back. If it remembers a later position, the node stops, even if it has voted since.
+peer is queried as soon as it is back. If it remembers a later position, the node stops, even if it has voted since.
 
 The check is enabled once the replicated state has a version that the first release cannot read, because that release
 cannot open a journal that counts its commits.
@@ -49,34 +49,36 @@ Peer = tuple[int, int]
 PeerPositions = tuple[tuple[Peer, JournalPosition], ...]
 
 RANDOM_RANGE: Final = 2**32
-"""A boot number is the count of boots times this, plus a random number below this."""
+"""A boot ID is the boot count times this value, plus a random number below it."""
 
 UNKNOWN_POSITION: Final = JournalPosition(0, 0)
 """The position of a journal that does not count its commits yet, as in older releases."""
 
 
 def next_boot(boots: Sequence[JournalPosition], random: float) -> int:
-    """Return the number of the next boot. `random` is in [0, 1)."""
+    """Return the next boot ID. `random` is in [0, 1)."""
     return (_boot_count(boots[-1].boot) + 1 if boots else 1) * RANDOM_RANGE + int(random * RANDOM_RANGE)
 
 
 def was_rolled_back(boots: Sequence[JournalPosition], observed: Iterable[JournalPosition]) -> bool:
     """Return whether a journal lacks commits that peers have observed.
 
-    `boots` are the latest boots in the journal, each with the position at which it began. Earlier ones are not checked.
+    `boots` lists the journal's latest boots with their starting positions. Earlier boots are not checked.
     """
-    started_at = {boot.boot: boot.commits for boot in boots}
+    started_at = {start.boot: start.commits for start in boots}
     for observation in observed:
         if observation.boot not in started_at:
             if _boot_count(observation.boot) >= _boot_count(boots[0].boot):
                 return True
-        elif any(life > observation.boot and position < observation.commits for life, position in started_at.items()):
+        elif any(
+            boot_id > observation.boot and commits < observation.commits for boot_id, commits in started_at.items()
+        ):
             return True
     return False
 
 
-def _boot_count(life: int) -> int:
-    return life // RANDOM_RANGE
+def _boot_count(boot_id: int) -> int:
+    return boot_id // RANDOM_RANGE
 
 
 class PeerJournals:
@@ -91,36 +93,35 @@ class PeerJournals:
 
     def observe(self, peer: Peer, observation: JournalPosition) -> bool:
         """Record a journal position of `peer`. Return False if it is from an earlier boot."""
-        life, position = observation.boot, observation.commits  # this runs for every packet
-        if not life:
+        boot_id, position = observation.boot, observation.commits  # this runs for every packet
+        if not boot_id:
             return True
-        if self.is_stale(peer, life):
+        if self.is_stale(peer, boot_id):
             return False
-        lives = self._positions.setdefault(peer, {})
-        previous = lives.get(life, 0)
+        commits_by_boot = self._positions.setdefault(peer, {})
+        previous = commits_by_boot.get(boot_id, 0)
         if position > previous:
-            lives[life] = position
+            commits_by_boot[boot_id] = position
         if not previous:
-            self._latest_boot[peer] = _boot_count(life)
-            if len(lives) > limits.JOURNAL_POSITIONS_RETAINED:
-                del lives[min(lives)]
+            self._latest_boot[peer] = _boot_count(boot_id)
+            if len(commits_by_boot) > limits.JOURNAL_POSITIONS_RETAINED:
+                del commits_by_boot[min(commits_by_boot)]
         return True
 
     def forget(self, peer: Peer) -> None:
-        """Forget the journal of a former member."""
         self._positions.pop(peer, None)
         self._latest_boot.pop(peer, None)
 
-    def is_stale(self, peer: Peer, life: int) -> bool:
-        """Return whether `peer` is known to have booted again since."""
-        return 0 < life // RANDOM_RANGE < self._latest_boot.get(peer, 0)
+    def is_stale(self, peer: Peer, boot_id: int) -> bool:
+        """Return whether `peer` is known to have rebooted since `boot_id`."""
+        return 0 < boot_id // RANDOM_RANGE < self._latest_boot.get(peer, 0)
 
-    def record_boot(self, peer: Peer, life: int) -> tuple[JournalPosition, ...]:
+    def record_boot(self, peer: Peer, boot_id: int) -> tuple[JournalPosition, ...]:
         """Return the positions of a peer that has booted, and ignore its earlier boots from now on.
 
         Otherwise a vote from an earlier boot could arrive late and be counted, although the node has lost it.
         """
-        self._latest_boot[peer] = max(_boot_count(life), self._latest_boot.get(peer, 0))
+        self._latest_boot[peer] = max(_boot_count(boot_id), self._latest_boot.get(peer, 0))
         return self.positions(peer)
 
     def positions(self, peer: Peer) -> tuple[JournalPosition, ...]:
@@ -133,10 +134,10 @@ class PeerJournals:
 
 
 class JournalRolledBack(LessorError):
-    """The journal of `node` lacks commits that `peer` has observed: the disk was restored from an older copy."""
+    """The journal of `node` lacks commits that `peer` has observed, so the disk was restored from an older copy."""
 
     def __init__(self, node: int, peer: int) -> None:
-        super().__init__(f"node {peer} remembers more of the journal of node {node} than is in it")
+        super().__init__(f"node {peer} has observed commits that are missing from node {node}'s journal")
         self.node = node
         self.peer = peer
 
@@ -173,7 +174,7 @@ class ComparingAcceptor(Acceptor):
     ) -> None:
         """Start from the journal's contents; see `Acceptor`.
 
-        `boot` is the number of this boot, `boots` are the earlier ones in the journal, and `position` is its commit
+        `boot_id` identifies this boot, `boot_history` lists the earlier ones, and `position` is the journal's commit
         count. All roles of the node share `peers`.
         """
         super().__init__(*args, **kwargs)
@@ -183,8 +184,7 @@ class ComparingAcceptor(Acceptor):
         self.peer_journals = peers
         self.version = version
         self.comparing = False
-        self.connected: Sequence[int] = ()
-        """The connected peers. The shell sets this before each batch while the comparison lasts."""
+        self.connected: Sequence[int] = ()  # the connected peers; the shell sets this before each batch while comparing
         self._recovered = False  # until then, membership changes come from the saved state
         self._counts_commits = False
         self._pending_peers = tuple([member for member in self.members if member != self.node])
@@ -192,12 +192,12 @@ class ComparingAcceptor(Acceptor):
         self._now_ms = 0
         self._request_at_ms = 0
         self._majority_at_ms: int | None = None  # when a majority had responded
-        self._written: PeerPositions = ()
+        self._saved_positions: PeerPositions = ()
         self._write_positions_at_ms = 0
-        self._wrote = False
+        self._has_new_writes = False
 
     def recover(self) -> Effects:
-        """Record this boot and start the comparison, in addition to `Acceptor.recover`."""
+        """Extend `Acceptor.recover` to record this boot and start the comparison."""
         effects = super().recover()
         self._recovered = True
         if self.boots or self.version > versions.FIRST:
@@ -206,7 +206,6 @@ class ComparingAcceptor(Acceptor):
         return effects
 
     def step(self, message: Any) -> Effects:
-        """Handle one message."""
         match message:
             case Accept() | Prepare():
                 if self.comparing:
@@ -219,35 +218,32 @@ class ComparingAcceptor(Acceptor):
                 self._tick(effects)
             case PositionReport() if not self.is_voter:
                 return Effects()  # it has no votes to lose, and cannot yet tell current members from former ones
-            case InboundPositionQuery(node, incarnation, life):
+            case InboundPositionQuery(node, incarnation, boot_id):
                 effects = Effects()
-                observations = self.peer_journals.record_boot((node, incarnation), life) if self.is_voter else ()
-                remembered = PositionReport(self.node, life, observations)
-                effects.send(Address(node, Role.ACCEPTOR), remembered)
+                observations = self.peer_journals.record_boot((node, incarnation), boot_id) if self.is_voter else ()
+                effects.send(Address(node, Role.ACCEPTOR), PositionReport(self.node, boot_id, observations))
             case PositionReport():
                 effects = Effects()
-                self._on_remembered(message, effects)
+                self._on_position_report(message, effects)
             case _:
                 effects = super().step(message)
                 if isinstance(message, Progress):
                     self.version = max(self.version, message.version)
                     if self.version > versions.FIRST and not self._counts_commits:
                         self._record_boot(effects)
-        self._wrote = self._wrote or bool(effects.writes)
+        self._has_new_writes = self._has_new_writes or bool(effects.writes)
         return effects
 
     @property
     def wake_at_ms(self) -> int | None:
-        """When this core needs its next tick, on the node's monotonic clock, unless a message arrives first."""
-        if not self._counts_commits or not self._pending_peers:
-            return None
-        return self._request_at_ms
+        """When the next tick is due on the node's monotonic clock, unless a message arrives first."""
+        return self._request_at_ms if self._counts_commits and self._pending_peers else None
 
     @property
     def publishes_position(self) -> bool:
-        """Whether packets may carry the journal's position: only those of a voter whose comparison has finished.
+        """Whether packets may carry the journal's position. Only a voter that has finished comparing publishes it.
 
-        Otherwise a node that stops because it runs on an older copy could not restart with its newest disk.
+        Otherwise a node that stops because it is running on an older copy could not restart with its newest disk.
         """
         return self.is_voter and not self.comparing
 
@@ -291,25 +287,25 @@ class ComparingAcceptor(Acceptor):
         self.boots = (*self.boots, JournalPosition(self.boot, self.position))[-limits.JOURNAL_BOOTS_RETAINED :]
         effects.write(WriteBoots(self.boots))
 
-    def _on_remembered(self, remembered: PositionReport, effects: Effects) -> None:
-        if remembered.boot != self.boot or remembered.node not in self._pending_peers:
+    def _on_position_report(self, report: PositionReport, effects: Effects) -> None:
+        if report.boot != self.boot or report.node not in self._pending_peers:
             return
-        if was_rolled_back(self.boots, remembered.positions):
-            raise JournalRolledBack(self.node, remembered.node)
-        self._pending_peers = tuple([peer for peer in self._pending_peers if peer != remembered.node])
+        if was_rolled_back(self.boots, report.positions):
+            raise JournalRolledBack(self.node, report.node)
+        self._pending_peers = tuple([peer for peer in self._pending_peers if peer != report.node])
         if self.comparing and not self._pending_peers:
             self._start_voting(effects)
 
     def _tick(self, effects: Effects) -> None:
         if self._counts_commits and self._pending_peers:
             self._request_positions(effects)
-        if self._counts_commits and self._wrote and self._now_ms >= self._write_positions_at_ms:
+        if self._counts_commits and self._has_new_writes and self._now_ms >= self._write_positions_at_ms:
             self._write_positions_at_ms = self._now_ms + limits.JOURNAL_POSITIONS_SAVE_INTERVAL_MS
             observed = self._member_positions()
-            if observed != self._written:
-                self._written = observed
+            if observed != self._saved_positions:
+                self._saved_positions = observed
                 effects.write(WritePeerPositions(observed))
-        self._wrote = False
+        self._has_new_writes = False
 
     def _request_positions(self, effects: Effects) -> None:
         if self.comparing and len(self.members) - len(self._pending_peers) >= quorum(len(self.members)):
@@ -328,7 +324,7 @@ class ComparingAcceptor(Acceptor):
                 effects.send(Address(peer, Role.ACCEPTOR), PositionQuery(self.node, self.boot))
 
     def _start_voting(self, effects: Effects) -> None:
-        """Finish the comparison, and handle the deferred requests."""
+        """Finish the comparison and handle the deferred requests."""
         self.comparing = False
         while self._deferred:
             deferred = super().step(self._deferred.popleft())

@@ -1,6 +1,6 @@
 """When a leader should step down, and when a node should stay out of an election.
 
-These rules affect only liveness. Paxos is safe whoever leads, and however many nodes believe that they do.
+These rules affect only liveness. Paxos is safe no matter which node leads or how many believe that they do.
 """
 
 from typing import Final
@@ -33,7 +33,6 @@ class ProgressTimeout:
         self.timeout_ms = max(limits.LEADER_STUCK_MS, 4 * promise_ms, 2 * self.timeout_ms if repeated else 0)
 
     def record_progress(self, now_ms: int) -> None:
-        """Record that a slot was chosen."""
         self._progress_at_ms = now_ms
 
     def stuck_ms(self, now_ms: int, stalled_ms: int, *, slots_open: bool) -> int:
@@ -42,7 +41,6 @@ class ProgressTimeout:
         return now_ms - self._progress_at_ms
 
     def record_step_down(self, now_ms: int, applied_upto: int) -> None:
-        """Record that the node stepped down for lack of progress."""
         self._stepped_down_at_ms, self._applied_upto = now_ms, applied_upto
 
     def record_heartbeat(self, now_ms: int, chosen_upto: int) -> None:
@@ -54,14 +52,13 @@ class ProgressTimeout:
 
 
 class RoleLiveness:
-    """Pings the diskless roles of a leader's node. The other roles prove that they run by getting slots chosen."""
+    """Pings the diskless roles of a leader's node. The other roles prove their liveness by getting slots chosen."""
 
     def __init__(self) -> None:
         self._responded: dict[Role, bool] = {}  # a role that never responded is absent: it may still be starting
         self._pinged_at_ms: dict[Role, int] = {}
 
     def record_response(self, role: Role) -> None:
-        """Record that a role has responded to its ping."""
         self._responded[role] = True
 
     def take_due_pings(self, now_ms: int) -> list[Role]:
@@ -85,7 +82,7 @@ class RoleLiveness:
         return None
 
     def discount_stall(self, stalled_ms: int) -> None:
-        """Extend the timeouts by a time in which the whole node was stalled."""
+        """Extend the timeouts by the duration of a node-wide stall."""
         self._pinged_at_ms = {role: at_ms + stalled_ms for role, at_ms in self._pinged_at_ms.items()}
 
 
@@ -94,12 +91,11 @@ class Abstention:
 
     def __init__(self) -> None:
         self._until_ms: int | None = None
-        self._leader = NO_BALLOT  # of the last heartbeat
+        self._leader = NO_BALLOT  # the ballot of the last heartbeat
         self._chosen_upto = 0  # according to that heartbeat
         self._yielded_after = NO_BALLOT  # the last leader after which this node let the others campaign first
 
     def start(self, now_ms: int) -> None:
-        """Abstain for a while."""
         self._until_ms = now_ms + limits.LEADER_COOLDOWN_MS
 
     def stop(self) -> None:
@@ -111,11 +107,10 @@ class Abstention:
         return self._until_ms is not None and now_ms < self._until_ms
 
     def record_heartbeat(self, leader: Ballot, chosen_upto: int) -> None:
-        """Record how far the log is."""
         self._leader, self._chosen_upto = leader, chosen_upto
 
     def yield_if_behind(self, applied_upto: int) -> bool:
-        """Return whether to let the others campaign first. A node yields once per leader, so that one always runs."""
+        """Return whether to let the others campaign first. A node yields once per leader, so someone always runs."""
         if self._leader == self._yielded_after or self._chosen_upto - applied_upto <= limits.ELECTION_LAG_SLOTS:
             return False
         self._yielded_after = self._leader

@@ -181,11 +181,7 @@ def to_list(value: Any) -> list[Any]:
 
 
 def from_list(items: Any) -> Any:
-    """Convert a decoded list to a wire value.
-
-    Raises:
-        Malformed: the list is not a known message, or a field has the wrong type or size.
-    """
+    """Convert a decoded list to a wire value, or raise `Malformed`."""
     if type(items) is not list or not items:
         raise Malformed("a message must be a list that starts with its code")
     code = items[0]
@@ -224,11 +220,7 @@ def encode(value: Any) -> bytes:
 
 
 def decode(data: bytes) -> Any:
-    """Decode one wire value.
-
-    Raises:
-        Malformed: the bytes are not a valid message.
-    """
+    """Decode one wire value, or raise `Malformed`."""
     return from_list(loads(data))
 
 

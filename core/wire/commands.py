@@ -158,7 +158,7 @@ class Amend:
 @wire(46)
 @value
 class Renew:
-    """Extend the grant of `token` to at least `ttl_ms` from now (0 means its own ttl). Never shortens it."""
+    """Extend the grant of `token` to at least `ttl_ms` from now (0 means its own TTL). Never shortens it."""
 
     token: int
     ttl_ms: int

@@ -58,14 +58,6 @@ def _convert_all(values: tuple[T, ...]) -> tuple[T, ...]:
     return tuple(map(downgrade_to_v1, values))
 
 
-def _convert_response(response: Response) -> Response:
-    return Response(response.number, response.clock_ms, downgrade_to_v1(response.result))
-
-
-def _convert_notice(notice: Notice) -> Notice:
-    return Notice(notice.session, notice.clock_ms, downgrade_to_v1(notice.status))
-
-
 def _convert_status(status: StatusResponse) -> StatusResponse:
     status = status.for_version(versions.FIRST)
     return replace(status, state_version=versions.FIRST, identity=0, members=(), joined_as=0, epoch=0, refusal="")
@@ -132,8 +124,8 @@ def _convert_claim_page(page: ClaimPage) -> ClaimPage:
 
 
 _CONVERTERS: Final[dict[type, Callable[[Any], Any]]] = {
-    Response: _convert_response,
-    Notice: _convert_notice,
+    Response: lambda response: Response(response.number, response.clock_ms, downgrade_to_v1(response.result)),
+    Notice: lambda notice: Notice(notice.session, notice.clock_ms, downgrade_to_v1(notice.status)),
     StatusResponse: _convert_status,
     Event: _convert_event,
     EventPage: lambda page: EventPage(_convert_all(page.events), page.upto, page.missed_upto),

@@ -50,8 +50,8 @@ class Voter:
     """A cluster member.
 
     `endpoint` is its client endpoint. It is empty in epoch 0, where `--cluster` supplies it. `incarnation` identifies
-    its data directory; before state version 4 it is 0 for a founder. `since` is the epoch in which this incarnation
-    became a member.
+    its data directory; before state version 4 it is 0 for an initial member. `since` is the epoch in which this
+    incarnation became a member.
     """
 
     node: int

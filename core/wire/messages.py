@@ -220,7 +220,7 @@ class SnapshotChunk:
 class LostJournal:
     """Tells a node that it is on record with another incarnation: it lost its journal and must not rejoin as `node`.
 
-    This stops releases that predate state version 4, which do not understand `Greeting`.
+    This stops releases that predate state version 4, which do not understand `PeerHello`.
     """
 
     node: int
@@ -235,8 +235,7 @@ class Greeting:
     `to_incarnation` is the incarnation that the sender has on record for `to_node`, or 0 if there is none. For
     `age_ms`, see `Admission.age_ms`.
 
-    A node that is waiting for `lessor init` also sends its `incarnation`, its `settings`, and any `obstacle` to
-    founding.
+    A node that is waiting for `lessor init` also sends its `incarnation`, its `settings`, and any `blocker`.
     """
 
     cluster_name: Annotated[str, MaxBytes(limits.CLUSTER_NAME_BYTES_MAX)]
@@ -381,7 +380,7 @@ class FoundCluster:
 
 @value
 class LivenessCheck:
-    """Leading proposer to another local role: respond once all earlier messages have been handled."""
+    """The leader's proposer to another local role: respond once all earlier messages have been handled."""
 
 
 @value
@@ -401,7 +400,7 @@ class ExpiryDue:
 
 @value
 class HandOver:
-    """To the proposer: if this node leads, hand over to `successor`, or to the most up-to-date node if that is 0."""
+    """To the leader's proposer: hand over to `successor`, or to the most up-to-date node if that is 0."""
 
     successor: int = 0
 

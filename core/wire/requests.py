@@ -160,7 +160,7 @@ class ChangeMember:
 @wire(175)
 @value
 class InitCluster:
-    """Ask the lowest-numbered node to found a cluster with the members in its `--cluster`, which must all be empty.
+    """Ask the node with the lowest ID to bootstrap a cluster from the members in its `--cluster`. All must be empty.
 
     The response is a `StatusResponse`. Resend the request until that has an `identity`, which means that the cluster
     exists.
@@ -210,7 +210,7 @@ class MemberStatus:
 
     `heard` is true if the node has heard from this member in the last few seconds, or is this member. `unreached` lists
     the member's roles that the node has no connection to. `incarnation` identifies the member's data directory, if it
-    is on record. `joined_as` is the same value, but is set only for a member that joined after founding.
+    is on record. `joined_as` is the same value, but is set only for a member that joined after bootstrap.
     """
 
     node: int

@@ -36,7 +36,7 @@ class SessionClosed:
 class ClaimStatus:
     """The status of a claim. Times are on the lease clock; `hold_until_ms` is 0 if it can be renewed indefinitely.
 
-    For a claim that is GONE, `cause` says why it ended (see `causes`), or is "" if that is not or no longer known.
+    For a claim that is GONE, `cause` says why it ended (see `causes`), or is "" if that is unknown.
     `reason` is the reason that a user gave, and `taken_over_by` is the session that adopted the claim. A `pinned` claim
     does not expire, regardless of its deadline, until its last pin is removed. In the response to a claim for all free
     units, `units` is the number granted.

@@ -175,11 +175,7 @@ def _check_rule(name: str, key: bytes, grants: tuple[Grant, ...]) -> None:
 
 
 def _check_quota(quota: Quota) -> None:
-    maxima = {
-        "sessions": limits.SESSIONS_MAX,
-        "claims": limits.CLAIMS_MAX,
-        "requests": limits.KEY_REQUESTS_MAX,
-    }
+    maxima = {"sessions": limits.SESSIONS_MAX, "claims": limits.CLAIMS_MAX, "requests": limits.KEY_REQUESTS_MAX}
     for name, maximum in maxima.items():
         number = getattr(quota, name)
         if number != UNCHANGED:
@@ -244,7 +240,7 @@ def _check_claim(claim: Claim) -> None:
     if claim.ttl_ms:
         _check_duration("ttl", claim.ttl_ms, limits.TTL_MS_MIN, limits.TTL_MS_MAX)
     elif claim.detached:
-        raise BadRequest("a detached claim needs a ttl: nothing else would end it")
+        raise BadRequest("a detached claim needs a TTL, because nothing else would end it")
     if claim.wait_ms != FOREVER:
         _check_duration("wait", claim.wait_ms, 0, limits.WAIT_MS_MAX)
     if claim.max_hold_ms:
@@ -334,8 +330,8 @@ def get_step_target(step: Any) -> tuple[Any, ...]:
 
 def _check_config(config: NamespaceConfig) -> None:
     for label, value, low, high in (
-        ("default ttl", config.default_ttl_ms, limits.TTL_MS_MIN, limits.TTL_MS_MAX),
-        ("maximum ttl", config.ttl_max_ms, limits.TTL_MS_MIN, limits.TTL_MS_MAX),
+        ("default TTL", config.default_ttl_ms, limits.TTL_MS_MIN, limits.TTL_MS_MAX),
+        ("maximum TTL", config.ttl_max_ms, limits.TTL_MS_MIN, limits.TTL_MS_MAX),
         ("session grace", config.session_grace_ms, 0, limits.SESSION_GRACE_MS_MAX),
         ("lock delay", config.lock_delay_ms, 0, limits.LOCK_DELAY_MS_MAX),
     ):
@@ -344,7 +340,7 @@ def _check_config(config: NamespaceConfig) -> None:
     if type(config.claims_max) is not int or config.claims_max not in (0, KEEP):
         _check_range("limit on claims", config.claims_max, 1, limits.CLAIMS_MAX)
     if 0 < config.ttl_max_ms < KEEP and config.ttl_max_ms < config.default_ttl_ms < KEEP:
-        raise BadRequest("the default ttl is longer than the maximum ttl")
+        raise BadRequest("the default TTL is longer than the maximum TTL")
 
 
 def check_flag(name: str, flag: Any) -> None:
@@ -429,8 +425,8 @@ def _check_range(label: str, value: Any, low: int, high: int) -> None:
 
 def _check_duration(label: str, value_ms: int, low_ms: int, high_ms: int) -> None:
     if not low_ms <= value_ms <= high_ms:
-        low, high, given = map(format_seconds, (low_ms, high_ms, value_ms))
-        raise BadRequest(f"{label} must be between {low} and {high}, got {given}")
+        low, high, actual = map(format_seconds, (low_ms, high_ms, value_ms))
+        raise BadRequest(f"{label} must be between {low} and {high}, got {actual}")
 
 
 def format_seconds(ms: int) -> str:
