@@ -77,7 +77,7 @@ def _parse_seconds(options: dict[str, Any], name: str, default: float | str) -> 
 
 @dataclass(slots=True)
 class _Membership:
-    """Membership in a group that has been joined and not left. A lost lease is replaced by rejoining."""
+    """Membership in a group, from joining until leaving. If the lease is lost, the member rejoins."""
 
     group_id: bytes
     lease: Lease
@@ -345,7 +345,7 @@ class LessorDriver(coordination.CoordinationDriverCachedRunWatchers):
         return self._submit_for_group(group_id, join)
 
     def leave_group(self, group_id: bytes) -> coordination.CoordAsyncResult[None]:
-        """Leave a group, even if it was another process that joined under this member ID."""
+        """Leave a group, even if another process joined it under this member ID."""
 
         def leave(group: Group) -> None:
             with self._state.members_lock:

@@ -62,7 +62,7 @@ class FileGate:
         Raises:
             StaleToken: a newer token has been seen.
             GuardBusy: another process held the lock for the whole timeout, probably because it is suspended.
-            Corrupt: the token file is damaged.
+            Corrupt: the token file is corrupt.
             BadRequest: the name or the token is invalid.
         """
         validate(name, token)
@@ -79,7 +79,9 @@ class FileGate:
             return 0
         digits = line.removesuffix(b"\n")
         if digits == line or not digits.isdigit() or len(line) > _TOKEN_FILE_BYTES_MAX:
-            raise Corrupt(f"{path} has no valid token; overwrite it with the newest token that may have been used")
+            raise Corrupt(
+                f"{path} does not contain a valid token; overwrite it with the newest token that may have been used"
+            )
         return int(digits)
 
     @contextmanager

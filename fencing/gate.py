@@ -1,4 +1,4 @@
-"""The rule shared by all guards, that a token older than the newest one is rejected, and the in-memory gate."""
+"""The in-memory gate, and the rule shared by all guards: reject any token older than the newest one seen."""
 
 import threading
 from typing import Any, Final, Protocol
@@ -49,7 +49,7 @@ class Gate(Protocol):
 
 
 class TokenGate:
-    """A thread-safe in-memory gate for up to `names_max` names. Use it for resources that end with this process."""
+    """A thread-safe in-memory gate for up to `names_max` names. Use it for resources that die with the process."""
 
     def __init__(self, names_max: int = limits.FENCED_NAMES_MAX) -> None:
         self._names_max = names_max

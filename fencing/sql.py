@@ -114,7 +114,7 @@ class SqlGuard:
         cursor.close()
         reject_if_stale(name, token, newest)
         if not in_transaction:
-            raise NoTransaction("the connection is in autocommit mode: begin a transaction first")
+            raise NoTransaction("the connection is in autocommit mode; begin a transaction first")
 
     @contextmanager
     def transaction(self, connection: DbApiConnection, name: str, token: int) -> Iterator[Any]:
@@ -170,7 +170,7 @@ def _begin_immediate(connection: Any) -> None:
     if connection.in_transaction:
         return
     if getattr(connection, "autocommit", None) is True:  # Python 3.12+: `commit` is a no-op in this mode
-        raise NoTransaction("the connection was opened with autocommit=True: execute BEGIN IMMEDIATE first")
+        raise NoTransaction("the connection was opened with autocommit=True; execute BEGIN IMMEDIATE first")
     _execute(connection, "BEGIN IMMEDIATE").close()
 
 

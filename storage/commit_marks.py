@@ -2,7 +2,7 @@
 
 A database that was restored from a backup, or that failed over to a lagging standby, looks consistent but has fewer
 commits than this file records. The file is written after every commit and synced no later than the next save of the
-lease state, which happens twice a second. Peers remember any commits that the file may miss after a power failure.
+lease state, which happens twice a second. Peers remember any commits missing from the file after a power failure.
 """
 
 import os
@@ -32,12 +32,7 @@ class CommitMarks:
         self.write(kind, 0, sync=True)
 
     def read(self, kind: str) -> int:
-        """Return the recorded commit count.
-
-        Raises:
-            ForeignDatabase: the file is missing.
-            Corrupt: the record is damaged.
-        """
+        """Return the commit count. Raise `ForeignDatabase` if the file is missing, or `Corrupt` if it is invalid."""
         try:
             data = self.path.read_bytes()[_OFFSETS[kind] :][: _RECORD.size]
         except FileNotFoundError:

@@ -3,7 +3,7 @@
 Every backend guarantees that:
 - a committed transaction is durable (P2);
 - a connection is never written to again after a failure, because the outcome of the failed write is unknown;
-- a database that is damaged, belongs to another node or was written by a newer release is left untouched.
+- a database that is corrupt, belongs to another node or was written by a newer release is left untouched.
 
 Statements use the SQL subset common to all backends, with `?` placeholders.
 """
@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from types import TracebackType
-from typing import Any, ClassVar, Final, Literal, Protocol
+from typing import Any, ClassVar, Final, Literal, Protocol, Self
 
 import sqlite_utils
 from sqlite_utils.migrations import Migrations
@@ -92,6 +92,11 @@ def strip_defaults(columns: Sequence[Any], defaults: Sequence[Any]) -> Sequence[
     return columns[:count]
 
 
+def append_checksum(columns: Sequence[Any], defaults: Sequence[Any] = ()) -> tuple[Any, ...]:
+    """Return a complete row: the columns followed by their checksum. See `strip_defaults` for `defaults`."""
+    return (*columns, checksum(*strip_defaults(columns, defaults)))
+
+
 def build_upsert(table: str, columns: Iterable[str]) -> str:
     """Build a statement that inserts or replaces a row. The first column is the primary key."""
     names = [f'"{column}"' for column in columns]
@@ -166,7 +171,11 @@ class Transaction:
 
 
 class Database(ABC):
-    """An open database holding one schema. Only one thread may use it at a time."""
+    """An open database holding one schema. Only one thread may use it at a time.
+
+    Methods raise `Corrupt` if they find invalid data, and `StorageFailed` if the backend fails or has failed before.
+    The outcome of a failed write is unknown, so the node must stop.
+    """
 
     driver_errors: ClassVar[tuple[type[Exception], ...]]
     """The exception types that are translated into lessor errors."""
@@ -210,43 +219,22 @@ class Database(ABC):
 
     @abstractmethod
     def upgrade(self) -> None:
-        """Apply the next group of deferred migrations. Older releases cannot open the database afterwards.
-
-        Raises:
-            StorageFailed: the outcome is unknown; the node must stop.
-        """
+        """Apply the next group of deferred migrations. Older releases cannot open the database afterwards."""
 
     @abstractmethod
     def check_integrity(self) -> None:
-        """Verify the backend's own structures, which row checksums do not cover.
-
-        Raises:
-            Corrupt: the database is damaged.
-            StorageFailed: the database cannot be read.
-        """
+        """Verify the backend's own structures, which row checksums do not cover."""
 
     def probe(self) -> None:  # noqa: B027 - optional: a local disk can only be probed by writing to it
-        """Make a round trip to the backend, so that a hung store is noticed even while the cluster is idle.
-
-        Raises:
-            StorageFailed: the backend has failed.
-        """
+        """Make a round trip to the backend, so that a hung store is noticed even while the cluster is idle."""
 
     @abstractmethod
     def maybe_checkpoint(self, bytes_committed: int) -> None:
-        """Account for the approximate size of a commit, and checkpoint if enough has accumulated.
-
-        Raises:
-            StorageFailed: the checkpoint failed.
-        """
+        """Account for the approximate size of a commit, and checkpoint if enough has accumulated."""
 
     @abstractmethod
     def checkpoint(self) -> None:
-        """Checkpoint the write-ahead log now, typically after a large transaction.
-
-        Raises:
-            StorageFailed: the checkpoint failed.
-        """
+        """Checkpoint the write-ahead log now, typically after a large transaction."""
 
     @abstractmethod
     def close(self) -> None:
@@ -255,12 +243,7 @@ class Database(ABC):
     # --- ownership ---------------------------------------------------------------------------------------------------
 
     def read_owner(self) -> Owner | None:
-        """Return the recorded owner, or None if there is none yet.
-
-        Raises:
-            Corrupt: the owner row is damaged.
-            StorageFailed: the database cannot be read.
-        """
+        """Return the recorded owner, or None if there is none yet."""
         row = self.read_single_row("meta", ("id", "kind", "cluster", "node", "incarnation"))
         if row is None:
             return None
@@ -272,23 +255,17 @@ class Database(ABC):
     def write_owner(self, owner: Owner) -> None:
         """Record the owner. Must be called inside a transaction."""
         row = (1, self.schema.kind, owner.cluster, owner.node, owner.incarnation)
-        self.connection.execute("INSERT INTO meta VALUES (?, ?, ?, ?, ?, ?)", (*row, checksum(*row)))
+        self.connection.execute("INSERT INTO meta VALUES (?, ?, ?, ?, ?, ?)", append_checksum(row))
 
     def verify_owner(self, expected: Owner) -> None:
-        """Check that the database belongs to `expected`.
-
-        Raises:
-            ForeignDatabase: it belongs to another node, another cluster, or another data directory of this node.
-            Corrupt: it has no recorded owner.
-            StorageFailed: it cannot be read.
-        """
+        """Raise `ForeignDatabase` unless the database belongs to the expected cluster, node and data directory."""
         actual = self.read_owner()
         if actual is None:
             raise self.corruption_error("it has no recorded owner")
         if (actual.cluster, actual.node) != (expected.cluster, expected.node):
             raise ForeignDatabase(
                 f"{self.name} belongs to node {actual.node} of cluster {actual.cluster!r}, but this is node "
-                f"{expected.node} of cluster {expected.cluster!r}: {self.wrong_owner_hint}"
+                f"{expected.node} of cluster {expected.cluster!r}; {self.wrong_owner_hint}"
             )
         if actual.incarnation != expected.incarnation:
             raise data_loss_error(self.name, expected.node, "belongs to another data directory")
@@ -301,10 +278,6 @@ class Database(ABC):
         """Read and verify the only row of a table. Return None if the table is empty.
 
         `defaults` holds the default values of any trailing columns that were added by migrations.
-
-        Raises:
-            Corrupt: the row is damaged.
-            StorageFailed: the database cannot be read.
         """
         with self.reading():
             rows = self.connection.execute(f"SELECT {', '.join(columns)}, checksum FROM {table}").fetchall()  # noqa: S608 - constants
@@ -317,12 +290,7 @@ class Database(ABC):
 
     @contextmanager
     def reading(self) -> Iterator[None]:
-        """Wrap a block of reads, translating driver errors.
-
-        Raises:
-            Corrupt: the data is invalid.
-            StorageFailed: the read failed, or the database had already failed.
-        """
+        """Wrap a block of reads, translating driver errors."""
         self.raise_if_failed()
         with self.translating_errors("read"):
             yield
@@ -350,6 +318,26 @@ class Database(ABC):
             raise type(self._failure)(*self._failure.args)
 
 
+class DatabaseClient:
+    """Base class for the journal and the lease tables, each of which owns an open database."""
+
+    _database: Database
+
+    def probe(self) -> None:
+        """See `Database.probe`."""
+        self._database.probe()
+
+    def close(self) -> None:
+        """Close the database. Idempotent."""
+        self._database.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exc_info: object) -> None:
+        self.close()
+
+
 class Store(Protocol):
     """A backend that holds a node's journal and lease tables."""
 
@@ -369,6 +357,6 @@ class Store(Protocol):
 
         Raises:
             ForeignDatabase: it is missing, has another owner, or was written by a newer release.
-            Corrupt: it is damaged.
+            Corrupt: it is corrupt.
             StorageFailed: it cannot be opened, read or written.
         """

@@ -21,7 +21,7 @@ import sqlite_utils
 
 from ..core.errors import ForeignDatabase
 from ..core.wire.codec import INT_MAX
-from .database import Owner, Store, build_upsert, checksum, define_schema
+from .database import Owner, Store, append_checksum, build_upsert, checksum, define_schema
 from .failures import DirectoryInUse, StorageFailed, data_loss_error, translate_os_error
 from .fsync import sync_directory
 from .journal import Journal
@@ -74,12 +74,12 @@ class DataDirectory:
         Raises:
             ForeignDatabase: the directory is in use by another process, belongs to another node, cluster or member
                 list, was written by a newer release, or is missing a file. The message names the file and the remedy.
-            Corrupt: `node.db` is damaged.
+            Corrupt: `node.db` is corrupt.
             StorageFailed: the directory cannot be created, read or written.
         """
         self.path: Final = Path(path)
         self.identity: Final = identity
-        self._joins = joins
+        self._is_joining = joins
         self._node_db = self.path / "node.db"
         self._write_lock = threading.Lock()
         try:
@@ -99,7 +99,8 @@ class DataDirectory:
                 self._roster = self._read_roster()
                 if not self._roster:
                     self._create_databases()
-                self._verify_databases()
+                self.open_journal().close()  # opening a database verifies it
+                self.open_lease_tables().close()
             except BaseException:
                 self._database.close()
                 raise
@@ -116,7 +117,7 @@ class DataDirectory:
         for pattern in ("*/node.db", "*/node*/node.db"):
             for node_db in sorted(self.path.glob(pattern)):
                 raise ForeignDatabase(
-                    f"{self.path} has no state, but {node_db.parent} has the files of a node: point --data at that "
+                    f"{self.path} has no state, but {node_db.parent} contains a node's files; point --data at that "
                     f"directory, or move its files up into {self.path}. If they are not needed, move them elsewhere"
                 )
 
@@ -126,12 +127,12 @@ class DataDirectory:
         if url is None:
             if marks_path.exists():
                 raise ForeignDatabase(
-                    f"{self.path} belongs to a node whose journal is in a PostgreSQL database: pass its URL in --store"
+                    f"{self.path} belongs to a node whose journal is in a PostgreSQL database; pass its URL in --store"
                 )
             return sqlite_store
         if sqlite_store.is_initialized():
             raise ForeignDatabase(
-                f"{self.path} already contains a journal, which cannot be moved to --store: start the node without "
+                f"{self.path} already contains a journal, which cannot be moved to --store; start the node without "
                 '--store, or replace it with a node that has an empty directory (docs/operations.md, "PostgreSQL")'
             )
         from .postgresql import PostgresqlStore  # noqa: PLC0415 - psycopg is optional
@@ -158,17 +159,13 @@ class DataDirectory:
         self._database.verify_owner(owner)
         return owner
 
-    def _verify_databases(self) -> None:
-        self.open_journal().close()
-        self.open_lease_tables().close()
-
     # --- initialization ----------------------------------------------------------------------------------------------
 
     def _create_owner(self) -> Owner:
         if self._store.is_initialized():
             raise data_loss_error(self._node_db, self.identity.node, "is empty")
         owner = Owner(self.identity.cluster, self.identity.node, 1 + secrets.randbelow(INT_MAX))
-        self._stored_members = JOINED if self._joins else json.dumps(sorted(self.identity.members))
+        self._stored_members = JOINED if self._is_joining else json.dumps(sorted(self.identity.members))
         with self._database.transaction:
             self._database.write_owner(owner)
             self._write_cluster(roster_sum=0)
@@ -189,7 +186,7 @@ class DataDirectory:
 
     def _write_cluster(self, *, roster_sum: int) -> None:
         row = (1, self._stored_members, roster_sum)
-        self._database.connection.execute(_UPSERT_CLUSTER, (*row, checksum(*row)))
+        self._database.connection.execute(_UPSERT_CLUSTER, append_checksum(row))
 
     def _read_cluster(self) -> tuple[str, int]:
         """Return the member list as JSON, and the sum of the roster's row checksums."""
@@ -205,7 +202,7 @@ class DataDirectory:
         if stored and stored != configured:
             raise ForeignDatabase(
                 f"{self._node_db} belongs to a cluster of nodes {_format_nodes(stored)}, but the configured nodes are "
-                f"{_format_nodes(configured)}: start the node with its original members, or point --data at another "
+                f"{_format_nodes(configured)}; start the node with its original members, or point --data at another "
                 "directory"
             )
 
@@ -215,11 +212,7 @@ class DataDirectory:
         return self._roster
 
     def record(self, node: int, incarnation: int) -> None:
-        """Durably add `node` to the roster unless it already has an entry. Thread-safe.
-
-        Raises:
-            StorageFailed: the outcome is unknown; the node must stop.
-        """
+        """Durably add `node` to the roster unless it is already listed. Thread-safe. `StorageFailed` is fatal."""
         with self._write_lock:
             if node not in self._roster:
                 self._write_roster(node, incarnation)
@@ -230,11 +223,7 @@ class DataDirectory:
         return self._stored_members == JOINED
 
     def mark_members_changed(self) -> None:
-        """Stop checking `--cluster` against the original members, now that the lease state tracks the membership.
-
-        Raises:
-            StorageFailed: the outcome is unknown; the node must stop.
-        """
+        """Stop checking `--cluster` against the original members, now that the lease state tracks the membership."""
         with self._write_lock:
             if self._stored_members not in (JOINED, CHANGED):
                 self._stored_members = CHANGED
@@ -279,21 +268,15 @@ class DataDirectory:
         if not in_place:
             raise StorageFailed(
                 f"the data directory {self.path} was removed or replaced while the node was using it; "
-                "put it back and restart the node"
+                "move it back and restart the node"
             )
 
     def open_journal(self) -> Journal:
-        """Open the journal. The caller must close it.
-
-        Raises:
-            ForeignDatabase: it was not created with this directory.
-            Corrupt: it is damaged.
-            StorageFailed: it cannot be opened, read or written.
-        """
+        """Open the journal. The caller must close it. Raises the same errors as `Store.open`."""
         return Journal(self._store, self._owner)
 
     def open_lease_tables(self) -> LeaseTables:
-        """Open the lease tables. The caller must close them. Raises the same errors as `open_journal`."""
+        """Open the lease tables. The caller must close them. Raises the same errors as `Store.open`."""
         return LeaseTables(self._store, self._owner)
 
     def close(self) -> None:
@@ -361,7 +344,7 @@ def _take_lock(path: Path, node: int) -> int:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise DirectoryInUse(
-                f"{path.parent} is in use by process {read_lock_holder(fd)}: stop that process, or start node {node} "
+                f"{path.parent} is in use by process {read_lock_holder(fd)}; stop that process or start node {node} "
                 "with a different --data"
             ) from None
         os.ftruncate(fd, 0)

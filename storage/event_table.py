@@ -1,7 +1,7 @@
 """Persists recent events in `leases.db`, so that readers can resume from a revision after a restart.
 
 Events are written in the same transaction as the state, so the table ends at the saved revision and journal replay
-continues from there. The state does not depend on them: if a row is damaged or missing, its events and all earlier ones
+continues from there. The state does not depend on them: if a row is corrupt or missing, its events and all earlier ones
 are reported to readers as missed.
 """
 
@@ -79,7 +79,7 @@ def _encode_row(events: list[Event]) -> tuple[int, int, bytes, int]:
 
 
 def _decode_row(row: tuple[int, int, bytes, int]) -> list[Event]:
-    """Return the events in a row, or an empty list if the row is damaged."""
+    """Return the events in a row, or an empty list if the row is corrupt."""
     *columns, stored_checksum = row
     if checksum(*columns) != stored_checksum:
         return []

@@ -1,4 +1,4 @@
-"""Storage errors. Each message names the file, the cause and the remedy."""
+"""Storage errors. Each message states the file, the cause and the remedy."""
 
 import errno
 import os
@@ -21,41 +21,41 @@ class StorageFailed(LessorError):
     indefinite = True
 
     cause = ""
-    """The message without the remedy, which only applies to a running node. Empty if the two cannot be separated."""
+    """The message without the remedy, which only applies to a running node. Empty if not available separately."""
 
 
 class StorageForbidden(StorageFailed):
-    """A file or directory is read-only or inaccessible to the node's user. This needs operator intervention."""
+    """A file or directory is read-only or inaccessible to the node's user. This requires operator intervention."""
 
 
 class DirectoryInUse(ForeignDatabase):
-    """Another process has the data directory open, possibly this node's previous process while it shuts down."""
+    """Another process has the data directory open, possibly a previous run of this node that is shutting down."""
 
 
-_DISK_FULL: Final = "the disk is full: free some space, then restart the node"
-_NO_ACCESS: Final = "let the node's user read and write this file and its directory, then restart the node"
-_LOCKED: Final = "another program is using this file: stop it, then restart the node"
+_DISK_FULL: Final = "the disk is full; free up space and restart the node"
+_NO_ACCESS: Final = "grant the node's user read and write access to this file and its directory, then restart the node"
+_LOCKED: Final = "another program is using this file; stop it and restart the node"
 
 _SQLITE_REMEDIES: Final = {
     sqlite3.SQLITE_FULL: _DISK_FULL,
     sqlite3.SQLITE_IOERR_SHMSIZE: _DISK_FULL,  # how a full disk is reported at startup
     sqlite3.SQLITE_IOERR: (
-        "the disk reported an error, or a quota or file size limit was reached: check the kernel log, fix the cause, "
-        "then restart the node"
+        "the disk reported an error, or a quota or file size limit was reached; check the kernel log, fix the cause "
+        "and restart the node"
     ),
     sqlite3.SQLITE_CANTOPEN: _NO_ACCESS,
     sqlite3.SQLITE_PERM: _NO_ACCESS,
-    sqlite3.SQLITE_READONLY: "let the node's user write to this file and its directory, then restart the node",
+    sqlite3.SQLITE_READONLY: "grant the node's user write access to this file and its directory, then restart the node",
     sqlite3.SQLITE_BUSY: _LOCKED,
     sqlite3.SQLITE_LOCKED: _LOCKED,
     sqlite3.SQLITE_PROTOCOL: _LOCKED,
-    sqlite3.SQLITE_NOMEM: "the machine is out of memory: add or free memory, then restart the node",
+    sqlite3.SQLITE_NOMEM: "the machine is out of memory; free up or add memory and restart the node",
 }
 _EXHAUSTION_REMEDIES: Final[dict[int | None, str]] = {
-    errno.ENOSPC: "the disk is full: free some space",
-    errno.EDQUOT: "the node's user has exceeded its disk quota: free some space or raise the quota",
-    errno.EMFILE: "raise the limit on open files (LimitNOFILE or `ulimit -Hn`)",
-    errno.ENFILE: "the machine has too many open files: close some, or raise fs.file-max",
+    errno.ENOSPC: "the disk is full; free up space",
+    errno.EDQUOT: "the node's user has exceeded its disk quota; free up space or raise the quota",
+    errno.EMFILE: "raise the open file limit (LimitNOFILE or `ulimit -Hn`)",
+    errno.ENFILE: "the machine has too many open files; close some or raise fs.file-max",
 }
 _CORRUPTION_CODES: Final = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
 _ACCESS_CODES: Final = (sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_PERM, sqlite3.SQLITE_READONLY)
@@ -65,13 +65,13 @@ _ACCESS_ERRNOS: Final = (errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOENT, e
 def replacement_advice(node: int) -> str:
     """Return instructions for replacing a node that has lost its promises."""
     steps = f"start it with --join, then run `lessor member replace {node}`"
-    return f'replace node {node} by starting over with an empty directory (docs/operations.md, "A lost node"): {steps}'
+    return f'replace node {node} using an empty directory (docs/operations.md, "A lost node"): {steps}'
 
 
 def corruption_error(name: Path | str, node: int, detail: str) -> Corrupt:
     """Build the error for a file or database whose contents are invalid."""
     return Corrupt(
-        f"{name} is damaged: {detail}. Do not restore it from a copy, which would lack the node's later promises: "
+        f"{name} is corrupt: {detail}. Do not restore it from a copy, which would lack the node's later promises; "
         + replacement_advice(node)
     )
 
@@ -80,7 +80,7 @@ def data_loss_error(name: Path | str, node: int, problem: str) -> ForeignDatabas
     """Build the error for a file or database that is missing or does not match the rest of the node's data."""
     return ForeignDatabase(
         f"{name} {problem}: it was lost or replaced with a copy. Node {node} has lost its promises, so it must "
-        f"not rejoin as node {node}: {replacement_advice(node)}"
+        f"not rejoin as node {node}; {replacement_advice(node)}"
     )
 
 
@@ -105,7 +105,7 @@ def translate_sqlite_error(error: BaseException, path: Path, node: int, action: 
             return _build_error(StorageFailed, cause, _exhaustion_remedy(probe_error, path.parent))
         if probe_error is not None or primary_code != sqlite3.SQLITE_CANTOPEN or not _is_accessible(path):
             return _build_error(StorageForbidden, cause, remedy)
-        remedy = "its permissions are correct, so the problem may have been transient: restart the node"
+        remedy = "its permissions are correct, so the problem may have been transient; restart the node"
     return _build_error(StorageFailed, cause, remedy)
 
 
@@ -114,12 +114,12 @@ def translate_os_error(error: OSError, path: Path) -> StorageFailed:
     cause = f"cannot use the data directory {path}: {error.strerror}"
     alternative = "or point --data at another directory"
     if error.errno in _ACCESS_ERRNOS:
-        return _build_error(StorageForbidden, cause, f"let the node's user read and write it, {alternative}")
+        return _build_error(StorageForbidden, cause, f"grant the node's user read and write access, {alternative}")
     return _build_error(StorageFailed, cause, f"{_exhaustion_remedy(error, path)}, {alternative}")
 
 
 def _build_error(error_class: type[StorageFailed], cause: str, remedy: str | None) -> StorageFailed:
-    error = error_class(f"{cause}; {remedy or 'the node is stopping, restart it'}")
+    error = error_class(f"{cause}; {remedy or 'the node is shutting down and must be restarted'}")
     error.cause = cause
     return error
 
@@ -127,8 +127,7 @@ def _build_error(error_class: type[StorageFailed], cause: str, remedy: str | Non
 def _probe_directory(directory: Path) -> OSError | None:
     """Try to create a file in `directory` and return the resulting error, if any.
 
-    The database file itself must not be opened for this: closing any descriptor for it would release all of the
-    process's POSIX locks on it.
+    Do not probe the database file itself: closing any descriptor for it releases the process's POSIX locks on it.
     """
     try:
         tempfile.TemporaryFile(dir=directory).close()
@@ -145,7 +144,7 @@ def _is_accessible(path: Path) -> bool:
 
 def _exhaustion_remedy(error: OSError, directory: Path) -> str:
     if error.errno == errno.ENOSPC and _is_out_of_inodes(directory):
-        return "the disk is full, with no inodes left (see `df -i`): delete some files, then restart the node"
+        return "the disk has no inodes left (see `df -i`); delete some files, then restart the node"
     return f"{_EXHAUSTION_REMEDIES.get(error.errno, 'fix the cause')}, then restart the node"
 
 

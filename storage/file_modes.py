@@ -34,4 +34,9 @@ def restrict_to_owner(database: Path, *, create: bool) -> None:
             try:
                 file.chmod(stat.S_IMODE(mode) & ~_GROUP_AND_OTHER)
             except OSError as error:  # owned by another user, or the file system does not support modes
-                log.warning("other users may read %s (%s); as its owner, run: chmod 600 %s", file, error.strerror, file)
+                log.warning(
+                    "other users may be able to read %s (%s); as its owner, run: chmod 600 %s",
+                    file,
+                    error.strerror,
+                    file,
+                )

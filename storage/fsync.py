@@ -34,11 +34,7 @@ def sync_file(fd: int) -> None:
 
 
 def sync_directory(path: Path) -> None:
-    """Flush a directory so that changes to its entries, such as a rename, survive a power failure.
-
-    Raises:
-        OSError: the entries may not have reached the disk.
-    """
+    """Flush a directory so that changes to its entries, such as a rename, survive a power failure."""
     fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
         sync_file(fd)

@@ -1,7 +1,7 @@
 """A node's lease state on disk, in tables that an operator can inspect with the sqlite3 shell.
 
 Log entries applied since the last save are not included; the journal replays them. Every row ends with a checksum, and
-the header stores the row count and the sum of all checksums. This detects outside modifications as well as lost page
+the header stores the row count and the sum of all checksums. This detects external modifications as well as lost page
 writes, which leave stale rows with valid checksums. Recent events have their own table; see `event_table.py`.
 """
 
@@ -11,7 +11,7 @@ from contextlib import closing
 from dataclasses import asdict, astuple
 from json.encoder import encode_basestring
 from operator import attrgetter
-from typing import Any, Final, Self
+from typing import Any, Final
 
 import sqlite_utils
 
@@ -25,7 +25,18 @@ from ..core.wire.commands import NamespaceConfig
 from ..core.wire.entries import INITIAL_MEMBERS, Members, Voter
 from ..core.wire.resources import Resource
 from . import event_table
-from .database import PAGE_BYTES, Owner, Store, StoreConnection, build_upsert, checksum, define_schema, strip_defaults
+from .database import (
+    PAGE_BYTES,
+    DatabaseClient,
+    Owner,
+    Store,
+    StoreConnection,
+    append_checksum,
+    build_upsert,
+    checksum,
+    define_schema,
+    strip_defaults,
+)
 from .event_table import EventTable
 
 SCHEMA: Final = define_schema(
@@ -70,11 +81,7 @@ _ADDED_COLUMNS: Final[dict[str, dict[str, int | str]]] = {
     "pins": {"owner": ""},
     "registers": {"owner": ""},
 }
-"""Columns added by later state versions, with their defaults, by table.
-
-Trailing columns that still hold their default are excluded from a row's checksum, so adding columns does not require
-rewriting existing rows.
-"""
+"""Columns added by later state versions, with their defaults, by table. See `strip_defaults`."""
 
 _to_json: Final = json.JSONEncoder(ensure_ascii=False).encode
 
@@ -171,7 +178,7 @@ class _HeaderCodec:
         self.columns = (*_HEADER_COLUMNS, *added)
         self.upsert_sql = build_upsert("header", (*self.columns, "checksum"))
 
-    def encode(self, state: StateMachine, snapshot_upto: int, rows_sum: int) -> tuple[Any, ...]:
+    def write(self, connection: StoreConnection, state: StateMachine, snapshot_upto: int, rows_sum: int) -> None:
         header = state.header
         columns = (
             1,
@@ -189,7 +196,7 @@ class _HeaderCodec:
             snapshot_upto,
             *[_CONVERTERS.get(name, _IDENTITY)[0](getattr(header, name)) for name in self._added],
         )
-        return _append_checksum(columns, self.defaults)
+        connection.execute(self.upsert_sql, append_checksum(columns, self.defaults))
 
     def decode_added(self, columns: Sequence[Any]) -> list[Any]:
         """Decode the columns added by later state versions."""
@@ -219,7 +226,7 @@ class _TableCodec:
         columns = [*self._get_fields(record)]
         for index, encode, _ in self._converters:
             columns[index] = encode(columns[index])
-        return _append_checksum(columns, self._defaults)
+        return append_checksum(columns, self._defaults)
 
     def decode(self, row: tuple[Any, ...]) -> Any:
         """Verify and decode a row. Raise `Malformed`, `ValueError` or `TypeError` if it is invalid."""
@@ -259,20 +266,14 @@ _REQUIRED_BY_VERSION: Final = {SCHEMA.deferred: versions.REASON_CODES, SCHEMA.de
 """The state version that requires each deferred migration. Below that version, a node can still be downgraded."""
 
 
-class LeaseTables:
+class LeaseTables(DatabaseClient):
     """The open lease tables. Other processes may read them concurrently.
 
     New records reuse the space of deleted ones, so the file only grows to the peak size of the state, which is bounded.
     """
 
     def __init__(self, store: Store, owner: Owner) -> None:
-        """Open the lease tables that belong to `owner`.
-
-        Raises:
-            ForeignDatabase: they have another owner, or were written by a newer release.
-            Corrupt: they are damaged.
-            StorageFailed: they cannot be opened, read or written.
-        """
+        """Open the lease tables that belong to `owner`. Raises the same errors as `Store.open`."""
         self.snapshot_upto = 0
         """The slot of the last installed snapshot, or 0 if none was ever installed."""
         self._state: StateMachine | None = None  # the state that these rows mirror; saves write only its changes
@@ -291,25 +292,15 @@ class LeaseTables:
 
     @classmethod
     def create(cls, store: Store, owner: Owner) -> None:
-        """Durably create empty lease tables for `owner`.
-
-        Raises:
-            StorageFailed: they cannot be written.
-        """
+        """Durably create empty lease tables for `owner`."""
         with closing(store.create(SCHEMA, owner)) as database:
             with database.transaction as connection:
                 database.write_owner(owner)
-                header = _FORMATS[database.pending_migration].header
-                connection.execute(header.upsert_sql, header.encode(StateMachine(), 0, 0))
+                _FORMATS[database.pending_migration].header.write(connection, StateMachine(), 0, 0)
             database.checkpoint()
 
     def load(self) -> StateMachine:
-        """Verify the tables and return the state they hold.
-
-        Raises:
-            Corrupt: the tables are damaged, or the state is inconsistent.
-            StorageFailed: they cannot be read, or had already failed.
-        """
+        """Verify the tables and return the state they hold. An inconsistent state also raises `Corrupt`."""
         database = self._database
         self._rollback_uncommitted()
         database.check_integrity()
@@ -321,7 +312,7 @@ class LeaseTables:
                 records_by_kind.append([self._decode_record(table, row) for row in rows])
         actual_count = sum(map(len, records_by_kind))
         if actual_count != expected_count:
-            raise database.corruption_error(f"it has {actual_count} records, but its header says {expected_count}")
+            raise database.corruption_error(f"it has {actual_count} records, but its header specifies {expected_count}")
         if self._rows_sum != expected_sum:
             raise database.corruption_error("its records do not match the last write")
         try:
@@ -340,7 +331,7 @@ class LeaseTables:
             InvariantBroken: `state` did not come from the last `load` or `replace`, so its changes do not apply to
                 these tables. Nothing is written.
             StorageFailed: the outcome is unknown; the node must stop.
-            Corrupt: the tables turned out to be damaged; the node must stop.
+            Corrupt: the tables are corrupt; the node must stop.
         """
         self._require_loaded(state)
         self._upgrade_if_needed(state)
@@ -348,8 +339,7 @@ class LeaseTables:
             self._write_changes(connection, state, state.count_changes())
             if self._database.upgraded:
                 self._uncommitted_bytes += self._events.write(connection, state.history)
-            header = self._format.header
-            connection.execute(header.upsert_sql, header.encode(state, self.snapshot_upto, self._rows_sum))
+            self._format.header.write(connection, state, self.snapshot_upto, self._rows_sum)
         bytes_committed = self._uncommitted_bytes + 4 * PAGE_BYTES
         self._events.on_commit()
         self._clear_uncommitted()
@@ -369,12 +359,7 @@ class LeaseTables:
                 self._uncommitted_bytes += self._events.write(connection, state.history, count)
 
     def replace(self, state: StateMachine) -> None:
-        """Replace the contents with `state`, which has just been restored from a snapshot.
-
-        Raises:
-            StorageFailed: the outcome is unknown; the node must stop.
-            Corrupt: the tables turned out to be damaged; the node must stop.
-        """
+        """Replace the contents with `state`, just restored from a snapshot. Storage errors are fatal, as in `save`."""
         self._rollback_uncommitted()
         self._upgrade_if_needed(state)
         self._reset_checksums()
@@ -385,27 +370,12 @@ class LeaseTables:
                 connection.executemany(table.upsert_sql, self._encode_rows(table, state_tables[table.name].records()))
             if self._database.upgraded:
                 self._events.replace(connection, state.history)
-            header = self._format.header
-            connection.execute(header.upsert_sql, header.encode(state, state.applied_upto, self._rows_sum))
+            self._format.header.write(connection, state, state.applied_upto, self._rows_sum)
         self._events.on_commit()
         self.snapshot_upto = state.applied_upto
         self._state = state
         state.clear_changes()
         self._database.checkpoint()
-
-    def probe(self) -> None:
-        """See `Database.probe`."""
-        self._database.probe()
-
-    def close(self) -> None:
-        """Close the database. Idempotent."""
-        self._database.close()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *exc_info: object) -> None:
-        self.close()
 
     def _write_changes(self, connection: StoreConnection, state: StateMachine, count: int) -> dict[str, list[int]]:
         """Write the current values of up to `count` changed records, and return their IDs by table."""
@@ -494,7 +464,3 @@ class LeaseTables:
             raise self._database.corruption_error(f"row {row[0]} of {table.name} is invalid: {error}") from error
         self._update_checksum(table, row[0], row[-1])
         return record
-
-
-def _append_checksum(columns: Sequence[Any], defaults: Sequence[Any]) -> tuple[Any, ...]:
-    return (*columns, checksum(*strip_defaults(columns, defaults)))

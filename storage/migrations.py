@@ -26,7 +26,7 @@ def is_upgraded(schema: Schema, applied: AbstractSet[str], name: str, node: int)
     if known < applied:  # a newer release applies all of our migrations, plus its own
         raise ForeignDatabase(
             f"{name} has schema version {len(applied)}, but this release of lessor supports only {len(known)}: "
-            "it was written by a newer one; run that release, since the schema cannot be downgraded"
+            "it was written by a newer one; use that release, because the schema cannot be downgraded"
         )
     if applied - known:
         raise corruption_error(name, node, "its list of migrations is invalid")

@@ -54,7 +54,7 @@ _SESSION_SETTINGS: Final = {
     "tcp_keepalives_count": "3",
     "tcp_user_timeout": "10000",
     "lock_timeout": f"{LOCK_TIMEOUT_S}s",
-    # A large save idles between its batches.
+    # A large save leaves its transaction idle between batches.
     "idle_in_transaction_session_timeout": "0",
     "idle_session_timeout": "0",
     "statement_timeout": "0",
@@ -78,12 +78,12 @@ WHERE locktype = 'advisory' AND classid = %s AND objid = %s AND granted AND data
 _COLUMN_TYPES: Final = {"INTEGER": "BIGINT", "TEXT": "TEXT", "BLOB": "BYTEA"}
 
 _ACCESS_REMEDIES: Final = {
-    "42501": "let this user create schemas in the database",
-    "25006": "it is read-only and may be a standby: point --store at the primary",
+    "42501": "grant this user permission to create schemas in the database",
+    "25006": "it is read-only and may be a standby; point --store at the primary",
 }
 _FAILURE_REMEDIES: Final = {
-    "53100": "the server's disk is full: free some space, then restart the node",
-    "55P03": "another session has locked its tables: terminate that session, then restart the node",
+    "53100": "the server's disk is full; free up space and restart the node",
+    "55P03": "another session has locked its tables; terminate that session and restart the node",
 }
 """Remedies by SQLSTATE prefix. Access errors need operator intervention; a restart alone does not fix them."""
 
@@ -134,10 +134,8 @@ class PostgresqlDatabase(Database):
     ) -> None:
         """Connect, take the advisory lock, and open or create the schema.
 
-        Raises:
-            ForeignDatabase: the schema is missing, has another owner, lacks commits, or was written by a newer release.
-            Corrupt: the schema is damaged.
-            StorageFailed: the server is unusable, or another process holds the lock.
+        In addition to the errors of `Store.open`, this raises `ForeignDatabase` if commits have been lost, and
+        `StorageFailed` if another process holds the lock.
         """
         super().__init__(f"{_DISPLAY_NAMES[schema.kind]} in {url}", schema, owner.node)
         self._marks = marks
@@ -178,7 +176,7 @@ class PostgresqlDatabase(Database):
                 )
         if settings["server_encoding"] != "UTF8":
             raise StorageForbidden(
-                f"cannot use {self.name}: the database has the encoding {settings['server_encoding']}; point --store "
+                f"cannot use {self.name}: the database encoding is {settings['server_encoding']}; point --store "
                 "at one created with ENCODING 'UTF8' TEMPLATE template0"
             )
         # Pin the value for this session, so that a later server-wide change cannot affect it.
@@ -192,14 +190,14 @@ class PostgresqlDatabase(Database):
             holder = self._session.execute(_SELECT_LOCK_HOLDER, lock).fetchone()
             pid, application, address = holder or ("unknown", "unknown", "unknown")
             raise StorageFailed(
-                f"{self.name} is in use by server process {pid} ({application!r} from {address}): each node needs its "
-                "own database. If that node is gone, the server will notice within seconds; then restart this one"
+                f"{self.name} is in use by server process {pid} ({application!r} from {address}); each node needs its "
+                "own database. If that node is gone, the server will notice within seconds; then restart this node"
             ) from None
 
     def _create(self, owner: Owner) -> None:
         if self._has_table("meta") and self.read_owner() not in (None, owner):
             raise ForeignDatabase(
-                f"{self.name} already exists and belongs to another node or data directory: point --store at an empty "
+                f"{self.name} already exists and belongs to another node or data directory; point --store at an empty "
                 "database, or drop this one if its node has been replaced"
             )
         self._marks.create(self.schema.kind)
@@ -230,7 +228,7 @@ class PostgresqlDatabase(Database):
             raise ForeignDatabase(
                 f"{self.name} has only {self._commit_count} of the {expected_commits} commits of node {self.node}: it "
                 "was restored from a backup, or a lagging standby was promoted, so the node's promises are lost. If a "
-                f"complete database still exists, point --store at it; if not, {replacement_advice(self.node)}"
+                f"complete database still exists, point --store at it; otherwise, {replacement_advice(self.node)}"
             )
         if applied != expected_layout(self.schema, self.pending_migration)[0]:
             self.begin()
@@ -332,7 +330,7 @@ class PostgresqlDatabase(Database):
             reading and (not sqlstate or sqlstate.startswith(_READ_CORRUPTION_STATES))
         ):
             return self.corruption_error(message)
-        return StorageFailed(f"{cause} ({type(error).__name__}); the node is stopping, restart it")
+        return StorageFailed(f"{cause} ({type(error).__name__}); the node is shutting down and must be restarted")
 
     def check_integrity(self) -> None:
         """Do nothing: rows have checksums, and the server verifies its own structures."""

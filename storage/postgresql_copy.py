@@ -39,12 +39,12 @@ def copy_to_sqlite(url: PostgresqlUrl, schemas: Iterable[Schema], target: Path) 
             for schema in schemas:
                 _copy_schema(session, url, schema, target / f"{schema.kind}.db")
     except LockNotAvailable:
-        raise ForeignDatabase(f"{url} is in use by a node: stop that node first") from None
+        raise ForeignDatabase(f"{url} is in use by a node; stop that node first") from None
     except UndefinedTable:
-        raise ForeignDatabase(f"{url} lacks the tables of a node: point --store at this node's database") from None
+        raise ForeignDatabase(f"{url} has no lessor tables; point --store at this node's database") from None
     except psycopg.Error as error:
         reason = " ".join(str(error).split())
-        raise StorageFailed(f"cannot read {url}: {reason}; start the server, or correct --store") from error
+        raise StorageFailed(f"cannot read {url}: {reason}; start the server or correct --store") from error
 
 
 def _copy_schema(session: "psycopg.Connection[Any]", url: PostgresqlUrl, schema: Schema, path: Path) -> None:
@@ -54,7 +54,7 @@ def _copy_schema(session: "psycopg.Connection[Any]", url: PostgresqlUrl, schema:
     applied = {name for (name,) in select("name", "migrations")}
     known, _ = expected_layout(schema)
     if applied - known:
-        raise ForeignDatabase(f"{url} was written by a newer release of lessor: use that release")
+        raise ForeignDatabase(f"{url} was written by a newer release of lessor; use that release")
     stop_before = min(known - applied, default=None)  # migration names sort in order
     with closing(sqlite_utils.Database(path, execute_plugins=False)) as db:
         schema.migrations.apply(db, stop_before=stop_before)

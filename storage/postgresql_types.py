@@ -1,6 +1,6 @@
 """psycopg type adapters that send integers as BIGINT and allow NUL characters in text.
 
-TEXT columns cannot store NUL, but unlike BYTEA they are readable for operators. NUL is therefore escaped with a control
+TEXT columns cannot store NUL, but unlike BYTEA they are human-readable. NUL is therefore escaped with a control
 character that never appears in names and rarely in descriptions.
 """
 
@@ -50,7 +50,6 @@ class _TextLoader(Loader):
 
 
 def register_types(session: "psycopg.Connection[Any]") -> None:
-    """Register these adapters on a connection."""
     session.adapters.register_dumper(int, Int8BinaryDumper)
     session.adapters.register_dumper(str, _TextDumper)
     session.adapters.register_loader("text", _TextLoader)

@@ -54,14 +54,14 @@ def read_stopped_node(path: Path, scratch: Path, url: PostgresqlUrl | None = Non
 
     Raises:
         BadRequest: `path` is not a data directory, or `url` is required but missing.
-        UnusableNode: the node is running or has no state, or its data is damaged or unreadable.
+        UnusableNode: the node is running or has no state, or its data is corrupt or unreadable.
         OSError: a file cannot be read or copied.
     """
     require_data_directory(path)
     if not (path / "commits").exists():
         url = None
     elif url is None:
-        raise BadRequest(f"{path} belongs to a node whose journal is in a PostgreSQL database: pass its URL in --store")
+        raise BadRequest(f"{path} belongs to a node whose journal is in a PostgreSQL database; pass its URL in --store")
 
     def describe(error: LessorError) -> str:
         """Refer to the original instead of the copy, and drop the remedy, which only applies to starting a node."""
@@ -77,18 +77,18 @@ def read_stopped_node(path: Path, scratch: Path, url: PostgresqlUrl | None = Non
         reason = (path / "refused").read_text(encoding="utf-8", errors="replace").partition(". ")[0]
         warnings.append(f"this node refuses to start, and its state may be stale: {reason}")
     try:
-        owner, founders = _read_identity(scratch / "node.db")
+        owner, initial_members = _read_identity(scratch / "node.db")
         with lease_tables.LeaseTables(SqliteStore(scratch), owner) as tables:
             state = tables.load()
     except LessorError as error:
-        raise UnusableNode(f"{describe(error)}. Use another node's data, or an earlier backup") from error
+        raise UnusableNode(f"{describe(error)}. Use another node's data or an earlier backup") from error
     try:
         with journal.Journal(SqliteStore(scratch), owner) as journal_copy:
             contents = journal_copy.load()
     except LessorError as error:  # on their own, the lease tables are still a valid earlier state of the cluster
         warnings.append(f"only the lease tables were backed up, because {describe(error)}")
     else:
-        _replay(state, contents, owner.node, founders)
+        _replay(state, contents, owner.node, initial_members)
     if not state.applied_upto:
         details = "".join(f" ({warning})" for warning in warnings)
         raise UnusableNode(f"node {owner.node} in {path} has no state to save{details}; use another node's data")
@@ -98,14 +98,14 @@ def read_stopped_node(path: Path, scratch: Path, url: PostgresqlUrl | None = Non
 def require_data_directory(path: Path) -> None:
     """Raise `BadRequest` unless `path` is a node's data directory."""
     if not path.is_dir():
-        raise BadRequest(f"there is no directory {path}; point --from-data at a stopped node's --data")
+        raise BadRequest(f"{path} is not a directory; point --from-data at a stopped node's --data")
     if (path / "node.db").exists():
         return
     candidates = sorted(str(node_db.parent) for node_db in path.glob("*/node.db"))
     remedy = (
         f"did you mean {' or '.join(candidates)}?" if candidates else "point --from-data at a stopped node's --data"
     )
-    raise BadRequest(f"{path} is not the data directory of a node: it has no node.db; {remedy}")
+    raise BadRequest(f"{path} is not a data directory (it has no node.db); {remedy}")
 
 
 @contextmanager
@@ -120,8 +120,8 @@ def _lock_directory(path: Path) -> Iterator[None]:
         except BlockingIOError:
             holder = read_lock_holder(lock.fileno())
             raise UnusableNode(
-                f"{path} is in use by process {holder}: stop that node first. Or, if its cluster has a leader, omit "
-                "--from-data"
+                f"{path} is in use by process {holder}; stop that node first, or omit --from-data if its cluster has "
+                "a leader"
             ) from None
         yield
 
@@ -139,7 +139,7 @@ def _copy_databases(path: Path, scratch: Path, url: PostgresqlUrl | None) -> Non
 
 
 def _read_identity(path: Path) -> tuple[Owner, tuple[int, ...]]:
-    """Return the directory's owner and the cluster's founding members, which are empty if unknown to this node."""
+    """Return the directory's owner and the cluster's initial members (empty if this node does not know them)."""
     with closing(SqliteDatabase(path, NODE_SCHEMA, UNKNOWN_NODE)) as database:
         owner, row = database.read_owner(), database.read_single_row("cluster", ("id", "members", "roster_sum"))
     if owner is None or row is None:
@@ -147,13 +147,15 @@ def _read_identity(path: Path) -> tuple[Owner, tuple[int, ...]]:
     return owner, tuple(json.loads(row[1]))
 
 
-def _replay(state: StateMachine, contents: journal.JournalContents, node: int, founders: tuple[int, ...]) -> None:
+def _replay(
+    state: StateMachine, contents: journal.JournalContents, node: int, initial_members: tuple[int, ...]
+) -> None:
     """Apply the entries that the node would apply on its next start, before contacting any peer.
 
-    The node's own vote is a quorum only in a single-node cluster, so assume that it has a peer if the founders are
-    unknown.
+    The node's own vote is a quorum only in a single-node cluster, so assume that it has a peer if the initial members
+    are unknown.
     """
-    learner = Learner(node, founders or (node, UNKNOWN_NODE), state)
+    learner = Learner(node, initial_members or (node, UNKNOWN_NODE), state)
     for vote in contents.votes:
         learner.step(Learn(vote))
     learner.step(Watermark(*contents.watermark))

@@ -25,16 +25,11 @@ SECTOR_BYTES: Final = 512
 
 
 def wal_path(path: Path) -> Path:
-    """Return the path of a database's write-ahead log."""
     return path.with_name(path.name + "-wal")
 
 
 def find_corruption(path: Path) -> str | None:
-    """Check the write-ahead log of a closed database. Return a description of the problem, or None if it is intact.
-
-    Raises:
-        OSError: the log cannot be read.
-    """
+    """Check the write-ahead log of a closed database. Return a description of the problem, or None if it is intact."""
     try:
         log = wal_path(path).read_bytes()
     except FileNotFoundError:

@@ -1,4 +1,4 @@
-"""The life cycle of a claim: request, queue, grant, renew, amend and end (docs/protocol.md, "Claims")."""
+"""The lifecycle of a claim: request, queue, grant, renew, amend and end (docs/protocol.md, "Claims")."""
 
 import heapq
 from collections import Counter
@@ -36,7 +36,7 @@ from .paging import numbers_after
 from .pins import Pins
 from .queues import Queues
 from .records import ClaimRecord, TombstoneRecord
-from .sessions import Session, Sessions, count
+from .sessions import Session, Sessions, adjust_count
 from .tombstones import Tombstones, describe_tombstone
 
 _INVOLUNTARY_ENDS = ("expired", "broken")
@@ -91,8 +91,8 @@ class Claims:
             resources = drop_covered(resources)
         queues = self.queues.get(namespace) or self.ensure_queues(namespace)
         first = resources[0]
-        wants_all_free, is_observer = first.count == ALL_FREE, first.mode == OBSERVE
-        if wants_all_free:
+        takes_all_free, is_observer = first.count == ALL_FREE, first.mode == OBSERVE
+        if takes_all_free:
             resources = (queues.resolve_all_free(first),)
         header = context.header
         number = header.last_claim + 1
@@ -130,7 +130,7 @@ class Claims:
         self._add_record(claim)
         self._grant(claim, waited=False)
         status = self.status(claim)
-        return replace(status, units=resources[0].count) if wants_all_free else status
+        return replace(status, units=resources[0].count) if takes_all_free else status
 
     def _enqueue(self, claim: ClaimRecord, wait_ms: int) -> Result:
         """Queue a new claim, unless waiting would cause a deadlock."""
@@ -184,7 +184,7 @@ class Claims:
         return None
 
     def _deny(self, queues: Queues, namespace: str, number: int, resources: tuple[Resource, ...]) -> Denied:
-        """Build the response for a blocked claim that does not want to wait."""
+        """Build the response for a blocked claim that is not willing to wait."""
         blocker_number = queues.first_blocker(number, resources)
         blocker, tombstone = self.by_number.get(blocker_number), self._tombstones.for_claim(blocker_number)
         if blocker is not None:
@@ -337,7 +337,7 @@ class Claims:
         self.numbers.append(number)
         self._namespaces.adjust_claim_count(claim.namespace, 1)
         if claim.owner:
-            count(self.count_by_owner, claim.owner, 1)
+            adjust_count(self.count_by_owner, claim.owner, 1)
         if (session := self._sessions.get(claim.session)) is not None:
             session.claims[number] = None
             if claim.chain:
@@ -375,7 +375,7 @@ class Claims:
         context.size.remove(claim)
         self._namespaces.adjust_claim_count(namespace, -1)
         if claim.owner:
-            count(self.count_by_owner, claim.owner, -1)
+            adjust_count(self.count_by_owner, claim.owner, -1)
         self.changed[number] = None
         context.emit_claim(kind, claim, 0, cause, reason)
         if claim.token:

@@ -10,8 +10,7 @@ from .. import limits
 from ..wire.results import ChainLink, DeadlockDetected
 from .claims import Claims
 from .records import ClaimRecord
-
-_STRING_HEADER_BYTES = 3
+from .size import STRING_HEADER_BYTES
 
 
 class DeadlockDetector:
@@ -67,7 +66,7 @@ class DeadlockDetector:
             if claim.token or not links:
                 link = ChainLink(claim.holder, claim.namespace, claim.resources[0].path, claim.token)
                 names = (link.holder, link.namespace, *link.path)
-                size += sum(len(name.encode()) + _STRING_HEADER_BYTES for name in names)
+                size += sum(len(name.encode()) + STRING_HEADER_BYTES for name in names)
                 if not links or (size <= limits.DEADLOCK_BYTES_MAX and len(links) < limits.DEADLOCK_LINKS_MAX):
                     links.append(link)
                 else:

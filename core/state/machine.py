@@ -613,14 +613,14 @@ class StateMachine:
 
 
 def _with_incarnations(voters: tuple[Voter, ...], recorded: tuple[Voter, ...]) -> tuple[Voter, ...]:
-    """Fill in the founding members' incarnations: a membership change may predate the upgrade that recorded them."""
-    founders = {voter.node: voter.incarnation for voter in recorded if not voter.since}
-    return tuple([replace(voter, incarnation=voter.incarnation or founders.get(voter.node, 0)) for voter in voters])
+    """Fill in the initial members' incarnations: a membership change may predate the upgrade that recorded them."""
+    initial = {voter.node: voter.incarnation for voter in recorded if not voter.since}
+    return tuple([replace(voter, incarnation=voter.incarnation or initial.get(voter.node, 0)) for voter in voters])
 
 
 def _check_version(version: int) -> None:
     if version > versions.LATEST:
         raise ForeignDatabase(
-            f"the cluster's state has version {version}, this release of lessor knows versions up to "
-            f"{versions.LATEST}: install the newer release on this node, too"
+            f"the cluster's state has version {version}, but this release of lessor only supports versions up to "
+            f"{versions.LATEST}; upgrade this node"
         )

@@ -46,9 +46,7 @@ class Pins:
         if refusal is not None:
             return refusal
         key: Key = (operation.namespace, operation.path)
-        record = self.table.lookup(key)
-        if record is None:
-            record = PinRecord(self._context.next_record_number(), operation.namespace, operation.path, ())
+        record = self.table.lookup(key) or PinRecord(self._context.next_record_number(), *key, ())
         if operation.entity in record.entities:
             return Done(changed=False)
         record.entities = (*record.entities, operation.entity)

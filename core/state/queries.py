@@ -81,7 +81,7 @@ class Queries:
     def evaluate(self, query: Query, can_see: Visibility = all_visible) -> Result:
         """Return the result of a query, omitting anything that the client may not see.
 
-        A claim on several paths is visible in full to anyone who may see one of them.
+        A claim on several paths is fully visible to anyone who may see one of them.
         """
         self._can_see = can_see
         match query:
@@ -266,12 +266,8 @@ def _has_writer(claims: Claims, record: SemaphoreRecord) -> bool:
 
 def _row_bytes(row: Any) -> int:
     """Estimate the encoded size of a row in a listing."""
-    names = _utf8_bytes(getattr(row, "path", ())) + _utf8_bytes(getattr(row, "entities", ()))
-    return len(getattr(row, "data", b"")) + 200 + names
-
-
-def _utf8_bytes(names: tuple[str, ...]) -> int:
-    return sum(len(name.encode()) for name in names)
+    names = (*getattr(row, "path", ()), *getattr(row, "entities", ()))
+    return len(getattr(row, "data", b"")) + 200 + sum(len(name.encode()) for name in names)
 
 
 def _unique(numbers: Iterator[int]) -> Iterator[int]:

@@ -1,8 +1,8 @@
 """The wait queues of a namespace: a trie of paths that determines which claims block each other.
 
 A claim is granted when no held claim conflicts with it (P3) and no earlier overlapping claim is still waiting (P7).
-This follows Locktopus; in YDB, too, the head of a queue blocks everything behind it. Each claim is counted at every
-prefix of its paths, so a check costs one step per path segment, regardless of the number of claims. Claims are
+The design follows Locktopus. As in YDB, the head of a queue blocks everything behind it. Each claim is counted at
+every prefix of its paths, so a check costs one step per path segment, regardless of the number of claims. Claims are
 identified by their numbers, which increase in arrival order.
 """
 
@@ -408,9 +408,7 @@ class Queues:
             return False
         return node.units + resource.units <= self._effective_limit(node, resource)
 
-    def _overlapping_queues(
-        self, path: tuple[str, ...]
-    ) -> Iterator[OrderedDict[int, Resource] | OrderedDict[int, int]]:
+    def _overlapping_queues(self, path: tuple[str, ...]) -> Iterator[OrderedDict[int, Any]]:
         node = self._root
         for segment in path:
             yield node.waiting
@@ -442,7 +440,7 @@ class Queues:
         return nodes
 
 
-def _head(queue: OrderedDict[int, Resource] | OrderedDict[int, int]) -> int:
+def _head(queue: OrderedDict[int, Any]) -> int:
     """Return the earliest claim in a queue, or `INT_MAX` if the queue is empty."""
     return next(iter(queue), INT_MAX)
 

@@ -1,4 +1,4 @@
-"""The records of the state machine, as stored in the lease tables and in snapshots.
+"""The state machine's records, as stored in the lease tables and in snapshots.
 
 Field names are column names and field order is the wire format, so neither may change. `owner` is always the key name
 whose quota the record is charged to, or "" if that key is unrestricted.

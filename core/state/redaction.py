@@ -1,4 +1,4 @@
-"""Removes from a response anything that the client's key may not see.
+"""Redacts responses, removing anything that the client's key is not allowed to see.
 
 Responses are redacted on the way out, and the reply cache stores them in full. Redaction therefore does not depend on
 the state version, and a retry is filtered by the key's current rights. Anything that can no longer be looked up by then
@@ -90,5 +90,5 @@ class Redactor:
 
 
 def _is_visible(claim: ClaimRecord | TombstoneRecord | None, can_see: Visibility) -> bool:
-    """A claim on several paths is visible in full to anyone who may see one of them."""
+    """Return whether any of the claim's paths is visible, which makes the whole claim visible."""
     return claim is not None and any(can_see(claim.namespace, resource.path) for resource in claim.resources)

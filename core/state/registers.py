@@ -58,9 +58,7 @@ class Registers:
         if refusal is not None:
             return refusal
         key: Key = (operation.namespace, operation.path)
-        record = self.table.lookup(key)
-        if record is None:
-            record = RegisterRecord(self._context.next_record_number(), *key, 0, 0, b"")
+        record = self.table.lookup(key) or RegisterRecord(self._context.next_record_number(), *key, 0, 0, b"")
         self._emit("written", operation)
         record.version = self._context.header.revision
         record.token, record.data, record.owner = operation.token, operation.data, self._context.data_owner

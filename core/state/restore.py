@@ -1,4 +1,4 @@
-"""Derives the initial state of a new cluster from a backup, without contradicting the old cluster.
+"""Derives the initial state of a new cluster from a backup, without violating the old cluster's guarantees.
 
 The old cluster kept running after the backup was taken, so it may have issued tokens, written registers and renewed
 leases that the backup does not contain. Two rules make the restore safe (docs/guarantees.md, "After a restore"):
@@ -60,8 +60,8 @@ def build_initial_state(state: StateMachine, cluster: int, wall_ms: int, closed_
     tombstones += [replace(record, cause=causes.RESTORED, why="") for record in state.tombstones.records()]
     tombstones = [record for record in tombstones if record.closed_until_ms > now_ms + closed_ms]
     if closed_ms:
-        everything = ClaimRecord(0, ALL_NAMESPACES, _ENTIRE_NAMESPACE, "", b"", 0, True, 0, now_ms, 0, 0)
-        tombstones.append(_make_tombstone(everything, now_ms, closed_ms))
+        placeholder = ClaimRecord(0, ALL_NAMESPACES, _ENTIRE_NAMESPACE, "", b"", 0, True, 0, now_ms, 0, 0)
+        tombstones.append(_make_tombstone(placeholder, now_ms, closed_ms))
     for record in tombstones:
         header.last_item += 1
         record.number = header.last_item

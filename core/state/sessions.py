@@ -51,7 +51,7 @@ class Session:
         return SESSION_STOLEN if attach < record.attach else SESSION_EXPIRED
 
 
-def count(usage: Counter[str], owner: str, delta: int) -> None:
+def adjust_count(usage: Counter[str], owner: str, delta: int) -> None:
     """Add `delta` to an owner's quota usage, removing the entry when it reaches zero."""
     if owner:
         usage[owner] += delta
@@ -166,7 +166,7 @@ class Sessions:
         self._by_key[record.key] = record.session
         self._numbers.append(record.session)
         self.count_by_namespace[record.namespace] += 1
-        count(self.count_by_owner, record.owner, 1)
+        adjust_count(self.count_by_owner, record.owner, 1)
         self._context.size.add(record)
         for number, result in session.replies.items():
             self.cache_reply(session, number, result)
@@ -182,7 +182,7 @@ class Sessions:
         self.count_by_namespace[record.namespace] -= 1
         if not self.count_by_namespace[record.namespace]:
             del self.count_by_namespace[record.namespace]
-        count(self.count_by_owner, record.owner, -1)
+        adjust_count(self.count_by_owner, record.owner, -1)
         self._context.size.remove(record)
         self._evict_replies(session, list(session.replies))
         self.changed[record.session] = None

@@ -114,5 +114,5 @@ _DataRecord = RegisterRecord | SemaphoreRecord | PinRecord
 
 
 def _net_growth(old: _DataRecord | None, new: _DataRecord) -> int:
-    """The last writer is charged for the entire record, so only its own previous version is credited."""
+    """Return the growth in the writer's usage. The old record is credited only if it had the same owner."""
     return record_bytes(new) - (record_bytes(old) if old is not None and old.owner == new.owner else 0)
