@@ -32,7 +32,7 @@ SLOW_COMMIT_US = 10_000
 meantime."""
 
 LATENCY_WINDOW = 16
-"""The number of recent commits whose median latency is reported. A single slow commit means little."""
+"""The number of recent commits whose median latency is reported. The median filters out one-off spikes."""
 
 
 class AcceptorShell(Shell):
@@ -65,13 +65,8 @@ class AcceptorShell(Shell):
         """Open the journal and restore the core from it. Return the promised ballot."""
         self.journal = self.directory.open_journal()
         state = self.journal.reconcile(self.journal.load(), self.applied_upto, self.snapshot_upto)
-        load_peer_positions(
-            self.links.headers,
-            state.peer_positions,
-            self.membership,
-            state.promised,
-            self.links.admission.incarnation_of,
-        )
+        headers, admission = self.links.headers, self.links.admission
+        load_peer_positions(headers, state.peer_positions, self.membership, state.promised, admission.incarnation_of)
         self.core = ComparingAcceptor(
             self.links.sender.node,
             self.members,
@@ -83,13 +78,13 @@ class AcceptorShell(Shell):
             boot=next_boot(state.boots, random.random()),  # noqa: S311 - not a secret
             boots=state.boots,
             position=state.position,
-            peers=self.links.headers,
+            peers=headers,
             version=self.version,
         )
         self.links.connect(Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER)
         self.inbox.call_periodically(self.links.maintain_connections)
         self.inbox.add_reader(self.port, self.links.make_reader(self.port, Role.ACCEPTOR, self.add_guard(self.port)))
-        self.links.headers.get_journal_position = self._get_journal_position
+        headers.get_journal_position = self._get_journal_position
         self.inbox.call_periodically(self._probe)
         membership_effects, recovery_effects = self.core.step(self.membership), self.core.recover()
         if membership_effects.writes or recovery_effects.writes:
@@ -103,7 +98,7 @@ class AcceptorShell(Shell):
         super().on_receive(batch)
 
     def _get_journal_position(self) -> JournalPosition:
-        """Return the position for peers to record. It is reported as unknown until this node votes."""
+        """Return the journal position to advertise to peers, or `UNKNOWN_POSITION` until this node can vote."""
         assert self.journal is not None
         return self.journal.current_position if self.core.publishes_position else UNKNOWN_POSITION
 
@@ -114,30 +109,30 @@ class AcceptorShell(Shell):
         elapsed_us = (awake_ns() - started_ns) // 1_000
         self.commit_ms.observe(elapsed_us / 1_000)
         self._recent_commits_us.append(elapsed_us)
-        self.inbox.slow = elapsed_us >= SLOW_COMMIT_US
-        self.links.counters.count("journal_commits")
-        self.links.counters.count("journal_writes", len(writes))
+        self.inbox.may_block = elapsed_us >= SLOW_COMMIT_US
+        self.links.counters.increment("journal_commits")
+        self.links.counters.increment("journal_writes", len(writes))
 
     def _probe(self) -> int:
         """Record disk statistics and peer reachability for `lessor status`.
 
-        The acceptor does this because it is allowed to block on a hung disk and is connected to every peer port.
+        The acceptor does this because it can afford to block on a hung disk and it connects to every peer port.
         """
         assert self.journal is not None
         self.journal.probe()
         self.links.headers.unreachable = self.links.find_unreachable()
         if self._recent_commits_us:
-            self.links.counters.put("journal_commit_us", median_low(self._recent_commits_us))
-        with suppress(OSError):  # other stores have no WAL file
-            self.links.counters.put("leases_wal_bytes", wal_path(self.directory.path / "leases.db").stat().st_size)
+            self.links.counters.set("journal_commit_us", median_low(self._recent_commits_us))
+        with suppress(OSError):  # only SQLite has a WAL file
+            self.links.counters.set("leases_wal_bytes", wal_path(self.directory.path / "leases.db").stat().st_size)
         if sys.platform != "win32":
             try:
                 disk = os.statvfs(self.directory.path)
             except OSError:
                 return PROBE_INTERVAL_MS  # the journal reports disk failures
-            self.links.counters.put("disk_free_bytes", disk.f_bavail * disk.f_frsize)
+            self.links.counters.set("disk_free_bytes", disk.f_bavail * disk.f_frsize)
             if disk.f_files:  # file systems without an inode limit report 0
-                self.links.counters.put("disk_free_inodes", min(disk.f_favail, INT_MAX))
+                self.links.counters.set("disk_free_inodes", min(disk.f_favail, INT_MAX))
         return PROBE_INTERVAL_MS
 
     def tear_down(self) -> None:

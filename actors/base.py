@@ -1,4 +1,4 @@
-"""The imperative shell around a core: step through a batch, commit once, then send. P2 is enforced here alone."""
+"""The imperative shell around a core: step through a batch, commit once, then send. Only this module enforces P2."""
 
 import logging
 import random
@@ -7,11 +7,11 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Protocol, cast
+from typing import Any, cast
 
 import pykka
 
-from ..core.effects import Effects, Send
+from ..core.effects import Send
 from ..core.errors import InvariantBroken
 from ..core.wire.messages import Membership, Tick
 from ..transport.clock import now_ms
@@ -26,10 +26,6 @@ log = logging.getLogger("lessor.actors.shell")
 SavedState = tuple[int, int, int, Membership]
 """What the learner loads from the lease tables for the other roles: the last applied slot, the slot of the last
 installed snapshot, the state version and the membership."""
-
-
-class Core(Protocol):
-    def step(self, message: Any) -> Effects: ...
 
 
 class Supervisor:
@@ -105,7 +101,7 @@ class Shell(pykka.ThreadingActor):
     def _start_actor_loop(self) -> None:
         self.supervisor.loop.add(self)
 
-    def begin(self) -> bool:
+    def start_up(self) -> bool:
         """Run Pykka's startup and the first turn. Return whether the actor is running."""
         self._actor_loop_setup()
         return self.take_turn()
@@ -131,12 +127,12 @@ class Shell(pykka.ThreadingActor):
     # --- for subclasses ----------------------------------------------------------------------------------------------
 
     def set_up(self) -> Any:
-        """Open the role's files and build its core. Return whatever the roles started later need."""
+        """Open the role's files and build its core. Return any state that later roles depend on."""
         raise NotImplementedError
 
     def step_all(self, messages: list[Any]) -> tuple[list[Any], list[Send]]:
         """Feed the messages to the core, followed by a `Tick`. Return the resulting writes and sends."""
-        core: Core = self.core
+        core = self.core
         writes: list[Any] = []
         sends: list[Send] = []
         for message in messages:

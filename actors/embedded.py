@@ -33,10 +33,10 @@ class Embedded:
         """
         directory = None if data is None else _validate_path(data)
         self._owner_pid = os.getpid()
-        self._temporary = tempfile.mkdtemp(prefix="lessor-") if directory is None else None
+        self._temp_dir = tempfile.mkdtemp(prefix="lessor-") if directory is None else None
         self.key = ""
         """The client key file for `lessor.connect(node.endpoints, key=node.key)`. Empty unless `secure` is set."""
-        self._node = self._start(directory or Path(str(self._temporary)), port, secure=secure)
+        self._node = self._start(directory or Path(str(self._temp_dir)), port, secure=secure)
 
     def _start(self, directory: Path, port: int | None, *, secure: bool) -> Node:
         keys = directory / "keys" if secure else None
@@ -75,8 +75,8 @@ class Embedded:
         self._remove_temporary_data()
 
     def _remove_temporary_data(self) -> None:
-        if self._temporary is not None and os.getpid() == self._owner_pid:  # never in a forked child
-            shutil.rmtree(self._temporary, ignore_errors=True)
+        if self._temp_dir is not None and os.getpid() == self._owner_pid:  # never in a forked child
+            shutil.rmtree(self._temp_dir, ignore_errors=True)
 
     def __enter__(self) -> Self:
         return self

@@ -1,4 +1,4 @@
-"""The peer state that a node's roles share: what incoming packet headers have reported, and what outgoing ones say."""
+"""Peer state shared by a node's roles, as carried in the headers of incoming and outgoing packets."""
 
 import threading
 from collections.abc import Callable
@@ -11,14 +11,14 @@ from ..transport.headers import Header, encode_header
 
 
 class Headers(PeerJournals):
-    """One per node, and thread-safe. Every role receives headers from peers, and needs what the others received."""
+    """One per node, and thread-safe. Every role receives headers from peers and needs to see all of them."""
 
     def __init__(self, admission: Admission) -> None:
         self.admission = admission
         """Kept up to date by the learner."""
         self.founding = Founding(admission)
         self.get_journal_position: Callable[[], JournalPosition] = lambda: UNKNOWN_POSITION
-        """Returns this node's durable journal position, which is unknown until it votes. Set by the acceptor."""
+        """Returns this node's durable journal position, which is unknown until it can vote. Set by the acceptor."""
         self.recently_seen: tuple[int, ...] = ()
         """The peers that the proposer has seen in the last few seconds."""
         self.unreachable: tuple[tuple[int, tuple[int, ...]], ...] = ()

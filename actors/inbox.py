@@ -78,10 +78,10 @@ class Inbox:
         self.woken = False
         """Whether the actor needs a turn now."""
         self.due_ms = 0
-        """When its next turn is due otherwise."""
+        """When the next turn is due if nothing wakes the actor."""
         self.busy = False
         """Whether a turn is in progress."""
-        self.slow = False
+        self.may_block = False
         """Whether the next turn is likely to block on a slow disk."""
         self.readers: dict[Socket, Reader] = {}
         self._queue: deque[Envelope] = deque()
@@ -149,8 +149,7 @@ class Inbox:
     def get(self) -> Envelope:
         """Return a batch of all pending messages, or one of Pykka's control messages.
 
-        Raises:
-            TurnEnded: nothing is pending, or this turn has already had its batch.
+        Raise `TurnEnded` if nothing is pending or this turn has already had its batch.
         """
         if self._closed:
             return self._queue.popleft()

@@ -90,7 +90,7 @@ class Node:
             BadRequest: the configuration is invalid.
             AddressInUse: a port is taken.
             ForeignDatabase: the directory belongs to another node or cluster, or has lost its journal.
-            Corrupt: a file in the directory is damaged.
+            Corrupt: a file in the directory is corrupt.
         """
         if not __debug__:
             raise InvariantBroken("a node cannot run under `python -O`: it relies on its assertions")
@@ -98,7 +98,7 @@ class Node:
             raise BadRequest(f"node {config.node} is not in the cluster {sorted(config.endpoints)}")
         size, max_size = len(config.cluster.encode()), limits.CLUSTER_NAME_BYTES_MAX
         if not 1 <= size <= max_size:
-            raise BadRequest(f"a cluster's name must be 1 to {max_size} bytes in UTF-8, got {size}")
+            raise BadRequest(f"the cluster name must be 1 to {max_size} bytes in UTF-8, got {size}")
         self.config = config
         self.members = tuple(sorted(config.endpoints))
         self.counters = NodeCounters()
@@ -125,7 +125,7 @@ class Node:
         config_hash = int.from_bytes(hashlib.sha256(cluster_config.encode()).digest()[:7], "big")
         self._authenticator: KeyAuthenticator | None = None
         self._sender = Sender(config_hash, config.node, self.directory.incarnation)
-        info = NodeSettings(
+        settings = NodeSettings(
             config.node,
             config.cluster,
             metadata.version("lessor"),
@@ -134,7 +134,7 @@ class Node:
             self.directory.incarnation,
             self.directory.joined,
         )
-        self._headers = Headers(Admission(info, self.directory.roster))
+        self._headers = Headers(Admission(settings, self.directory.roster))
         self.context: Context = make_context(keys.credentials if keys else None)
         self._ports: dict[Role, Socket] = {}
         _nodes.add(self)
@@ -159,52 +159,27 @@ class Node:
         return ",".join([own, *others])
 
     def start(self) -> "Node":
-        """Start the roles in dependency order, and return once all are ready.
+        """Start the roles in dependency order and return once all are ready.
 
         Raises:
             ForeignDatabase, Corrupt: the stored data is unusable. Nothing is left running.
         """
-        supervisor, ports, members, directory = self._supervisor, self._ports, self.members, self.directory
+        ports, members, directory = self._ports, self.members, self.directory
         try:
             saved_state: SavedState = self._launch(
-                Role.LEARNER,
-                LearnerShell,
-                supervisor,
-                self._make_links(),
-                ports[Role.LEARNER],
-                self._feed,
-                members,
-                directory,
+                Role.LEARNER, LearnerShell, ports[Role.LEARNER], self._feed, members, directory
             )
             applied_upto, _, _, membership = saved_state
             if self._keys is not None:
                 self._keys.require_member_keys(membership.nodes, has_state=applied_upto > 0)
-            self._launch(Role.GATEWAY, GatewayShell, supervisor, self._make_links(), ports[Role.GATEWAY])
+            self._launch(Role.GATEWAY, GatewayShell, ports[Role.GATEWAY])
             self._recipients[Role.GATEWAY].tell(membership)
-            self._launch(Role.EXPIRY_TIMER, ExpiryTimerShell, supervisor, self._make_links())
-            promised = self._launch(
-                Role.ACCEPTOR,
-                AcceptorShell,
-                supervisor,
-                self._make_links(),
-                ports[Role.ACCEPTOR],
-                members,
-                directory,
-                saved_state,
-            )
-            own = self.config.endpoints[self.config.node]
+            self._launch(Role.EXPIRY_TIMER, ExpiryTimerShell)
+            promised = self._launch(Role.ACCEPTOR, AcceptorShell, ports[Role.ACCEPTOR], members, directory, saved_state)
+            endpoint = self.config.endpoints[self.config.node]
             # Log this before the proposer announces a leader, which is when the node starts serving clients.
-            log.info("node %d of cluster %r listens at %s", self.config.node, self.config.cluster, own)
-            self._launch(
-                Role.PROPOSER,
-                ProposerShell,
-                supervisor,
-                self._make_links(),
-                ports[Role.PROPOSER],
-                members,
-                promised,
-                saved_state,
-            )
+            log.info("node %d of cluster %r listens at %s", self.config.node, self.config.cluster, endpoint)
+            self._launch(Role.PROPOSER, ProposerShell, ports[Role.PROPOSER], members, promised, saved_state)
         except BaseException:
             self.stop()
             if self.failure is not None:
@@ -267,7 +242,7 @@ class Node:
                     f"{host} is not an address of this machine; set the listen address with --bind"
                 ) from None
             raise AddressInUse(
-                f"cannot listen on {endpoint} ({role.name.lower()}): {error}. Is a node running there already?"
+                f"cannot listen on {endpoint} ({role.name.lower()}): {error}. Is a node already running there?"
             ) from None
 
     def _make_links(self) -> Links:
@@ -284,10 +259,11 @@ class Node:
         )
 
     def _launch(self, role: Role, shell: type[Shell], *args: Any) -> Any:
+        links = self._make_links()
         with self._lifecycle_lock:  # a concurrent failure must wait for this launch before stopping the node
             if self.failure is not None:
                 raise self.failure[1]
-            ref = shell.start(*args)
+            ref = shell.start(self._supervisor, links, *args)
             result = self._supervisor.wait_ready()
             self._refs.append(ref)
             self._recipients[role].bind(ref)
@@ -309,7 +285,7 @@ class Node:
             self.counters.warn(
                 "called_a_stranger",
                 f"node {peer} knows node {node} by a different data directory. If this node was replaced, stop it; "
-                "otherwise two clusters use this address: correct the --cluster of the other one",
+                "otherwise, two clusters share this address, so fix the other one's --cluster",
             )
 
     def _persist_refusal(self, error: ForeignDatabase) -> None:

@@ -1,4 +1,4 @@
-"""Detects peers that are unreachable, unresponsive or configured for a different cluster, and words the warnings."""
+"""Detects peers that are unreachable, unresponsive or configured for a different cluster, and formats warnings."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -11,9 +11,9 @@ REPEAT_MS = 30_000
 
 REPEAT_MS_MAX = 600_000
 
-FOREIGN_MS = 2_000
-"""Report a peer as foreign only after this long without a valid packet. A hello can get lost, and forged packets must
-not flood the log."""
+MISMATCH_GRACE_MS = 2_000
+"""Report a mismatch only after this long without a valid packet. A hello can get lost, and forged packets must not
+flood the log."""
 
 STALL_MS = 3_000
 """A longer gap between checks means that this node was stalled, so it cannot tell whether its peers were silent."""
@@ -47,7 +47,7 @@ class PeerHealth:
         # Observations since the last check:
         self._seen: set[int] = set()
         self._superseded: set[int] = set()
-        self._strangers: set[int] = set()
+        self._unknown_incarnations: set[int] = set()
         self._foreign: dict[int, bool] = {}  # peer -> whether its configuration matches ours
 
     def on_packet(self, peer: int, *, current: bool = True) -> None:
@@ -63,9 +63,9 @@ class PeerHealth:
             self._foreign[peer] = same_config
         return peer in self._peers
 
-    def on_stranger_packet(self, peer: int) -> None:
+    def on_unknown_incarnation(self, peer: int) -> None:
         """Record a packet with a peer's node ID but an unknown incarnation. The caller logs it."""
-        self._strangers.add(peer)
+        self._unknown_incarnations.add(peer)
 
     def get_recently_seen(self) -> tuple[int, ...]:
         """Return the peers that had been seen within `SILENCE_MS` as of the last check."""
@@ -86,7 +86,7 @@ class PeerHealth:
                 peer.last_connected_ms = now_ms
             peer.one_way_checks = peer.one_way_checks + 1 if is_seen != is_connected else 0
             problem, line = self._diagnose(node, peer, now_ms)
-            if problem == "silent" and node in self._strangers:
+            if problem == "silent" and node in self._unknown_incarnations:
                 continue
             if problem in ("wrong_address", "silent") and peer.one_way_checks < ONE_WAY_CHECKS:
                 continue
@@ -101,38 +101,39 @@ class PeerHealth:
                 lines.append(line)
         self._seen.clear()
         self._superseded.clear()
-        self._strangers.clear()
+        self._unknown_incarnations.clear()
         self._foreign.clear()
         return lines
 
     def _diagnose(self, node: int, peer: _PeerStatus, now_ms: int) -> tuple[str, str]:
         """Return the kind of problem that a peer has and its log line, or two empty strings if it is healthy."""
         silent_ms, disconnected_ms = now_ms - peer.last_seen_ms, now_ms - peer.last_connected_ms
-        if self._foreign.get(node) and silent_ms >= FOREIGN_MS:
+        if self._foreign.get(node) and silent_ms >= MISMATCH_GRACE_MS:
             return "cluster_id_mismatch", (
                 f"node {node} at {peer.endpoint} belongs to another cluster, created separately from this one, and "
-                "is ignored: one of the two has the wrong data directory (--data), or the wrong address in --cluster"
+                "is ignored; one of the two has the wrong data directory (--data) or the wrong address in --cluster"
             )
-        if node in self._foreign and silent_ms >= FOREIGN_MS:
+        if node in self._foreign and silent_ms >= MISMATCH_GRACE_MS:
             return "config_mismatch", (
                 f"node {node} is configured for another cluster and is ignored: its --cluster-name, or the node IDs "
                 f"in its --cluster (here {self._member_list}), differ from this node's"
             )
-        if node in self._superseded and silent_ms >= FOREIGN_MS:
+        if node in self._superseded and silent_ms >= MISMATCH_GRACE_MS:
             return "superseded", (
-                f"node {node} is ignored because another process has run from a copy of its data directory: stop that "
-                "process for good, and restart the node"
+                f"node {node} is ignored because another process has run from a copy of its data directory; stop that "
+                "process permanently and restart the node"
             )
         if disconnected_ms >= SILENCE_MS:
             summary = f"node {node} could not be reached at {peer.endpoint} for {disconnected_ms // 1000} s"
             if silent_ms < SILENCE_MS:
-                return "wrong_address", (
-                    f"{summary}, though its packets arrive: is its address in this node's --cluster right?"
+                return (
+                    "wrong_address",
+                    f"{summary}, though its packets arrive; check its address in this node's --cluster",
                 )
-            return "unreachable", f"{summary}: is it running, and is that where it listens?"
+            return "unreachable", f"{summary}; is it running and listening on that address?"
         if silent_ms >= SILENCE_MS:
             return "silent", (
                 f"node {node} at {peer.endpoint} has been silent for {silent_ms // 1000} s, though that address "
-                f"accepts connections: does its --cluster say that this node is at {self._own_endpoint}?"
+                f"accepts connections; check that its --cluster lists this node at {self._own_endpoint}"
             )
         return "", ""

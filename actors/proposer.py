@@ -20,11 +20,11 @@ from .links import Links, RemoteRef
 log = logging.getLogger(__name__)
 
 GREETING_INTERVAL_MS = 1_000
-"""How often a node greets its peers. Followers exchange no other messages, but each needs to know which peers are up,
-and must notify any that has lost its data directory."""
+"""How often to send a hello to each peer. Followers exchange no other messages, but each needs to know which peers
+are up and must notify any that has lost its data directory."""
 
 GREETING_INTERVAL_WAITING_MS = 250
-"""The interval while waiting for `lessor init`, which takes two rounds of greetings."""
+"""The interval while waiting for `lessor init`, which takes two rounds of hellos."""
 
 
 class ProposerShell(Shell):
@@ -50,7 +50,7 @@ class ProposerShell(Shell):
         self.applied_upto, _, self.version, self.membership = saved_state
         self._monitors: dict[str, tuple[RemoteRef, Socket]] = {}  # by endpoint
         self._monitored_routes: dict[int, tuple[str, ...]] | None = None
-        self._next_greeting_ms = 0
+        self._next_hello_ms = 0
         self._leaderless = False
 
     def set_up(self) -> None:
@@ -98,17 +98,17 @@ class ProposerShell(Shell):
                 connected |= event == zmq.EVENT_HANDSHAKE_SUCCEEDED
             if disconnected:
                 batch.extend(PeerLost(peer) for peer, endpoints in self.links.routes.items() if endpoint in endpoints)
-            if connected:  # greet at once: a peer that lost its data may have bootstrapped a new cluster
+            if connected:  # say hello immediately: a peer that lost its data may have bootstrapped a new cluster
                 self.links.send_hello(Role.PROPOSER)
 
         return read
 
     def on_receive(self, batch: Batch) -> None:
-        """Handle a batch. Periodically greet the peers and log any problems with them."""
+        """Handle a batch. Periodically send hellos to the peers and log any problems with them."""
         super().on_receive(batch)
         now, is_waiting = now_ms(), self.links.headers.founding.can_found
-        if now >= self._next_greeting_ms:
-            self._next_greeting_ms = now + (GREETING_INTERVAL_WAITING_MS if is_waiting else GREETING_INTERVAL_MS)
+        if now >= self._next_hello_ms:
+            self._next_hello_ms = now + (GREETING_INTERVAL_WAITING_MS if is_waiting else GREETING_INTERVAL_MS)
             connected = self.links.send_hello(Role.PROPOSER)
             admission = self.links.admission
             for line in self.links.peers.check(now, connected):
@@ -116,13 +116,13 @@ class ProposerShell(Shell):
                     log.warning("%s", line)
             self.links.headers.recently_seen = self.links.peers.get_recently_seen()
         if is_waiting:
-            self.inbox.wake_at_ms = min(self.core.wake_at_ms, self._next_greeting_ms)
+            self.inbox.wake_at_ms = min(self.core.wake_at_ms, self._next_hello_ms)
         self._update_monitors()
 
     def send_all(self, sends: list[Send]) -> None:
         """Log leadership changes, then send."""
         if self.core.warning:
-            log.warning("node %d steps down: %s", self.links.sender.node, self.core.warning)
+            log.warning("node %d is stepping down: %s", self.links.sender.node, self.core.warning)
             self.core.warning = ""
         for index, item in enumerate(sends):
             kind = type(item.message)
@@ -132,8 +132,8 @@ class ProposerShell(Shell):
                 self._log_leadership(item.message)
         self.links.send_all(sends)
         # `lessor bench` divides these to get the mean batch size.
-        self.links.counters.put("batches", self.core.counters.batches)
-        self.links.counters.put("batched_commands", self.core.counters.commands)
+        self.links.counters.set("batches", self.core.counters.batches)
+        self.links.counters.set("batched_commands", self.core.counters.commands)
 
     def _to_proxy_call(self, check: Send) -> Send:
         """Turn a liveness check into a call that the target runs between batches, so that a hung role never replies."""
@@ -146,7 +146,7 @@ class ProposerShell(Shell):
         if leadership.leader == node:
             log.info("node %d leads under ballot %s", node, leadership.ballot)
         elif leadership.leader:
-            log.info("node %d follows node %d under ballot %s", node, leadership.leader, leadership.ballot)
+            log.info("node %d is following node %d under ballot %s", node, leadership.leader, leadership.ballot)
         else:  # log this only once, because without a quorum elections keep failing
             level = logging.DEBUG if self._leaderless else logging.INFO
             log.log(level, "node %d is %s; no leader is known", node, leadership.role)

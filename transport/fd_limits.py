@@ -40,7 +40,7 @@ def raise_fd_limit() -> int:
             try:
                 resource.setrlimit(resource.RLIMIT_NOFILE, (target, hard))
             except (OSError, ValueError):
-                pass  # macOS, for one, enforces a lower limit of its own
+                pass  # macOS, for example, enforces a lower limit of its own
     return get_fd_limit()
 
 
@@ -51,7 +51,7 @@ def translate_exhaustion_error(error: Exception) -> NoDescriptors | None:
             f"this process has no file descriptors left for a connection; its limit is {get_fd_limit()} (`ulimit -n`)"
         )
     if isinstance(error, RuntimeError) and "start new thread" in str(error):
-        return NoDescriptors("this process can start no more threads (`ulimit -u`, or its container's limit)")
+        return NoDescriptors("this process cannot start any more threads (`ulimit -u`, or its container's limit)")
     return None
 
 

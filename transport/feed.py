@@ -1,7 +1,7 @@
 """The event feed: every node publishes each lease change that it applies.
 
 A message has three frames: the topic, the event in the current format, and the event in the first release's format.
-First-release subscribers read only the last frame, and reject events with unknown fields.
+First-release subscribers read only the last frame and reject events with unknown fields.
 """
 
 from collections.abc import Callable
@@ -71,11 +71,6 @@ class FeedPublisher:
     """The node's side of the feed."""
 
     def __init__(self, context: Context, endpoint: str) -> None:
-        """Bind the feed port.
-
-        Raises:
-            zmq.ZMQError: the address cannot be bound.
-        """
         self.socket: Port = bind_publisher(context, endpoint)
         self._topics: set[bytes] = set()
         self._publish_all = False
@@ -175,18 +170,14 @@ class FeedSubscriber:
         return self._subscriptions.wait_connected(timeout_ms)
 
     def next(self, timeout_ms: int | None = None) -> Event | None:
-        """Return the next event, or None on timeout.
-
-        Raises:
-            Malformed: the message is not an event that this version understands.
-        """
+        """Return the next event, or None on timeout. Raise `Malformed` if it cannot be decoded by this version."""
         return self._receive_event() if self._subscriptions.wait(timeout_ms) else None
 
     def _receive_event(self) -> Event:
         frames = self._socket.recv_multipart()
         messages = decode_packet(extract_packet(frames[:2]))
         if len(messages) != 1 or not isinstance(messages[0], Event):
-            raise Malformed("the feed sent something that is not an event")
+            raise Malformed("the feed sent a message that is not an event")
         return messages[0]
 
     def fileno(self) -> int:

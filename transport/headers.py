@@ -2,7 +2,7 @@
 
 The packet itself only identifies the cluster configuration that the sender was started with. That is all a new node
 knows, and all that releases before 0.2 send. Those releases read only the last frame of a message, so a separate header
-frame is backward compatible. For the same reason, a `Greeting` travels in its own frame ahead of the header.
+frame is backward compatible. For the same reason, a `PeerHello` travels in its own frame ahead of the header.
 """
 
 from collections.abc import Sequence
@@ -37,30 +37,23 @@ def encode_header(header: Header) -> bytes:
 def decode_header(frames: Sequence[bytes]) -> Header:
     """Decode the header of a message received on a ROUTER, or return an empty header if there is none.
 
-    Trailing bytes are ignored, so that later releases can add fields.
-
-    Raises:
-        Malformed: the frame is not a valid header.
+    Trailing bytes are ignored, so that later releases can add fields. An invalid header raises `Malformed`.
     """
     if len(frames) < 3 or not frames[-2]:  # the first frame is the routing ID and the last is the packet
         return Header()
     if len(frames[-2]) < _FIELDS.size:
-        raise Malformed(f"the header of a packet must have at least {_FIELDS.size} bytes, got {len(frames[-2])}")
-    cluster, boot_id, position = _FIELDS.unpack_from(frames[-2])
-    if cluster | boot_id | position > INT_MAX:
-        raise Malformed(f"the numbers in the header of a packet must be at most {INT_MAX}")
-    return Header(cluster, JournalPosition(boot_id, position), frames[-2].startswith(_JOINED, _FIELDS.size))
+        raise Malformed(f"a packet header must be at least {_FIELDS.size} bytes, got {len(frames[-2])}")
+    cluster, boot_id, commits = _FIELDS.unpack_from(frames[-2])
+    if cluster | boot_id | commits > INT_MAX:
+        raise Malformed(f"packet header fields must be at most {INT_MAX}")
+    return Header(cluster, JournalPosition(boot_id, commits), frames[-2].startswith(_JOINED, _FIELDS.size))
 
 
-def decode_greeting(frames: Sequence[bytes]) -> Greeting | None:
-    """Decode the greeting of a message received on a ROUTER, if there is one.
-
-    Raises:
-        Malformed: the frame is not a greeting.
-    """
+def decode_hello(frames: Sequence[bytes]) -> Greeting | None:
+    """Decode the hello frame of a message received on a ROUTER, if any. Raise `Malformed` if it is invalid."""
     if len(frames) < 4 or not frames[-3]:
         return None
-    greeting = decode(frames[-3])
-    if not isinstance(greeting, Greeting):
-        raise Malformed(f"the frame before the header must be a greeting, got {type(greeting).__name__}")
-    return greeting
+    hello = decode(frames[-3])
+    if not isinstance(hello, Greeting):
+        raise Malformed(f"the frame before the header must be a hello, got {type(hello).__name__}")
+    return hello

@@ -1,4 +1,8 @@
-"""Packet encoding. A packet is one CBOR frame holding a version, a list of messages and, between nodes, the sender."""
+"""Packet encoding. A packet is one CBOR frame holding a version, a list of messages and, between nodes, the sender.
+
+Decoding raises `Malformed` if the frame is not a valid packet of this version. An individual message that fails to
+decode is replaced by a `BadMessage`.
+"""
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
@@ -35,11 +39,6 @@ def encode_packet(messages: Iterable[Any]) -> bytes:
 
 
 def decode_packet(frame: bytes) -> list[Any]:
-    """Return a packet's messages, substituting a `BadMessage` for any that fail to decode.
-
-    Raises:
-        Malformed: the frame is not a valid packet of this version.
-    """
     return _decode_messages(_decode_envelope(frame, 2)[1])
 
 
@@ -49,15 +48,10 @@ def encode_peer_packet(sender: Sender, messages: Iterable[Any]) -> bytes:
 
 
 def decode_peer_packet(frame: bytes) -> tuple[Sender, list[Any]]:
-    """Return a peer packet's sender and messages, substituting a `BadMessage` for any that fail to decode.
-
-    Raises:
-        Malformed: the frame is not a valid packet of this version.
-    """
     _, cluster, node, incarnation, items = _decode_envelope(frame, 5)
     for field in (cluster, node, incarnation):
         if type(field) is not int or not 0 <= field <= INT_MAX:
-            raise Malformed("the sender must be three whole numbers")
+            raise Malformed("the sender must be three non-negative integers")
     return Sender(cluster, node, incarnation), _decode_messages(items)
 
 
@@ -72,11 +66,7 @@ def split_into_packets(messages: Sequence[Any], encode: Callable[[Sequence[Any]]
 
 
 def extract_packet(frames: Sequence[bytes]) -> bytes:
-    """Return the packet from a multipart message, which is its last frame.
-
-    Raises:
-        Malformed: the message has more frames than lessor ever sends.
-    """
+    """Return the packet from a multipart message, which is its last frame."""
     if len(frames) > limits.PACKET_FRAMES_MAX:
         raise Malformed(f"a packet must have at most {limits.PACKET_FRAMES_MAX} frames")
     return frames[-1]

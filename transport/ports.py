@@ -30,11 +30,7 @@ class ReservedPorts:
     """
 
     def __init__(self, count: int, host: str = "127.0.0.1") -> None:
-        """Reserve `count` base ports, each with the consecutive ports that a node needs.
-
-        Raises:
-            AddressInUse: not enough ports are free.
-        """
+        """Reserve `count` base ports, each with the consecutive ports that a node needs, or raise `AddressInUse`."""
         self.bases: list[int] = []
         self._reservations: list[socket.socket] = []
         step = limits.PORTS_PER_NODE
@@ -64,11 +60,7 @@ class ReservedPorts:
 
 
 def free_base_port(host: str = "127.0.0.1") -> int:
-    """Return a base port that is currently free. Another process may take it before the caller binds it.
-
-    Raises:
-        AddressInUse: no base port is free.
-    """
+    """Return a free base port, or raise `AddressInUse`. Another process may take it before the caller binds it."""
     with closing(ReservedPorts(1, host)) as ports:
         return ports.bases[0]
 

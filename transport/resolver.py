@@ -23,7 +23,7 @@ LOOKUP_INTERVAL_S: Final = 0.5
 """How often to resolve a name while its host is unreachable or unknown. A restarted container may get a new address."""
 
 CONCURRENT_LOOKUPS_MAX: Final = 10
-"""Concurrent lookups per name: as many as can start while the first one waits for a lost response."""
+"""The limit per name. It allows lookups to keep starting while the first one waits for a lost response."""
 
 FIRST_LOOKUP_WAIT_S: Final = 0.02
 """How long a new connection waits for the first lookup. Most resolvers respond immediately."""

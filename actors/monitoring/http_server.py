@@ -123,14 +123,14 @@ class MonitoringServer:
             case [method, target, version] if version.startswith("HTTP/1."):
                 pass
             case _:
-                return "", Page(b"this is not an HTTP request, or its headers are too long\n", HTTPStatus.BAD_REQUEST)
+                return "", Page(b"malformed HTTP request, or headers too long\n", HTTPStatus.BAD_REQUEST)
         if method not in METHODS:
             return method, Page(b"only GET and HEAD are supported\n", HTTPStatus.METHOD_NOT_ALLOWED)
         render = self._pages.get(target.partition("?")[0])
         if render is None:
-            return method, Page(f"the available pages are {', '.join(self._pages)}\n".encode(), HTTPStatus.NOT_FOUND)
+            return method, Page(f"available pages: {', '.join(self._pages)}\n".encode(), HTTPStatus.NOT_FOUND)
         try:
             return method, render()
         except Exception:
-            log.exception("cannot render the page %s", target)
+            log.exception("failed to render %s", target)
             return method, Page(b"internal error; see the node's log\n", HTTPStatus.INTERNAL_SERVER_ERROR)

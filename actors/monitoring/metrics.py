@@ -1,6 +1,6 @@
 """A node's Prometheus metrics, as listed in docs/monitoring.md.
 
-Labels never carry user-chosen values such as lock names, because every distinct value costs Prometheus memory forever.
+Labels never carry user-chosen values such as lock names, because each distinct value creates a new time series.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -41,9 +41,10 @@ COUNTERS: Final = {
     "connections_refused": ("connections_refused", "Connections closed for lack of file descriptors."),
     "handshakes_failed": ("handshakes_failed", "Connections that closed before completing the handshake."),
 }
-"""Monotonic node counters, in the same form."""
+"""Monotonic node counters, mapped likewise."""
 
-REFUSED: Final = (
+# These names are part of the released interface, so they cannot be changed.
+REJECTION_COUNTERS: Final = (
     "packets_malformed",
     "packets_foreign",
     "packets_of_strangers",
@@ -57,30 +58,30 @@ REFUSED: Final = (
     "keys_unknown",
     "keys_removed",
 )
-"""Node counters for rejected input, exported as labels of one metric."""
+"""Node counters for rejected input, exported as the `kind` label of `lessor_refused_total`."""
 
 
 class Metrics(Collector):
     """Collects one node's metrics."""
 
     def __init__(
-        self, counters: NodeCounters, roles: Mapping[Role, Any], conditions: Callable[[], Sequence[Condition]]
+        self, counters: NodeCounters, roles: Mapping[Role, Any], get_conditions: Callable[[], Sequence[Condition]]
     ) -> None:
         """`roles` is filled in by the caller as the roles start."""
         self._counters = counters
         self._roles = roles
-        self._conditions = conditions
+        self._get_conditions = get_conditions
         self._registry = CollectorRegistry()
         self._registry.register(self)
         ProcessCollector(registry=self._registry)
 
-    def text(self) -> bytes:
+    def render(self) -> bytes:
         """Return all metrics in the text format. All roles must have started."""
         return generate_latest(self._registry)
 
     def collect(self) -> Iterator[Metric]:
-        yield _gauge("info", "The version of the node.", 1, version=metadata.version("lessor"))
-        conditions = self._conditions()
+        yield _gauge("info", "The node's lessor version.", 1, version=metadata.version("lessor"))
+        conditions = self._get_conditions()
         ready = not any(map(prevents_readiness, conditions))
         yield _gauge("ready", "Whether the node is ready according to /readyz: 1 or 0.", ready)
         yield _condition_gauge(conditions)
@@ -97,15 +98,17 @@ class Metrics(Collector):
             "Requests rejected because too many were in flight, or a client exceeded its quota.",
             gateway.core.busy_count,
         )
-        yield _seconds("journal_commit", "Duration of journal commits, including the fsync.", acceptor.commit_ms)
-        yield _seconds("apply", "Time to apply a batch of log entries.", learner.apply_ms)
-        yield _seconds("save", "Duration of writes to the lease tables.", learner.save_ms)
+        yield _duration_histogram(
+            "journal_commit", "Duration of journal commits, including the fsync.", acceptor.commit_ms
+        )
+        yield _duration_histogram("apply", "Time to apply a batch of log entries.", learner.apply_ms)
+        yield _duration_histogram("save", "Duration of writes to the lease tables.", learner.save_ms)
         counts = dict(self._counters.snapshot())
         for name, (metric, help_text) in GAUGES.items():
             yield _gauge(metric, help_text, counts.get(name, 0))
         for name, (metric, help_text) in COUNTERS.items():
             yield _counter(metric, help_text, counts.get(name, 0))
-        refused = {name: counts.get(name, 0) for name in REFUSED}
+        refused = {name: counts.get(name, 0) for name in REJECTION_COUNTERS}
         yield _labeled_counter("refused", "Input that the node rejected, by kind.", "kind", refused)
         yield from _collect_cluster_metrics(summary, learner.core.state.context.stats)
 
@@ -118,20 +121,20 @@ def _condition_gauge(conditions: Sequence[Condition]) -> Metric:
 
 
 def _collect_cluster_metrics(summary: Summary, stats: Statistics) -> Iterator[Metric]:
-    """Yield the metrics that are derived from the log, and are therefore the same on every node."""
+    """Yield the metrics that are derived from the log and are therefore identical on every node."""
     yield _gauge("sessions", "Open sessions.", summary.sessions)
     yield _gauge("leases", "Leases currently held.", summary.held)
     yield _gauge("waiting", "Requests waiting for a lease.", summary.waiting)
     yield _histogram("queue_ahead", "Number of requests ahead of a request when it is queued.", stats.queue_positions)
-    yield _seconds("wait", "Time from a lease request to its grant.", stats.waits_ms)
-    yield _seconds("hold", "Time for which a lease was held.", stats.holds_ms)
-    yield _seconds(
+    yield _duration_histogram("wait", "Time from a lease request to its grant.", stats.waits_ms)
+    yield _duration_histogram("hold", "How long leases were held.", stats.holds_ms)
+    yield _duration_histogram(
         "expiry_lateness", "Delay between a lease or session deadline and the actual expiry.", stats.lateness_ms
     )
     yield _labeled_counter("losses", "Leases lost by their holders, by reason.", "reason", stats.losses)
     yield _labeled_counter("events", "Events, by kind.", "kind", stats.events)
     yield _histogram("batch_commands", "Commands per log batch.", stats.batch_commands)
-    yield _counter("leader_changes", "Number of times that a node became leader.", stats.leaders)
+    yield _counter("leader_changes", "Number of leader changes.", stats.leaders)
 
 
 def _gauge(name: str, help_text: str, value: float, **labels: str) -> Metric:
@@ -151,11 +154,11 @@ def _labeled_counter(name: str, help_text: str, label: str, values: Mapping[str,
     return family
 
 
-def _seconds(name: str, help_text: str, milliseconds: Histogram) -> Metric:
-    return _histogram(f"{name}_seconds", help_text, milliseconds, 1_000)
+def _duration_histogram(name: str, help_text: str, histogram_ms: Histogram) -> Metric:
+    return _histogram(f"{name}_seconds", help_text, histogram_ms, divisor=1_000)
 
 
-def _histogram(name: str, help_text: str, histogram: Histogram, unit: int = 1) -> Metric:
-    bounds = (*(str(bound / unit) for bound in histogram.bounds), "+Inf")
+def _histogram(name: str, help_text: str, histogram: Histogram, divisor: int = 1) -> Metric:
+    bounds = (*(str(bound / divisor) for bound in histogram.bounds), "+Inf")
     buckets = list(zip(bounds, accumulate(histogram.counts), strict=True))
-    return HistogramMetricFamily(f"lessor_{name}", help_text, buckets, histogram.total / unit)
+    return HistogramMetricFamily(f"lessor_{name}", help_text, buckets, histogram.total / divisor)

@@ -1,4 +1,4 @@
-"""Probes a node's roles, and serves its liveness, readiness and metrics endpoints."""
+"""Probes a node's roles and serves its liveness, readiness and metrics endpoints."""
 
 import socket
 from collections.abc import Callable, Sequence
@@ -19,7 +19,7 @@ from .metrics import CONTENT_TYPE, Metrics
 
 
 class Monitor:
-    """Sends each role a liveness probe every second, and renders the monitoring pages from the results."""
+    """Sends each role a liveness probe every second and renders the monitoring pages from the results."""
 
     def __init__(self, node: Node) -> None:
         """Monitor `node`, which need not have started yet."""
@@ -85,7 +85,7 @@ class Monitor:
         """Return the metrics, once all roles have started."""
         if not self._health.started:
             return Page(b"the node is starting\n", HTTPStatus.SERVICE_UNAVAILABLE)
-        return Page(self._metrics.text(), content_type=CONTENT_TYPE)
+        return Page(self._metrics.render(), content_type=CONTENT_TYPE)
 
 
 def _render_health(state: str, reasons: Sequence[Condition], others: Sequence[Condition] = ()) -> Page:

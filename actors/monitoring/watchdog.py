@@ -16,7 +16,7 @@ CHECK_INTERVAL_S: Final = 1.0
 """Deadlines are measured in checks, so time during which the whole process is suspended does not count."""
 
 LOG_AFTER: Final = 5
-"""A condition is logged after this many consecutive checks. Every startup and election raises some briefly."""
+"""A condition is logged after this many consecutive checks. Startups and elections cause transient ones."""
 
 log = logging.getLogger("lessor.actors.watchdog")
 
@@ -40,7 +40,7 @@ class ConditionLog:
                 log.warning("%s: %s", condition.name, condition)
         for (name, node), streak in previous.items():
             if streak >= LOG_AFTER and (name, node) not in self._streaks:
-                log.info("%s: no longer holds for %s", name, f"node {node}" if node else "the cluster")
+                log.info("%s: cleared for %s", name, f"node {node}" if node else "the cluster")
 
 
 class Watchdog:
@@ -75,11 +75,7 @@ class Watchdog:
         self._notifier.notify(STOPPING=1)
 
     def check(self) -> None:
-        """Check the node once.
-
-        Raises:
-            NodeHung: the node must be terminated.
-        """
+        """Check the node once. Raise `NodeHung` if it must be terminated."""
         monitor = self._monitor
         conditions: Sequence[Condition] = (diagnose_starting(self._node),)
         if monitor is not None:
@@ -94,7 +90,7 @@ class Watchdog:
             fields["WATCHDOG"] = 1
         if not self._started:
             if self._check_count >= STARTUP_TIMEOUT_S:
-                raise NodeHung(f"it has not opened its data within {STARTUP_TIMEOUT_S} s: its disk or database is hung")
+                raise NodeHung(f"it did not open its data within {STARTUP_TIMEOUT_S} s; its disk or database is hung")
             fields["EXTEND_TIMEOUT_USEC"] = LIVENESS_TIMEOUT_S * 1_000_000
         self._check_count += 1
         self._notifier.notify(**fields)

@@ -42,13 +42,7 @@ class AdmissionControl:
     """Admission control for one port. Owned by the thread that runs the port's guard."""
 
     def __init__(self, port: int, listeners: tuple[int, ...], *, peers_only: bool) -> None:
-        """Start out admitting every connection.
-
-        Args:
-            port: the port number, for log messages.
-            listeners: ZeroMQ's listening descriptors.
-            peers_only: only other nodes connect here, so the reserve is smaller.
-        """
+        """`listeners` are ZeroMQ's listening descriptors. A `peers_only` port gets a smaller reserve."""
         self._port = port
         self._listeners = listeners
         self._reserve_divisor = PEER_RESERVE_DIVISOR if peers_only else 1
@@ -78,8 +72,8 @@ class AdmissionControl:
         if not self.has_shortage:
             self.has_shortage = True
             log.warning(
-                "port %d: file descriptors are running out: of %d, only the last %d are free. New connections will be "
-                "closed shortly after they open until others end; raise the limit (`ulimit -n`, LimitNOFILE)",
+                "port %d: file descriptors are running out (limit %d, at most %d free). New connections will be "
+                "closed shortly after opening until descriptors are freed; raise the limit (`ulimit -n`, LimitNOFILE)",
                 self._port,
                 max_fds,
                 reserve,

@@ -4,8 +4,8 @@ ZeroMQ buffers any number of frames until a message is complete, and does not re
 therefore polls the kernel for the number of bytes received on each connection. A connection that has sent a lot becomes
 a suspect, and while there are suspects the guard also asks ZeroMQ which connection each complete message came from.
 
-Two kinds of connections are closed, since our clients do neither: those that send too much without completing a
-message, and those that keep sending while a large backlog of their messages is still unread.
+A connection is closed if it sends too much without completing a message, or keeps sending while a large backlog of its
+messages is still unread. Our clients never do either.
 
 Only Linux exposes these statistics. Elsewhere, connections are counted but never closed.
 """
@@ -75,7 +75,7 @@ DESCRIPTOR_SHORTAGE_COUNTER = "descriptors_short"
 class CounterSink(Protocol):
     """Receives counts and warnings about connections."""
 
-    def count(self, name: str, times: int = 1) -> None: ...
+    def increment(self, name: str, amount: int = 1) -> None: ...
 
     def warn(self, name: str, text: str) -> None:
         """Increment a counter and log a warning."""
@@ -129,8 +129,8 @@ class Guard:
     def __init__(self, socket: Socket, counters: CounterSink, *, total_max: int | None = None) -> None:
         """Start monitoring `socket`.
 
-        `total_max` caps the bytes that a connection may send over its lifetime. In that mode it is irrelevant what has
-        been read, so the guard can run on a different thread than the socket (see `FeedGuard`).
+        `total_max` caps the bytes that a connection may send over its lifetime. In that mode reads are not
+        tracked, so the guard can run on a different thread than the socket (see `FeedGuard`).
         """
         self.socket = cast(Port, socket)
         self._counters = counters
@@ -249,7 +249,7 @@ class Guard:
                 self.sender = self._identify(str(first.get("User-Id")))
                 self.address = str(first.get("Peer-Address")).removeprefix("::ffff:")
                 if self.sender is None:
-                    self._counters.warn("keys_removed", "a key in use was removed; its connection is closed")
+                    self._counters.warn("keys_removed", "a key in use was removed; closing its connection")
                     self._refuse(_get_source_fd(first))
                     continue
             yield frames
@@ -274,7 +274,7 @@ class Guard:
             self._refuse(fd)
         if self._admission.has_shortage != self._shortage_reported:
             self._shortage_reported = self._admission.has_shortage
-            self._counters.count(DESCRIPTOR_SHORTAGE_COUNTER, 1 if self._shortage_reported else -1)
+            self._counters.increment(DESCRIPTOR_SHORTAGE_COUNTER, 1 if self._shortage_reported else -1)
         if self._total_max is not None and self.socket.revocations() != self._revocations:
             self._revocations = self.socket.revocations()
             # We cannot tell which subscriber holds a revoked key, so drop them all. The others will reconnect.
@@ -286,11 +286,8 @@ class Guard:
             return []
         if not self._round_robin:
             self._round_robin = list(self._connections)
-        fds, self._round_robin = (
-            self._round_robin[:ROUND_ROBIN_CONNECTIONS],
-            self._round_robin[ROUND_ROBIN_CONNECTIONS:],
-        )
-        fds += self._recheck
+        fds = self._round_robin[:ROUND_ROBIN_CONNECTIONS] + self._recheck
+        del self._round_robin[:ROUND_ROBIN_CONNECTIONS]
         self._recheck = []
         fds += [fd for fd, _ in self._epoll.poll(0, CHECK_CONNECTIONS_MAX)]
         return list(dict.fromkeys(fds))
@@ -298,14 +295,14 @@ class Guard:
     def _report_handshake_failure(self, event: int, detail: int) -> None:
         if event == zmq.EVENT_HANDSHAKE_FAILED_AUTH:
             return  # `KeyAuthenticator` has already reported it, with the address
-        attempt = f"someone tried to connect to port {self.port}"
+        attempt = f"a peer tried to connect to port {self.port}"
         if self._identify is not None and detail != CRYPTOGRAPHIC_ERROR:
             # A client without a key may hang up before ZeroMQ detects the mismatch, so the two cases look the same.
             self._counters.warn("keys_missing", f"{attempt} without a key, or does not speak ZeroMQ")
         elif detail == MECHANISM_MISMATCH:
-            self._counters.warn("keys_unknown", f"{attempt} with a key, but this node runs without --keys")
+            self._counters.warn("keys_unknown", f"{attempt} with a key, but this node is running without --keys")
         elif detail == CRYPTOGRAPHIC_ERROR:
-            self._counters.warn("keys_unknown", f"{attempt} expecting a different service key than this node's")
+            self._counters.warn("keys_unknown", f"{attempt} expecting a different service key")
         else:
             self._counters.warn(
                 "handshakes_failed",
@@ -374,10 +371,10 @@ class Guard:
         if peer is None:
             return
         if stats.incomplete < limits.HEARTBEAT_BYTES_S * (time.monotonic() - stats.since):
-            self._counters.count("connections_renewed")  # heartbeats alone explain this much traffic
+            self._counters.increment("connections_renewed")  # heartbeats alone explain this much traffic
         else:
             detail = "without completing a message" if self._total_max is None else "of subscriptions"
-            self._counters.warn(counter, f"{peer} has sent {stats.incomplete} bytes {detail}; the connection is closed")
+            self._counters.warn(counter, f"{peer} has sent {stats.incomplete} bytes {detail}; closing the connection")
 
     def _drop_flooding(self, fd: int, stats: ConnectionStats) -> None:
         peer = self._disconnect(fd, stats)
@@ -385,13 +382,13 @@ class Guard:
             self._admission.hold()  # otherwise it could reconnect and add to the backlog
             self._counters.warn(
                 "connections_flooding",
-                f"{peer} has sent {stats.unread} bytes that are still unread; the connection is closed",
+                f"{peer} has sent {stats.unread} bytes that are still unread; closing the connection",
             )
 
     def _refuse(self, fd: int) -> None:
         stats = self._connections.get(fd)
         if stats is not None and not stats.closed and self._disconnect(fd, stats):
-            self._counters.count("connections_refused")
+            self._counters.increment("connections_refused")
 
     def _disconnect(self, fd: int, stats: ConnectionStats) -> str | None:
         """Reset a connection. Return the peer's address for logging, or None if the connection was already gone."""
@@ -430,7 +427,7 @@ class Guard:
     def _track(self, fd: int) -> None:
         self._untrack(fd)
         self._connections[fd] = ConnectionStats(time.monotonic(), drain_count=self._drain_count)
-        self._counters.count("connections_open")
+        self._counters.increment("connections_open")
         if self._epoll is None:
             return
         self._admission.on_accept(fd)
@@ -445,8 +442,8 @@ class Guard:
             self._suspects.pop(fd, None)
             self._backlogged.pop(fd, None)
             self._admission.on_close(fd)
-            self._counters.count("connections_open", -1)
-            self._counters.count("connections_ended")
+            self._counters.increment("connections_open", -1)
+            self._counters.increment("connections_ended")
 
 
 def _get_bound_port(socket: Socket) -> int:

@@ -25,7 +25,7 @@ class IngressWatchdog:
         self._backlog: dict[Guard, int] = {}
 
     def check(self) -> int:
-        """Shut any stalled port whose backlog is too large. Return the delay in milliseconds until the next call."""
+        """Close any stalled port whose backlog is too large. Return the delay in milliseconds until the next call."""
         for guard in list(self._guards) if sys.platform == "linux" else ():
             if guard.check_count != self._check_counts.get(guard):
                 self._check_counts[guard] = guard.check_count

@@ -83,11 +83,11 @@ class HandshakeTracker:
         if mechanism == ("NULL" if self._credentials else "CURVE"):
             self.refusal = self._describe_mismatch()
         elif mechanism == "CURVE" and self._credentials is not None:
-            self.refusal = f"{self._endpoint} has another service key than the one in {self._credentials.path}"
+            self.refusal = f"{self._endpoint} has another service key, not the one in {self._credentials.path}"
         self._probed_at = time.monotonic()
         self.is_diagnosing = self._is_probing = False
 
     def _describe_mismatch(self) -> str:
         if self._credentials is None:
-            return f"{self._endpoint} accepts only clients with a key: pass one with key=, --key or LESSOR_KEY"
-        return f"{self._endpoint} uses no keys: connect without one (key=, --key or LESSOR_KEY)"
+            return f"{self._endpoint} accepts only clients with a key; pass one with key=, --key or LESSOR_KEY"
+        return f"{self._endpoint} uses no keys; connect without one (key=, --key or LESSOR_KEY)"

@@ -76,7 +76,7 @@ def require_curve() -> None:
     """Raise `BadRequest` if ZeroMQ was built without CURVE support."""
     if not zmq.has("curve"):
         raise BadRequest(
-            "keys need CURVE, which this ZeroMQ was built without; install a wheel: "
+            "keys require CURVE, which this build of ZeroMQ lacks; install a wheel: "
             "pip install --force-reinstall --only-binary=pyzmq pyzmq"
         )
 
@@ -105,13 +105,12 @@ def make_key(directory: Path, name: str, *, services: Sequence[str] = (), replac
     require_curve()
     if KEY_NAME_PATTERN.fullmatch(name) is None:
         raise BadRequest(
-            "the name of a key must be 1 to 64 letters, digits or ._@- and start with a letter or digit, "
-            f"got {name!r:.80}"
+            f"a key name must be 1 to 64 letters, digits or ._@- and start with a letter or digit, got {name!r:.80}"
         )
     private_path, public_path = directory / f"{name}{PRIVATE}", directory / f"{name}{PUBLIC}"
     if not replace and (os.path.lexists(private_path) or os.path.lexists(public_path)):
         raise BadRequest(
-            f"{directory} already has a key {name!r}; --replace generates a new one and keeps the old one valid"
+            f"{directory} already has a key named {name!r}; --replace generates a new one and keeps the old one valid"
         )
     trusted_keys = [validate_key(key, "the service's public key") for key in services]
     if name != SERVICE and not trusted_keys:
@@ -155,11 +154,7 @@ def read_service_keys(directory: Path) -> tuple[list[str], str]:
 
 
 def make_keys(directory: Path, nodes: Iterable[int]) -> Path:
-    """Generate any missing keys for a cluster and one client. Return the path of the client's private file.
-
-    Raises:
-        BadRequest, OSError: see `make_key`.
-    """
+    """Generate any missing keys for a cluster and one client. Return the path of the client's private file."""
     for name in (SERVICE, *map(node_key_name, nodes), CLIENT):
         if not (directory / f"{name}{PUBLIC}").exists():  # the public file is written last
             make_key(directory, name, replace=True)
@@ -167,11 +162,7 @@ def make_keys(directory: Path, nodes: Iterable[int]) -> Path:
 
 
 def read_private(path: Path) -> Credentials:
-    """Read a private key file.
-
-    Raises:
-        BadRequest: the file is unreadable, malformed or world-readable.
-    """
+    """Read a private key file. Raise `BadRequest` if it is unreadable, malformed or world-readable."""
     require_curve()
     malformed = f"{path} is not a private key file written by `lessor keys new`"
     fields: dict[str, list[str]] = {"name": [], "secret": [], SERVICE: []}
@@ -190,11 +181,7 @@ def read_private(path: Path) -> Credentials:
 
 
 def read_client(path: Path) -> Credentials:
-    """Read a private key file for use in outgoing connections.
-
-    Raises:
-        BadRequest: `read_private` rejects the file, or it lacks the service's public key.
-    """
+    """Like `read_private`, but also require the service's public key, which outgoing connections need."""
     credentials = read_private(path)
     if not credentials.service_keys:
         raise BadRequest(f"{path} lacks the service's public key, so it cannot be used to connect")
@@ -235,20 +222,17 @@ class KeyDirectory:
         self._warn_about_mismatches(service)
 
     def require_member_keys(self, members: Iterable[int], *, has_state: bool = False) -> None:
-        """Check that every member's public key is present.
+        """Raise `BadRequest` if any member's public key is missing.
 
         If the node already has state, a missing key is only logged. That member may have been removed while this node
         was down, which it can learn only by running, and the others may need this node for a quorum.
-
-        Raises:
-            BadRequest: a key is missing.
         """
         for member in members:
             if not self.has_node_key(member):
                 problem = f"{self.path} has no public key for node {member}, {node_key_name(member)}{PUBLIC}"
                 if not has_state:
                     raise BadRequest(problem)
-                log.warning("%s: copy it there, unless that node was removed", problem)
+                log.warning("%s; copy it there unless that node was removed", problem)
 
     def _warn_about_mismatches(self, service: Credentials) -> None:
         """Log the leftovers of an incomplete rotation. They are not fatal, because peers may have different files."""
@@ -289,13 +273,13 @@ class KeyDirectory:
         for key in self._names.keys() & (previous.keys() | self._identities.keys()):
             if previous.get(key) != self._identities.get(key):
                 file = self.path / f"{self._names[key]}{PUBLIC}"
-                log.warning("the key in %s has full access regardless of `lessor keys`: delete that file", file)
+                log.warning("the key in %s has full access regardless of `lessor keys`; delete that file", file)
 
     def refresh(self) -> None:
         """Reload public files that have changed or were invalid. An invalid file is logged and its keys are ignored."""
         with self._refresh_lock:
             if self._scan_files():
-                log.info("the keys in %s have changed: %d are accepted", self.path, len(self._names))
+                log.info("the keys in %s have changed; %d are accepted", self.path, len(self._names))
 
     def _scan_files(self) -> bool:
         """Load each public file independently of the others. Return whether the accepted keys have changed."""
@@ -303,7 +287,7 @@ class KeyDirectory:
         try:
             paths = sorted(path for path in self.path.iterdir() if path.suffix == PUBLIC and path.stem != SERVICE)
         except OSError as error:  # running out of descriptors must neither revoke known keys nor delay a revocation
-            problems.append(f"cannot look for new keys in {self.path}: {error.strerror}")
+            problems.append(f"cannot scan {self.path} for new keys: {error.strerror}")
             paths = list(self._files)
         files: dict[Path, _PublicFile] = {}
         names: dict[str, str] = {}
@@ -315,7 +299,7 @@ class KeyDirectory:
                 continue
             for key in files[path].keys:
                 if (owner := names.get(key, path.stem)) != path.stem:
-                    problems.append(f"{path} shares a key with {owner}{PUBLIC}: it stays valid until both are deleted")
+                    problems.append(f"{path} shares a key with {owner}{PUBLIC}; it stays valid until both are deleted")
                 if is_client_name(owner) or not is_client_name(path.stem):  # a stray copy must not lock a node out
                     owner = path.stem
                 names[key] = owner
@@ -343,9 +327,7 @@ def _read_if_changed(path: Path, cached: _PublicFile | None) -> _PublicFile:
     name, max_bytes = os.fsencode(path.stem), limits.KEY_NAME_BYTES_MAX
     if len(name) > max_bytes or name.decode(errors="replace") != path.stem:
         # Commands carry the key's name, and no node could decode one with this name.
-        raise BadRequest(
-            f"the name of the key {str(path)!r} must be at most {max_bytes} bytes in UTF-8: rename the file"
-        )
+        raise BadRequest(f"the name of key {str(path)!r} must be at most {max_bytes} bytes in UTF-8; rename the file")
     try:
         info = path.stat()
     except OSError as error:
@@ -375,11 +357,7 @@ def _z85_to_hex(key: bytes) -> str:
 
 
 def read_public(path: Path) -> list[str]:
-    """Return the keys in a public key file.
-
-    Raises:
-        BadRequest: the file is unreadable or malformed.
-    """
+    """Return the keys in a public key file. Raise `BadRequest` if it is unreadable or malformed."""
     return [validate_key(line, f"each line of {path}") for line in _read_lines(path, private=False)]
 
 
@@ -412,15 +390,11 @@ def _read_lines(path: Path, *, private: bool) -> list[str]:
 
 
 def check_mode(path: Path, mode: int, description: str) -> None:
-    """Check the permissions of a file that holds a secret, and warn if it is group-readable.
-
-    Raises:
-        BadRequest: the file is world-readable.
-    """
+    """Raise `BadRequest` if a file that holds a secret is world-readable, and warn if it is group-readable."""
     if sys.platform == "win32":
         return
     if mode & stat.S_IROTH:
-        raise BadRequest(f"every user of this machine can read the {description} {path}; run: chmod 600 {path}")
+        raise BadRequest(f"the {description} {path} is world-readable; run: chmod 600 {path}")
     if mode & stat.S_IRGRP:  # not an error, because Kubernetes mounts secrets this way for non-root containers
         log.warning("the %s %s is readable by its group", description, path)
 

@@ -1,4 +1,4 @@
-"""EventStreams lease events as server-sent events, for `EventSource` in browsers and line-based tools such as curl."""
+"""Streams lease events as server-sent events, for `EventSource` in browsers and line-based tools such as curl."""
 
 import json
 from collections.abc import AsyncIterator

@@ -103,11 +103,7 @@ class KeyRecord:
 
 
 def parse_idempotency_key(request: Request) -> str | None:
-    """Return the request's idempotency key, or None if it has none.
-
-    Raises:
-        BadRequest: the key is invalid, or the header is repeated.
-    """
+    """Return the request's idempotency key, if any. Raise BadRequest if it is invalid or the header is repeated."""
     values = request.headers.getlist("idempotency-key")
     if not values:
         return None
@@ -137,13 +133,7 @@ class IdempotencyStore:
     async def acquire(
         self, key: str, params: AcquireParams, client: Client, run_acquire: AcquireRunner
     ) -> Lease | LeaseView:
-        """Acquire a new lease, or return a view of the lease already granted for `key`.
-
-        Raises:
-            KeyReused: the key was already used for a different request.
-            GrantEnded: the lease granted for this key is no longer held.
-            LessorError: any error that `Client.acquire` raises.
-        """
+        """Acquire a new lease, or return a view of the lease already granted for `key`."""
         if len(params.resources) >= limits.RESOURCES_PER_CLAIM_MAX:
             raise BadRequest(
                 f"a request with an Idempotency-Key may have at most {limits.RESOURCES_PER_CLAIM_MAX - 1} resources"
@@ -184,7 +174,7 @@ class IdempotencyStore:
                 # Hide the marker from the error message.
                 error.args = (str(error).replace(f", {'/'.join(record.marker_path)!r}", ""),)
                 raise
-            await _commit(key_client, record, lock, lease)
+            await _record_grant(key_client, record, lock, lease)
             return lease
 
     async def sweep(self) -> None:
@@ -285,8 +275,8 @@ async def _clear_attempt(client: Client, record: KeyRecord, lock: Lease) -> None
                 raise
 
 
-async def _commit(key_client: Client, record: KeyRecord, lock: Lease, lease: Lease) -> None:
-    """Record the grant. If the write definitely failed, release the lease."""
+async def _record_grant(key_client: Client, record: KeyRecord, lock: Lease, lease: Lease) -> None:
+    """Store the grant's token. If the write definitely failed, release the lease."""
     record = replace(record, token=lease.token, time=time.time())
     try:
         await key_client.write_register(lock.path, record.encode(), lock.token)

@@ -30,13 +30,7 @@ log = logging.getLogger("lessor.web.locks")
 class LocktopusConnection:
     """Serves one client until either side closes the connection.
 
-    Args:
-        websocket: an accepted WebSocket.
-        client: the lessor client for the connection's namespace.
-        queue_poller: lists that client's waiting claims.
-        abandon_timeout: in seconds.
-        next_lock_id: allocates a lock ID.
-        schedule_release: releases a lease after a delay in seconds.
+    `websocket` must already be accepted. `abandon_timeout` and the delay passed to `schedule_release` are in seconds.
     """
 
     def __init__(
@@ -159,7 +153,7 @@ class LocktopusConnection:
             try:
                 await lease.release()
             except LessorError as error:  # the lessor client keeps retrying; until then the lock may appear held
-                log.warning("the release of lock %d is not confirmed yet: %s", self._lock_id, error)
+                log.warning("the release of lock %d has not been confirmed yet: %s", self._lock_id, error)
         self._log_state(READY)
         await self._respond(RELEASE, READY)
 
@@ -195,7 +189,7 @@ def _compute_ttl(abandon_timeout: float) -> float:
 
 
 def _lease_lost_error(lease: Lease) -> LeaseLost:
-    return LeaseLost(f"the lock is lost: {lease.why_lost or 'it was released by its token'}", lease.loss)
+    return LeaseLost(f"the lock was lost: {lease.why_lost or 'it was released by its token'}", lease.loss)
 
 
 def _cancel_quietly(task: "asyncio.Task[Any]") -> None:

@@ -30,11 +30,7 @@ class LocktopusRequest:
 
 
 def parse_request(text: str, state: str) -> LocktopusRequest:
-    """Parse a message from a client whose connection is in `state`.
-
-    Raises:
-        BadRequest: the message is malformed, or its action is not allowed in this state.
-    """
+    """Parse a client message. Raise BadRequest if it is malformed or its action is not allowed in `state`."""
     if len(text) > limits.WEB_MESSAGE_BYTES_MAX:
         raise BadRequest(f"the message must be at most {limits.WEB_MESSAGE_BYTES_MAX} bytes, got {len(text)}")
     try:

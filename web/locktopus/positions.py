@@ -12,11 +12,7 @@ class QueuePoller:
         self._query: asyncio.Task[frozenset[str]] | None = None
 
     async def fetch_waiters(self, client: Client) -> frozenset[str]:
-        """Return the holder names of the client's waiting claims, from a query that started after this call.
-
-        Raises:
-            Unavailable: the cluster did not respond.
-        """
+        """Return the holder names of the client's waiting claims, from a query that started after this call."""
         if self._query is not None:  # it predates this call, so its result may be stale
             await asyncio.wait({self._query})
         if self._query is None or self._query.done():
