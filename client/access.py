@@ -5,8 +5,8 @@ from ..core.errors import BadRequest
 from ..core.value import frozen
 from ..core.wire.access import ALL_NAMESPACES, UNCHANGED, Allow, Grant, KeyInfo, KeyPage, ListKeys, Quota, Revoke, Right
 from .errors import expect
+from .normalization import normalize
 from .operations import PreparedRequest, Steps, parse_changed
-from .plain import normalize
 from .resources import Name, to_path
 
 

@@ -19,11 +19,11 @@ RETRY_INTERVAL_S: Final = 0.5
 """Interval between retries. A request may get lost, or the snapshot may not be ready yet."""
 
 LEADER_ATTEMPTS_MAX: Final = 10
-"""Number of attempts to find a leader that is still in office after it has committed a request."""
+"""Number of attempts to find a node that is still the leader after committing a request."""
 
 
 SOURCES_MAX: Final = 5
-"""Number of nodes to try in turn if each stops responding in the middle of the transfer."""
+"""Maximum number of nodes to try, in case one stops responding mid-transfer."""
 
 
 def fetch_state(client: Client, endpoints: list[str], timeout: float) -> Generator[BackupChunk, None, None]:
@@ -47,11 +47,7 @@ def fetch_state(client: Client, endpoints: list[str], timeout: float) -> Generat
 
 
 def find_source(client: Client, endpoints: list[str], timeout: float) -> tuple[str, StatusResponse]:
-    """Find a leader that has applied every request acknowledged so far. Return its endpoint and a status response.
-
-    Raises:
-        Unavailable: no such leader was found in time.
-    """
+    """Return the endpoint and status of a leader that has applied every acknowledged request, or raise Unavailable."""
     for _ in range(LEADER_ATTEMPTS_MAX):
         before = ask_status(endpoints, timeout)
         client.validate(1)  # a barrier: like every read, it goes through the log
@@ -67,7 +63,6 @@ def find_source(client: Client, endpoints: list[str], timeout: float) -> tuple[s
 
 
 def _fetch_from(endpoint: str, timeout: float) -> Generator[BackupChunk, None, None]:
-    """Yield the chunks of the snapshot of the node at `endpoint`."""
     context = sockets.make_context(credentials=load_credentials())
     dealer, monitor = sockets.connect_monitored_dealer(context, endpoint)
     try:
@@ -107,7 +102,7 @@ def _fetch_chunk(
                     return message
                 if isinstance(message, Rejected) and message.reason == UNKNOWN_KIND:
                     raise Unavailable(
-                        f"the node at {endpoint} runs an older release, which cannot make backups; upgrade it",
+                        f"the node at {endpoint} is running an older release that does not support backups; upgrade it",
                         indefinite=False,
                     )
                 if isinstance(message, Rejected) and message.number == request.number:

@@ -11,7 +11,7 @@ from ..transport.clock import awake_ns, continuous_ns
 DRIFT_MARGIN: Final = 2 * limits.CLOCK_RATE_DRIFT_PPM / 1_000_000
 """The maximum relative drift between two clocks that each err by the assumed bound, in opposite directions."""
 
-LEAP_MS: Final = 100
+JUMP_THRESHOLD_MS: Final = 100
 """A lease clock that is ahead by this much plus a quarter of the elapsed time must be a different clock: NTP slews each
 side by at most a tenth.
 """
@@ -58,12 +58,9 @@ class Anchor:
         self._latest: tuple[int, int] = (0, 0)
 
     def update(self, sent_ms: int, received_ms: int, clock_ms: int) -> bool:
-        """Update the anchor from a response. Return True if this moved all deadlines earlier.
+        """Update the anchor from a response stamped `clock_ms`. Return True if this moved all deadlines earlier.
 
-        Args:
-            sent_ms: the local time at which the request was first sent.
-            received_ms: the local time at which the response arrived.
-            clock_ms: the lease clock in the response.
+        `sent_ms` is when the request was first sent, and `received_ms` when the response arrived, on the local clock.
         """
         # the lease clock is truncated to milliseconds, so it may be almost 1 ms further along
         offset = sent_ms - 1 - clock_ms * (1 - DRIFT_MARGIN)
@@ -77,7 +74,7 @@ class Anchor:
 
     def has_jumped(self, received_ms: int, clock_ms: int) -> bool:
         """Return whether the lease clock is further ahead than drift can explain."""
-        return self._ahead_ms(received_ms, clock_ms) > (received_ms - self._since_ms) // 4 + LEAP_MS
+        return self._ahead_ms(received_ms, clock_ms) > (received_ms - self._since_ms) // 4 + JUMP_THRESHOLD_MS
 
     def _ahead_ms(self, received_ms: int, clock_ms: int) -> int:
         """Return how far the lease clock is ahead of the latest value that the drift bound allows."""

@@ -13,11 +13,7 @@ Duration = float | dt.timedelta
 def to_milliseconds(
     duration: Duration, name: str = "duration", low_ms: int = 0, high_ms: int = limits.TTL_MS_MAX
 ) -> int:
-    """Convert a duration to milliseconds. `name` identifies the argument in error messages.
-
-    Raises:
-        BadRequest: the value is not a duration, or is out of range.
-    """
+    """Convert a duration to milliseconds, raising BadRequest if it is invalid. `name` is used in error messages."""
     seconds: object = duration.total_seconds() if isinstance(duration, dt.timedelta) else duration
     if not isinstance(seconds, (int, float)) or isinstance(seconds, bool):
         raise BadRequest(f"{name} must be a number of seconds or a timedelta, got {type(duration).__name__}")
@@ -29,16 +25,11 @@ def to_milliseconds(
 
 
 def ttl_to_milliseconds(ttl: Duration) -> int:
-    """Convert a ttl to milliseconds, raising BadRequest if it is invalid."""
     return to_milliseconds(ttl, "ttl", limits.TTL_MS_MIN, limits.TTL_MS_MAX)
 
 
 def validate_gap(gap: object) -> dt.timedelta:
-    """Validate and return a safety gap.
-
-    Raises:
-        BadRequest: the gap is not a timedelta, or is negative, which would move the deadline in the unsafe direction.
-    """
+    """Return a safety gap, or raise BadRequest. A negative gap would move the deadline in the unsafe direction."""
     if not isinstance(gap, dt.timedelta) or gap < dt.timedelta(0):
         raise BadRequest(f"the safety gap must be a non-negative timedelta, got {gap!r:.80}")
     return gap

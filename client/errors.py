@@ -1,6 +1,6 @@
 """Client exceptions.
 
-The `indefinite` attribute of each says whether the request may have taken effect. A refusal is always definite (P9).
+Each has an `indefinite` attribute: whether the request may have taken effect. A refusal is always definite (P9).
 """
 
 from dataclasses import replace
@@ -34,7 +34,7 @@ class AcquireTimeout(LessorError, TimeoutError):
 
     If `indefinite` is False, the claim was withdrawn and the lease is definitely not held. If it is True, the service
     could not be reached to withdraw the claim. The client then keeps retrying in the background, and the claim expires
-    on its own once its timeout and then its ttl have elapsed.
+    on its own once its timeout and then its TTL have elapsed.
     """
 
     def __init__(self, text: str, *, indefinite: bool = False) -> None:
@@ -147,7 +147,7 @@ class SessionStolen(Refused):
 class SessionExpired(Refused):
     """The session in the ticket has ended. Connect without the ticket to start a new one.
 
-    The session's leases have been released, or will expire with their ttl.
+    The session's leases have been released, or will expire with their TTL.
     """
 
 
@@ -163,7 +163,7 @@ class VersionConflict(Refused):
     """The register is not at the expected version. `version` is the actual one, or 0 if the register does not exist."""
 
     def __init__(self, version: int) -> None:
-        super().__init__(f"the register has version {version}" if version else "there is no such register")
+        super().__init__(f"the register has version {version}" if version else "register not found")
         self.version = version
 
 

@@ -2,7 +2,8 @@
 
 This module does no I/O. Each call is a generator that yields operations, is sent their results, and returns the
 outcome. The service identifies a lease only by its token, so each call first looks up the holder's token. Because the
-operation that follows uses that token, it can never affect another holder's lease.
+operation that follows uses that token, it can never affect another holder's lease. If the lease changes between the two
+on every attempt, the call raises ServiceBusy.
 """
 
 from typing import Final
@@ -16,7 +17,7 @@ from .errors import NotHeldError, Refused, ServiceBusy, expect
 from .operations import Steps
 
 ATTEMPTS_MAX: Final = 5
-"""Number of attempts if the lease keeps changing between the lookup and the operation."""
+"""Maximum number of attempts if the lease keeps changing between the lookup and the operation."""
 
 
 class ClaimDenied(Refused):
@@ -52,12 +53,7 @@ def _contention_error(path: tuple[str, ...]) -> ServiceBusy:
 
 
 def claim(namespace: str, path: tuple[str, ...], holder: str, ttl_ms: int, data: bytes = b"") -> Steps[HeldLease]:
-    """Acquire the lease if it is free. If the holder already has it, extend it to at least `ttl_ms` from now.
-
-    Raises:
-        ClaimDenied: the lease belongs to another holder.
-        ServiceBusy: the lease changed hands during every attempt; retry later.
-    """
+    """Acquire the lease, or extend it to at least `ttl_ms` from now. Raise ClaimDenied if it has another holder."""
     check_holder(holder)
     denied: Denied | None = None
     for _ in range(ATTEMPTS_MAX):
@@ -82,12 +78,7 @@ def claim(namespace: str, path: tuple[str, ...], holder: str, ttl_ms: int, data:
 
 
 def extend(namespace: str, path: tuple[str, ...], holder: str, ttl_ms: int) -> Steps[HeldLease]:
-    """Extend the holder's lease so that it lasts at least `ttl_ms` from now.
-
-    Raises:
-        NotHeldError: the holder does not have the lease.
-        ServiceBusy: the lease changed during every attempt; retry later.
-    """
+    """Extend the holder's lease to at least `ttl_ms` from now. Raise NotHeldError if it has none."""
     check_holder(holder)
     for _ in range(ATTEMPTS_MAX):
         lease = yield from check(namespace, path, holder)
@@ -98,12 +89,7 @@ def extend(namespace: str, path: tuple[str, ...], holder: str, ttl_ms: int) -> S
 
 
 def revoke(namespace: str, path: tuple[str, ...], holder: str) -> Steps[bool]:
-    """Release the holder's lease. Return False if there is no lease on the path.
-
-    Raises:
-        NotHeldError: the lease belongs to another holder.
-        ServiceBusy: the lease changed during every attempt; retry later.
-    """
+    """Release the holder's lease. Return False if the path is not held; raise NotHeldError if it has another holder."""
     check_holder(holder)
     for _ in range(ATTEMPTS_MAX):
         page = expect((yield Describe(namespace, path)), ClaimPage)
@@ -119,11 +105,7 @@ def revoke(namespace: str, path: tuple[str, ...], holder: str) -> Steps[bool]:
 
 
 def check(namespace: str, path: tuple[str, ...], holder: str) -> Steps[ClaimInfo]:
-    """Return the holder's lease (Juju's Token.Check).
-
-    Raises:
-        NotHeldError: the holder does not have the lease.
-    """
+    """Return the holder's lease, or raise NotHeldError (Juju's Token.Check)."""
     check_holder(holder)
     page = expect((yield Describe(namespace, path)), ClaimPage)
     lease = _find_lease(page, path, holder)

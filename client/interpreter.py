@@ -8,15 +8,11 @@ from ..core.errors import LessorError
 
 
 class NoInterpreter(LessorError):
-    """No Python interpreter could be found to run a subprocess."""
+    """Python is embedded or frozen in this program, and no standalone interpreter was found to run a subprocess."""
 
 
 def build_command(module: str, *arguments: str) -> list[str]:
-    """Return the command that runs `module` in a new interpreter. Run it with `build_environment()`.
-
-    Raises:
-        NoInterpreter: Python is embedded or frozen in this program, and no standalone interpreter was found.
-    """
+    """Return the command that runs `module` in a new interpreter. Run it with `build_environment()`."""
     # -P: files in the current directory must not shadow modules
     return [_find_interpreter(), "-P", "-m", module, *arguments]
 

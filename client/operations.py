@@ -60,7 +60,7 @@ from ..core.wire.results import (
 from ..core.wire.validation import check_flag, check_operation, check_transaction_part
 from .durations import Duration, to_milliseconds, ttl_to_milliseconds
 from .errors import check_result, expect
-from .plain import normalize
+from .normalization import normalize
 from .resources import Name, to_path
 
 T = TypeVar("T")
@@ -213,7 +213,6 @@ def share(claim: int) -> PreparedRequest[ClaimStatus]:
 
 
 def update(claim: int, data: bytes) -> PreparedRequest[ClaimStatus]:
-    """Replace the data of a claim."""
     return PreparedRequest(
         Amend(claim, KEEP, to_read=False, wait_ms=KEEP, new_data=True, data=data), parse=_parse_claim_status
     )
@@ -269,7 +268,7 @@ def to_namespace(info: NamespaceInfo) -> Namespace:
     )
 
 
-def namespace_config(
+def build_namespace_config(
     *,
     unset: int,
     default_ttl: Duration | None,
@@ -308,7 +307,6 @@ def read_register(namespace: str, name: Name) -> PreparedRequest[Register]:
 def write_register(
     namespace: str, name: Name, token: int, data: bytes, version: int | None
 ) -> PreparedRequest[Register]:
-    """Write a register under a fencing token."""
     expected = ANY_VERSION if version is None else version
     operation = PutRegister(namespace, to_path(name), token, expected, data)
     return PreparedRequest(
@@ -317,7 +315,6 @@ def write_register(
 
 
 def erase_register(namespace: str, name: Name, token: int, version: int | None) -> PreparedRequest[bool]:
-    """Erase a register under a fencing token."""
     expected = ANY_VERSION if version is None else version
     return PreparedRequest(EraseRegister(namespace, to_path(name), token, expected), parse=parse_changed)
 
@@ -344,11 +341,6 @@ def namespace_filter(namespace: str, *, all_namespaces: bool) -> str:
 
 
 def transact(transaction: object) -> PreparedRequest[None]:
-    """Return the request for a transaction.
-
-    Raises:
-        BadRequest: the argument is not a transaction.
-    """
     if not isinstance(transaction, Transaction):
         raise BadRequest(f"expected a transaction from client.transaction(), got {transaction!r:.80}")
     return transaction.ask()

@@ -8,7 +8,7 @@ from ..core.wire.resources import Mode
 from .views import LeaseView
 
 LIST_LENGTH_MAX: Final = 20
-"""The length of each list in an overview, short enough to read at a glance."""
+"""The maximum length of each list in an overview, short enough to read at a glance."""
 
 
 @frozen

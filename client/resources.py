@@ -1,4 +1,4 @@
-"""Describes what to acquire: a name or path, for reading, for writing, or as units of a semaphore."""
+"""Resource specifications: read locks, write locks and semaphore units, each identified by a name or path."""
 
 from collections.abc import Iterable, Sequence
 from typing import Any, TypeGuard, TypeVar
@@ -6,12 +6,12 @@ from typing import Any, TypeGuard, TypeVar
 from ..core.errors import BadRequest
 from ..core.wire.resources import WRITE, Mode, Resource
 from ..core.wire.validation import check_resource
-from .plain import normalize
+from .normalization import normalize
 
 T = TypeVar("T")
 
 Name = str | Sequence[str]
-"""A plain name, or a path of segments."""
+"""A single name, or a path given as a sequence of segments."""
 
 ResourceSpec = Name | Resource | Iterable[Resource]
 """A name or path to lock exclusively, or one or more resources from `read`, `write` and `units`."""
@@ -38,8 +38,8 @@ def read(*path: str) -> Resource:
 def units(name: Name, count: int = 1, limit: int | None = None) -> Resource:
     """Request `count` units of a semaphore.
 
-    With a `limit`, the semaphore is ephemeral: its first claim creates it and it disappears with its last. Without one,
-    it must already exist.
+    With a `limit`, the semaphore is ephemeral: it is created by its first claim and deleted when its last claim ends.
+    Otherwise, the semaphore must already exist.
 
     Raises:
         BadRequest: the request could never be granted, because `count` or `limit` is 0 or `count` exceeds `limit`.
@@ -56,71 +56,54 @@ def units(name: Name, count: int = 1, limit: int | None = None) -> Resource:
 
 
 def to_path(name: object) -> tuple[str, ...]:
-    """Convert a name to a path.
-
-    Raises:
-        BadRequest: the name is neither a string nor a sequence of strings.
-    """
+    """Convert a string or a sequence of strings to a path, raising BadRequest for any other value."""
     if isinstance(name, str):
         return (normalize(name),)
     if not isinstance(name, Sequence) or isinstance(name, bytes):
-        raise BadRequest(f"a name must be a string, got {type(name).__name__}; a path is a tuple of strings")
-    for part in name:
-        if not isinstance(part, str):
-            raise BadRequest(f"each segment of a name must be a string, got {type(part).__name__}")
+        raise BadRequest(f"a name must be a string or a tuple of strings, got {type(name).__name__}")
+    for segment in name:
+        if not isinstance(segment, str):
+            raise BadRequest(f"each path segment must be a string, got {type(segment).__name__}")
     return normalize(tuple(name))
 
 
-def to_resources(want: object) -> tuple[Resource, ...]:
-    """Convert a name, a path, or the results of `read`, `write` and `units` to a tuple of resources.
-
-    Raises:
-        BadRequest: the argument is none of these.
-    """
-    if type(want) is str:
-        return (Resource((want,), WRITE),)
-    if isinstance(want, Resource):
-        return (normalize(want),)
-    if _is_collection(want):
-        items = list(want)
+def to_resources(spec: object) -> tuple[Resource, ...]:
+    """Convert a `ResourceSpec` to a tuple of resources, raising BadRequest if it is invalid."""
+    if type(spec) is str:
+        return (Resource((spec,), WRITE),)
+    if isinstance(spec, Resource):
+        return (normalize(spec),)
+    if _is_non_string_iterable(spec):
+        items = list(spec)
         if not items:
-            # a computed list may be empty by mistake, so never treat it as the whole namespace
-            raise BadRequest("no name given; use `write()` or `read()` for the whole namespace")
+            # A computed list may be empty by mistake, so never treat it as the whole namespace.
+            raise BadRequest("no name given; use `write()` or `read()` to lock the whole namespace")
         if all(isinstance(item, Resource) for item in items):
             return normalize(tuple(items))
         if any(isinstance(item, Resource) for item in items):
-            raise BadRequest("use read(), write() or units() for every name or for none of them")
+            raise BadRequest("cannot mix bare names with read(), write() or units(); wrap each name in one of them")
         path = to_path(items)
-        if not isinstance(want, tuple):  # ambiguous: either a path or several names
-            raise BadRequest("a path must be a tuple of strings; use `lock_all` for several names")
+        if not isinstance(spec, tuple):  # ambiguous: either a path or several names
+            raise BadRequest("a path must be a tuple of strings; use `lock_all` to lock multiple names")
         return (Resource(path, Mode.WRITE),)
-    return (Resource(to_path(want), Mode.WRITE),)
+    return (Resource(to_path(spec), Mode.WRITE),)
 
 
-def flatten_resources(wants: Iterable[ResourceSpec]) -> list[Resource]:
-    """Convert several arguments to a flat list of resources.
-
-    Raises:
-        BadRequest: an argument is invalid, or `wants` is a single name.
-    """
-    return [resource for want in to_list(wants) for resource in to_resources(want)]
+def flatten_resources(specs: Iterable[ResourceSpec]) -> list[Resource]:
+    return [resource for spec in to_list(specs) for resource in to_resources(spec)]
 
 
 def to_list(names: Iterable[T]) -> list[T]:
-    """Convert an iterable of names or resources to a list.
-
-    Raises:
-        BadRequest: `names` is a single string, or is not iterable.
-    """
-    if not _is_collection(names):
+    """Convert an iterable to a list, raising BadRequest for a bare string or a non-iterable."""
+    if not _is_non_string_iterable(names):
         raise BadRequest(f"names must be a list, got {names!r:.80}")
     return list(names)
 
 
 def format_resources(resources: Iterable[Resource]) -> str:
-    """Format the names of resources for a message."""
+    """Format resource paths for use in an error message."""
     return ", ".join(repr("/".join(resource.path)) for resource in resources)
 
 
-def _is_collection(value: object) -> TypeGuard[Iterable[Any]]:
+def _is_non_string_iterable(value: object) -> TypeGuard[Iterable[Any]]:
     return isinstance(value, Iterable) and not isinstance(value, str | bytes)

@@ -8,13 +8,13 @@ class LeaseState(enum.Enum):
 
     HELD = "held"
     JEOPARDY = "jeopardy"
-    """Still held, but renewal is overdue: at most a third of the ttl remains."""
+    """Still held, but renewal is overdue: at most a third of the TTL remains."""
     LOST = "lost"
     RELEASED = "released"
 
 
 class Loss(enum.Enum):
-    """The reason that a lease was lost."""
+    """The reason a lease was lost."""
 
     EXPIRED = "expired"
     UNREACHABLE = "unreachable"

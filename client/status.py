@@ -40,7 +40,7 @@ UNREACHABLE_ERROR = "cannot be reached"
 
 @frozen
 class NodeStatus:
-    """The response from one endpoint, or the reason that there is none.
+    """The response from one endpoint, or the reason there is none.
 
     `sent_ns` and `received_ns` are local `transport.clock.awake_ns` timestamps, or 0 if there is no response.
     """
@@ -51,7 +51,7 @@ class NodeStatus:
     sent_ns: int = 0
     received_ns: int = 0
     key_refused: bool = False
-    """Whether the node refused the client's key, or requires one and got none."""
+    """Whether the node refused the client's key, or requires a key and the client has none."""
     rejection: str = ""
     """The node's reason for rejecting the request, if it did."""
 
@@ -71,7 +71,7 @@ class ClusterStatus:
 
     @property
     def answers(self) -> list[StatusResponse]:
-        """The responses of the nodes that responded."""
+        """The responses that were received."""
         return [node.response for node in self.nodes if node.response is not None]
 
     @property
@@ -97,7 +97,7 @@ class ClusterStatus:
 
     @property
     def conditions(self) -> tuple[Condition, ...]:
-        """The problems of the cluster and its nodes, most severe first."""
+        """The problems with the cluster and its nodes, most severe first."""
         return diagnose_cluster({node.endpoint: node.response for node in self.nodes})
 
 
@@ -112,9 +112,9 @@ def change_member(leader: str, change: ChangeMember, timeout: float = 2.0) -> No
     return node
 
 
-def init_cluster(founder: str, tokens_above: int, timeout: float = 2.0) -> NodeStatus:
+def init_cluster(endpoint: str, tokens_above: int, timeout: float = 2.0) -> NodeStatus:
     """Ask the node at this endpoint to bootstrap its cluster. If it declines, `response.refusal` says why."""
-    (node,) = _query([founder], InitCluster(1, tokens_above), timeout).nodes
+    (node,) = _query([endpoint], InitCluster(1, tokens_above), timeout).nodes
     return node
 
 
@@ -201,8 +201,7 @@ def _parse_response(endpoint: str, frame: bytes) -> NodeStatus | None:
         if isinstance(message, StatusResponse):
             return NodeStatus(endpoint, message)
         if isinstance(message, Rejected) and message.reason != UNKNOWN_KIND:
-            problem = f"request rejected: {message.reason}"
-            return NodeStatus(endpoint, None, problem, rejection=message.reason)
+            return NodeStatus(endpoint, None, f"request rejected: {message.reason}", rejection=message.reason)
     if any(isinstance(message, Rejected) for message in messages):
-        return None  # a node of the first release rejects the announcement, but still responds to the request
+        return None  # a first-release node rejects the announcement but still responds to the request
     return NodeStatus(endpoint, None, "unexpected response")

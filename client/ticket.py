@@ -39,11 +39,7 @@ class Ticket:
 
 
 def parse_ticket(text: str) -> Ticket:
-    """Decode a lease ticket.
-
-    Raises:
-        BadRequest: the ticket is invalid or truncated, or has an unknown version.
-    """
+    """Decode a lease ticket, raising BadRequest if it is invalid, truncated or of an unknown version."""
     types = (str, list, int, int, int, str, bool)
     namespace, path, token, claim, ttl_ms, holder, detached = unpack(VERSION, text, types, "lease.ticket()")
     if not all(type(part) is str for part in path):
@@ -58,11 +54,7 @@ def pack(version: int, fields: list[object]) -> str:
 
 
 def unpack(version: int, text: object, types: tuple[type, ...], source: str) -> list[Any]:
-    """Decode a ticket and check its version and field types. `source` names the call that issues such tickets.
-
-    Raises:
-        BadRequest: the ticket is invalid or truncated, or has a different version.
-    """
+    """Decode a ticket, raising BadRequest unless its version and field types match. `source` names the issuing call."""
     if not isinstance(text, str) or len(text) > TICKET_CHARS_MAX:
         raise BadRequest(f"a ticket must be a string returned by `{source}`")
     text = text.strip()  # it may have been read from a file, with a trailing newline

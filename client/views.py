@@ -36,7 +36,7 @@ class LeaseView:
 
     @property
     def renewed_ago(self) -> float | None:
-        """Seconds since the lease was granted or last renewed for its ttl. None if it is waiting or has no ttl."""
+        """Seconds since the lease was granted or last renewed for its TTL. None if it is waiting or has no TTL."""
         return max(0.0, self.ttl - self.expires_in) if self.ttl and not self.waiting else None
 
     def expire_time_unsafe(self) -> int:
@@ -89,7 +89,7 @@ class Description:
         return self.lapse.closed_for if self.lapse is not None else 0.0
 
 
-def claim_view(info: ClaimInfo, anchor: clock.Anchor) -> LeaseView:
+def to_claim_view(info: ClaimInfo, anchor: clock.Anchor) -> LeaseView:
     """Return the public view of a claim as of the anchor's latest response."""
     return lease_view(info, anchor.clock_ms, anchor.estimate_expiry_ms(info.expires_at_ms))
 
@@ -112,9 +112,8 @@ def lease_view(info: ClaimInfo, clock_ms: int, deadline_ms: int) -> LeaseView:
         expires_in=max(0, info.expires_at_ms - clock_ms) / 1000 if held else 0.0,
         deadline_local_ms=deadline_ms if held else clock.now_ms(),
         path=info.path,
-        resources=tuple(
-            [replace(resource, mode=Mode(resource.mode)) for resource in info.resources]
-        ),  # the mode arrives as an int
+        # the mode is a bare int on the wire
+        resources=tuple([replace(resource, mode=Mode(resource.mode)) for resource in info.resources]),
     )
 
 

@@ -53,7 +53,7 @@ NAMES = {
 PHRASES = {
     "lessor.aio.": "lessor.",
     "lessor.recipes.aio": "lessor.recipes",
-    "awaited=True": "awaited=False",
+    "allow_async=True": "allow_async=False",
     "he asyncio client": "he blocking client",
     "an `async with`": "a `with`",
     "`async with`": "`with`",

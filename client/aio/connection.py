@@ -16,7 +16,7 @@ from ..sansio.protocol import Protocol
 from ..sansio.records import AcquireResult, LeaseRecord, Terms
 from ..shared.callbacks import Callbacks, call_safely
 from ..shared.connection import CLOSE_TIMEOUT_MS, BaseConnection, Starter
-from ..shared.process import check_fork, finalize, leave_to_parent
+from ..shared.process import check_fork, finalize, retain_for_parent
 from ..shared.process_exit import SHUTDOWN_TIMEOUT_MS, register_worker_finalizer
 from ..shared.waiting import Wait
 from .engine import LoopEngine
@@ -183,7 +183,7 @@ class AsyncConnection(BaseConnection):
         return self._current_engine
 
     def _abandon_engine(self) -> None:
-        leave_to_parent((self._engine, self.protocol, self._callback_tasks))
+        retain_for_parent((self._engine, self.protocol, self._callback_tasks))
         self._current_engine = self._close_task = None
         self._callback_tasks = set()
         if self._finalizer is not None:

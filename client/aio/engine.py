@@ -91,13 +91,10 @@ class LoopEngine:
         """
         if self.ended:
             return
-        if self.loop.is_running() and not is_current_loop(self.loop):
-            if not call_soon(
-                self.loop, partial(self._start_shutdown_thread, timeout_ms)
-            ):  # the loop has just been closed
-                self._start_shutdown_thread(timeout_ms)
-        else:
-            self._start_shutdown_thread(timeout_ms)
+        start = partial(self._start_shutdown_thread, timeout_ms)
+        runs_elsewhere = self.loop.is_running() and not is_current_loop(self.loop)
+        if not (runs_elsewhere and call_soon(self.loop, start)):  # `call_soon` fails if the loop has just been closed
+            start()
 
     def join(self, timeout: float) -> None:
         """Wait for the engine to stop."""

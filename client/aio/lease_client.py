@@ -19,7 +19,7 @@ from ..resources import Name, ResourceSpec, flatten_resources, format_resources,
 from ..sansio.records import AcquireResult, LeaseRecord, Terms, Waiting
 from ..sansio.resume import LeaseResumer
 from ..sansio.watch import WatchState
-from ..shared.acquire_options import AcquireOptions, acquire_options, lease_terms
+from ..shared.acquire_options import AcquireOptions, parse_acquire_options, parse_lease_terms
 from ..shared.client import ClientConfig
 from ..shared.lease import records_to_renew, validate_leases
 from ..shared.notify import check_on_lost, wrap_callback
@@ -27,7 +27,7 @@ from ..shared.process import pickling_error
 from ..shared.waiting import Wait
 from ..states import LeaseState
 from ..ticket import Ticket, parse_ticket
-from ..views import Description, LeaseView, build_description, claim_view
+from ..views import Description, LeaseView, build_description, to_claim_view
 from .admin import AdminClient
 from .connection import AsyncConnection
 from .lease import Lease, OnLost
@@ -140,7 +140,7 @@ class LeaseClient(AdminClient):
         """
         check_flag("wait_for_release", wait_for_release)
         check_flag("cancel_on_loss", cancel_on_loss)  # asyncio only
-        options = acquire_options(
+        options = parse_acquire_options(
             name,
             ttl,
             timeout,
@@ -152,7 +152,7 @@ class LeaseClient(AdminClient):
             progress_timeout=progress_timeout,
             on_lost=on_lost,
             keeper=keeper,
-            awaited=True,
+            allow_async=True,
         )
         self._config.make_claim(self.namespace, options)  # so that invalid arguments fail here, not on entry
         return Lock(
@@ -236,10 +236,10 @@ class LeaseClient(AdminClient):
         """Return a lock that atomically acquires several names, paths, `read(...)`, `write(...)` or `units(...)`.
 
         >>> async def example(client):
-        ...     async with client.lock_all(["ledger", read("catalogue")]) as lease:
+        ...     async with client.lock_all(["ledger", read("catalog")]) as lease:
         ...         print([(resource.path, resource.mode.name) for resource in lease.resources])
         >>> run(example)
-        [(('ledger',), 'WRITE'), (('catalogue',), 'READ')]
+        [(('ledger',), 'WRITE'), (('catalog',), 'READ')]
         """
         return self.lock(
             flatten_resources(wants),
@@ -274,15 +274,15 @@ class LeaseClient(AdminClient):
             timeout: how long to wait. None waits forever, and 0 does not wait.
             data: stored with the lease and visible to other clients.
             holder: overrides the client's holder name.
-            detached: let the lease outlive this client's session. It ends only when its ttl expires or its token is
+            detached: let the lease outlive this client's session. It ends only when its TTL expires or its token is
                 released.
-            auto_renew: renew the lease in the background whenever a third of its ttl has elapsed.
+            auto_renew: renew the lease in the background whenever a third of its TTL has elapsed.
             max_hold: the maximum total time to hold the lease. After that, it is considered lost and is released.
             progress_timeout: renew the lease only as long as `lease.progress()` is called at least this often.
             on_lost: what to do if the lease is lost. A function is called in the event loop, with the lease as its
                 argument. "terminate" and "kill" send SIGTERM and SIGKILL, respectively, to this process.
             keeper: if "process", a helper process also renews the lease, for work that holds the GIL for longer than
-                the ttl. The helper also sends the signal for `on_lost`. The call returns once the helper is renewing,
+                the TTL. The helper also sends the signal for `on_lost`. The call returns once the helper is renewing,
                 which takes a few hundred milliseconds. POSIX only.
 
         Raises:
@@ -297,7 +297,7 @@ class LeaseClient(AdminClient):
         >>> run(example)
         True
         """
-        options = acquire_options(
+        options = parse_acquire_options(
             name,
             ttl,
             timeout,
@@ -309,7 +309,7 @@ class LeaseClient(AdminClient):
             progress_timeout=progress_timeout,
             on_lost=on_lost,
             keeper=keeper,
-            awaited=True,
+            allow_async=True,
         )
         return await self._acquire(options)
 
@@ -338,7 +338,7 @@ class LeaseClient(AdminClient):
         >>> run(example)
         None
         """
-        options = acquire_options(
+        options = parse_acquire_options(
             name,
             ttl,
             0,
@@ -350,7 +350,7 @@ class LeaseClient(AdminClient):
             progress_timeout=progress_timeout,
             on_lost=on_lost,
             keeper=keeper,
-            awaited=True,
+            allow_async=True,
         )
         return await self._try_acquire(options)
 
@@ -366,7 +366,7 @@ class LeaseClient(AdminClient):
         """Take over a lease from its ticket. From then on, this client renews and releases it.
 
         The previous owner is notified of the takeover. Other clients see no change: the grant and its token stay the
-        same. Therefore, stop using a lease once you have handed over its ticket, or take over only from a process that
+        same. Stop using a lease once you have handed over its ticket, or else take over only from a process that
         has died. The previous owner is normally notified immediately, but if it is disconnected, it only finds out when
         it reconnects or reaches its deadline. Until then it believes that it holds the lease, and can still release it.
 
@@ -384,9 +384,11 @@ class LeaseClient(AdminClient):
         >>> run(example)
         True True
         """
-        check_on_lost(on_lost, awaited=True)
+        check_on_lost(on_lost, allow_async=True)
         parsed = parse_ticket(ticket)
-        terms = lease_terms(parsed.ttl_ms, auto_renew=auto_renew, max_hold=max_hold, progress_timeout=progress_timeout)
+        terms = parse_lease_terms(
+            parsed.ttl_ms, auto_renew=auto_renew, max_hold=max_hold, progress_timeout=progress_timeout
+        )
         return await self._resume(parsed, terms, on_lost=on_lost, adopt=True)
 
     async def release(self, token: int | Lease) -> bool:
@@ -411,12 +413,12 @@ class LeaseClient(AdminClient):
     async def renew_all(self, leases: Iterable[Lease], ttl: Duration | None = None) -> list[Lease]:
         """Renew several leases in a single request, and return those that are no longer held.
 
-        Each lease is extended to `ttl` from now, which defaults to its own ttl. This is intended for leases with
+        Each lease is extended to `ttl` from now, which defaults to its own TTL. This is intended for leases with
         `auto_renew=False`; others are renewed in the background.
 
         Raises:
-            Unavailable: a response is missing. The outcome is indefinite, but no lease was shortened.
-            BadRequest: the ttl is out of range, or one of the leases has no ttl.
+            Unavailable: a response did not arrive. The outcome is indefinite, but no lease was shortened.
+            BadRequest: the TTL is out of range, or one of the leases has no TTL.
 
         >>> async def example(client):
         ...     leases = [await client.acquire(name, ttl=30, auto_renew=False) for name in ("x", "y")]
@@ -452,8 +454,8 @@ class LeaseClient(AdminClient):
         def is_free(result: AcquireResult) -> bool:
             return not isinstance(result, Denied) and expect(result, ClaimStatus).reason == FREE_REASON
 
-        options: AcquireOptions[Lease] = acquire_options(
-            Resource(to_path(name), Mode.OBSERVE), None, timeout, awaited=True
+        options: AcquireOptions[Lease] = parse_acquire_options(
+            Resource(to_path(name), Mode.OBSERVE), None, timeout, allow_async=True
         )
         try:
             return await self._connection.acquire(self._make_claim(options), options.terms, convert=is_free)
@@ -495,8 +497,8 @@ class LeaseClient(AdminClient):
         views, page = await self._fetch_claims(Describe(self.namespace, path))
         clock_ms = self._connection.protocol.anchor.clock_ms
         views += await self._fetch_remaining_claims(path, page)
-        (about,) = page.path_info
-        return build_description(views, about, clock_ms)
+        (path_info,) = page.path_info
+        return build_description(views, path_info, clock_ms)
 
     async def leases(self, *, all_namespaces: bool = False) -> list[LeaseView]:
         """Return the leases and waiting claims in this namespace, or in all namespaces, oldest first.
@@ -545,7 +547,7 @@ class LeaseClient(AdminClient):
         None
         """
         result = await self._execute(Validate(token))
-        return claim_view(result.claim, self._connection.protocol.anchor) if isinstance(result, Valid) else None
+        return to_claim_view(result.claim, self._connection.protocol.anchor) if isinstance(result, Valid) else None
 
     def watch(self, name: Name | None = None, *, below: bool = False, since: int | None = None) -> Watch:
         """Return an iterator over the events for a name: changes of owners or data, and deletion (see `event.kind`).
@@ -593,7 +595,7 @@ class LeaseClient(AdminClient):
     def on_session_end(self, callback: Callable[[str], object]) -> None:
         """Register a callback that receives the reason whenever the service ends this client's session.
 
-        The callback runs in the event loop. Leases without a ttl end with the session.
+        The callback runs in the event loop. Leases without a TTL end with the session.
 
         The client detects the end of a session when it next sends a request, and continues with a new session. `close`
         does not trigger the callback.
@@ -640,7 +642,7 @@ class LeaseClient(AdminClient):
         >>> run(example)
         True
         """
-        check_on_lost(on_lost, awaited=True)
+        check_on_lost(on_lost, allow_async=True)
         protocol = self._connection.protocol
 
         def to_leases(records: list[LeaseRecord]) -> list[Lease]:
@@ -753,7 +755,7 @@ class LeaseClient(AdminClient):
     async def _fetch_claims(self, operation: Describe | ListClaims) -> tuple[list[LeaseView], ClaimPage]:
         page = expect(await self._execute(operation), ClaimPage)
         anchor = self._connection.protocol.anchor
-        return [claim_view(info, anchor) for info in page.claims], page
+        return [to_claim_view(info, anchor) for info in page.claims], page
 
     async def _list_claims(self, namespace: str, after: int) -> list[LeaseView]:
         views, page = await self._fetch_claims(ListClaims(namespace, after, limits.LIST_PAGE_MAX))

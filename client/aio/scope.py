@@ -25,11 +25,7 @@ class CancelScope:
         lease._add_hook(self._on_change)  # noqa: SLF001 - package-private
 
     def exit(self, error: BaseException | None) -> None:
-        """Exit the scope, given the exception that ended the block, if any.
-
-        Raises:
-            LeaseLost: the block was cancelled solely because the lease was lost.
-        """
+        """Exit the scope. Raise LeaseLost if `error` is a cancellation caused solely by the loss of the lease."""
         self._exited = True
         if not self._cancelled:
             return

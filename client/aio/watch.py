@@ -14,7 +14,7 @@ from ..errors import ClientClosed, LessorError, ServiceBusy, Unavailable
 from ..sansio.requests import ResultCallback
 from ..sansio.watch import MIN_REQUEST_TIMEOUT_S, RETRY_S, WatchEvent, WatchState
 from ..shared.feed import Feed
-from ..shared.process import check_fork, finalize, leave_to_parent, register_fork_reset
+from ..shared.process import check_fork, finalize, register_fork_reset, retain_for_parent
 from .connection import AsyncConnection
 from .loop import ReaderSet, running_loop
 
@@ -91,15 +91,14 @@ class Watch:
         if self._readers is not None:
             self._readers.clear()
         feed, self._feed = self._feed, None
-        if (
-            feed is not None and self._finalizer is not None and self._finalizer.detach()
-        ):  # otherwise the finalizer has run
+        # `detach` returns None if the finalizer has already closed the feed.
+        if feed is not None and self._finalizer is not None and self._finalizer.detach():
             _close_feed(feed)
 
     def _reset_after_fork(self) -> None:
         """Drop the parent's resources, so that the child resumes independently from the same revision."""
         if self._feed is not None:
-            leave_to_parent(self._feed)
+            retain_for_parent(self._feed)
         if self._finalizer is not None:
             self._finalizer.detach()
         self._feed = self._readers = self._interrupt = self._finalizer = None

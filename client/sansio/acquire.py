@@ -30,19 +30,18 @@ class AcquireTable:
     """The pending acquires of one client."""
 
     def __init__(
-        self, requests: RequestTable, session: SessionManager, leases: HeldLeases, *, on_doubt: Callable[[int], None]
+        self, requests: RequestTable, session: SessionManager, leases: HeldLeases, *, on_stale: Callable[[int], None]
     ) -> None:
-        """`on_doubt` is called with each waiting claim whose state may be stale, and should be polled soon."""
+        """`on_stale` is called with each waiting claim that may be stale and should be polled soon."""
         self.waiting: dict[int, Acquire] = {}  # queued acquires, by claim number
         self._requests = requests
         self._leases = leases
         self._session = session
-        self._on_doubt = on_doubt
+        self._on_stale = on_stale
         self._pending: dict[int, Acquire] = {}
         self._max_unknown_claim = 0  # the highest claim number reported while it was not in `waiting`
 
     def list_pending(self) -> list[Acquire]:
-        """Return all pending acquires."""
         return list(self._pending.values())
 
     def begin(self, operation: Claim, terms: Terms, *, on_done: AcquireCallback, deadline_ms: int | None) -> Acquire:
@@ -124,11 +123,10 @@ class AcquireTable:
         for acquire in self._pending.values():
             maybe_executed = acquire.call is not None and acquire.call.number and acquire.call.indefinite
             if acquire.claim or maybe_executed:
-                acquire.may_have_orphan = True  # a ttl (its own or the namespace's) or a pin keeps a grant alive
+                acquire.may_have_orphan = True  # a TTL (its own or the namespace's) or a pin keeps a grant alive
             if acquire.token:
-                self._session.release_in_background(
-                    acquire.token
-                )  # it outlived the session and would block the new claim
+                # The grant outlived the session and would block the new claim.
+                self._session.release_in_background(acquire.token)
                 acquire.token = 0
 
     def on_cluster_replaced(self) -> None:
@@ -176,7 +174,7 @@ class AcquireTable:
                 ):
                     # The claim may have been granted since this response was produced: the notice overtook it, or was
                     # lost with the old leader while a retry got the cached response.
-                    self._on_doubt(result.claim)
+                    self._on_stale(result.claim)
         elif acquire.may_have_orphan:
             self._finish(
                 acquire, Unavailable(f"{_format_name(acquire)}: the session ended during the acquire", indefinite=True)
@@ -287,7 +285,7 @@ class AcquireTable:
 def _timeout_error(acquire: Acquire, *, indefinite: bool) -> LessorError:
     if not acquire.operation.wait_ms:
         return Unavailable(
-            f"{_format_name(acquire)}: the notification of the grant did not arrive in time", indefinite=indefinite
+            f"{_format_name(acquire)}: the grant notification did not arrive in time", indefinite=indefinite
         )
     return AcquireTimeout(
         f"{_format_name(acquire)} was not granted in time", indefinite=indefinite or acquire.may_have_orphan

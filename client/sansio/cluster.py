@@ -18,10 +18,10 @@ from ...core.wire import versions
 from ...core.wire.requests import Announce
 
 UNKNOWN_KIND: Final = "unknown kind of message"
-"""The reason with which a node of the first release rejects an `Announce`. No other client message causes it."""
+"""The rejection reason that first-release nodes give for an `Announce`. No other client message causes it."""
 
 UNIDENTIFIED_MAX: Final = 30
-"""The number of consecutive unidentified responses that shows that the cluster has no identity.
+"""The number of consecutive unidentified responses after which the cluster is assumed to have no identity.
 
 A node remembers a limited number of clients, and may forget this one before it responds. A whole burst of responses
 then lacks the identity, so a response counts only if its request was sent after the last counted response arrived.
@@ -87,7 +87,7 @@ class ClusterTracker:
                 self._unidentified, self._counted_at_ms = self._unidentified + 1, now_ms
             verdict = Verdict.REPLACED if self._unidentified >= UNIDENTIFIED_MAX else Verdict.UNSURE
         elif not self.cluster and leapt:
-            verdict = Verdict.REPLACED  # without the leap, it could be the same cluster with a new identity
+            verdict = Verdict.REPLACED  # without the jump, it could be the same cluster with a new identity
         else:
             verdict = Verdict.OURS
         if verdict is not Verdict.UNSURE:
@@ -110,7 +110,6 @@ class LeaderLocator:
         self._excluded: set[str] = set()  # endpoints that are unresponsive, or lead to another node
 
     def is_configured(self, endpoint: str) -> bool:
-        """Return whether the user configured this endpoint."""
         return endpoint in self._configured
 
     def locate(

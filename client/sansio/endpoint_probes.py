@@ -68,7 +68,7 @@ class EndpointProbes:
         (first, identity), *others = sorted(self._identities.items())
         second = next(endpoint for endpoint, other in others if other != identity)
         return (
-            f"{first} and {second} belong to different clusters, which could both grant the same lock: configure "
+            f"{first} and {second} belong to different clusters, which could both grant the same lock; configure "
             "only the endpoints of one cluster, or stop the other cluster's nodes (`lessor doctor` lists them)"
         )
 

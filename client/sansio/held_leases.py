@@ -31,7 +31,7 @@ from .session import RETRYABLE, SessionManager
 
 NOT_HELD = "the service reports that it is no longer held"
 
-LOSSES: Final = {
+LOSS_BY_CAUSE: Final = {
     causes.EXPIRED: Loss.EXPIRED,
     causes.HELD_TOO_LONG: Loss.MAX_HOLD,
     causes.UNPINNED: Loss.EXPIRED,
@@ -48,10 +48,10 @@ STALL_MS = 500
 """A tick that is at least this late means that the process was paused."""
 
 RENEWAL_RETRY_DIVISOR = 20
-"""A failed renewal is retried after the ttl divided by this."""
+"""A failed renewal is retried after `ttl / RENEWAL_RETRY_DIVISOR`."""
 
 RENEWAL_STEPS = 100
-"""Renewals are aligned to multiples of the ttl divided by this, so that many leases share packets and log entries."""
+"""Renewals are aligned to multiples of `ttl / RENEWAL_STEPS`, so that many leases share packets and log entries."""
 
 
 def classify_loss(status: ClaimStatus | NotHeld) -> tuple[Loss, str]:
@@ -60,14 +60,14 @@ def classify_loss(status: ClaimStatus | NotHeld) -> tuple[Loss, str]:
         return Loss.ENDED, NOT_HELD
     if not status.cause:
         return _classify_v1_loss(status.reason)
-    if status.cause not in LOSSES:
+    if status.cause not in LOSS_BY_CAUSE:
         return Loss.ENDED, NOT_HELD
     overrides = {causes.EXPIRED: "it expired", causes.BROKEN: status.reason or "no reason was given"}
-    return LOSSES[status.cause], overrides.get(status.cause) or format_reason(status)
+    return LOSS_BY_CAUSE[status.cause], overrides.get(status.cause) or format_reason(status)
 
 
 def _classify_v1_loss(reason: str) -> tuple[Loss, str]:
-    """Classify a loss reported by a node of the first release, which sends text instead of a cause code."""
+    """Classify a loss reported by a first-release node, which sends text instead of a cause code."""
     if not reason or reason in KINDS:
         return (Loss.EXPIRED, "it expired") if reason == "expired" else (Loss.ENDED, NOT_HELD)
     if reason in (MAX_HOLD_REASON, UNPINNED_REASON):
@@ -133,7 +133,7 @@ class HeldLeases:
     def _jeopardy_from_ms(self, lease: LeaseRecord, until_ms: int) -> int:
         """Return when a lease enters jeopardy, or its deadline if it is not being kept alive.
 
-        Renewal is due after a third of the ttl. Jeopardy starts when half of the remainder has passed, with a third
+        Renewal is due after a third of the TTL. Jeopardy starts when half of the remainder has passed, with a third
         left.
         """
         if lease.hold_until_ms and until_ms >= lease.hold_until_ms:
@@ -175,13 +175,12 @@ class HeldLeases:
         self._requests.wake_by(self._requests.now_ms)
 
     def record_progress(self, lease: LeaseRecord) -> None:
-        """Record progress in the work under a lease, which allows renewals to continue."""
+        """Record that the holder has made progress, which allows renewals to continue."""
         lease.progress_at_ms = self._requests.now_ms
         if not lease.has_ended:
             self.schedule_wake(lease)
 
     def on_gone(self, status: ClaimStatus) -> None:
-        """Handle a grant that the service has ended."""
         lease = self.find(status.token)
         if lease is not None:
             self._handle_gone(lease, status)
@@ -281,7 +280,7 @@ class HeldLeases:
         if lease.pinned and lease.ttl_ms:
             return  # the pin reserves the name, and the lease expires by itself once unpinned
         if not lease.detached or loss is Loss.MAX_HOLD:
-            # If the lease clock was paused, the service still considers the lease held: indefinitely, if it has no ttl.
+            # If the lease clock was paused, the service still considers the lease held: indefinitely, if it has no TTL.
             self._release_lost(lease)
 
     def explain_expiry(self, lease: LeaseRecord, now_ms: int) -> tuple[Loss, str]:
@@ -301,7 +300,6 @@ class HeldLeases:
         return Loss.UNREACHABLE, "it expired before it could be renewed"
 
     def _update_jeopardy(self, lease: LeaseRecord, granted_ms: int) -> None:
-        """Move a lease into or out of jeopardy."""
         in_jeopardy = self._requests.now_ms >= self._jeopardy_from_ms(lease, granted_ms)
         _set_state(lease, LeaseState.JEOPARDY if in_jeopardy else LeaseState.HELD)
 
@@ -395,7 +393,7 @@ class HeldLeases:
         self._session.call(Renew(lease.token, 0), on_done=done, deadline_ms=self.safe_until_ms(lease))
 
     def _schedule_renewal(self, lease: LeaseRecord) -> None:
-        # Renewing after a third of the ttl leaves time for two more attempts. The jitter spreads the load.
+        # Renewing after a third of the TTL leaves time for two more attempts. The jitter spreads the load.
         due_ms = self._requests.now_ms + int(lease.ttl_ms / 3 * (0.93 + 0.07 * self._random()))
         lease.renew_at_ms = due_ms - due_ms % (lease.ttl_ms // RENEWAL_STEPS or 1)
 

@@ -3,7 +3,7 @@
 Invariants:
 - Every ping polls waiting claims. After a reconnect or a leader change, all of them are polled at once.
 - With `auto_ping` off, no ping is sent automatically unless a claim is waiting.
-- Every `FULL_PING_INTERVAL`-th ping, and the first after a reconnect or a leader change, also polls held leases. So the
+- Every `FULL_PING_INTERVAL`-th ping, and the first after a reconnect or a leader change, also polls held leases, so the
   client learns that a lease was broken or taken over even if the notice was lost.
 """
 
@@ -23,7 +23,7 @@ from .session import SessionManager
 T = TypeVar("T")
 
 FULL_PING_INTERVAL: Final = 10
-"""An empty ping is batched with those of other clients and costs almost nothing; one that polls claims is not."""
+"""Empty pings are batched across clients and cost almost nothing, whereas pings that poll claims are not batched."""
 
 
 class PingScheduler:
@@ -85,7 +85,7 @@ class PingScheduler:
         if self._poll_held or is_full:
             held = self._next_held()
             self._poll_held = False
-            self._validate_outlived()
+            self._validate_survivors()
         # Waiting claims that do not fit into one ping are polled round-robin.
         capacity = limits.CLAIMS_PER_PING_MAX - len(held)
         claims = stale[:capacity] or self._round_robin("waiting", list(waiting), capacity)
@@ -122,10 +122,10 @@ class PingScheduler:
     def _next_held(self) -> list[LeaseRecord]:
         return self._round_robin("held", self._session_leases(), limits.CLAIMS_PER_PING_MAX // 2)
 
-    def _validate_outlived(self) -> None:
+    def _validate_survivors(self) -> None:
         """Validate the leases that outlived their session: the service sends no notices about them."""
-        outlived = [lease for lease in self._leases.list_all() if lease.session not in (0, self._requests.session)]
-        for lease in outlived[: limits.CLAIMS_PER_PING_MAX // 2]:
+        survivors = [lease for lease in self._leases.list_all() if lease.session not in (0, self._requests.session)]
+        for lease in survivors[: limits.CLAIMS_PER_PING_MAX // 2]:
             self._requests.begin(Call(Validate(lease.token), on_done=self._on_validated))
 
     def _on_validated(self, result: ResultOrError) -> None:

@@ -33,7 +33,7 @@ from .session import CLOSED, Session, SessionManager, SessionTicket
 
 @dataclass(slots=True)
 class Recovery:
-    """The inherited leases that one call of `Protocol.recover` has taken."""
+    """The inherited leases that one call to `Protocol.recover` has taken."""
 
     leases: list[LeaseRecord] = field(default_factory=list)
     abandoned: bool = False
@@ -87,7 +87,7 @@ class Protocol:
             on_attached=self._on_attached,
         )
         self._leases = leases = HeldLeases(requests, session, random=random)
-        self._acquires = AcquireTable(requests, session, leases, on_doubt=lambda claim: self._pings.poll_soon(claim))  # noqa: PLW0108 - created below
+        self._acquires = AcquireTable(requests, session, leases, on_stale=lambda claim: self._pings.poll_soon(claim))  # noqa: PLW0108 - created below
         self._pings: PingScheduler = PingScheduler(requests, session, self._acquires, leases, auto=auto_ping)
         self._dispatcher = Dispatcher(requests, session, leases)
         self._inherited: list[LeaseRecord] = []  # came with an attached session, and not yet recovered
@@ -160,24 +160,21 @@ class Protocol:
             self._acquires.withdraw(acquire)
 
     def list_waiting(self, *, on_done: Callback[list[Waiting]], deadline_ms: int | None = None) -> None:
-        """List the waiting claims in order, with their current queue positions."""
         self._acquires.poll_positions(on_done=on_done, deadline_ms=deadline_ms)
 
     def release(
         self, lease: LeaseRecord, *, on_done: ResultCallback = ignore_result, deadline_ms: int | None = None
     ) -> None:
-        """Release a lease. It counts as released at once; a failed request is retried in the background."""
         self._leases.release(lease, on_done=on_done, deadline_ms=deadline_ms)
 
     def release_in_background(self, lease: LeaseRecord) -> None:
-        """Release a lease in the background, unless it has already ended."""
         if not lease.has_ended:
             self.release(lease)
 
     def renew(
         self, lease: LeaseRecord, ttl_ms: int, *, on_done: ResultCallback, deadline_ms: int | None = None
     ) -> None:
-        """Extend a lease to at least `ttl_ms` from now (0: by its own ttl)."""
+        """Extend a lease to at least `ttl_ms` from now (0: by its own TTL)."""
 
         def done(result: ResultOrError) -> None:
             self._leases.on_renew_result(lease, result)
@@ -212,15 +209,12 @@ class Protocol:
             self._leases.mark_released(lease, CLOSED)
 
     def record_progress(self, lease: LeaseRecord) -> None:
-        """Record that the work under a lease is progressing, so that the lease keeps being renewed."""
         self._leases.record_progress(lease)
 
     def safe_until_ms(self, lease: LeaseRecord) -> int:
-        """Return the deadline of a lease on the client's clock."""
         return self._leases.safe_until_ms(lease)
 
     def explain_expiry(self, lease: LeaseRecord, now_ms: int) -> tuple[Loss, str]:
-        """Explain why a lease that is past its deadline at `now_ms` was not renewed in time."""
         return self._leases.explain_expiry(lease, now_ms)
 
     # --- the session -------------------------------------------------------------------------------------------------
@@ -286,26 +280,21 @@ class Protocol:
     # --- input and output --------------------------------------------------------------------------------------------
 
     def receive(self, endpoint: str, frame: bytes, now_ms: int) -> None:
-        """Handle a packet from a gateway. A malformed packet is ignored; its requests are retried."""
         self.now_ms = now_ms
         self._requests.receive(endpoint, frame)
 
     def handle_connect(self, endpoint: str, now_ms: int) -> None:
-        """Handle a new connection: requests that could not be sent before are sent now."""
         self.now_ms = now_ms
         self._requests.handle_connect(endpoint)
 
     def handle_disconnect(self, endpoint: str, now_ms: int, refusal: str = "") -> None:
-        """Handle a broken or failed connection. `refusal` is why the node rejected it, if known."""
         self.now_ms = now_ms
         self._requests.handle_disconnect(endpoint, refusal)
 
     def handle_send_failure(self, packet: Packet) -> None:
-        """Handle a packet that could not be sent: its requests definitely had no effect."""
         self._requests.handle_send_failure(packet)
 
     def handle_suspend(self, now_ms: int) -> None:
-        """Handle the machine waking from suspend."""
         self.now_ms = self._pings.due_at_ms = now_ms
         self._leases.handle_suspend()
 
@@ -327,7 +316,6 @@ class Protocol:
             self._leases.schedule_wake(lease)
 
     def take_output(self) -> list[Packet]:
-        """Return the packets to send now. Requests from many callers share a packet."""
         self._session.fail_blocked_calls_on_conflict()
         return self._requests.take_output()
 
@@ -354,7 +342,7 @@ class Protocol:
             self._leases.add(lease, 0, 0)
 
     def _on_session_expired(self, call: Call) -> None:
-        """Continue in a new session. Leases without a ttl are lost, and waiting claims are queued again."""
+        """Continue in a new session. Leases without a TTL are lost, and waiting claims are queued again."""
         self._notify_session_end("the service ended the session: it timed out, or an operator ended it")
         expired, self._pings.in_flight = self.session, False
         calls = [call, *self._session.expire()]

@@ -34,7 +34,7 @@ DEFAULT_TERMS: Final = Terms()
 
 @dataclass(slots=True, eq=False)
 class LeaseRecord:
-    """A lease of this client. `expires_at_ms` is on the lease clock; without a ttl, the session's expiry applies."""
+    """A lease of this client. `expires_at_ms` is on the lease clock; without a TTL, the session's expiry applies."""
 
     namespace: str
     path: tuple[str, ...]
@@ -55,7 +55,7 @@ class LeaseRecord:
     renewed_ms: int = 0
     lateness_ms: int = 0
     hold_until_ms: int = 0
-    pinned: bool = False  # it cannot expire until it is unpinned, but the notice of that may be lost
+    pinned: bool = False  # it cannot expire until it is unpinned, but the unpin notice may be lost
     hold_limit_ms: int = 0  # when the service ends it regardless of renewals, on the lease clock; 0 for never
     progress_ms: int = 0
     progress_at_ms: int = 0
@@ -98,7 +98,7 @@ class Acquire:
     withdrawing: bool = False
     lease: LeaseRecord | None = None
     token: int = 0  # set while it is unclear whether a grant arrived in time to be used
-    may_have_orphan: bool = False  # an earlier claim may have left a grant that lasts until its ttl runs out
+    may_have_orphan: bool = False  # an earlier claim may have left a grant that lasts until its TTL runs out
 
     @property
     def is_observer(self) -> bool:

@@ -84,5 +84,5 @@ class LeaseResumer:
     def _fail(self, result: ResultOrError) -> None:
         if isinstance(result, NotHeld | ClaimStatus):
             ticket = self._ticket
-            result = LeaseLost(f"{ticket.name!r} is not held any more (the ticket is for token {ticket.token})")
+            result = LeaseLost(f"{ticket.name!r} is no longer held (the ticket is for token {ticket.token})")
         self._on_done(to_error(result))

@@ -72,11 +72,7 @@ class SessionTicket:
 
 
 def parse_session_ticket(text: str) -> SessionTicket:
-    """Decode a session ticket.
-
-    Raises:
-        BadRequest: the text is not a session ticket, or is corrupt.
-    """
+    """Decode a session ticket, raising BadRequest if it is invalid or corrupt."""
     ticket = SessionTicket(*unpack(SESSION_VERSION, text, (int, bytes, int, str, int), "client.session_ticket()"))
     if not (ticket.session > 0 and 0 <= ticket.attach < limits.ATTACHES_MAX):
         raise BadRequest(f"invalid session ticket: {text[:40]!r}")
@@ -199,7 +195,7 @@ class SessionManager:
     def fail_blocked_calls_on_conflict(self) -> None:
         """Fail the blocked requests that cannot be sent while the endpoints belong to different clusters."""
         if self._blocked and (conflict := self._requests.probes.find_conflict()):
-            for call in [call for call in self._blocked if call.needs_one_cluster]:
+            for call in [call for call in self._blocked if call.requires_single_cluster]:
                 if self.forget(call):
                     call.on_done(Unavailable(conflict, indefinite=call.indefinite))
 
@@ -238,7 +234,7 @@ class SessionManager:
             self._finish_open(result, self._ticket.key)
             return
         leases, waiting = result.split_claims()
-        # If the client was closed meanwhile, the leases end with the session and must not count as held (P3).
+        # If the client has since been closed, the leases end with the session and must not count as held (P3).
         self._on_attached([] if self.closed else leases)
         for claim in waiting:
             self._blocked.insert(0, Call(Cancel(claim), on_done=ignore_result))  # its waiter was the previous owner

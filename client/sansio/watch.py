@@ -13,8 +13,8 @@ from ...core.value import value
 from ...core.wire.events import Event
 from ...core.wire.validation import check_flag, check_operation
 from .. import operations
+from ..normalization import normalize
 from ..operations import Events, PreparedRequest
-from ..plain import normalize
 from ..resources import Name, to_path
 
 

@@ -11,7 +11,7 @@ from ...core.wire.resources import Resource
 from ...core.wire.validation import check_flag
 from ..durations import Duration, to_milliseconds, ttl_to_milliseconds
 from ..errors import BadRequest
-from ..plain import normalize
+from ..normalization import normalize
 from ..resources import ResourceSpec, to_resources
 from ..sansio.records import DEFAULT_TERMS, Terms
 from .notify import LossAction, check_on_lost
@@ -34,11 +34,7 @@ class AcquireOptions(Generic[L]):
     keeper: bool
 
     def with_timeout(self, *, blocking: bool, timeout: Duration | None) -> Self:
-        """Apply the arguments of `Lock.acquire`, where a timeout of -1 keeps the lock's own.
-
-        Raises:
-            BadRequest: the timeout is out of bounds, or is given for a non-blocking call (as in `threading.Lock`).
-        """
+        """Apply the arguments of `Lock.acquire`, or raise BadRequest. A timeout of -1 keeps the lock's own."""
         check_flag("blocking", blocking)
         if blocking:
             return self if timeout == -1 else replace(self, wait_ms=_wait_ms(timeout))
@@ -47,12 +43,12 @@ class AcquireOptions(Generic[L]):
         return replace(self, wait_ms=0)
 
 
-def acquire_options(
+def parse_acquire_options(
     name: ResourceSpec,
     ttl: Duration | None,
     timeout: Duration | None,
     *,
-    awaited: bool,
+    allow_async: bool,
     data: bytes = b"",
     holder: str | None = None,
     detached: bool = False,
@@ -62,20 +58,19 @@ def acquire_options(
     on_lost: LossAction[L] | None = None,
     keeper: str | None = None,
 ) -> AcquireOptions[L]:
-    """Convert the arguments of `Client.acquire`. `awaited` is True if the client can run coroutine callbacks.
+    """Validate the arguments of `Client.acquire`. Wire format limits are checked later, when the claim is built.
 
-    Raises:
-        BadRequest: an argument is invalid. Wire format limits are checked later, when the claim is built.
+    `allow_async` is True if the client can run coroutine callbacks.
     """
     ttl_ms = 0 if ttl is None else ttl_to_milliseconds(ttl)
     wait_ms = _wait_ms(timeout)
     if on_lost is not None:
-        check_on_lost(on_lost, awaited=awaited)
+        check_on_lost(on_lost, allow_async=allow_async)
     if keeper is not None:
         _check_keeper(normalize(keeper), renews=bool(ttl_ms and auto_renew))
     terms = DEFAULT_TERMS
     if auto_renew is not True or max_hold is not None or progress_timeout is not None:
-        terms = lease_terms(ttl_ms, auto_renew=auto_renew, max_hold=max_hold, progress_timeout=progress_timeout)
+        terms = parse_lease_terms(ttl_ms, auto_renew=auto_renew, max_hold=max_hold, progress_timeout=progress_timeout)
     return AcquireOptions(
         to_resources(name),
         ttl_ms,
@@ -89,14 +84,10 @@ def acquire_options(
     )
 
 
-def lease_terms(
+def parse_lease_terms(
     ttl_ms: int, *, auto_renew: bool, max_hold: Duration | None, progress_timeout: Duration | None
 ) -> Terms:
-    """Convert the arguments that control renewal.
-
-    Raises:
-        BadRequest: they contradict each other, or are out of bounds.
-    """
+    """Convert the arguments that control renewal, raising BadRequest if they conflict or are out of range."""
     check_flag("auto_renew", auto_renew)
     max_hold_ms = progress_ms = 0
     if max_hold is not None:

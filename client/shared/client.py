@@ -14,7 +14,7 @@ from ...core.wire.resources import Resource
 from ...core.wire.validation import check_flag, check_operation
 from ..durations import Duration, to_milliseconds
 from ..errors import BadRequest
-from ..plain import normalize
+from ..normalization import normalize
 from ..sansio.protocol import Protocol
 from ..sansio.session import parse_session_ticket
 from .acquire_options import AcquireOptions
@@ -108,11 +108,7 @@ class ClientConfig:
         return protocol
 
     def make_claim(self, namespace: str, options: AcquireOptions[L], task_id: int = 0) -> Claim:
-        """Build a claim. `task_id` identifies the caller for deadlock detection; 0 disables it.
-
-        Raises:
-            BadRequest: a field exceeds the limits of the wire format.
-        """
+        """Build and validate a claim. `task_id` identifies the caller for deadlock detection; 0 disables it."""
         claim = Claim(
             namespace,
             options.resources,

@@ -14,8 +14,9 @@ from ..errors import ClientClosed
 from ..sansio.protocol import Protocol
 from ..sansio.records import AcquireCallback, Terms
 from ..sansio.requests import Callback
+from ..states import Loss
 from .callbacks import Callbacks, run_callbacks
-from .process import check_fork, lose_leases, register_fork_reset
+from .process import check_fork, register_fork_reset
 from .process_exit import shutdown_at_exit
 from .waiting import Wait
 
@@ -27,7 +28,7 @@ H_co = TypeVar("H_co", covariant=True)
 
 
 class Starter(typing.Protocol[R_co, H_co]):
-    """Starts a request on the protocol, and returns a handle with which it can be abandoned."""
+    """Starts a request on the protocol, and returns a handle for abandoning it."""
 
     def __call__(self, *, on_done: Callback[R_co], deadline_ms: int) -> H_co: ...
 
@@ -107,7 +108,7 @@ class BaseConnection:
     def reset_after_fork(self) -> None:
         """Start afresh in a forked child. Existing leases stay with the parent."""
         self._abandon_engine()
-        lose_leases(self.protocol)
+        self.protocol.lose_all("this process was forked from the one that holds it", Loss.FORK)
         self._protocol = self._make_protocol()
 
     def _abandon_engine(self) -> None:

@@ -6,7 +6,7 @@ from typing import Final, TypeAlias
 
 from ...transport.security.keys import Credentials, read_client
 from ..errors import BadRequest
-from ..plain import normalize
+from ..normalization import normalize
 
 KEY_VARIABLE: Final = "LESSOR_KEY"
 """The environment variable that holds the path of the client's private key file."""
@@ -15,13 +15,9 @@ KeyFile: TypeAlias = str | os.PathLike[str] | None
 
 
 def load_credentials(key: KeyFile = None) -> Credentials | None:
-    """Load the client's credentials. Return None if it has no key.
+    """Load the client's private key file, raising BadRequest if it is unusable.
 
-    Args:
-        key: the path of the private key file. None falls back to LESSOR_KEY, and an empty string means no key.
-
-    Raises:
-        BadRequest: the file is unusable. The message gives the reason.
+    If `key` is None, use LESSOR_KEY. An empty string means no key, in which case return None.
     """
     source: object = os.environ.get(KEY_VARIABLE, "") if key is None else key
     path = os.fspath(source) if isinstance(source, os.PathLike) else normalize(source)

@@ -59,9 +59,9 @@ class Feed:
 
     def read(self, state: WatchState) -> None:
         """Pass pending events to the watch."""
-        events, garbled = self._subscriber.drain()
+        events, undecodable = self._subscriber.drain()
         state.hint(events)
-        if garbled:  # sent by a node of another version, and possibly relevant to this watch
+        if undecodable:  # sent by a node of another version, and possibly relevant to this watch
             state.request_poll()
 
     def close(self) -> sockets.Context | None:

@@ -15,41 +15,34 @@ from ..errors import BadRequest
 T = TypeVar("T")
 
 
-def check_callback(callback: Callable[..., object], *, awaited: bool, arguments: int = 1) -> None:
-    """Reject a callback whose body would never run. `awaited` is True if the client can run coroutines.
-
-    Raises:
-        BadRequest: the callback is a generator function, has the wrong signature, or is a coroutine function passed to
-            the blocking client.
-    """
+def check_callback(callback: Callable[..., object], *, allow_async: bool, arguments: int = 1) -> None:
+    """Raise BadRequest for a callback that cannot run. `allow_async` is True if the client can run coroutines."""
     if _is_generator_function(callback):
         raise BadRequest(
             f"the callback {_get_name(callback)} is a generator, whose body would never run; remove its yield"
         )
     if not _accepts_arguments(callback, arguments):
         raise BadRequest(f"the callback {_get_name(callback)} must take {arguments} argument{'s' * (arguments > 1)}")
-    if not awaited and _is_coroutine_function(callback):
+    if not allow_async and _is_coroutine_function(callback):
         raise BadRequest(
             f"the callback {_get_name(callback)} is a coroutine function, which the blocking client cannot run; "
             "pass a plain function, or use lessor.aio"
         )
 
 
-def check_decorated(function: Callable[..., object], *, awaited: bool) -> None:
-    """Reject, at decoration time, a function that this client cannot run under a lease.
+def check_decorated(function: Callable[..., object], *, allow_async: bool) -> None:
+    """Raise BadRequest at decoration time if this client cannot run the function while holding a lease.
 
-    Raises:
-        BadRequest: the function's body would run only after the lease is released (a generator function, or a coroutine
-            function on the blocking client), or there would be nothing to await (a plain function on the asyncio
-            client).
+    The body of a generator function, or of a coroutine function on the blocking client, would run only after the lease
+    is released. A plain function gives the asyncio client nothing to await.
     """
     if inspect.isclass(function) or not callable(function):
         raise BadRequest(f"only a function can be decorated, got {function!r:.80}")
     name = _get_name(function)
     if _is_generator_function(function):
-        statement = "async with" if awaited else "with"
+        statement = "async with" if allow_async else "with"
         raise BadRequest(f"{name} is not a plain function; in a generator, use `{statement} client.lock(...)`")
-    if awaited:
+    if allow_async:
         # a plain wrapper around a coroutine function still returns a coroutine
         if not _is_coroutine_function(inspect.unwrap(function, stop=_is_coroutine_function)):
             raise BadRequest(f"{name} is not a coroutine function; for plain functions use lessor.connect")
@@ -58,12 +51,9 @@ def check_decorated(function: Callable[..., object], *, awaited: bool) -> None:
 
 
 def ensure_finished(function: Callable[..., object], result: T) -> T:
-    """Return the result of a function that ran under a lease, unless the result is deferred work.
+    """Return a decorated function's result, or raise BadRequest if it is deferred work such as a coroutine.
 
     This catches the functions that `check_decorated` missed because another decorator wrapped them.
-
-    Raises:
-        BadRequest: the result is a coroutine, a generator, or a generator-based context manager.
     """
     if inspect.iscoroutine(result):
         result.close()  # avoid an additional "never awaited" warning

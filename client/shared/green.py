@@ -31,11 +31,9 @@ WAIT_SLICE_S: Final = 60.0
 
 
 def check_threads() -> None:
-    """Check that native threads can be started.
+    """Raise LessorError if a library other than gevent has monkey-patched threading.
 
-    Raises:
-        LessorError: a library other than gevent has monkey-patched threading. Patched locks, such as those in
-            `logging`, would deadlock between a native thread and greenlets.
+    Patched locks, such as those in `logging`, would deadlock between a native thread and greenlets.
     """
     if isinstance(native.get_original("_thread", "start_new_thread"), types.BuiltinFunctionType):
         return

@@ -47,14 +47,7 @@ class Keeper:
     """The parent's handle on a keeper process."""
 
     def __init__(self, protocol: Protocol, ticket: str, record: LeaseRecord, signum: int) -> None:
-        """Start the keeper.
-
-        Args:
-            protocol: the client's protocol, which provides the endpoints and the key.
-            ticket: the lease's ticket.
-            record: the parent's record of the lease.
-            signum: the signal to send to this process if the lease is lost, or 0 for none.
-        """
+        """Start the keeper. It sends `signum` to this process if the lease is lost, unless `signum` is 0."""
         self._record = record
         with _shared_file() as file:
             file.truncate(8 * SLOT_COUNT)

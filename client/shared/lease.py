@@ -13,7 +13,7 @@ from ...core.wire.results import ClaimPhase, ClaimStatus, NotHeld
 from .. import clock
 from ..durations import validate_gap
 from ..errors import LeaseLost
-from ..plain import normalize
+from ..normalization import normalize
 from ..sansio.records import LeaseRecord
 from ..sansio.requests import ResultCallback, ignore_result
 from ..states import LeaseState, Loss
@@ -51,7 +51,7 @@ class BaseLease:
         self._lost: SettableEvent | None = None
         self._ended: SettableEvent | None = None
         self._release_called = False
-        self._released_while_held = False  # released while held; the protocol may not have seen that yet
+        self._released_while_held = False  # the protocol may not have processed the release yet
         self._keeper: Keeper | None = None
         if on_lost is not None:
             self._add_hook(make_loss_hook(connection, on_lost=on_lost, make_lease=type(self)))
@@ -109,7 +109,7 @@ class BaseLease:
 
     @property
     def state(self) -> LeaseState:
-        """The current state: HELD, JEOPARDY (held, with less than a third of the ttl remaining), LOST or RELEASED.
+        """The current state: HELD, JEOPARDY (held, with less than a third of the TTL remaining), LOST or RELEASED.
 
         The state is also RELEASED while this client has a request in flight that may end the lease, such as a
         transaction. If that request is declined, the lease is held again.
@@ -121,7 +121,7 @@ class BaseLease:
 
     @property
     def lost_reason(self) -> str:
-        """The reason that the lease was lost, or "" if it is held or was released."""
+        """The reason the lease was lost, or "" if it is held or was released."""
         return self._get_loss()[1]
 
     @property
@@ -180,7 +180,7 @@ class BaseLease:
         >>> lease.check()
         Traceback (most recent call last):
             ...
-        lessor.client.errors.LeaseLost: 'x' is not held any more: it was released
+        lessor.client.errors.LeaseLost: 'x' is no longer held: it was released
         """
         if not self.held:
             raise self._make_lost_error()
@@ -218,17 +218,12 @@ class BaseLease:
         record, original, count = self._record, self._record.resources, normalize(count)
         if count is not None:
             record.resources = tuple(
-                [
-                    replace(resource, count=min(count, resource.count)) if resource.mode == Mode.COUNT else resource
-                    for resource in original
-                ]
+                replace(resource, count=min(count, resource.count)) if resource.mode == Mode.COUNT else resource
+                for resource in original
             )
         if to_read:
             record.resources = tuple(
-                [
-                    replace(resource, mode=Mode.READ) if resource.mode == Mode.WRITE else resource
-                    for resource in original
-                ]
+                replace(resource, mode=Mode.READ) if resource.mode == Mode.WRITE else resource for resource in original
             )
         try:
             yield
@@ -240,7 +235,7 @@ class BaseLease:
     def _on_change(self, callback: Callable[[Self, LeaseState], object]) -> None:
         if not callable(callback):
             raise BadRequest(f"the callback must be a function, got {callback!r:.80}")
-        check_callback(callback, awaited=self._connection.awaits_callbacks, arguments=2)
+        check_callback(callback, allow_async=self._connection.awaits_callbacks, arguments=2)
         self._subscribe(
             register=lambda notifier: notifier.add_callback(callback),
             if_ended=lambda: post(self._connection, [partial(callback, self, self.state)]),
@@ -271,7 +266,7 @@ class BaseLease:
     def _begin_release(self, *, on_done: ResultCallback) -> None:
         """Start releasing the lease without waiting. `on_done` is called once, with the result or an error."""
         self._release_called = True
-        if self._record.has_ended or self._has_nothing_to_release():
+        if self._record.has_ended or self._should_skip_release():
             on_done(NotHeld())
             return
         connection, protocol = self._connection, self._protocol
@@ -304,8 +299,8 @@ class BaseLease:
 
         self._connection.run_step(subscribe)
 
-    def _has_nothing_to_release(self) -> bool:
-        """Return whether there is nothing to release, because the lease was already released or has another owner."""
+    def _should_skip_release(self) -> bool:
+        """Return whether the lease has already been released or has another owner."""
         record = self._raw_record
         return self._is_inherited() or record.loss in _OWNERSHIP_LOSSES or record.state is LeaseState.RELEASED
 
@@ -325,7 +320,7 @@ class BaseLease:
 
     def _make_lost_error(self) -> LeaseLost:
         loss, reason = self._get_loss()
-        return LeaseLost(f"{self.name!r} is not held any more: {_format_loss(loss, reason) or 'it was released'}", loss)
+        return LeaseLost(f"{self.name!r} is no longer held: {_format_loss(loss, reason) or 'it was released'}", loss)
 
     def expire_time_unsafe(self) -> int:
         """Return the deadline in milliseconds since the epoch on *this machine's wall clock*.
@@ -353,12 +348,8 @@ L = TypeVar("L", bound=BaseLease)
 
 
 def validate_leases(connection: BaseConnection, leases: Iterable[L]) -> list[L]:
-    """Convert an iterable of leases to a list.
-
-    Raises:
-        BadRequest: the argument is not an iterable of leases that belong to this client.
-    """
-    message = "leases must be a list of leases of this client, got"
+    """Return the leases as a list, raising BadRequest unless they all belong to this client."""
+    message = "leases must be a list of leases owned by this client, got"
     if not isinstance(leases, Iterable):
         raise BadRequest(f"{message} {leases!r:.80}")
     items = list(leases)

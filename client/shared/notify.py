@@ -12,7 +12,7 @@ from typing import Final, Generic, Literal, TypeAlias, TypeVar
 
 from ...transport import native
 from ..errors import BadRequest
-from ..plain import normalize
+from ..normalization import normalize
 from ..sansio.records import LeaseRecord
 from ..states import LeaseState, Loss
 from .callbacks import Callbacks
@@ -59,19 +59,15 @@ class LeaseNotifier(Generic[L]):
         return record.on_change if isinstance(record.on_change, cls) else cls(connection, record, make_lease=make_lease)
 
     def add_hook(self, hook: Callable[[LeaseRecord], None]) -> None:
-        """Call `hook` inline on every change. It must not block or raise."""
         self._hooks.append(hook)
 
     def set_on_loss(self, event: SettableEvent) -> None:
-        """Set `event` when the lease is lost."""
         self._loss_events.append(event)
 
     def set_on_end(self, event: SettableEvent) -> None:
-        """Set `event` when the lease is lost or released."""
         self._end_events.append(event)
 
     def add_callback(self, callback: Callable[[L, LeaseState], object]) -> None:
-        """Call `callback` with the lease and its new state on every change."""
         self._callbacks.append(callback)
 
     def __call__(self, record: LeaseRecord) -> None:
@@ -154,14 +150,10 @@ def _signal_this_process(action: str) -> None:
 
 
 def wrap_callback(connection: BaseConnection, callback: Callable[[str], object]) -> Callable[[str], None]:
-    """Wrap a callback so that calling it with a message schedules it. The wrapper does not keep the client alive.
-
-    Raises:
-        BadRequest: the callback is not callable, or this client cannot run it.
-    """
+    """Validate a callback and return a function that schedules it. The function does not keep the client alive."""
     if not callable(callback):
         raise BadRequest(f"a callback must be callable, got {callback!r:.80}")
-    check_callback(callback, awaited=connection.awaits_callbacks)
+    check_callback(callback, allow_async=connection.awaits_callbacks)
     connection_ref = weakref.ref(connection)
 
     def schedule(message: str) -> None:
@@ -172,13 +164,9 @@ def wrap_callback(connection: BaseConnection, callback: Callable[[str], object])
     return schedule
 
 
-def check_on_lost(on_lost: object, *, awaited: bool) -> None:
-    """Validate `on_lost`. `awaited` is True if the client can run coroutines.
-
-    Raises:
-        BadRequest: the value is not None, "terminate", "kill", or a callable that this client can run.
-    """
+def check_on_lost(on_lost: object, *, allow_async: bool) -> None:
+    """Raise BadRequest unless `on_lost` is None, "terminate", "kill" or a callable that this client can run."""
     if callable(on_lost):
-        check_callback(on_lost, awaited=awaited)
+        check_callback(on_lost, allow_async=allow_async)
     elif on_lost is not None and normalize(on_lost) not in list(SIGNALS):  # the value may not be hashable
         raise BadRequest(f"on_lost must be a callable, 'terminate' or 'kill', got {on_lost!r:.80}")

@@ -14,8 +14,6 @@ from collections.abc import Callable
 from typing import Any, TypeVar
 
 from ...transport import native, resolver
-from ..sansio.protocol import Protocol
-from ..states import Loss
 
 W = TypeVar("W")
 
@@ -58,21 +56,16 @@ def check_fork() -> None:
 
 def finalize(owner: object, cleanup: Callable[[], object]) -> "weakref.finalize[..., Any]":
     """Call `cleanup` when `owner` is garbage collected in this process, but not in a forked child or at exit."""
-    finalizer = weakref.finalize(owner, _clean_up_in, os.getpid(), cleanup)
+    finalizer = weakref.finalize(owner, _cleanup_if_owner, os.getpid(), cleanup)
     finalizer.atexit = False
     return finalizer
 
 
-def _clean_up_in(pid: int, cleanup: Callable[[], object]) -> None:
+def _cleanup_if_owner(pid: int, cleanup: Callable[[], object]) -> None:
     if os.getpid() == pid:
         cleanup()
     else:
-        leave_to_parent(cleanup)
-
-
-def lose_leases(protocol: Protocol) -> None:
-    """Mark all inherited leases as lost in the child."""
-    protocol.lose_all("this process was forked from the one that holds it", Loss.FORK)
+        retain_for_parent(cleanup)
 
 
 def register_fork_reset(owner: W, *, reset: Callable[[W], None]) -> None:
@@ -86,7 +79,7 @@ def register_fork_hook(hook: Callable[[], None]) -> None:
     _fork_hooks.append(hook)
 
 
-def leave_to_parent(obj: object) -> None:
+def retain_for_parent(obj: object) -> None:
     """Keep an object owned by the parent alive, so that the child never frees it."""
     _parent_objects.append(obj)
 
@@ -103,4 +96,4 @@ if hasattr(os, "register_at_fork"):
 
 def pickling_error(owner: object, hint: str) -> TypeError:
     """Return the error for an attempt to pickle or copy an object that is bound to its process."""
-    return TypeError(f"a {type(owner).__name__.lower()} belongs to its process and cannot be pickled: {hint}")
+    return TypeError(f"a {type(owner).__name__.lower()} belongs to its process and cannot be pickled; {hint}")

@@ -10,7 +10,7 @@ from importlib import import_module
 from typing import Protocol
 
 from ..clock import now_ms
-from .process import check_fork, leave_to_parent, register_fork_hook
+from .process import check_fork, register_fork_hook, retain_for_parent
 
 SHUTDOWN_TIMEOUT_MS = 1_000
 """How long to wait for the service at interpreter exit, or after a client has been garbage collected."""
@@ -123,10 +123,10 @@ def _restore_exit_status() -> None:
             exec("raise KeyboardInterrupt")  # noqa: S102 - a constant
 
 
-def _leave_engines_to_parent() -> None:
+def _retain_parent_engines() -> None:
     for engine in _stopping_engines:
-        leave_to_parent(engine)
+        retain_for_parent(engine)
     _stopping_engines.clear()
 
 
-register_fork_hook(_leave_engines_to_parent)
+register_fork_hook(_retain_parent_engines)

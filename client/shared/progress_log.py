@@ -51,7 +51,6 @@ class ProgressLog:
 
 
 def _find_oldest_call(protocol: Protocol) -> Call | None:
-    """Return the user request that has been pending longest, or None if there is none."""
     pending = [
         call
         for call in protocol._requests.list_pending()  # noqa: SLF001 - internal to the client

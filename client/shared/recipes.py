@@ -14,7 +14,7 @@ from ...core.wire.events import DELETED, OWNERS_CHANGED, Event
 from ...core.wire.validation import check_path
 from ..durations import Duration, to_milliseconds, ttl_to_milliseconds
 from ..errors import LockMisused
-from ..plain import normalize
+from ..normalization import normalize
 from ..resources import Name, to_list, to_path
 from ..sansio.watch import WatchEvent
 from ..views import LeaseView
@@ -32,13 +32,13 @@ briefly, unless its holder has died or someone holds the barrier's name.
 """
 
 TASK_RETRY_INTERVAL_S: Final = 10.0
-"""How often workers retry tasks unprompted. A name can become free without an event, as when a lock delay ends."""
+"""How often workers rescan their tasks. A name can become free without an event, such as when a lock delay ends."""
 
 GROUP_SIZE_MAX: Final = limits.SEMAPHORE_LIMIT_MAX
 """A group is a semaphore, so that it can exist while empty. Each member holds one unit, and the limit is never hit."""
 
-ENDPOINTS: Final = ("LESSOR_ENDPOINTS", "tcp://127.0.0.1:7411")
-"""The environment variable that a job without a client reads its endpoints from, and the default if it is not set."""
+DEFAULT_ENDPOINTS: Final = "tcp://127.0.0.1:7411"
+"""The endpoints for a singleton job that has no client, unless LESSOR_ENDPOINTS is set."""
 
 
 class Skipped(enum.Enum):
@@ -95,25 +95,30 @@ class Member:
     token: int
 
 
-def check_recipe(name: Name, ttl: Duration | None) -> None:
-    """Validate a recipe's name and ttl on construction, raising BadRequest if either is invalid."""
+def check_name_and_ttl(name: Name, ttl: Duration | None) -> None:
+    """Validate a recipe's arguments on construction, raising BadRequest if either is invalid."""
     check_path(to_path(name))
     check_ttl(ttl)
 
 
 def check_ttl(ttl: Duration | None) -> None:
-    """Raise BadRequest if the ttl is invalid."""
     if ttl is not None:
         ttl_to_milliseconds(ttl)
 
 
 def check_job(
-    name: Name, ttl: Duration | None, timeout: Duration | None, min_hold: Duration, on_lost: object, *, awaited: bool
+    name: Name,
+    ttl: Duration | None,
+    timeout: Duration | None,
+    min_hold: Duration,
+    on_lost: object,
+    *,
+    allow_async: bool,
 ) -> None:
     """Validate a job when it is defined rather than when it first runs, raising BadRequest for an invalid argument."""
-    check_recipe(name, ttl)
+    check_name_and_ttl(name, ttl)
     check_path(cooldown_path(name))
-    check_on_lost(on_lost, awaited=awaited)
+    check_on_lost(on_lost, allow_async=allow_async)
     if timeout is not None:
         to_milliseconds(timeout, "timeout", 0, limits.WAIT_MS_MAX)
     if to_milliseconds(min_hold, "min_hold"):
@@ -129,13 +134,10 @@ def cooldown_path(name: Name) -> tuple[str, ...]:
     """Return the path that is held to keep a job from restarting too soon.
 
     It is a sibling of the job's path, so it overlaps neither that path nor anything below it.
-
-    Raises:
-        BadRequest: the name is invalid or empty.
     """
     path = to_path(name)
     if not path:
-        raise BadRequest("the name of a job must not be empty")
+        raise BadRequest("a job name must not be empty")
     return (*path[:-1], f"{path[-1]}.started")
 
 
@@ -158,7 +160,6 @@ def is_same_leader(first: Leader | None, second: Leader | None) -> bool:
 
 
 def leader_changed_error(previous: Leader | None) -> LeadershipChanged:
-    """Build the error for a change of leader."""
     return LeadershipChanged(
         f"{previous.holder!r} is no longer the leader" if previous else "a leader has been elected"
     )
@@ -190,9 +191,9 @@ def may_open_gate(event: WatchEvent | None) -> bool:
     return event is not None and (not isinstance(event, Event) or event.kind in DELETED)
 
 
-def count_arrivals(views: Iterable[LeaseView], name: Name, round_: bytes) -> int:
+def count_arrivals(views: Iterable[LeaseView], name: Name, round_id: bytes) -> int:
     """Count the parties that have arrived in this round of a barrier."""
-    return sum(member.data == round_ for member in list_members(views, name))
+    return sum(member.data == round_id for member in list_members(views, name))
 
 
 def check_count(name: str, number: object) -> int:
@@ -214,7 +215,6 @@ class Deadline:
 
     @property
     def expired(self) -> bool:
-        """Whether the deadline has passed."""
         return self.remaining() == 0.0
 
     def remaining_at_most(self, seconds: float) -> float:
@@ -253,7 +253,6 @@ class LeaseStack(Generic[L]):
         self._entries: list[Entry[L]] = []
 
     def push(self, task_id: int, lease: L, *, scoped: bool = False) -> None:
-        """Add a lease. `scoped` is True if a `with` block acquired it."""
         self.add(Entry(task_id, lease, scoped=scoped))
 
     def add(self, entry: Entry[L]) -> None:
@@ -268,11 +267,7 @@ class LeaseStack(Generic[L]):
         return leases[-1] if leases else None
 
     def last_unscoped(self, task_id: int) -> Entry[L]:
-        """Return the task's most recent unscoped entry. Scoped entries are released by their `with` block.
-
-        Raises:
-            LockMisused: the task has no such entry.
-        """
+        """Return the task's most recent entry that no `with` block owns, or raise LockMisused."""
         self._prune()
         return _last_entry([entry for entry in self._entries if entry.task_id == task_id and not entry.scoped])
 
@@ -302,7 +297,7 @@ class LeaseStack(Generic[L]):
 
 def _last_entry(entries: list[Entry[L]]) -> Entry[L]:
     if not entries:
-        raise LockMisused("nothing was acquired through this object, so there is nothing to release")
+        raise LockMisused("nothing to release: no lease was acquired through this object")
     return entries[-1]
 
 

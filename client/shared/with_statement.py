@@ -75,10 +75,10 @@ def current_statement() -> tuple[WithStatement, CallSite]:
     return statement, CallSite(frame)
 
 
-def pass_statement(
+def statement_aware(
     method: Callable[[S, ExcType, ExcValue, ExcTraceback, WithStatement], R],
 ) -> Callable[[S, ExcType, ExcValue, ExcTraceback], R]:
-    """Wrap an `__exit__` method so that it receives the statement being exited as the extra argument `this`."""
+    """Wrap an `__exit__` method so that it receives the `with` statement being exited as an extra argument."""
     return cast(Callable[[S, ExcType, ExcValue, ExcTraceback], R], _ExitDescriptor(method))
 
 
@@ -90,5 +90,5 @@ class _ExitDescriptor:
     def __get__(self, instance: object, owner: type | None = None) -> Callable[..., object]:
         statement = WithStatement(sys._getframe(1).f_code)  # noqa: SLF001
         _exit_lookups.last = weakref.ref(statement)
-        bound_exit = partial(self._method, this=statement)
+        bound_exit = partial(self._method, statement=statement)
         return bound_exit if instance is None else MethodType(bound_exit, instance)

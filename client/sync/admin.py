@@ -9,6 +9,7 @@ from ...core.wire.validation import check_operation
 from .. import access, holders, operations
 from ..access import KeyRule
 from ..durations import Duration, ttl_to_milliseconds
+from ..normalization import normalize
 from ..operations import (
     Events,
     Namespace,
@@ -22,7 +23,6 @@ from ..operations import (
     T,
     Transaction,
 )
-from ..plain import normalize
 from ..resources import Name, to_path
 from .connection import BlockingConnection
 
@@ -108,7 +108,7 @@ class AdminClient:
     def unpin(self, name: Name, entity: str) -> bool:
         """Remove `entity`'s pin. Return False if there was no such pin.
 
-        An unpinned lease that is past its ttl expires immediately.
+        An unpinned lease that is past its TTL expires immediately.
         """
         return self._run(operations.unpin(self.namespace, name, entity))
 
@@ -178,9 +178,9 @@ class AdminClient:
 
         Args:
             name: the name of the namespace.
-            default_ttl: the ttl of leases that are acquired without one, which would otherwise last as long as their
+            default_ttl: the TTL of leases that are acquired without one, which would otherwise last as long as their
                 session.
-            ttl_max: the longest ttl that clients may request.
+            ttl_max: the longest TTL that clients may request.
             session_grace: extra time given to sessions after a leader change.
             lock_delay: how long a name stays unavailable after its lease ends without being released by its holder.
             claims_max: the maximum number of concurrent claims.
@@ -197,7 +197,7 @@ class AdminClient:
         ['reports']
         >>> client.drop_namespace("reports")
         """
-        config = operations.namespace_config(
+        config = operations.build_namespace_config(
             unset=0,
             default_ttl=default_ttl,
             ttl_max=ttl_max,
@@ -224,7 +224,7 @@ class AdminClient:
         Raises:
             NoSuchNamespace: the namespace was never created.
         """
-        config = operations.namespace_config(
+        config = operations.build_namespace_config(
             unset=KEEP,
             default_ttl=default_ttl,
             ttl_max=ttl_max,

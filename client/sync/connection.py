@@ -16,7 +16,7 @@ from ..sansio.records import AcquireResult, LeaseRecord, Terms
 from ..shared import green
 from ..shared.callbacks import Callbacks, run_callbacks
 from ..shared.connection import CLOSE_TIMEOUT_MS, BaseConnection, Starter
-from ..shared.process import check_fork, finalize, leave_to_parent
+from ..shared.process import check_fork, finalize, retain_for_parent
 from ..shared.process_exit import SHUTDOWN_TIMEOUT_MS, register_worker_finalizer
 from ..shared.relay import Waiter
 from ..shared.waiting import Wait
@@ -62,7 +62,7 @@ class PendingResult(Waiter, Generic[R]):
 
 
 class RequestJob(PendingResult[R], Generic[R, H]):
-    """A request for the engine thread, which calls it once to start it, and again if the caller abandons it."""
+    """A request submitted to the engine thread. It is called once to start, and again if the caller abandons it."""
 
     __slots__ = ("_connection", "_handle", "_on_abandon", "_start", "_started", "abandoned", "wake")
     _handle: H
@@ -100,7 +100,7 @@ class BlockingConnection(BaseConnection):
     def __init__(self, *, make_protocol: Callable[[], Protocol], request_timeout_ms: int) -> None:
         green.check_threads()
         super().__init__(make_protocol=make_protocol, request_timeout_ms=request_timeout_ms)
-        self._ending = False
+        self._exiting = False
         self._hub: object = None
         self._make_engine()
 
@@ -217,7 +217,7 @@ class BlockingConnection(BaseConnection):
 
     def begin_shutdown(self) -> None:
         """Start shutting down because the interpreter is exiting."""
-        self._ending = True
+        self._exiting = True
         self._engine.retire(SHUTDOWN_TIMEOUT_MS)
 
     def wait_shutdown(self, timeout_ms: int) -> None:
@@ -229,7 +229,7 @@ class BlockingConnection(BaseConnection):
         try:
             return pending.wait(engine or self._engine)
         except ClientClosed:
-            if self._ending and threading.current_thread().daemon:
+            if self._exiting and threading.current_thread().daemon:
                 # Park daemon threads until exit to avoid spurious tracebacks. Exit handlers still get the error.
                 green.Event().wait()
             raise
@@ -260,7 +260,7 @@ class BlockingConnection(BaseConnection):
     def reset_after_fork(self) -> None:
         """Leave the old engine to the parent, and create a new one for the child."""
         self._finalizer.detach()
-        leave_to_parent((self._engine, self.protocol))
+        retain_for_parent((self._engine, self.protocol))
         super().reset_after_fork()
         self._make_engine()
 

@@ -19,7 +19,7 @@ from ..shared.functions import check_decorated, ensure_finished
 from ..shared.lease import was_released
 from ..shared.process import pickling_error
 from ..shared.waiting import Wait
-from ..shared.with_statement import CallSite, WithStatement, current_statement, pass_statement
+from ..shared.with_statement import CallSite, WithStatement, current_statement, statement_aware
 from .connection import BlockingConnection
 from .lease import Lease
 from .task_id import current_task_id
@@ -39,24 +39,24 @@ class AcquireFunction(Protocol):
 
 
 class Acquisition:
-    """One acquisition of a lock, by `acquire` or by a `with` statement at `place`.
+    """One acquisition of a lock, by `acquire` or by a `with` statement at `call_site`.
 
     In the latter case, the lease is released when this object is garbage collected.
     """
 
-    def __init__(self, place: CallSite | None = None, *, by_hand: bool = False) -> None:
+    def __init__(self, call_site: CallSite | None = None, *, manual: bool = False) -> None:
         self.task_id = current_task_id()
-        self.place = place
-        self.by_hand = by_hand  # `__enter__` was called directly
+        self.call_site = call_site
+        self.manual = manual  # `__enter__` was called directly
         self.exited = False
         self._lease: Lease | None = None
-        self._release_ticket = [None]  # a one-shot ticket: `list.pop` is atomic
+        self._release_permit = [None]  # can be taken only once, because `list.pop` is atomic
         self._exit_claims: list[int] = []  # IDs of the competing exit calls; the first one wins
 
     @property
     def scoped(self) -> bool:
         """Whether the lease was acquired by a `with` statement."""
-        return self.place is not None
+        return self.call_site is not None
 
     @property
     def lease(self) -> Lease:
@@ -71,24 +71,24 @@ class Acquisition:
     @property
     def is_releasable(self) -> bool:
         """Whether the lease still has to be released. It may have been lost."""
-        return self.is_active and bool(self._release_ticket) and not was_released(self.lease)
+        return self.is_active and bool(self._release_permit) and not was_released(self.lease)
 
     def claim_release(self) -> bool:
         """Atomically claim the right to release the lease. Only one caller gets True."""
         try:
-            self._release_ticket.pop()
+            self._release_permit.pop()
         except IndexError:
             return False
         return True
 
-    def can_exit(self, this: WithStatement) -> bool:
+    def can_exit(self, statement: WithStatement) -> bool:
         """Return whether no other `__exit__` call has claimed this acquisition."""
-        return not self._exit_claims or self._exit_claims[0] == id(this)
+        return not self._exit_claims or self._exit_claims[0] == id(statement)
 
-    def claim_exit(self, this: WithStatement) -> bool:
+    def claim_exit(self, statement: WithStatement) -> bool:
         """Atomically claim this acquisition for an `__exit__` call. Only one caller gets True."""
-        self._exit_claims.append(id(this))
-        return self.can_exit(this)
+        self._exit_claims.append(id(statement))
+        return self.can_exit(statement)
 
     def set_lease(self, lease: Lease) -> None:
         self._lease = lease
@@ -151,7 +151,7 @@ class Lock:
         >>> print(holders())
         1
         """
-        check_decorated(function, awaited=False)
+        check_decorated(function, allow_async=False)
 
         @functools.wraps(function)
         def wrapper(*args: P.args, **kwargs: P.kwargs) -> R:
@@ -163,7 +163,7 @@ class Lock:
     @property
     def lease(self) -> Lease | None:
         """The lease that `release` would release, or None. Use it to get the fencing token."""
-        acquisition = self._latest()
+        acquisition = self._find_latest()
         return None if acquisition is None else acquisition.lease
 
     def acquire(  # same signature as `threading.Lock.acquire`
@@ -171,7 +171,7 @@ class Lock:
         blocking: bool = True,  # noqa: FBT001, FBT002
         timeout: Duration | None = -1,
     ) -> bool:
-        """Acquire the lock, and return whether that succeeded. The lease is renewed in the background until `release`.
+        """Acquire the lock and return True on success. The lease is renewed in the background until `release`.
 
         If the lock object is discarded without being released, the lease is held until the client is closed.
 
@@ -204,7 +204,7 @@ class Lock:
             return True
 
     def release(self, *, wait: bool | None = None) -> None:
-        """Release the most recently acquired lease that was not yet released through this object.
+        """Release the most recently acquired lease that has not yet been released through this object.
 
         Leases acquired by the current thread take precedence over those acquired by others.
 
@@ -213,7 +213,7 @@ class Lock:
 
         Raises:
             LockMisused: there is nothing to release.
-            LeaseLost: the lease had been lost, so part of the work ran without it.
+            LeaseLost: the lease was lost before the release, so part of the work ran without it.
         """
         if wait is not None:
             check_flag("wait", wait)
@@ -251,7 +251,7 @@ class Lock:
         return any(acquisition.is_active and acquisition.lease.held for acquisition in list(self._acquisitions))
 
     def cancel(self) -> bool:
-        """Cancel all pending acquires of this object. Return False if there were none. Thread-safe.
+        """Cancel all pending acquires on this lock. Return False if there were none. Thread-safe.
 
         The waiters raise AcquireCancelled. A lease that has just been granted stays held, and later acquires are not
         affected.
@@ -273,12 +273,12 @@ class Lock:
             AcquireTimeout, Unavailable, ServiceBusy, BadRequest: see `Client.acquire`. The block does not run.
             AcquireCancelled: `cancel` was called while waiting.
         """
-        return self._begin(*current_statement())
+        return self._enter_statement(*current_statement())
 
-    def _begin(self, this: WithStatement, place: CallSite) -> Lease:
+    def _enter_statement(self, statement: WithStatement, call_site: CallSite) -> Lease:
         self._check_self_deadlock(forever=self._options.wait_ms == FOREVER, scoped=True)
-        acquisition, wait = Acquisition(place, by_hand=this.manual), Wait()
-        this.entry = acquisition
+        acquisition, wait = Acquisition(call_site, manual=statement.manual), Wait()
+        statement.entry = acquisition
         try:
             lease = self._acquire_lease(acquisition, wait, self._options)
         except BaseException:
@@ -287,33 +287,33 @@ class Lock:
         else:  # no calls follow, so a signal handler cannot raise and leak the lease
             return lease
 
-    def _end(
+    def _exit_statement(
         self,
         _exc_type: type[BaseException] | None,
         error: BaseException | None,
         _traceback: TracebackType | None,
-        this: WithStatement,
+        statement: WithStatement,
     ) -> None:
         """Release the lease.
 
         Raises:
             LeaseLost: the lease was lost inside the block.
-            LockMisused: this was called outside a `with` statement and the lease is ambiguous; none is released.
+            LockMisused: called outside a `with` statement with no unique matching lease; none is released.
         """
         try:
-            acquisition = self._find_for_exit(this)
+            acquisition = self._find_for_exit(statement)
             acquisition.lease._exit_block(error, wait=self._wait_for_release)  # noqa: SLF001 - package-private
         except BaseException as failure:  # a signal handler may have raised before the release was sent
-            if this.entry is not None or not isinstance(failure, LockMisused):
-                self._find_for_exit(this).abort()
+            if statement.entry is not None or not isinstance(failure, LockMisused):
+                self._find_for_exit(statement).abort()
                 self._prune()
             raise
         finally:
-            this.entry = None  # a direct caller may reuse the bound `__exit__`
+            statement.entry = None  # a direct caller may reuse the bound `__exit__`
         acquisition.exited = True
         self._prune()
 
-    __exit__ = pass_statement(_end)
+    __exit__ = statement_aware(_exit_statement)
 
     def _acquire_lease(self, acquisition: Acquisition, wait: Wait, options: AcquireOptions[Lease]) -> Lease:
         self._waits.append(wait)
@@ -327,20 +327,17 @@ class Lock:
         acquisition.abort()
         self._prune()
 
-    def _find_for_exit(self, this: WithStatement) -> Acquisition:
+    def _find_for_exit(self, statement: WithStatement) -> Acquisition:
         """Return the acquisition that belongs to this `with` statement.
 
-        If `__exit__` was called directly, match it to the current thread's latest direct call of `__enter__`, or
-        failing that, to the only such call made elsewhere.
-
-        Raises:
-            LockMisused: there is no match, or the match is ambiguous.
+        If `__exit__` was called directly, match it to the current thread's latest direct call to `__enter__`, or
+        failing that, to the only such call made by another caller. Raise LockMisused if there is no unique match.
         """
-        while this.entry is None:
+        while statement.entry is None:
             candidates = [
                 entry
                 for entry in list(self._acquisitions)
-                if entry.by_hand and entry.is_active and entry.can_exit(this)
+                if entry.manual and entry.is_active and entry.can_exit(statement)
             ]
             own = [entry for entry in candidates if entry.task_id == current_task_id()]
             if not own and len(candidates) != 1:
@@ -350,20 +347,19 @@ class Lock:
                     "so nothing was released; use a separate lock object for each acquisition"
                 )
             match = (own or candidates)[-1]
-            if match.claim_exit(this):
-                this.entry = match
-        acquisition: Acquisition = this.entry
+            if match.claim_exit(statement):
+                statement.entry = match
+        acquisition: Acquisition = statement.entry
         return acquisition
 
     def _find_for_release(self) -> Acquisition:
-        """Return the acquisition that `release` applies to, or raise LockMisused."""
-        acquisition = self._latest()
+        acquisition = self._find_latest()
         if acquisition is None:
             name = format_resources(self._options.resources)
             raise LockMisused(f"{name} was not acquired through this lock, or has already been released")
         return acquisition
 
-    def _latest(self) -> Acquisition | None:
+    def _find_latest(self) -> Acquisition | None:
         """Return the latest releasable acquisition. Prefer the current thread's, then those made by `acquire`."""
         candidates = [entry for entry in list(self._acquisitions) if entry.is_releasable]
         own = [entry for entry in candidates if entry.task_id == current_task_id()]
@@ -383,7 +379,11 @@ class Lock:
             if not acquisition.lease.held:
                 if not acquisition.scoped and not scoped:
                     acquisition.abort()  # the lease was lost, and this thread is starting over
-            elif exclusive and forever and not (scoped and acquisition.place and not acquisition.place.is_on_stack()):
+            elif (
+                exclusive
+                and forever
+                and not (scoped and acquisition.call_site and not acquisition.call_site.is_on_stack())
+            ):
                 name = format_resources(self._options.resources)
                 raise LockMisused(
                     f"{name} is already held by the caller, which would wait forever; "

@@ -16,7 +16,7 @@ from ..sansio.requests import ResultCallback
 from ..sansio.watch import MIN_REQUEST_TIMEOUT_S, RETRY_S, WatchEvent, WatchState
 from ..shared import green
 from ..shared.feed import Feed
-from ..shared.process import check_fork, finalize, leave_to_parent, register_fork_hook, register_fork_reset
+from ..shared.process import check_fork, finalize, register_fork_hook, register_fork_reset, retain_for_parent
 from .connection import BlockingConnection
 
 
@@ -107,7 +107,7 @@ class Watch:
     def _reset_after_fork(self) -> None:
         """Drop the parent's resources, so that the child resumes independently from the same revision."""
         if self._source is not None:
-            leave_to_parent(self._source)
+            retain_for_parent(self._source)
         if self._finalizer is not None:
             self._finalizer.detach()
         self._source = self._interrupt = self._finalizer = None
@@ -242,7 +242,7 @@ class _WakeableFeed:
         self.waker = make_waker()
 
     def wait(self, deadline: float) -> None:
-        """Wait until the feed is readable, the waker rings or the deadline passes."""
+        """Wait until the feed is readable, the waker fires or the deadline passes."""
         remaining = deadline - time.monotonic()
         if remaining > 0 and not self.feed.readable:
             green.wait_readable([self.feed.fileno(), self.waker.fileno()], remaining)

@@ -209,5 +209,7 @@ def embedded(data: "str | Path | None" = None, port: int | None = None, *, secur
     try:
         from .actors.embedded import Embedded  # noqa: PLC0415 - the base install has no pykka
     except ImportError as error:
-        raise ImportError(f'an embedded node needs the server: pip install "lessor[server]" ({error})') from error
+        raise ImportError(
+            f'an embedded node requires the server extra; run: pip install "lessor[server]" ({error})'
+        ) from error
     return Embedded(data, port, secure=secure)

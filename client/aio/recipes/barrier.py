@@ -12,7 +12,7 @@ from ...shared.recipes import (
     LEAVE_TIMEOUT_S,
     Deadline,
     check_count,
-    check_recipe,
+    check_name_and_ttl,
     count_arrivals,
     may_open_gate,
     subpath,
@@ -39,7 +39,7 @@ class Barrier:
         self._parties = check_count("parties", parties)
         self._ttl = ttl
         self._gate, self._presence = subpath(name, "gate"), subpath(name, "here")
-        check_recipe(self._gate, ttl)
+        check_name_and_ttl(self._gate, ttl)
 
     async def wait(self, timeout: Duration | None = None) -> int:  # noqa: ASYNC109
         """Wait until all parties have arrived, and return the number that arrived before this one.
@@ -91,7 +91,7 @@ class Barrier:
                         await gate.erase()
         if opened:
             return
-        # Without the gate the outcome is indefinite: its holder may have counted this party and let the others through.
+        # Without the gate, the outcome is indefinite: its holder may have counted this party and released the others.
         raise AcquireTimeout(f"not all {self._parties} parties arrived in time", indefinite=gate is None)
 
     async def _has_opened(self, round_id: bytes) -> bool:

@@ -6,7 +6,7 @@ from typing import Self
 
 from ...durations import Duration
 from ...resources import Name
-from ...shared.recipes import Leader, check_recipe, find_leader, list_candidates, subpath
+from ...shared.recipes import Leader, check_name_and_ttl, find_leader, list_candidates, subpath
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 from .observation import Observation
@@ -47,7 +47,7 @@ class Leadership:
         await self.lease.update(value)
 
     async def resign(self) -> bool:
-        """Step down in favour of the next candidate. Return False if leadership had already been lost."""
+        """Step down in favor of the next candidate. Return False if leadership had already been lost."""
         return await self.lease.release()
 
     async def __aenter__(self) -> Self:
@@ -81,7 +81,7 @@ class Election:
     """
 
     def __init__(self, client: LeaseClient, name: Name, *, ttl: Duration | None = 30.0) -> None:
-        check_recipe(name, ttl)
+        check_name_and_ttl(name, ttl)
         self._client = client
         self._name, self._ttl = name, ttl
 
@@ -130,7 +130,7 @@ class Election:
         return find_leader(await self._client.describe(self._name), self._name)
 
     async def candidates(self) -> list[Leader]:
-        """Return the leader, followed by the waiting candidates in queue order. Their `token` is 0."""
+        """Return the leader, followed by the waiting candidates in queue order. A waiter's `token` is 0."""
         return list_candidates(await self._client.describe(self._name), self._name)
 
     def observe(self) -> Observation[Leader | None]:

@@ -5,7 +5,7 @@ import time
 from ...durations import Duration
 from ...errors import NoSuchSemaphore, SemaphoreExists
 from ...resources import Name
-from ...shared.recipes import Deadline, check_recipe, subpath
+from ...shared.recipes import Deadline, check_name_and_ttl, subpath
 from ..lease_client import LeaseClient
 
 
@@ -27,7 +27,7 @@ class Gate:
         self._client = client
         # This semaphore exists only while the gate is shut, so opening and shutting each take a single request.
         self._marker = subpath(name, "shut")
-        check_recipe(self._marker, None)
+        check_name_and_ttl(self._marker, None)
 
     def __repr__(self) -> str:
         return f"<Gate {'/'.join(self._marker[:-1])!r}>"

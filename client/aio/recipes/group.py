@@ -2,7 +2,7 @@
 
 from ...durations import Duration
 from ...errors import AcquireTimeout, NoSuchSemaphore, SemaphoreExists, SemaphoreInUse
-from ...plain import normalize
+from ...normalization import normalize
 from ...resources import Name, units, write
 from ...shared.recipes import (
     GROUP_SIZE_MAX,
@@ -10,7 +10,7 @@ from ...shared.recipes import (
     Member,
     MemberExists,
     NoSuchGroup,
-    check_recipe,
+    check_name_and_ttl,
     list_members,
     subpath,
 )
@@ -40,7 +40,7 @@ class Group:
     def __init__(self, client: LeaseClient, name: Name, *, ttl: Duration | None = 30.0) -> None:
         self._client = client
         self._members, self._names = subpath(name, "members"), subpath(name, "names")
-        check_recipe(self._members, ttl)
+        check_name_and_ttl(self._members, ttl)
         self._ttl = ttl
 
     def __repr__(self) -> str:
@@ -66,7 +66,7 @@ class Group:
         except NoSuchSemaphore:
             raise NoSuchGroup(f"{self!r} does not exist") from None
         except SemaphoreInUse:
-            raise GroupNotEmpty(f"{self!r} has members") from None
+            raise GroupNotEmpty(f"{self!r} still has members") from None
 
     async def join(
         self,
@@ -80,7 +80,7 @@ class Group:
 
         Raises:
             NoSuchGroup: the group does not exist.
-            MemberExists: the member name is taken. A dead process keeps its name for up to one ttl.
+            MemberExists: the member name is taken. A dead member's name stays taken for up to one TTL.
             AcquireTimeout: the group's own name is held, for example by a lock.
         """
         member = normalize(member)

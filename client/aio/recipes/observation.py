@@ -1,4 +1,4 @@
-"""An iterator over the changes of an election's leader, or of the members of a party or group."""
+"""An iterator over changes to an election's leader or to the membership of a party or group."""
 
 from collections.abc import Awaitable, Callable
 from types import TracebackType

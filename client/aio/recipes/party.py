@@ -2,7 +2,7 @@
 
 from ...durations import Duration
 from ...resources import Name, read
-from ...shared.recipes import Member, check_recipe, list_members, subpath
+from ...shared.recipes import Member, check_name_and_ttl, list_members, subpath
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 from .observation import Observation
@@ -22,7 +22,7 @@ class Party:
     """
 
     def __init__(self, client: LeaseClient, name: Name, *, ttl: Duration | None = 30.0) -> None:
-        check_recipe(name, ttl)
+        check_name_and_ttl(name, ttl)
         self._client = client
         self._name, self._ttl = name, ttl
 

@@ -4,10 +4,10 @@ from types import TracebackType
 
 from ...durations import Duration
 from ...resources import Name
-from ...shared.acquire_options import AcquireOptions, acquire_options
+from ...shared.acquire_options import AcquireOptions, parse_acquire_options
 from ...shared.lease import was_released
-from ...shared.recipes import Entry, LeaseStack, check_recipe
-from ...shared.with_statement import WithStatement, current_statement, pass_statement
+from ...shared.recipes import Entry, LeaseStack, check_name_and_ttl
+from ...shared.with_statement import WithStatement, current_statement, statement_aware
 from ..lease import Lease
 from ..lease_client import LeaseClient
 from ..task_id import current_task_id
@@ -30,7 +30,7 @@ class ReentrantLock:
     """
 
     def __init__(self, client: LeaseClient, name: Name, *, ttl: Duration | None = 30.0) -> None:
-        check_recipe(name, ttl)
+        check_name_and_ttl(name, ttl)
         self._client = client
         self._name, self._ttl = name, ttl
         self._stack: LeaseStack[Lease] = LeaseStack(is_released=was_released)
@@ -61,22 +61,22 @@ class ReentrantLock:
             raise
 
     async def __aenter__(self) -> Lease:
-        this, _ = current_statement()
-        return await self._enter(None, this)
+        statement, _ = current_statement()
+        return await self._enter(None, statement)
 
-    async def _end(
+    async def _exit_statement(
         self,
         exc_type: type[BaseException] | None,
         error: BaseException | None,
         traceback: TracebackType | None,
-        this: WithStatement,
+        statement: WithStatement,
     ) -> None:
         """Exit one level of nesting. Only the outermost exit releases the lease.
 
         Raises:
             LeaseLost: the lease was lost inside the block.
         """
-        entry: Entry[Lease] | None = this.entry
+        entry: Entry[Lease] | None = statement.entry
         try:
             entry = entry or self._stack.last_scoped(current_task_id())
             if self._stack.leave(entry):
@@ -87,19 +87,19 @@ class ReentrantLock:
                 entry.lease._release_in_background()  # noqa: SLF001 - package-private
             raise
         finally:
-            this.entry = None
+            statement.entry = None
 
-    __aexit__ = pass_statement(_end)
+    __aexit__ = statement_aware(_exit_statement)
 
-    async def _enter(self, timeout: Duration | None, this: WithStatement | None = None) -> Lease:  # noqa: ASYNC109
+    async def _enter(self, timeout: Duration | None, statement: WithStatement | None = None) -> Lease:  # noqa: ASYNC109
         entries: list[Entry[Lease]] = []
         outermost = False
 
         def push(lease: Lease) -> None:
-            entries.append(Entry(current_task_id(), lease, scoped=this is not None))
+            entries.append(Entry(current_task_id(), lease, scoped=statement is not None))
             self._stack.add(entries[0])
-            if this is not None:
-                this.entry = entries[0]
+            if statement is not None:
+                statement.entry = entries[0]
                 if outermost:
                     self._client._connection.release_on_collect(entries[0], lease._record)  # noqa: SLF001 - package-private
 
@@ -107,7 +107,7 @@ class ReentrantLock:
             lease = self._stack.top(current_task_id())
             outermost = lease is None
             if lease is None:
-                options: AcquireOptions[Lease] = acquire_options(self._name, self._ttl, timeout, awaited=True)
+                options: AcquireOptions[Lease] = parse_acquire_options(self._name, self._ttl, timeout, allow_async=True)
                 lease = await self._client._acquire(options, on_acquired=push)  # noqa: SLF001 - package-private
             else:
                 lease.check()

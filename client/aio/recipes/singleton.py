@@ -11,8 +11,9 @@ from typing import Final, ParamSpec, TypeVar
 from ...durations import Duration, to_milliseconds
 from ...errors import AcquireTimeout, LockMisused
 from ...resources import Name
+from ...shared.client import ENDPOINTS_VARIABLE
 from ...shared.functions import check_decorated, ensure_finished
-from ...shared.recipes import ENDPOINTS, SKIPPED, Deadline, Skipped, check_job, cooldown_path, subpath
+from ...shared.recipes import DEFAULT_ENDPOINTS, SKIPPED, Deadline, Skipped, check_job, cooldown_path, subpath
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 
@@ -65,7 +66,7 @@ def singleton(
             returns SKIPPED. If the service becomes unreachable, it raises AcquireTimeout or Unavailable instead.
         min_hold: the minimum time between two starts, even if the job finishes or dies sooner. Choose a value greater
             than the clock skew between hosts and less than the interval between runs.
-        ttl: the ttl of the lease, which is renewed while the function runs.
+        ttl: the TTL of the lease, which is renewed while the function runs.
         on_lost: see `Client.acquire`. If the lease is lost, the call also raises LeaseLost when it ends.
 
     >>> async def example(client):
@@ -76,10 +77,10 @@ def singleton(
     >>> run(example)
     done SKIPPED
     """
-    check_job(name, ttl, timeout, min_hold, on_lost, awaited=True)
+    check_job(name, ttl, timeout, min_hold, on_lost, allow_async=True)
 
     def decorate(function: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R | Skipped]]:
-        check_decorated(function, awaited=True)
+        check_decorated(function, allow_async=True)
 
         @functools.wraps(function)
         async def wrapper(*args: P.args, **kwargs: P.kwargs) -> R | Skipped:
@@ -89,7 +90,7 @@ def singleton(
 
     async def run_job(job: Callable[[], Awaitable[R]]) -> R | Skipped:
         if client is None:
-            async with LeaseClient(os.environ.get(*ENDPOINTS)) as temporary_client:
+            async with LeaseClient(os.environ.get(ENDPOINTS_VARIABLE, DEFAULT_ENDPOINTS)) as temporary_client:
                 return await run_locked(temporary_client, job)
         return await run_locked(client, job)
 
@@ -106,7 +107,7 @@ def singleton(
             try:
                 lease = await stack.enter_async_context(lock)
                 if to_milliseconds(min_hold):
-                    # This lease ends only when its ttl expires, so it outlives the job, the client and the process.
+                    # This lease ends only when its TTL expires, so it outlives the job, the client and the process.
                     await job_client.acquire(
                         cooldown_path(name), min_hold, timeout=deadline.remaining(), detached=True, auto_renew=False
                     )

@@ -39,14 +39,14 @@ class Workers:
         check_ttl(ttl)
         self._client = client
         self._ttl = ttl
-        self._share: TaskAllocator[Lease] = TaskAllocator(names, capacity)
+        self._allocator: TaskAllocator[Lease] = TaskAllocator(names, capacity)
         self._watch = client.watch((), below=True)
         self._started = False
 
     @property
     def held(self) -> list[Lease]:
         """The leases of the tasks that this worker currently holds."""
-        return [lease for lease in self._share.held if lease.held]
+        return [lease for lease in self._allocator.held if lease.held]
 
     async def take(self, timeout: Duration | None = None) -> Lease | None:  # noqa: ASYNC109
         """Return the lease of the next task that this worker wins, or None on timeout or after `close`.
@@ -60,23 +60,23 @@ class Workers:
             self._started = True
         rescan = Deadline(time.monotonic, TASK_RETRY_INTERVAL_S)
         while not self._is_closed():
-            self._share.prune()
-            await self._try_tasks(self._share.pop_candidates())
+            self._allocator.prune()
+            await self._try_tasks(self._allocator.pop_candidates())
             if self._is_closed():
                 break
-            if self._share.won:
-                return self._share.won.popleft()
+            if self._allocator.won:
+                return self._allocator.won.popleft()
             event = await self._watch.next(
                 timeout=deadline.remaining_at_most(rescan.remaining_at_most(TASK_RETRY_INTERVAL_S))
             )
             if event is not None:
-                self._share.handle_event(event)
+                self._allocator.handle_event(event)
             elif deadline.expired:
                 return None
             if rescan.expired:
-                self._share.handle_event(None)
+                self._allocator.handle_event(None)
                 rescan = Deadline(time.monotonic, TASK_RETRY_INTERVAL_S)
-        await _release_all(self._share.held)  # including grants that arrived after `close`
+        await _release_all(self._allocator.held)  # including grants that arrived after `close`
         return None
 
     def _is_closed(self) -> bool:
@@ -94,10 +94,10 @@ class Workers:
             await _release_all(_granted_leases(attempts))
             raise
         leases = _granted_leases(attempts)
-        await _release_all(self._share.accept(leases))
+        await _release_all(self._allocator.accept(leases))
         errors = [error for attempt in attempts if (error := attempt.exception())]
         if errors:
-            self._share.handle_event(None)  # retry the tasks whose requests failed
+            self._allocator.handle_event(None)  # retry the tasks whose requests failed
             if not leases:
                 raise errors[0]
 
@@ -106,7 +106,7 @@ class Workers:
         try:
             await self._watch.close()
         finally:
-            await _release_all(self._share.held)
+            await _release_all(self._allocator.held)
 
     def __aiter__(self) -> Self:
         return self

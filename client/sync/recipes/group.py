@@ -3,7 +3,7 @@
 
 from ...durations import Duration
 from ...errors import AcquireTimeout, NoSuchSemaphore, SemaphoreExists, SemaphoreInUse
-from ...plain import normalize
+from ...normalization import normalize
 from ...resources import Name, units, write
 from ...shared.recipes import (
     GROUP_SIZE_MAX,
@@ -11,7 +11,7 @@ from ...shared.recipes import (
     Member,
     MemberExists,
     NoSuchGroup,
-    check_recipe,
+    check_name_and_ttl,
     list_members,
     subpath,
 )
@@ -39,7 +39,7 @@ class Group:
     def __init__(self, client: LeaseClient, name: Name, *, ttl: Duration | None = 30.0) -> None:
         self._client = client
         self._members, self._names = subpath(name, "members"), subpath(name, "names")
-        check_recipe(self._members, ttl)
+        check_name_and_ttl(self._members, ttl)
         self._ttl = ttl
 
     def __repr__(self) -> str:
@@ -65,14 +65,14 @@ class Group:
         except NoSuchSemaphore:
             raise NoSuchGroup(f"{self!r} does not exist") from None
         except SemaphoreInUse:
-            raise GroupNotEmpty(f"{self!r} has members") from None
+            raise GroupNotEmpty(f"{self!r} still has members") from None
 
     def join(self, member: str, data: bytes = b"", *, auto_renew: bool = True, on_lost: OnLost | None = None) -> Lease:
         """Join the group as `member`, and publish `data`. Membership lasts until the lease is released or lost.
 
         Raises:
             NoSuchGroup: the group does not exist.
-            MemberExists: the member name is taken. A dead process keeps its name for up to one ttl.
+            MemberExists: the member name is taken. A dead member's name stays taken for up to one TTL.
             AcquireTimeout: the group's own name is held, for example by a lock.
         """
         member = normalize(member)

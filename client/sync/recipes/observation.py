@@ -1,5 +1,5 @@
 # Generated from client/aio/recipes/observation.py by tools/make_blocking.py: edit that file, then run `make format`.
-"""An iterator over the changes of an election's leader, or of the members of a party or group."""
+"""An iterator over changes to an election's leader or to the membership of a party or group."""
 
 from collections.abc import Callable
 from types import TracebackType

@@ -12,8 +12,9 @@ from typing import Final, ParamSpec, TypeVar
 from ...durations import Duration, to_milliseconds
 from ...errors import AcquireTimeout, LockMisused
 from ...resources import Name
+from ...shared.client import ENDPOINTS_VARIABLE
 from ...shared.functions import check_decorated, ensure_finished
-from ...shared.recipes import ENDPOINTS, SKIPPED, Deadline, Skipped, check_job, cooldown_path, subpath
+from ...shared.recipes import DEFAULT_ENDPOINTS, SKIPPED, Deadline, Skipped, check_job, cooldown_path, subpath
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 
@@ -62,7 +63,7 @@ def singleton(
             returns SKIPPED. If the service becomes unreachable, it raises AcquireTimeout or Unavailable instead.
         min_hold: the minimum time between two starts, even if the job finishes or dies sooner. Choose a value greater
             than the clock skew between hosts and less than the interval between runs.
-        ttl: the ttl of the lease, which is renewed while the function runs.
+        ttl: the TTL of the lease, which is renewed while the function runs.
         on_lost: see `Client.acquire`. If the lease is lost, the call also raises LeaseLost when it ends.
 
     >>> @client.singleton("nightly-report", min_hold=60)
@@ -71,10 +72,10 @@ def singleton(
     >>> print(report(), report())
     done SKIPPED
     """
-    check_job(name, ttl, timeout, min_hold, on_lost, awaited=False)
+    check_job(name, ttl, timeout, min_hold, on_lost, allow_async=False)
 
     def decorate(function: Callable[P, R]) -> Callable[P, R | Skipped]:
-        check_decorated(function, awaited=False)
+        check_decorated(function, allow_async=False)
 
         @functools.wraps(function)
         def wrapper(*args: P.args, **kwargs: P.kwargs) -> R | Skipped:
@@ -84,7 +85,7 @@ def singleton(
 
     def run_job(job: Callable[[], R]) -> R | Skipped:
         if client is None:
-            with LeaseClient(os.environ.get(*ENDPOINTS)) as temporary_client:
+            with LeaseClient(os.environ.get(ENDPOINTS_VARIABLE, DEFAULT_ENDPOINTS)) as temporary_client:
                 return run_locked(temporary_client, job)
         return run_locked(client, job)
 
@@ -95,7 +96,7 @@ def singleton(
             try:
                 lease = stack.enter_context(lock)
                 if to_milliseconds(min_hold):
-                    # This lease ends only when its ttl expires, so it outlives the job, the client and the process.
+                    # This lease ends only when its TTL expires, so it outlives the job, the client and the process.
                     job_client.acquire(
                         cooldown_path(name), min_hold, timeout=deadline.remaining(), detached=True, auto_renew=False
                     )

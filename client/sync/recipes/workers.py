@@ -11,7 +11,7 @@ from ...durations import Duration
 from ...errors import ClientClosed, LessorError, ServiceBusy, Unavailable, to_error
 from ...resources import Name
 from ...sansio.records import DEFAULT_TERMS, AcquireResult, LeaseRecord
-from ...shared.acquire_options import acquire_options
+from ...shared.acquire_options import parse_acquire_options
 from ...shared.recipes import TASK_RETRY_INTERVAL_S, Deadline, TaskAllocator, check_ttl
 from ..connection import PendingResult
 from ..lease import Lease
@@ -44,7 +44,7 @@ class Workers:
         check_ttl(ttl)
         self._client = client
         self._ttl = ttl
-        self._share: TaskAllocator[Lease] = TaskAllocator(names, capacity)
+        self._allocator: TaskAllocator[Lease] = TaskAllocator(names, capacity)
         self._watch = client.watch((), below=True)
         self._started = False
         self._entered = False
@@ -53,7 +53,7 @@ class Workers:
     @property
     def held(self) -> list[Lease]:
         """The leases of the tasks that this worker currently holds."""
-        return [lease for lease in self._share.held if lease.held]
+        return [lease for lease in self._allocator.held if lease.held]
 
     def take(self, timeout: Duration | None = None) -> Lease | None:
         """Return the lease of the next task that this worker wins, or None on timeout or after `close`.
@@ -67,23 +67,23 @@ class Workers:
             self._started = True
         rescan = Deadline(time.monotonic, TASK_RETRY_INTERVAL_S)
         while not self._is_closed():
-            self._share.prune()
-            self._try_tasks(self._share.pop_candidates())
+            self._allocator.prune()
+            self._try_tasks(self._allocator.pop_candidates())
             if self._is_closed():
                 break
-            if self._share.won:
-                return self._share.won.popleft()
+            if self._allocator.won:
+                return self._allocator.won.popleft()
             event = self._watch.next(
                 timeout=deadline.remaining_at_most(rescan.remaining_at_most(TASK_RETRY_INTERVAL_S))
             )
             if event is not None:
-                self._share.handle_event(event)
+                self._allocator.handle_event(event)
             elif deadline.expired:
                 return None
             if rescan.expired:
-                self._share.handle_event(None)
+                self._allocator.handle_event(None)
                 rescan = Deadline(time.monotonic, TASK_RETRY_INTERVAL_S)
-        _release_all(self._share.held)  # including grants that arrived after `close`
+        _release_all(self._allocator.held)  # including grants that arrived after `close`
         return None
 
     def _is_closed(self) -> bool:
@@ -95,15 +95,15 @@ class Workers:
         outcomes = _try_each(self._client, names, self._ttl, on_results=self._accept_grants)
         errors = [outcome for outcome in outcomes if isinstance(outcome, LessorError)]
         if errors:
-            self._share.handle_event(None)  # retry the tasks whose requests failed
+            self._allocator.handle_event(None)  # retry the tasks whose requests failed
             if not any(isinstance(outcome, Lease) for outcome in outcomes):
                 raise errors[0]
 
     def _accept_grants(self, outcomes: Sequence[Outcome]) -> None:
-        _release_all(self._share.accept([outcome for outcome in outcomes if isinstance(outcome, Lease)]))
+        _release_all(self._allocator.accept([outcome for outcome in outcomes if isinstance(outcome, Lease)]))
         if self._entered:
             self._guards = {
-                lease.token: self._guards.get(lease.token) or _ReleaseGuard(lease) for lease in self._share.held
+                lease.token: self._guards.get(lease.token) or _ReleaseGuard(lease) for lease in self._allocator.held
             }
 
     def close(self) -> None:
@@ -111,7 +111,7 @@ class Workers:
         try:
             self._watch.close()
         finally:
-            _release_all(self._share.held)
+            _release_all(self._allocator.held)
 
     def __iter__(self) -> Self:
         return self
@@ -149,7 +149,7 @@ def _try_each(
 ) -> Sequence[Outcome]:
     """Try to acquire all names concurrently. If `on_results` fails or is interrupted, every grant is released."""
     connection = client._connection  # noqa: SLF001 - package-private
-    claims = [client._make_claim(acquire_options(name, ttl, 0, awaited=False)) for name in names]  # noqa: SLF001
+    claims = [client._make_claim(parse_acquire_options(name, ttl, 0, allow_async=False)) for name in names]  # noqa: SLF001
 
     def to_lease(result: AcquireResult | LessorError) -> Outcome:
         if isinstance(result, LeaseRecord):

@@ -12,7 +12,7 @@ from ..core.wire.resources import Mode
 
 T = TypeVar("T")
 
-_PLAIN_TYPES: Final = frozenset({str, int, bytes, bool, type(None), Mode, Right})
+_BASE_TYPES: Final = frozenset({str, int, bytes, bool, type(None), Mode, Right})
 _WIRE_PACKAGE: Final = Mode.__module__.rpartition(".")[0]
 
 
@@ -20,7 +20,7 @@ def normalize(value: T) -> T:
     """Normalize a value, recursing into tuples and wire messages. Other types are left for validation to reject."""
     cls = type(value)
     converted: Any = value
-    if cls in _PLAIN_TYPES:
+    if cls in _BASE_TYPES:
         return value
     # call the base class directly, to get the stored value regardless of any overrides
     if isinstance(value, str):
