@@ -60,7 +60,7 @@ def to_path(name: object) -> tuple[str, ...]:
     if isinstance(name, str):
         return (normalize(name),)
     if not isinstance(name, Sequence) or isinstance(name, bytes):
-        raise BadRequest(f"a name must be a string or a tuple of strings, got {type(name).__name__}")
+        raise BadRequest(f"a name must be a string, got {type(name).__name__}; use a tuple of strings for a path")
     for segment in name:
         if not isinstance(segment, str):
             raise BadRequest(f"each path segment must be a string, got {type(segment).__name__}")
