@@ -13,7 +13,7 @@ from ..transport.fd_limits import translate_exhaustion_error
 from . import exit_codes
 from .command_tree import build_command_tree
 from .config import load_config
-from .errors import ServerNotInstalled, explain_error
+from .errors import MissingExtra, explain_error
 from .options import get_command_name
 from .output import print_error
 from .parser import Parser, split_command
@@ -142,7 +142,7 @@ def _run(argv: Sequence[str] | None, on_loaded: Callable[[], object]) -> int:
         code: int = options.run(options)
     except KeyboardInterrupt as interrupt:
         return exit_codes.from_interrupt(interrupt)
-    except (LessorError, ServerNotInstalled) as error:
+    except (LessorError, MissingExtra) as error:
         command = get_command_name(options)
         addresses = getattr(options, "endpoints", None) or ()
         print_error(command, explain_error(error, addresses, read_only=command in READ_ONLY_COMMANDS))
@@ -158,7 +158,7 @@ def _run(argv: Sequence[str] | None, on_loaded: Callable[[], object]) -> int:
 
 def exit_code_for(error: Exception) -> int:
     match error:
-        case BadRequest() | ServerNotInstalled():
+        case BadRequest() | MissingExtra():
             return exit_codes.USAGE
         case AcquireTimeout(indefinite=False):
             return exit_codes.NOT_ACQUIRED

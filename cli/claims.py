@@ -59,17 +59,17 @@ def claims_by_path(views: Iterable[LeaseView]) -> list[tuple[str, PathClaims]]:
     return [(namespace, claims_at(path, by_path[namespace, path])) for namespace, path in sorted(by_path)]
 
 
-def describe_if_allowed(service: Client, path: Path) -> Description | None:
+def describe_if_allowed(client: Client, path: Path) -> Description | None:
     """Describe a path that the user did not name. Return None if the client's key has no access to it."""
     try:
-        return service.about(path)
+        return client.about(path)
     except NotAllowed:
         return None
 
 
-def find_closed_ancestors(service: Client, path: Path) -> dict[Path, Lapse]:
+def find_closed_ancestors(client: Client, path: Path) -> dict[Path, Lapse]:
     """Return the ancestors of a path that are in their lock delay, which blocks the path as well."""
-    ancestors = {path[:depth]: describe_if_allowed(service, path[:depth]) for depth in range(len(path))}
+    ancestors = {path[:depth]: describe_if_allowed(client, path[:depth]) for depth in range(len(path))}
     return {prefix: info.lapse for prefix, info in ancestors.items() if info and info.lapse and info.lapse.closed_for}
 
 

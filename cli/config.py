@@ -20,11 +20,7 @@ KEY: Final = re.compile(r"\s*([\w\"'-]+)\s*=")
 
 
 def load_config(path: str, root_parser: Parser) -> ConfigFile | None:
-    """Read the configuration file and check that every key is a known option. Return None if `path` is empty.
-
-    Raises:
-        BadRequest: the file is unreadable or malformed, or contains an unknown key.
-    """
+    """Read the configuration file, or return None if `path` is empty. Raise BadRequest if the file is invalid."""
     if not path:
         return None
     commands = {command.full_name: command for command in build_command_tree(root_parser).walk() if command.full_name}

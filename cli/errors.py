@@ -28,8 +28,8 @@ SERVER_PACKAGES: Final = frozenset({"pykka", "prometheus_client", "sqlite_utils"
 """The packages that the `lessor[server]` extra adds to the base install."""
 
 HINTS: Final[dict[type[Exception], str]] = {
-    NoSuchNamespace: "`lessor namespaces` lists them, `lessor namespace create` creates one",
-    NoSuchSemaphore: "`lessor semaphores` lists them, `lessor semaphore create` creates one",
+    NoSuchNamespace: "`lessor namespaces` lists them; `lessor namespace create` creates one",
+    NoSuchSemaphore: "`lessor semaphores` lists them; `lessor semaphore create` creates one",
     NamespaceExists: "`lessor namespace alter` changes its settings",
     SemaphoreExists: "`lessor semaphore update` changes its data, and `lessor semaphore resize` its limit",
     LimitDiffers: "omit the limit for a semaphore that was created explicitly",
@@ -37,17 +37,14 @@ HINTS: Final[dict[type[Exception], str]] = {
 }
 
 
-class ServerNotInstalled(Exception):
-    """A command requires the `lessor[server]` extra, which is not installed."""
+class MissingExtra(Exception):
+    """A command requires an extra, such as `lessor[server]`, that is not installed."""
 
 
 def explain_error(error: Exception, endpoints: Sequence[str] = (), *, read_only: bool = False) -> str:
     """Build the message to print for an error.
 
-    Args:
-        error: the error to report.
-        endpoints: where the request was sent. If it got no response, these nodes are queried to find out why.
-        read_only: whether the request had no side effects.
+    If the request got no response, `endpoints` are queried to find out why. A `read_only` request has no side effects.
     """
     text = str(error)
     if isinstance(error, KeyRefused):
@@ -92,19 +89,30 @@ def diagnose_outage(endpoints: Sequence[str]) -> str:
 
 
 @contextmanager
+def guard_import(extra: str, *packages: str) -> Iterator[None]:
+    """Wrap an import, and raise `MissingExtra` if it fails because one of the extra's packages is missing."""
+    try:
+        yield
+    except ModuleNotFoundError as error:
+        if (package := str(error.name).partition(".")[0]) not in packages:
+            raise
+        raise MissingExtra(f'{package} is not installed; run: pip install "lessor[{extra}]"') from None
+
+
+@contextmanager
 def guard_server_import(feature: str) -> Iterator[None]:
-    """Wrap an import of server code, and raise `ServerNotInstalled` if one of the server's packages is missing."""
+    """Like `guard_import`, for the server extra. The message names the feature that requires it."""
     try:
         yield
     except ModuleNotFoundError as error:
         if error.name is None or error.name.partition(".")[0] not in SERVER_PACKAGES:
             raise
-        raise ServerNotInstalled(
+        raise MissingExtra(
             f'{feature} requires the server extra ({error.name} is not installed); run: pip install "lessor[server]"'
         ) from None
 
 
 def require_server(feature: str) -> None:
-    """Raise `ServerNotInstalled` up front, rather than let a child process fail on the import."""
+    """Raise `MissingExtra` up front, rather than let a child process fail on the import."""
     with guard_server_import(feature):
         from ..actors import node  # noqa: F401 - the import is the check

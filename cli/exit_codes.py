@@ -38,7 +38,6 @@ NOT_EXECUTABLE: Final = 126
 """The command was found but could not be executed."""
 
 NOT_FOUND: Final = 127
-"""The command was not found."""
 
 SIGNALLED: Final = 128
 """Added to the number of the signal that terminated the command."""

@@ -29,7 +29,6 @@ def add_name_argument(
 
 
 def get_path(options: argparse.Namespace) -> Path:
-    """Return the path given by the NAME argument."""
     return parse_name(options.name, options)
 
 

@@ -63,12 +63,15 @@ def non_negative_int(text: str) -> int:
     return _parse_int(text, minimum=0)
 
 
-def port(text: str) -> int:
-    """Parse a port number. 0 means any free port."""
+def bounded_int(text: str, maximum: int) -> int:
     number = non_negative_int(text)
-    if number > 65_535:
-        raise argparse.ArgumentTypeError(f"must be between 0 and 65535, got {text!r}")
+    if number > maximum:
+        raise argparse.ArgumentTypeError(f"must be between 0 and {maximum}, got {text!r}")
     return number
+
+
+def port(text: str) -> int:
+    return bounded_int(text, 65_535)
 
 
 def _parse_int(text: str, *, minimum: int) -> int:
@@ -78,7 +81,6 @@ def _parse_int(text: str, *, minimum: int) -> int:
 
 
 def positive_int_list(text: str) -> list[int]:
-    """Parse a comma-separated list of positive integers."""
     return [positive_int(part) for part in text.split(",")]
 
 
@@ -168,6 +170,14 @@ def setup_client_command(parser: Parser, run: Callable[[argparse.Namespace], int
     parser.set_defaults(run=run, parser=parser)
 
 
+def setup_cluster_command(parser: Parser, run: Callable[[argparse.Namespace], int], timeout: float = 10.0) -> None:
+    """Like `setup_client_command`, for commands that take no `--namespace`."""
+    add_endpoints(parser)
+    add_request_timeout(parser, timeout)
+    add_json(parser)
+    parser.set_defaults(run=run, parser=parser)
+
+
 def add_group(commands: "Commands[Parser]", name: str, help: str, summary: str, examples: str) -> "Commands[Parser]":  # noqa: A002
     """Add a command group, such as `namespace`, and return its subparsers."""
     parser = commands.add_parser(name, help=help, summary=summary, examples=examples, codes="2")
@@ -178,7 +188,6 @@ def add_group(commands: "Commands[Parser]", name: str, help: str, summary: str, 
 
 
 def connect_client(options: argparse.Namespace, **settings: Any) -> Client:
-    """Connect with the endpoints, namespace and request timeout from the options."""
     namespace = getattr(options, "namespace", DEFAULT_NAMESPACE)
     return connect(options.endpoints, namespace, request_timeout=options.request_timeout, **settings)
 

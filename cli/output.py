@@ -1,15 +1,19 @@
 """Output helpers: JSON, tables, durations, confirmation prompts and terminal colours."""
 
+import argparse
 import base64
 import codecs
 import json
 import os
 import sys
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from typing import Any, Final, TextIO
 
 from ..client.serialization import decode_text
 from ..core.errors import BadRequest
+from . import exit_codes
+from .options import get_command_name
 
 COLOURS: Final = {"red": 31, "green": 32, "yellow": 33, "blue": 34, "magenta": 35, "cyan": 36, "bold": 1, "dim": 2}
 
@@ -29,10 +33,8 @@ def _is_utf8(stream: TextIO) -> bool:
 
 def print_error(command: str, text: str) -> None:
     """Print `lessor COMMAND: text` to stderr. Write errors are ignored."""
-    try:
+    with suppress(OSError):
         print(f"lessor {command}: {text}", file=sys.stderr, flush=True)
-    except OSError:
-        pass
 
 
 def printable(text: str) -> str:
@@ -50,31 +52,26 @@ def format_data(data: bytes) -> str:
     return f"{base64.b64encode(data).decode()} (base64)" if text is None else printable(text)
 
 
-def pluralize(count: int, noun: str, plural: str = "") -> str:
+def pluralize(count: int, noun: str) -> str:
     """Format a count followed by the singular or plural form of a noun.
 
-    >>> pluralize(1, "claim"), pluralize(0, "claim"), pluralize(2, "entry", "entries")
-    ('1 claim', '0 claims', '2 entries')
+    >>> pluralize(1, "claim"), pluralize(0, "claim")
+    ('1 claim', '0 claims')
     """
-    return f"{count} {noun if count == 1 else plural or noun + 's'}"
+    return f"{count} {noun if count == 1 else noun + 's'}"
 
 
 def is_interactive() -> bool:
-    """Return whether the user can be prompted."""
     return sys.stdin.isatty() and sys.stderr.isatty()
 
 
-def confirm(command: str, question: str, *, yes: bool) -> bool:
-    """Prompt for confirmation, unless `--yes` was given.
-
-    Raises:
-        BadRequest: there is no terminal.
-    """
+def confirm(command: str, prompt: str, *, yes: bool) -> bool:
+    """Prompt for confirmation unless `--yes` was given. Raise BadRequest if there is no terminal."""
     if yes:
         return True
     if not is_interactive():
         raise BadRequest("cannot prompt for confirmation without a terminal; pass --yes to proceed")
-    print(f"{question} [y/N] ", end="", file=sys.stderr, flush=True)
+    print(f"{prompt} [y/N] ", end="", file=sys.stderr, flush=True)
     if sys.stdin.readline().strip().lower() in ("y", "yes"):
         return True
     print_error(command, "aborted; nothing was changed")
@@ -90,6 +87,32 @@ def format_table(header: Sequence[str], rows: Iterable[Sequence[Any]], align_rig
         "  ".join(justify(cell, width) for cell, width, justify in zip(line, widths, justifiers, strict=True)).rstrip()
         for line in lines
     )
+
+
+def print_list(
+    options: argparse.Namespace,
+    key: str,
+    objects: Iterable[dict[str, Any]],
+    header: Sequence[str],
+    rows: Iterable[Sequence[Any]],
+    *,
+    numeric_columns: Iterable[str] = (),
+    empty_message: str,
+) -> int:
+    """Print `objects` under `key` with `--json`, or else `rows` as a table, and return the exit code.
+
+    A leading NAMESPACE column is omitted unless `--all` is set.
+    """
+    if options.json:
+        print_json({key: list(objects)})
+        return exit_codes.OK
+    start = 1 if header[0] == "NAMESPACE" and not getattr(options, "all", True) else 0
+    visible_rows = [row[start:] for row in rows]
+    if visible_rows:
+        print(format_table(header[start:], visible_rows, numeric_columns))
+    else:
+        print_error(get_command_name(options), empty_message)
+    return exit_codes.OK
 
 
 def format_duration(seconds: float) -> str:

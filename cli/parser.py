@@ -123,11 +123,8 @@ class Parser(argparse.ArgumentParser):
         Args:
             flags: the option strings, with the long form last.
             help: the help text, to which the default and the environment variable are appended.
-            parse: converts the argument to a value.
-            default: the value to use if the option is not set anywhere.
             default_text: how the help displays the default, if not as `str(default)`.
-            required: whether it is an error for the option not to be set anywhere.
-            metavar: the placeholder for the value in the help.
+            required: whether the option must be set on the command line, in the environment or in the file.
             env_var: overrides the environment variable derived from the flag. Pass "" for none, which is needed
                 when another command gives that variable a different meaning.
             repeated: allow the option more than once, and concatenate the lists that `parse` returns.

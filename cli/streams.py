@@ -52,7 +52,6 @@ class NonBlockingWriter(io.TextIOBase):
         return self._fd
 
     def write(self, text: str, /) -> int:
-        """Queue the text, or drop it if the queue is full."""
         if self._queue.qsize() >= (RESUME_THRESHOLD if self._dropped else QUEUE_SIZE_MAX):
             self._dropped += text.count("\n")
         else:

@@ -29,5 +29,7 @@ def __getattr__(name: str) -> Any:
     except ModuleNotFoundError as error:
         if error.name not in ("pykka", "sqlite_utils"):
             raise
-        raise ImportError(f'lessor.testing needs the server; run: pip install "lessor[testing]" ({error})') from error
+        raise ImportError(
+            f'lessor.testing requires the server extra; run: pip install "lessor[testing]" ({error})'
+        ) from error
     return getattr(module, name)

@@ -153,7 +153,7 @@ class Cluster:
             heard: make the partition one-way, so that they can still send messages.
         """
         if not nodes or not (peers or clients) or (hears and heard):
-            raise ValueError("this partition would cut nothing")
+            raise ValueError("this partition would not block any traffic")
         for node in nodes:
             self._validate_node(node)
         outside = [node for node in self.nodes if peers and node not in nodes] + [CLIENTS] * clients
@@ -170,13 +170,13 @@ class Cluster:
 
         Its leases are first released by token, which notifies its client, and then the session is closed. Waiting
         clients are granted the leases at once. For a real expiry, use `partition` to isolate all nodes from the clients
-        for longer than both the session timeout and the ttl of the leases.
+        for longer than both the session timeout and the TTL of the leases.
 
         Args:
             session: a session ID, or one of the session's leases.
 
         Raises:
-            ValueError: the lease belongs to no session, because it is detached or has ended.
+            ValueError: the lease has no session because it is detached or has ended.
             Unavailable: clients cannot reach a leader.
         """
         with connect(self.endpoints, request_timeout=TIMEOUT_S, description="lessor.testing", key=self.key) as client:
@@ -185,7 +185,7 @@ class Cluster:
                 token = session.token
                 session = next((view.session for view in views if view.token == token and not view.detached), 0)
             if not session:
-                raise ValueError("this lease belongs to no session: it is detached or has ended")
+                raise ValueError("this lease has no session; it is detached or has ended")
             for view in views:
                 if view.session == session and not view.waiting and not view.detached:
                     client.release(view.token)

@@ -107,7 +107,7 @@ class ProcessHandle:
 
 
 class Launcher(Generic[Handle]):
-    """Owns the directory, keys and handles of nodes 1 to `size`. Whoever starts a node adds it to `handles`."""
+    """Owns the directory, keys and handles of nodes 1 to `size`. Callers add started nodes to `handles`."""
 
     def __init__(
         self,
@@ -118,14 +118,10 @@ class Launcher(Generic[Handle]):
         poll_interval: float,
         is_reachable: Callable[[int, int], bool] | None = None,
     ) -> None:
-        """Prepare the directory without starting any node.
+        """Prepare the directory and, if `secure` is set, keys for the nodes and one client. No node is started.
 
-        Args:
-            size: the number of nodes.
-            directory: where data and logs go. Defaults to a temporary directory, which `close` removes.
-            secure: generate keys for the nodes and one client.
-            poll_interval: seconds between checks in `wait_until`.
-            is_reachable: whether messages from one node reach another. By default they always do.
+        Data and logs go to `directory`, or by default to a temporary directory that `close` removes. `is_reachable`
+        reports whether messages from one node reach another; by default they always do.
         """
         self.nodes = list(range(1, size + 1))
         self.handles: dict[int, Handle] = {}
@@ -180,11 +176,7 @@ class Launcher(Generic[Handle]):
         self._forget(node)
 
     def stop(self, node: int) -> None:
-        """Shut a node down gracefully.
-
-        Raises:
-            ClusterFailed: the node did not stop in time and was killed.
-        """
+        """Shut a node down gracefully. If that times out, kill it and raise ClusterFailed."""
         graceful = self.handles[node].stop()
         self._forget(node)
         if not graceful:
@@ -226,7 +218,7 @@ class Launcher(Generic[Handle]):
         return self.wait_until(new_leader, "a leader that a majority follows", timeout)
 
     def wait_until_caught_up(self, node: int, timeout: float = WAIT_TIMEOUT_S) -> None:
-        """Wait until a node knows the leader and has applied every entry that any node had applied at the call."""
+        """Wait until a node knows the leader and has applied every entry that had been applied when the wait began."""
         target = max((status.applied_upto for status in self.status().answers), default=0)
 
         def has_caught_up() -> bool:

@@ -48,15 +48,10 @@ class LocalCluster(Launcher[ProcessHandle]):
         return self.handles[node].process.pid
 
     def start(self, *nodes: int, env: Mapping[str, str] | None = None, options: tuple[str, ...] = ()) -> None:
-        """Start or restart nodes, without waiting until they are ready.
+        """Start or restart the given nodes, or all of them, without waiting until they are ready.
 
-        Args:
-            nodes: the nodes to start. Defaults to all.
-            env: extra environment variables. The LESSOR_* variables of this process are not inherited.
-            options: extra options for `lessor serve`.
-
-        Raises:
-            ClusterFailed: the loopback interface is unreachable.
+        `env` adds environment variables; the LESSOR_* variables of this process are not inherited. `options` are passed
+        to `lessor serve`. Raise ClusterFailed if the loopback interface is unreachable.
         """
         _check_loopback()
         inherited = {name: value for name, value in build_environment().items() if not name.startswith("LESSOR_")}
@@ -99,5 +94,5 @@ def _check_loopback() -> None:
         except OSError as error:
             raise ClusterFailed(
                 f"cannot reach {HOST}: {error.strerror}. The loopback interface is missing or down; "
-                "start it with: ip link set lo up"
+                "bring it up with: ip link set lo up"
             ) from None

@@ -11,7 +11,7 @@ import socket
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -42,11 +42,7 @@ class Network:
     """The proxy ports of a cluster and the thread that serves them."""
 
     def __init__(self, nodes: Iterable[int]) -> None:
-        """Bind the ports. Every node is down until `up` provides its address.
-
-        Raises:
-            AddressInUse: there are not enough free ports.
-        """
+        """Bind the ports, or raise AddressInUse. Every node is down until `up` provides its address."""
         self._selector = selectors.DefaultSelector()
         self._blocked: set[Direction] = set()
         self._paused: set[int] = set()
@@ -180,7 +176,7 @@ class Network:
             self._ports += ports
             self._base_ports[direction] = base
             return
-        raise AddressInUse(f"found no free ports on {HOST} in {BIND_ATTEMPTS} attempts")
+        raise AddressInUse(f"no free ports on {HOST} after {BIND_ATTEMPTS} attempts")
 
     def _accept(self, port: "ProxyPort", accepted: socket.socket) -> None:
         connection = ProxyConnection(
@@ -322,11 +318,8 @@ class ProxyConnection:
             side.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
     def connect(self, address: tuple[str, int]) -> None:
-        with self._closing_on_error():
-            try:
-                self.upstream.socket.connect(address)
-            except BlockingIOError:
-                pass
+        with self._closing_on_error():  # also ignores the BlockingIOError of a pending connect
+            self.upstream.socket.connect(address)
 
     def update(self) -> None:
         """Update the selector to match the open directions and the buffered data."""
@@ -345,10 +338,8 @@ class ProxyConnection:
             for side in (self.downstream, self.upstream):
                 self._set_events(side, 0)
                 if reset:
-                    try:
+                    with suppress(OSError):
                         side.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)
-                    except OSError:
-                        pass
                 side.socket.close()
             self._on_close(self)
 

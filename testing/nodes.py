@@ -122,12 +122,7 @@ class ProcessNode(ProcessHandle):
         super().__init__(f"tcp://{HOST}:{config.bind_port}", process)
 
     def start(self) -> None:
-        """Wait until the node is ready.
-
-        Raises:
-            AddressInUse: one of its ports is taken.
-            ClusterFailed: the node failed to start for another reason.
-        """
+        """Wait until the node is ready. Raise AddressInUse if a port is taken, or ClusterFailed on any other error."""
         assert self.process.stdout is not None
         line = self.process.stdout.readline()
         if line == b"ready\n":

@@ -11,8 +11,8 @@ import pytest
 
 from ..actors.embedded import Embedded
 
-ENDPOINTS: Final = "LESSOR_ENDPOINTS"
-KEY: Final = "LESSOR_KEY"
+ENDPOINTS_VARIABLE: Final = "LESSOR_ENDPOINTS"
+KEY_VARIABLE: Final = "LESSOR_KEY"
 
 
 def share_node(config: pytest.Config) -> None:
@@ -28,10 +28,10 @@ def share_node(config: pytest.Config) -> None:
     if threading.current_thread() is threading.main_thread():
         previous = signal.signal(signal.SIGTERM, handler.interrupt)
         config.add_cleanup(partial(_restore_handler, previous))
-    if not os.environ.get(ENDPOINTS):  # the workers inherit it
+    if not os.environ.get(ENDPOINTS_VARIABLE):  # the workers inherit it
         node = Embedded()
-        os.environ.pop(KEY, None)  # this node uses no keys
-        os.environ[ENDPOINTS] = node.endpoints
+        os.environ.pop(KEY_VARIABLE, None)  # this node uses no keys
+        os.environ[ENDPOINTS_VARIABLE] = node.endpoints
         config.add_cleanup(partial(_stop_node, node))
 
 
@@ -40,7 +40,7 @@ def _restore_handler(handler: Any) -> None:
 
 
 def _stop_node(node: Embedded) -> None:
-    del os.environ[ENDPOINTS]
+    del os.environ[ENDPOINTS_VARIABLE]
     node.stop()
 
 

@@ -53,23 +53,23 @@ def register(commands: "Commands[Parser]") -> None:
 def run(options: argparse.Namespace) -> int:
     if (options.name is None) == (options.token is None):
         options.parser.error("specify either NAME or --token")
-    with connect_client(options) as service:
+    with connect_client(options) as client:
         try:
-            lease = _find_lease(service, options)
+            lease = _find_lease(client, options)
         except Unavailable as error:
             error.indefinite = False  # only reads have been sent so far
             raise
         if lease is None or not confirm(get_command_name(options), _format_prompt(lease), yes=options.yes):
             return exit_codes.FAILED
         try:
-            service.break_lease(lease.token, options.reason)
+            client.break_lease(lease.token, options.reason)
         except NotHeldError:
             print_error("break", f"{_describe(lease)} has already ended")
             return exit_codes.FAILED
         if not options.json:
             print(f"broken: {_describe(lease)}")
             if lease.namespace == options.namespace:
-                _print_successor(service, lease)
+                _print_successor(client, lease)
     if options.json:
         print_json(_to_json(lease, options.reason))
     return exit_codes.OK
@@ -86,15 +86,15 @@ def _to_json(lease: LeaseView, reason: str) -> dict[str, Any]:
     }
 
 
-def _find_lease(service: Client, options: argparse.Namespace) -> LeaseView | None:
+def _find_lease(client: Client, options: argparse.Namespace) -> LeaseView | None:
     """Return the lease to break. Unless exactly one matches, print an error and return None."""
     if options.token is not None:
-        lease = service.validate(options.token)
+        lease = client.validate(options.token)
         if lease is None:
             print_error("break", f"no lease with token {options.token} is held: it has ended or never existed")
         return lease
     path = get_path(options)
-    claims = claims_at(path, service.describe(path))
+    claims = claims_at(path, client.describe(path))
     if len(claims.holders) == 1:
         return claims.holders[0]
     target = f"{quote_path(path)} in namespace {options.namespace!r}"
@@ -113,8 +113,8 @@ def _find_lease(service: Client, options: argparse.Namespace) -> LeaseView | Non
     return None
 
 
-def _print_successor(service: Client, lease: LeaseView) -> None:
-    info = service.about(lease.path)
+def _print_successor(client: Client, lease: LeaseView) -> None:
+    info = client.about(lease.path)
     claims = claims_at(lease.path, info.leases)
     if info.closed_for:
         print(f"the name stays closed for {format_duration(info.closed_for)} (lock delay)")

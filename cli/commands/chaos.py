@@ -152,7 +152,7 @@ def validate_run_options(options: argparse.Namespace) -> None:
     if options.clients > CLIENTS_MAX:
         error(f"--clients must be between 1 and {CLIENTS_MAX}, got {options.clients}")
     if options.report and not Path(options.report).absolute().parent.is_dir():
-        error(f"--report: there is no directory {Path(options.report).absolute().parent}")
+        error(f"--report: no such directory: {Path(options.report).absolute().parent}")
     if options.report and Path(options.report).is_dir():
         error(f"--report: {options.report} is a directory")
 
@@ -161,7 +161,7 @@ def _validate_options(options: argparse.Namespace) -> None:
     validate_run_options(options)
     error = options.parser.error
     if options.nodes and not options.local:
-        error("--nodes needs --local")
+        error("--nodes requires --local")
     if options.nodes and options.nodes > NODES_MAX:
         error(f"--nodes must be between 1 and {NODES_MAX}, got {options.nodes}")
     if options.history:
@@ -198,7 +198,7 @@ def _run(options: argparse.Namespace, seed: int, directory: Path) -> RunResult:
 
 
 def _report(options: argparse.Namespace, result: RunResult, seed: int) -> None:
-    command = _repeat_command(options, seed)
+    command = _format_repeat_command(options, seed)
     if options.json:
         print_json(result_to_json(result, seed, command))
     else:
@@ -210,8 +210,7 @@ def _report(options: argparse.Namespace, result: RunResult, seed: int) -> None:
             print(f"report: {options.report}")
 
 
-def _repeat_command(options: argparse.Namespace, seed: int) -> str:
-    """Return the command line that repeats this run."""
+def _format_repeat_command(options: argparse.Namespace, seed: int) -> str:
     argv = ["lessor", "chaos"]
     if options.local:
         argv += ["--local", *(["--nodes", str(options.nodes)] if options.nodes else [])]
@@ -228,7 +227,6 @@ def _repeat_command(options: argparse.Namespace, seed: int) -> str:
 
 
 def format_result(result: RunResult) -> str:
-    """Format the verdicts, violations and outages as text."""
     rows = [(_format_status(verdict), verdict.rule, f"{verdict.checked}") for verdict in result.verdicts]
     lines = ["", format_table(("", "rule", "checked"), rows, align_right=("checked",))]
     for verdict in result.verdicts:
@@ -236,7 +234,7 @@ def format_result(result: RunResult) -> str:
             timestamp = f" at {violation.at - result.started_at:.1f} s" if violation.at else ""
             lines.append(f"BROKEN{timestamp}: {violation.message}")
         if (omitted := len(verdict.violations) - VIOLATIONS_PER_RULE_MAX) > 0:
-            lines.append(f"... and {omitted} more of: {verdict.rule}")
+            lines.append(f"... and {omitted} more violations of: {verdict.rule}")
     lines += ["", _format_outages(result), ""]
     lines.append(
         f"{result.grant_count} leases granted, {result.fault_count} faults, {result.violation_count} violations"

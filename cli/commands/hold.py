@@ -2,7 +2,7 @@
 
 import argparse
 import datetime as dt
-from typing import Any, Final
+from typing import Any
 
 from ...client.shared.lease import ends_by_max_hold
 from ...client.sync.client import Lease
@@ -12,7 +12,7 @@ from ..options import add_json, get_command_name
 from ..output import print_json_line
 from ..parser import Commands, Parser
 from .lock.acquire import format_names
-from .lock.claim import add_claim_options, release, resolve_resources, work_under_lease
+from .lock.claim import CHECK_INTERVAL_S, acquire_and_run, add_claim_options, release, resolve_resources
 from .lock.messages import report
 from .lock.signals import FORWARDED, SignalReceiver
 
@@ -36,9 +36,6 @@ lessor hold workers --count 2                      take two units of a semaphore
 lessor hold nightly-report --json                  print the token and the deadline as JSON
 """
 
-CHECK_INTERVAL_S: Final = 0.25
-"""How often to check the lease. A single timer would pause while the machine is suspended, but the lease does not."""
-
 
 def register(commands: "Commands[Parser]") -> None:
     parser = commands.add_parser(
@@ -58,7 +55,7 @@ def register(commands: "Commands[Parser]") -> None:
 
 def run(options: argparse.Namespace) -> int:
     resolve_resources(options)
-    return work_under_lease(options, lambda lease, signals: _hold(lease, options, signals))
+    return acquire_and_run(options, lambda lease, signals: _hold(lease, options, signals))
 
 
 def _hold(lease: Lease, options: argparse.Namespace, signals: SignalReceiver) -> int:

@@ -1,4 +1,4 @@
-"""`lessor init`: bootstrap a new cluster from nodes that are waiting with empty data directories."""
+"""`lessor init`: bootstrap a new cluster from nodes with empty data directories."""
 
 import argparse
 import time
@@ -9,7 +9,7 @@ from ...core import limits
 from ...core.errors import LessorError
 from ...core.wire.requests import StatusResponse
 from .. import exit_codes
-from ..options import add_endpoints, add_json, add_request_timeout, non_negative_int
+from ..options import non_negative_int, setup_cluster_command
 from ..output import print_error, print_json
 from ..parser import Commands, Parser
 from ..polling import POLL_INTERVAL_S, POLL_TIMEOUT_S, Progress, poll_members
@@ -17,11 +17,11 @@ from .status import describe_non_members, find_cluster_conflict, format_members
 
 SUMMARY: Final = "Initialize a cluster from nodes started with --join on empty data directories."
 NOTES: Final = """
-Waits until all members are running, can reach each other and have the same options, and returns once a leader is
-elected. Running it again changes nothing and exits with 0, so it is safe to run every time a deployment starts.
+The command waits until all members are running, can reach each other and have matching options, and returns once a
+leader is elected. It is idempotent and exits with 0 if the cluster exists, so it is safe to run on every deployment.
 
-A node that later loses its data directory waits for `lessor member replace`. Keep all members in its --cluster: if that
-lists only the node itself and the existing cluster cannot reach it, this command creates a second cluster.
+If a node later loses its data directory, use `lessor member replace`, and keep all members in the node's --cluster.
+If the node lists only itself and the existing cluster cannot reach it, this command would create a second cluster.
 """
 EXAMPLES: Final = """
 lessor init --endpoints tcp://h1:7411,tcp://h2:7411,tcp://h3:7411
@@ -40,15 +40,12 @@ def register(commands: "Commands[Parser]") -> None:
         summary=SUMMARY,
         notes=NOTES,
         examples=EXAMPLES,
-        failure="a member is missing, not empty or misconfigured, or the cluster exists with lower tokens",
+        failure="a member is missing, not empty or misconfigured, or an existing cluster's tokens are too low",
     )
     parser.option(
         "--tokens-above", metavar="N", parse=_parse_token, default=0, help="issue only fencing tokens greater than N"
     )
-    add_endpoints(parser)
-    add_request_timeout(parser, 30.0)
-    add_json(parser)
-    parser.set_defaults(run=run, parser=parser)
+    setup_cluster_command(parser, run, timeout=30.0)
 
 
 def _parse_token(text: str) -> int:
@@ -59,19 +56,13 @@ def _parse_token(text: str) -> int:
 
 
 def run(options: argparse.Namespace) -> int:
-    try:
-        cluster, created = _initialize(options)
-    except _InitFailed as error:
-        print_error("init", str(error))
-        return exit_codes.FAILED
+    cluster, created = _initialize(options)
     latest = max(cluster.answers, key=lambda status: status.applied_upto)
     if latest.last_token < options.tokens_above:
-        print_error(
-            "init",
-            f"the cluster already exists and its tokens continue above {latest.last_token}, not "
-            f"{options.tokens_above}; nothing was changed. Initialize a new cluster on empty data directories",
+        raise _InitFailed(
+            f"the cluster already exists and its last token is {latest.last_token}, which is below --tokens-above "
+            f"{options.tokens_above}; nothing was changed. Initialize a new cluster on empty data directories"
         )
-        return exit_codes.FAILED
     if options.json:
         members = {str(member.node): member.endpoint for member in latest.members}
         print_json({"founded": created, "cluster": latest.cluster, "cluster_id": latest.identity, "members": members})
@@ -84,27 +75,27 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _initialize(options: argparse.Namespace) -> tuple[ClusterStatus, bool]:
-    """Poll until the cluster exists. Return its status and whether this command initialized it."""
+    """Poll until the cluster is initialized. Return its status and whether this command initialized it."""
     deadline, progress = time.monotonic() + options.request_timeout, Progress("init")
-    requested = False
+    request_sent = False
     while True:
         cluster = poll_members(options.endpoints)
-        _check_endpoints(cluster)
+        _validate_endpoints(cluster)
         joined = [status for status in cluster.answers if status.applied_upto]
-        if joined and (not requested or (cluster.leader and len(joined) == len(cluster.answers))):
-            return cluster, requested
+        if joined and (not request_sent or (cluster.leader and len(joined) == len(cluster.answers))):
+            return cluster, request_sent
         if joined:
             message = "the cluster is initialized, but not all nodes have joined yet; run `lessor doctor`"
         else:
             message, sent = _request_init(cluster, options.tokens_above)
-            requested |= sent
+            request_sent |= sent
         if time.monotonic() >= deadline:
             raise _InitFailed(f"timed out after {options.request_timeout:g} s: {message}")
         progress.show(message)
         time.sleep(POLL_INTERVAL_S)
 
 
-def _check_endpoints(cluster: ClusterStatus) -> None:
+def _validate_endpoints(cluster: ClusterStatus) -> None:
     if conflict := find_cluster_conflict(cluster):
         raise _InitFailed(conflict)
     for node in cluster.nodes:
@@ -118,35 +109,37 @@ def _request_init(cluster: ClusterStatus, tokens_above: int) -> tuple[str, bool]
     Return a progress message and whether the request may have been accepted.
     """
     if not cluster.answers:
-        return "no node is responding; start each one with `lessor serve --join` and check --endpoints", False
-    first = cluster.answers[0]
-    _check_members(cluster, first)
-    lowest = min(first.members, key=lambda member: member.node)
+        return "no node is responding; start the nodes with `lessor serve --join` and check --endpoints", False
+    reference = cluster.answers[0]
+    _validate_members(cluster, reference)
+    coordinator = min(reference.members, key=lambda member: member.node)
     endpoint = next(
-        (node.endpoint for node in cluster.nodes if node.response and node.response.node == lowest.node), None
+        (node.endpoint for node in cluster.nodes if node.response and node.response.node == coordinator.node), None
     )
     if endpoint is None:
-        return f"node {lowest.node} is not responding at {lowest.endpoint}; start it with --join", False
+        return f"node {coordinator.node} is not responding at {coordinator.endpoint}; start it with --join", False
     result = init_cluster(endpoint, tokens_above, POLL_TIMEOUT_S)
     if result.response is None:
         if result.rejection:
             raise _InitFailed(result.rejection)
-        return f"node {lowest.node} is not responding at {endpoint}: {result.error}", True
+        return f"node {coordinator.node} is not responding at {endpoint}: {result.error}", True
     if result.response.refusal and not _was_initialized_concurrently(cluster):
         raise _InitFailed(result.response.refusal)
     return result.response.progress or "the cluster is starting", not result.response.refusal
 
 
-def _check_members(cluster: ClusterStatus, first: StatusResponse) -> None:
+def _validate_members(cluster: ClusterStatus, reference: StatusResponse) -> None:
     for node in cluster.nodes:
         status = node.response
         if status is None:
             continue
         if not status.incarnation:
-            raise _InitFailed(f"the node at {node.endpoint} runs a release that predates `lessor init`; upgrade it")
-        if all(member.node != status.node for member in first.members):
             raise _InitFailed(
-                f"node {status.node} at {node.endpoint} is missing from --cluster on node {first.node}; "
+                f"the node at {node.endpoint} is running a release that predates `lessor init`; upgrade it"
+            )
+        if all(member.node != status.node for member in reference.members):
+            raise _InitFailed(
+                f"node {status.node} at {node.endpoint} is missing from --cluster on node {reference.node}; "
                 "start all nodes with the same options, or correct --endpoints"
             )
 

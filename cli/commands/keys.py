@@ -3,7 +3,6 @@
 import argparse
 import os
 import string
-from collections.abc import Callable
 from dataclasses import asdict
 from pathlib import Path
 from typing import Final
@@ -13,20 +12,17 @@ from ...core.errors import BadRequest
 from ...core.wire.access import Right
 from ...transport.security.keys import is_key, make_key, read_public, read_service_keys
 from .. import exit_codes
-from ..lists import print_list
 from ..names import parse_path
 from ..options import (
     Choice,
-    add_endpoints,
     add_group,
-    add_json,
     add_namespace,
-    add_request_timeout,
     connect_client,
     non_empty_str,
     non_negative_int,
+    setup_cluster_command,
 )
-from ..output import print_error, print_json, printable
+from ..output import print_error, print_json, print_list, printable
 from ..parser import Commands, Parser
 
 GROUP_SUMMARY: Final = "Generate keys for nodes and clients, and manage client rights."
@@ -125,7 +121,7 @@ def register(commands: "Commands[Parser]") -> None:
     parser = group.add_parser(
         "list", help="list keys and rights", summary=LIST_SUMMARY, notes=LIST_NOTES, examples=LIST_EXAMPLES, codes=CODES
     )
-    _add_common_options(parser, run_list)
+    setup_cluster_command(parser, run_list)
 
     for name, help_, summary, examples, run in (
         ("allow", "authorize a key or grant a right", ALLOW_SUMMARY, ALLOW_EXAMPLES, run_allow),
@@ -161,14 +157,7 @@ def register(commands: "Commands[Parser]") -> None:
                 parser.option(
                     f"--{quota}", metavar="N", parse=non_negative_int, default_text="unchanged", help=f"{text}; {hint}"
                 )
-        _add_common_options(parser, run)
-
-
-def _add_common_options(parser: Parser, run: Callable[[argparse.Namespace], int]) -> None:
-    add_endpoints(parser)
-    add_request_timeout(parser, 10.0)
-    add_json(parser)
-    parser.set_defaults(run=run, parser=parser)
+        setup_cluster_command(parser, run)
 
 
 def _load_public_keys(text: str) -> list[str]:
@@ -186,8 +175,8 @@ def _load_public_keys(text: str) -> list[str]:
 
 
 def run_list(options: argparse.Namespace) -> int:
-    with connect_client(options) as service:
-        rules = service.keys()
+    with connect_client(options) as client:
+        rules = client.keys()
     rows = [
         [
             rule.name,
@@ -207,7 +196,6 @@ def run_list(options: argparse.Namespace) -> int:
 
 
 def format_rights(rule: KeyRule) -> str:
-    """Format a client's rights for display."""
     return "; ".join(map(_format_right, rule.rights)) or "none"
 
 
@@ -237,8 +225,8 @@ def _update_rule(options: argparse.Namespace, changed_label: str, unchanged_labe
     if options.right == "operate" and is_allow and has_namespace:
         raise BadRequest("the operate right is cluster-wide; omit --namespace, or use --right manage")
     namespace = None if options.all else options.namespace
-    with connect_client(options) as service:
-        update = service.allow_key if is_allow else service.revoke_key
+    with connect_client(options) as client:
+        update = client.allow_key if is_allow else client.revoke_key
         changed = False
         for key in _load_public_keys(options.public):
             changed |= update(options.name, key, right=options.right, namespace=namespace, under=options.under, **quota)

@@ -6,7 +6,7 @@ from typing import Final
 
 from ...client.status import ClusterStatus, ask_status, transfer_leadership
 from .. import exit_codes
-from ..options import add_endpoints, add_group, add_json, add_request_timeout, positive_int
+from ..options import add_group, positive_int, setup_cluster_command
 from ..output import print_error, print_json
 from ..parser import Commands, Parser
 from .status import explain_unhealthy
@@ -43,10 +43,7 @@ def register(commands: "Commands[Parser]") -> None:
         default_text="the most up-to-date node",
         help="the ID of the new leader",
     )
-    add_endpoints(parser)
-    add_request_timeout(parser, 5.0)
-    add_json(parser)
-    parser.set_defaults(run=run, parser=parser)
+    setup_cluster_command(parser, run, timeout=5.0)
 
 
 def run(options: argparse.Namespace) -> int:
@@ -77,7 +74,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _check_transfer(cluster: ClusterStatus, successor: int | None) -> str:
-    """Return the reason that leadership cannot be transferred, or "" if it can."""
+    """Return why leadership cannot be transferred, or "" if it can."""
     if not cluster.healthy:
         return explain_unhealthy(cluster)
     responsive = {status.node for status in cluster.answers}

@@ -5,10 +5,9 @@ from typing import Any
 
 from ...client.views import LeaseView
 from ..claims import PathClaims, claims_by_path, claims_to_json, format_mode, resource_at
-from ..lists import print_list
 from ..names import format_path
 from ..options import add_all_namespaces, connect_client, describe_scope, setup_client_command
-from ..output import format_duration, printable
+from ..output import format_duration, print_list, printable
 from ..parser import Commands, Parser
 
 SUMMARY = "List the leases in a namespace with their holders, modes, expiry times and number of waiters."
@@ -34,8 +33,8 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    with connect_client(options) as service:
-        entries = claims_by_path(service.leases(all_namespaces=options.all))
+    with connect_client(options) as client:
+        entries = claims_by_path(client.leases(all_namespaces=options.all))
     return print_list(
         options,
         "leases",

@@ -9,7 +9,7 @@ from ...core.endpoints import parse
 from ...core.errors import BadRequest, LessorError
 from ...core.wire.requests import ChangeKind, ChangeMember, MemberStatus, StatusResponse
 from .. import exit_codes
-from ..options import add_endpoints, add_group, add_json, add_request_timeout, positive_int
+from ..options import add_group, positive_int, setup_cluster_command
 from ..output import print_error, print_json
 from ..parser import Commands, Parser
 from ..polling import POLL_INTERVAL_S, POLL_TIMEOUT_S, Progress, poll_members
@@ -42,7 +42,7 @@ SUBCOMMANDS: Final = {
     ),
     "remove": (
         "remove a node",
-        "Remove a node. You can stop it before or afterwards. Its data directory cannot be reused.",
+        "Remove a node. You can stop it before or after the removal. Its data directory cannot be reused.",
         "lessor member remove 4",
     ),
     "replace": (
@@ -92,10 +92,8 @@ def register(commands: "Commands[Parser]") -> None:
             optional: dict[str, Any] = {"nargs": "?"} if kind == "replace" else {}
             endpoint_help = "the address at which peers and clients reach the node"
             parser.add_argument("endpoint", metavar="ENDPOINT", type=_parse_endpoint, help=endpoint_help, **optional)
-        add_endpoints(parser)
-        add_request_timeout(parser, 30.0)
-        add_json(parser)
-        parser.set_defaults(run=run, parser=parser, kind=kind)
+        setup_cluster_command(parser, run, timeout=30.0)
+        parser.set_defaults(kind=kind)
 
 
 def _parse_endpoint(text: str) -> str:
@@ -107,11 +105,7 @@ def _parse_endpoint(text: str) -> str:
 
 
 def run(options: argparse.Namespace) -> int:
-    try:
-        status = _fetch_membership(options) if options.kind == "list" else _change_membership(options)
-    except _MemberError as error:
-        print_error(f"member {options.kind}", str(error))
-        return exit_codes.FAILED
+    status = _fetch_membership(options) if options.kind == "list" else _change_membership(options)
     if options.json:
         print_json({"epoch": status.epoch, "members": {str(member.node): member.endpoint for member in status.members}})
     else:

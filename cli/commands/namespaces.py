@@ -1,25 +1,21 @@
 """`lessor namespaces` and `lessor namespace`: list and manage namespaces."""
 
 import argparse
-from collections.abc import Callable
 from dataclasses import asdict
 from typing import Any
 
 from ...client.errors import NamespaceInUse
 from ...client.operations import Namespace
 from .. import exit_codes
-from ..lists import print_list
 from ..options import (
-    add_endpoints,
     add_group,
-    add_json,
-    add_request_timeout,
     connect_client,
     duration,
     get_command_name,
     non_negative_int,
+    setup_cluster_command,
 )
-from ..output import confirm, format_duration, pluralize, print_error, print_json
+from ..output import confirm, format_duration, pluralize, print_error, print_json, print_list
 from ..parser import Commands, Parser
 
 SUMMARY = "List all namespaces that were created or are in use, with their settings and usage."
@@ -61,8 +57,8 @@ lessor namespace drop reports --force --yes            even if it is in use
 HEADER = "NAMESPACE CREATED CLAIMS SESSIONS DEFAULT-TTL TTL-MAX SESSION-GRACE LOCK-DELAY CLAIMS-MAX".split()
 NUMERIC_COLUMNS = "CLAIMS SESSIONS DEFAULT-TTL TTL-MAX SESSION-GRACE LOCK-DELAY CLAIMS-MAX".split()
 DURATION_SETTINGS = {
-    "default_ttl": "the ttl for leases that do not set one; by default they last as long as their session",
-    "ttl_max": "the maximum ttl",
+    "default_ttl": "the TTL for leases that do not set one; by default they last as long as their session",
+    "ttl_max": "the maximum TTL",
     "session_grace": "extra time that sessions get after a leader change",
     "lock_delay": "how long a name stays unavailable after its lease expires or is broken",
 }
@@ -73,32 +69,32 @@ def register(commands: "Commands[Parser]") -> None:
     parser = commands.add_parser(
         "namespaces", help="list namespaces", summary=SUMMARY, notes=NOTES, examples=EXAMPLES, codes=CODES
     )
-    _add_common_options(parser, run_list)
+    setup_cluster_command(parser, run_list)
     group = add_group(
         commands, "namespace", "create, alter, describe or drop a namespace", GROUP_SUMMARY, GROUP_EXAMPLES
     )
 
     parser = _add_subcommand(group, "create", "create a namespace", CREATE_SUMMARY, CREATE_EXAMPLES)
     _add_settings(parser)
-    _add_common_options(parser, run_create)
+    setup_cluster_command(parser, run_create)
 
     parser = _add_subcommand(group, "alter", "change a namespace's settings", ALTER_SUMMARY, ALTER_EXAMPLES)
     _add_settings(parser)
-    _add_common_options(parser, run_alter)
+    setup_cluster_command(parser, run_alter)
 
     parser = _add_subcommand(group, "describe", "show a namespace's settings", DESCRIBE_SUMMARY, DESCRIBE_EXAMPLES)
-    _add_common_options(parser, run_describe)
+    setup_cluster_command(parser, run_describe)
 
     parser = _add_subcommand(group, "drop", "remove a namespace", DROP_SUMMARY, DROP_EXAMPLES)
     parser.switch("--force", help="drop it even if it is in use")
     parser.switch("--yes", help="with --force: do not prompt for confirmation")
-    _add_common_options(parser, run_drop)
+    setup_cluster_command(parser, run_drop)
 
 
-def _add_subcommand(group: "Commands[Parser]", name: str, help: str, summary: str, examples: str) -> Parser:  # noqa: A002
+def _add_subcommand(group: "Commands[Parser]", name: str, help_: str, summary: str, examples: str) -> Parser:
     parser = group.add_parser(
         name,
-        help=help,
+        help=help_,
         usage=f"lessor namespace {name} NAME [options]",
         summary=summary,
         examples=examples,
@@ -116,22 +112,14 @@ def _add_settings(parser: Parser) -> None:
     )
 
 
-def _add_common_options(parser: Parser, run: Callable[[argparse.Namespace], int]) -> None:
-    """Add the usual client options except --namespace, and set the handler."""
-    add_endpoints(parser)
-    add_request_timeout(parser, 10.0)
-    add_json(parser)
-    parser.set_defaults(run=run, parser=parser)
-
-
 def _collect_settings(options: argparse.Namespace) -> dict[str, Any]:
     names = (*DURATION_SETTINGS, "claims_max")
     return {name: getattr(options, name) for name in names if getattr(options, name) is not None}
 
 
 def run_list(options: argparse.Namespace) -> int:
-    with connect_client(options) as service:
-        namespaces = service.namespaces()
+    with connect_client(options) as client:
+        namespaces = client.namespaces()
     return print_list(
         options,
         "namespaces",
@@ -156,23 +144,23 @@ def _namespace_to_row(namespace: Namespace) -> list[Any]:
 
 
 def run_create(options: argparse.Namespace) -> int:
-    with connect_client(options) as service:
-        service.create_namespace(options.name, **_collect_settings(options))
-        return _report(options, "created", service.describe_namespace(options.name))
+    with connect_client(options) as client:
+        client.create_namespace(options.name, **_collect_settings(options))
+        return _report(options, "created", client.describe_namespace(options.name))
 
 
 def run_alter(options: argparse.Namespace) -> int:
     settings = _collect_settings(options)
     if not settings:
         options.parser.error("specify a setting to change, for example: lessor namespace alter NAME --ttl-max 1h")
-    with connect_client(options) as service:
-        changed = service.alter_namespace(options.name, **settings)
-        return _report(options, "altered" if changed else "unchanged", service.describe_namespace(options.name))
+    with connect_client(options) as client:
+        changed = client.alter_namespace(options.name, **settings)
+        return _report(options, "altered" if changed else "unchanged", client.describe_namespace(options.name))
 
 
 def run_describe(options: argparse.Namespace) -> int:
-    with connect_client(options) as service:
-        namespace = service.describe_namespace(options.name)
+    with connect_client(options) as client:
+        namespace = client.describe_namespace(options.name)
     if namespace.created or namespace.claims or namespace.sessions:
         return _report(options, "created" if namespace.created else "in use, not created", namespace)
     if options.json:
@@ -184,16 +172,16 @@ def run_describe(options: argparse.Namespace) -> int:
 
 def run_drop(options: argparse.Namespace) -> int:
     command = get_command_name(options)
-    with connect_client(options) as service:
+    with connect_client(options) as client:
         if options.force:
-            namespace = service.describe_namespace(options.name)
+            namespace = client.describe_namespace(options.name)
             usage = f"{pluralize(namespace.claims, 'claim')} and {pluralize(namespace.sessions, 'session')}"
             warning = "They will be terminated, and its registers, semaphores and pins will be deleted"
             prompt = f"Namespace {options.name!r} has {usage}. {warning}. Drop it?"
             if not confirm(command, prompt, yes=options.yes):
                 return exit_codes.FAILED
         try:
-            service.drop_namespace(options.name, force=options.force)
+            client.drop_namespace(options.name, force=options.force)
         except NamespaceInUse as error:
             hint = f"list its leases with `lessor ls --namespace {options.name}`, or end them with --force"
             print_error(command, f"{error}; {hint}")

@@ -5,22 +5,18 @@ from typing import Any
 
 from ...client.operations import Pinned
 from .. import exit_codes
-from ..lists import print_list
 from ..names import PATH_HELP, add_name_argument, format_path, get_path, path_fields, quote_path
 from ..options import add_all_namespaces, connect_client, describe_scope, setup_client_command
-from ..output import print_json, printable
+from ..output import print_json, print_list, printable
 from ..parser import Commands, Parser
 
 PIN_SUMMARY = "Pin a name so that the leases on it do not expire."
-PIN_NOTES = (
-    """
+PIN_NOTES = """
 ENTITY is free text that identifies the pin's owner, such as an operator or a machine. A name can have several pins.
 
 A pinned lease can still be released by its holder or broken by an operator. A client that fails to renew a pinned lease
 still treats it as lost at the deadline.
 """
-    + PATH_HELP
-)
 PIN_EXAMPLES = """
 lessor pin nightly-report ops/ticket-42
 lessor pin --path users/42 ops/ticket-42
@@ -34,20 +30,21 @@ LIST_EXAMPLES = """
 lessor pins
 lessor pins --json | jq -r '.pins[].name'
 """
+HEADER = ["NAMESPACE", "NAME", "PINNED BY"]
 CODES = "0 2 74 121 128+N"
 
 
 def register(commands: "Commands[Parser]") -> None:
     for name, help_, summary, notes, examples, run in (
         ("pin", "keep leases on a name from expiring", PIN_SUMMARY, PIN_NOTES, PIN_EXAMPLES, run_pin),
-        ("unpin", "remove a pin", UNPIN_SUMMARY, PATH_HELP, UNPIN_EXAMPLES, run_unpin),
+        ("unpin", "remove a pin", UNPIN_SUMMARY, "", UNPIN_EXAMPLES, run_unpin),
     ):
         parser = commands.add_parser(
             name,
             help=help_,
             usage=f"lessor {name} NAME ENTITY [options]",
             summary=summary,
-            notes=notes,
+            notes=notes + PATH_HELP,
             examples=examples,
             codes=CODES,
         )
@@ -59,30 +56,23 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run_pin(options: argparse.Namespace) -> int:
-    with connect_client(options) as service:
-        changed = service.pin(get_path(options), options.entity)
+    with connect_client(options) as client:
+        changed = client.pin(get_path(options), options.entity)
     return _report(options, "pinned" if changed else "already pinned", changed=changed)
 
 
 def run_unpin(options: argparse.Namespace) -> int:
-    with connect_client(options) as service:
-        changed = service.unpin(get_path(options), options.entity)
+    with connect_client(options) as client:
+        changed = client.unpin(get_path(options), options.entity)
     return _report(options, "unpinned" if changed else "was not pinned", changed=changed)
 
 
 def run_list(options: argparse.Namespace) -> int:
-    with connect_client(options) as service:
-        pins = service.pins(all_namespaces=options.all)
+    with connect_client(options) as client:
+        pins = client.pins(all_namespaces=options.all)
     rows = [[pin.namespace, format_path(pin.path), ", ".join(map(printable, pin.entities))] for pin in pins]
-    header = ["NAMESPACE", "NAME", "PINNED BY"]
-    return print_list(
-        options,
-        "pins",
-        map(_pin_to_json, pins),
-        header,
-        rows,
-        empty_message=f"nothing is pinned {describe_scope(options)}",
-    )
+    empty_message = f"nothing is pinned {describe_scope(options)}"
+    return print_list(options, "pins", map(_pin_to_json, pins), HEADER, rows, empty_message=empty_message)
 
 
 def _pin_to_json(pin: Pinned) -> dict[str, Any]:

@@ -2,12 +2,10 @@
 
 import argparse
 import sys
-from collections.abc import Callable
 
 from ...client.errors import NotHeldError, VersionConflict
 from ...client.serialization import data_fields
 from .. import exit_codes
-from ..lists import print_list
 from ..names import PATH_HELP, add_name_argument, format_path, get_path, path_fields, quote_path
 from ..options import (
     add_all_namespaces,
@@ -19,7 +17,7 @@ from ..options import (
     positive_int,
     setup_client_command,
 )
-from ..output import confirm, pluralize, print_error, print_json
+from ..output import confirm, pluralize, print_error, print_json, print_list
 from ..parser import Commands, Parser
 
 SUMMARY = "Read and write registers: small values stored under a name and protected by fencing tokens."
@@ -27,7 +25,7 @@ EXAMPLES = """
 lessor register get nightly-report
 lessor lock nightly-report -- sh -c 'lessor register put nightly-report done --token "$LESSOR_LOCK_TOKEN"'
 """
-LS_SUMMARY = "List registers with their versions and the tokens they were written with."
+LS_SUMMARY = "List registers with the version and fencing token of their last write."
 LS_EXAMPLES = """
 lessor register ls
 lessor register ls --all --json | jq '.registers | length'
@@ -37,32 +35,27 @@ GET_EXAMPLES = """
 lessor register get nightly-report
 lessor register get nightly-report --json | jq .version
 """
-PUT_SUMMARY = "Write a register using the token of a lease on its name. Each write increases its version."
-PUT_NOTES = (
-    """
-VALUE is text, or `-` to read the value from stdin.
+PUT_SUMMARY = "Write a register under the fencing token of a lease on NAME. Each write increases the version."
+PUT_NOTES = """
+Pass `-` as VALUE to read it from stdin.
 
 The write fails if the token's lease is no longer held or the register's version does not match --version.
 """
-    + PATH_HELP
-)
 PUT_EXAMPLES = """
-lessor register put nightly-report "day 5 done" --token 41
+lessor register put nightly-report "2024-05-01" --token 41
 lessor register put nightly-report - --token 41 --version 3 < state.json
 """
-ERASE_SUMMARY = "Delete a register using the token of a lease on its name, or without a lease using --force."
-ERASE_NOTES = (
-    """
---force requires the manage right, and works even when the cluster's state is full. With --below, registers are erased
-in batches of a few hundred, so run the command again if it is interrupted.
+ERASE_SUMMARY = "Delete a register under the fencing token of a lease on NAME, or without a lease if --force is set."
+ERASE_NOTES = """
+--force requires the `manage` right and works even when the cluster is at its storage limit. With --below, registers
+are erased in batches of a few hundred; if the command is interrupted, run it again.
 """
-    + PATH_HELP
-)
 ERASE_EXAMPLES = """
 lessor register erase nightly-report --token 41
 lessor register erase nightly-report --force
 lessor register erase --path jobs --below --force --yes
 """
+NAME_HELP = "the name of the register"
 CODES = "0 1 2 74 121 128+N"
 HEADER = "NAMESPACE NAME VERSION TOKEN".split()
 
@@ -72,49 +65,53 @@ def register(commands: "Commands[Parser]") -> None:
     parser = group.add_parser("ls", help="list registers", summary=LS_SUMMARY, examples=LS_EXAMPLES, codes=CODES)
     add_all_namespaces(parser)
     setup_client_command(parser, run_ls)
-    _add_subcommand(group, "get", "read a register", GET_SUMMARY, PATH_HELP, GET_EXAMPLES, run_get)
-    _add_subcommand(group, "put", "write a register", PUT_SUMMARY, PUT_NOTES, PUT_EXAMPLES, run_put)
-    _add_subcommand(group, "erase", "delete a register", ERASE_SUMMARY, ERASE_NOTES, ERASE_EXAMPLES, run_erase)
+
+    parser = _add_subcommand(group, "get", "NAME", "read a register", GET_SUMMARY, "", GET_EXAMPLES)
+    add_name_argument(parser, NAME_HELP)
+    setup_client_command(parser, run_get)
+
+    arguments = "NAME VALUE --token N"
+    parser = _add_subcommand(group, "put", arguments, "write a register", PUT_SUMMARY, PUT_NOTES, PUT_EXAMPLES)
+    add_name_argument(parser, NAME_HELP, ("VALUE", "the new value"))
+    _add_preconditions(parser, token_required=True)
+    setup_client_command(parser, run_put)
+
+    arguments = "NAME (--token N | --force)"
+    parser = _add_subcommand(group, "erase", arguments, "delete a register", ERASE_SUMMARY, ERASE_NOTES, ERASE_EXAMPLES)
+    add_name_argument(parser, NAME_HELP)
+    _add_preconditions(parser, token_required=False)
+    parser.switch("--force", help="erase without a lease, even if another client holds one")
+    parser.switch("--below", help="with --force: also erase all registers below NAME")
+    parser.switch("--yes", help="with --below: do not prompt for confirmation")
+    setup_client_command(parser, run_erase)
 
 
 def _add_subcommand(
-    group: "Commands[Parser]",
-    name: str,
-    help: str,  # noqa: A002 - matches argparse
-    summary: str,
-    notes: str,
-    examples: str,
-    run: Callable[[argparse.Namespace], int],
-) -> None:
-    arguments = {"get": "NAME", "put": "NAME VALUE --token N", "erase": "NAME (--token N | --force)"}[name]
+    group: "Commands[Parser]", name: str, arguments: str, help_: str, summary: str, notes: str, examples: str
+) -> Parser:
     usage = f"lessor register {name} {arguments} [options]"
-    parser = group.add_parser(
-        name, help=help, usage=usage, summary=summary, notes=notes, examples=examples, codes=CODES
+    return group.add_parser(
+        name, help=help_, usage=usage, summary=summary, notes=notes + PATH_HELP, examples=examples, codes=CODES
     )
-    add_name_argument(parser, "the name of the register", *([("VALUE", "the new value")] if name == "put" else []))
-    if name != "get":
-        required = name == "put"
-        parser.option(
-            "--token", metavar="N", parse=positive_int, required=required, help="the token of a lease on the name"
-        )
-        parser.option(
-            "--version",
-            metavar="N",
-            parse=non_negative_int,
-            default_text="any",
-            help="the expected current version; 0 if the register must not exist",
-            env_var="",
-        )
-    if name == "erase":
-        parser.switch("--force", help="erase without a lease, even if the name is held")
-        parser.switch("--below", help="with --force: also erase all registers under the name")
-        parser.switch("--yes", help="with --below: do not prompt for confirmation")
-    setup_client_command(parser, run)
+
+
+def _add_preconditions(parser: Parser, *, token_required: bool) -> None:
+    parser.option(
+        "--token", metavar="N", parse=positive_int, required=token_required, help="the fencing token of a lease on NAME"
+    )
+    parser.option(
+        "--version",
+        metavar="N",
+        parse=non_negative_int,
+        default_text="any",
+        help="the expected current version; 0 if the register must not exist",
+        env_var="",
+    )
 
 
 def run_ls(options: argparse.Namespace) -> int:
-    with connect_client(options) as service:
-        entries = service.registers(all_namespaces=options.all)
+    with connect_client(options) as client:
+        entries = client.registers(all_namespaces=options.all)
     objects = [
         {
             "name": entry.name,
@@ -134,8 +131,8 @@ def run_ls(options: argparse.Namespace) -> int:
 
 def run_get(options: argparse.Namespace) -> int:
     path = get_path(options)
-    with connect_client(options) as service:
-        entry = service.read_register(path)
+    with connect_client(options) as client:
+        entry = client.read_register(path)
     if options.json:
         data = data_fields(entry.data if entry else None)
         print_json({**path_fields(options), "version": entry.version or None, "token": entry.token or None, **data})
@@ -144,7 +141,7 @@ def run_get(options: argparse.Namespace) -> int:
         sys.stdout.buffer.write(entry.data)
         sys.stdout.buffer.flush()
     else:
-        print_error(get_command_name(options), f"{quote_path(path)} has no register in namespace {options.namespace!r}")
+        print_error(get_command_name(options), f"{_describe(options)} not found")
     return exit_codes.OK if entry else exit_codes.FAILED
 
 
@@ -152,14 +149,14 @@ def run_put(options: argparse.Namespace) -> int:
     path = get_path(options)
     data = sys.stdin.buffer.read() if options.value == "-" else options.value.encode(errors="surrogateescape")
     try:
-        with connect_client(options) as service:
-            entry = service.write_register(path, data, options.token, version=options.version)
+        with connect_client(options) as client:
+            entry = client.write_register(path, data, options.token, version=options.version)
     except (NotHeldError, VersionConflict) as error:
         return _report_rejection(options, error)
     if options.json:
         print_json({**path_fields(options), "version": entry.version, "token": entry.token})
     else:
-        print(f"written: {quote_path(path)} in namespace {options.namespace!r} has version {entry.version}")
+        print(f"written: {_describe(options)} is now at version {entry.version}")
     return exit_codes.OK
 
 
@@ -172,15 +169,15 @@ def run_erase(options: argparse.Namespace) -> int:
         options.parser.error("missing --token N, or --force to erase without a lease")
     path = get_path(options)
     try:
-        with connect_client(options) as service:
-            changed = service.erase_register(path, options.token, version=options.version)
+        with connect_client(options) as client:
+            changed = client.erase_register(path, options.token, version=options.version)
     except (NotHeldError, VersionConflict) as error:
         return _report_rejection(options, error)
     if options.json:
         print_json({**path_fields(options), "changed": changed})
     else:
         outcome = "erased" if changed else "not found"
-        print(f"{outcome}: register {quote_path(path)} in namespace {options.namespace!r}")
+        print(f"{outcome}: {_describe(options)}")
     return exit_codes.OK
 
 
@@ -190,8 +187,8 @@ def _purge(options: argparse.Namespace) -> int:
     if options.below and not confirm(get_command_name(options), f"Erase all registers at {scope}?", yes=options.yes):
         return exit_codes.FAILED
     try:
-        with connect_client(options) as service:
-            count = service.purge_registers(path, below=options.below, version=options.version)
+        with connect_client(options) as client:
+            count = client.purge_registers(path, below=options.below, version=options.version)
     except VersionConflict as error:
         return _report_rejection(options, error)
     if options.json:
@@ -201,13 +198,17 @@ def _purge(options: argparse.Namespace) -> int:
     return exit_codes.OK
 
 
+def _describe(options: argparse.Namespace) -> str:
+    return f"register {quote_path(get_path(options))} in namespace {options.namespace!r}"
+
+
 def _report_rejection(options: argparse.Namespace, error: NotHeldError | VersionConflict) -> int:
     if isinstance(error, VersionConflict):
-        actual = f"has version {error.version}" if error.version else "does not exist"
+        actual = f"is at version {error.version}" if error.version else "does not exist"
         reason = f"register {quote_path(get_path(options))} {actual}, expected version {options.version}"
         hint = "read it again with `lessor register get`"
     else:
-        reason = f"the lease with token {options.token} is not held: it has ended or never existed"
-        hint = "run `lessor show` to see who holds the name"
+        reason = f"the lease with token {options.token} has ended or never existed"
+        hint = "run `lessor show` to see the current holder"
     print_error(get_command_name(options), f"nothing was written: {reason}; {hint}")
     return exit_codes.FAILED

@@ -34,7 +34,7 @@ fencing tokens are higher than any that the old cluster could have issued.
 Keys and rights stored in the cluster are restored too, and are listed. Repeat any revocations made since the backup.
 
 --longest-lease: clients of the old cluster may still hold leases, including ones granted after the backup was taken, so
-the new cluster grants nothing for this long after it starts. A lease lasts for its ttl or, if it has none, for its
+the new cluster grants nothing for this long after it starts. A lease lasts for its TTL or, if it has none, for its
 session's timeout plus its namespace's session grace. Pass 0 if all clients of the old cluster have exited.
 """
 EXAMPLES: Final = """
@@ -67,7 +67,7 @@ def register(commands: "Commands[Parser]") -> None:
     parser.option(
         "--into",
         metavar="DIR",
-        parse=_parse_directory,
+        parse=lambda text: Path(non_empty_str(text)),
         required=True,
         help="where to create the directories node1, node2, …",
     )
@@ -76,20 +76,16 @@ def register(commands: "Commands[Parser]") -> None:
         metavar="TIME",
         parse=_parse_longest_lease,
         default_text="none, required",
-        help="the longest that a lease from the old cluster can last; 0 if none of its clients remain",
+        help="the maximum duration of a lease from the old cluster; 0 if none of its clients remain",
     )
     add_json(parser)
     parser.set_defaults(run=run, parser=parser)
 
 
-def _parse_directory(text: str) -> Path:
-    return Path(non_empty_str(text))
-
-
 def _parse_longest_lease(text: str) -> float:
     seconds, maximum = duration(text), limits.TTL_MS_MAX // 1000
     if seconds > maximum:
-        raise argparse.ArgumentTypeError(f"must be between 0 and {maximum // 86400}d (the maximum ttl), got {text!r}")
+        raise argparse.ArgumentTypeError(f"must be between 0 and {maximum // 86400}d (the maximum TTL), got {text!r}")
     return seconds
 
 

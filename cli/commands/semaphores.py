@@ -8,7 +8,6 @@ from ...client.operations import Semaphore
 from ...client.serialization import data_fields
 from .. import exit_codes
 from ..claims import claims_at
-from ..lists import print_list
 from ..names import PATH_HELP, add_name_argument, format_path, get_path, path_fields, quote_path
 from ..options import (
     add_all_namespaces,
@@ -19,7 +18,7 @@ from ..options import (
     positive_int,
     setup_client_command,
 )
-from ..output import confirm, format_data, pluralize, print_error, print_json
+from ..output import confirm, format_data, pluralize, print_error, print_json, print_list
 from ..parser import Commands, Parser
 from .show import details_to_json, print_details
 
@@ -98,10 +97,10 @@ def register(commands: "Commands[Parser]") -> None:
     setup_client_command(parser, run_show)
 
 
-def _add_subcommand(group: "Commands[Parser]", name: str, help: str, summary: str, examples: str) -> Parser:  # noqa: A002
+def _add_subcommand(group: "Commands[Parser]", name: str, help_: str, summary: str, examples: str) -> Parser:
     parser = group.add_parser(
         name,
-        help=help,
+        help=help_,
         usage=f"lessor semaphore {name} NAME [options]",
         summary=summary,
         notes=PATH_HELP,
@@ -113,8 +112,8 @@ def _add_subcommand(group: "Commands[Parser]", name: str, help: str, summary: st
 
 
 def run_list(options: argparse.Namespace) -> int:
-    with connect_client(options) as service:
-        semaphores = service.semaphores(all_namespaces=options.all)
+    with connect_client(options) as client:
+        semaphores = client.semaphores(all_namespaces=options.all)
     rows = map(_semaphore_to_row, semaphores)
     objects = map(_semaphore_to_json, semaphores)
     empty_message = f"no semaphores have been created {describe_scope(options)}"
@@ -141,34 +140,34 @@ def _semaphore_to_json(semaphore: Semaphore) -> dict[str, Any]:
 
 
 def run_create(options: argparse.Namespace) -> int:
-    with connect_client(options) as service:
-        service.create_semaphore(get_path(options), options.limit, options.data.encode(errors="surrogateescape"))
+    with connect_client(options) as client:
+        client.create_semaphore(get_path(options), options.limit, options.data.encode(errors="surrogateescape"))
     return _report(options, "created")
 
 
 def run_update(options: argparse.Namespace) -> int:
-    with connect_client(options) as service:
-        changed = service.update_semaphore(get_path(options), options.data.encode(errors="surrogateescape"))
+    with connect_client(options) as client:
+        changed = client.update_semaphore(get_path(options), options.data.encode(errors="surrogateescape"))
     return _report(options, "updated", changed=changed)
 
 
 def run_resize(options: argparse.Namespace) -> int:
-    with connect_client(options) as service:
-        changed = service.resize_semaphore(get_path(options), options.limit)
+    with connect_client(options) as client:
+        changed = client.resize_semaphore(get_path(options), options.limit)
     return _report(options, "resized", changed=changed)
 
 
 def run_delete(options: argparse.Namespace) -> int:
     path, command = get_path(options), get_command_name(options)
-    with connect_client(options) as service:
+    with connect_client(options) as client:
         if options.force:
-            claims = claims_at(path, service.describe(path))
+            claims = claims_at(path, client.describe(path))
             usage = f"{pluralize(len(claims.holders), 'holder')} and {pluralize(len(claims.waiting), 'waiter')}"
             prompt = f"Semaphore {quote_path(path)} has {usage}, who will lose their claims. Delete it?"
             if not confirm(command, prompt, yes=options.yes):
                 return exit_codes.FAILED
         try:
-            service.delete_semaphore(path, force=options.force)
+            client.delete_semaphore(path, force=options.force)
         except SemaphoreInUse as error:
             print_error(command, f"{error}; run `lessor semaphore show` for details, or delete it with --force")
             return exit_codes.FAILED
@@ -177,15 +176,15 @@ def run_delete(options: argparse.Namespace) -> int:
 
 def run_show(options: argparse.Namespace) -> int:
     path = get_path(options)
-    with connect_client(options) as service:
-        info = service.about(path)
+    with connect_client(options) as client:
+        info = client.about(path)
     claims = claims_at(path, info.leases)
     if options.json:
         print_json(details_to_json(options.namespace, claims, info, {}, []))
     elif info.created:
         print_details(options.namespace, claims, info, {}, [])
     else:
-        hint = "; run `lessor show` to see who holds the name" if claims.held else ""
+        hint = "; run `lessor show` to see the current holder" if claims.held else ""
         print_error(get_command_name(options), f"semaphore {quote_path(path)} was not created{hint}")
     return exit_codes.OK if info.created else exit_codes.FAILED
 

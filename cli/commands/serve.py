@@ -19,7 +19,7 @@ from ...transport.prctl import exit_with_parent
 from ...transport.resolver import describe_unresolved_hosts
 from .. import exit_codes
 from ..allocator import use_single_arena
-from ..errors import ServerNotInstalled, guard_server_import
+from ..errors import MissingExtra, guard_server_import
 from ..log import CommandLog, add_log_format
 from ..options import Choice, host, port, positive_int
 from ..parser import Commands, Parser
@@ -153,7 +153,6 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def parse_members(text: str) -> dict[int, str]:
-    """Parse the value of `--cluster`."""
     try:
         return parse_cluster(text)
     except LessorError as error:
@@ -171,7 +170,6 @@ def _parse_directory(text: str) -> Path:
 
 
 def parse_store_url(text: str) -> Any:
-    """Parse the value of `--store`."""
     from ...storage.postgresql_url import PostgresqlUrl
 
     try:
@@ -205,7 +203,7 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog) -> int:
         except ModuleNotFoundError as error:
             if error.name != "psycopg":
                 raise
-            raise ServerNotInstalled('psycopg is not installed; run: pip install "lessor[postgresql]"') from None
+            raise MissingExtra('psycopg is not installed; run: pip install "lessor[postgresql]"') from None
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     command_log.start(options.log_level)
     log.debug("the file descriptor limit is %d", raise_fd_limit())
@@ -245,7 +243,7 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog) -> int:
     except (Corrupt, ForeignDatabase, StorageFailed) as error:
         command_log.report(str(error))
         return _exit_code_for(error)
-    log.info("node %d has stopped after %s", options.node_id, signal_name)
+    log.info("node %d stopped on %s", options.node_id, signal_name)
     return exit_codes.OK
 
 
@@ -255,7 +253,7 @@ def _serve_http(options: argparse.Namespace, monitor: "Monitor") -> AbstractCont
         return nullcontext()
     listener = listen(options.http_host or LOOPBACK, options.http_port, "choose another --http-port or --http-host")
     server = monitor.serve(listener)
-    log.info("metrics are at %s/metrics", server.url)
+    log.info("serving metrics at %s/metrics", server.url)
     return server
 
 

@@ -3,15 +3,14 @@
 import argparse
 from dataclasses import asdict
 
-from ..lists import print_list
 from ..options import add_all_namespaces, connect_client, describe_scope, setup_client_command
-from ..output import format_duration, printable
+from ..output import format_duration, print_list, printable
 from ..parser import Commands, Parser
 
-SUMMARY = "List client sessions with their timeouts and their numbers of held and waiting claims."
+SUMMARY = "List client sessions with their timeouts and the number of held and waiting claims."
 NOTES = """
 A client opens a session when it first needs one. The session ends when the client closes it or has been out of contact
-for the session timeout. Its queued requests and any leases without a ttl end with it.
+for the session timeout. Its queued requests and any leases without a TTL end with it.
 
 ATTACH is the number of times another client has taken over the session. This command does not open a session itself.
 """
@@ -39,8 +38,8 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    with connect_client(options) as service:
-        sessions = service.sessions(all_namespaces=options.all)
+    with connect_client(options) as client:
+        sessions = client.sessions(all_namespaces=options.all)
     rows = [
         [
             session.number,

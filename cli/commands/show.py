@@ -70,11 +70,11 @@ def register(commands: "Commands[Parser]") -> None:
 
 def run(options: argparse.Namespace) -> int:
     path = get_path(options)
-    with connect_client(options) as service:
-        info = service.about(path)
+    with connect_client(options) as client:
+        info = client.about(path)
         claims = claims_at(path, info.leases)
-        closed_ancestors = {} if claims.held else find_closed_ancestors(service, path)
-        blockers = _find_blockers(service, claims)
+        closed_ancestors = {} if claims.held else find_closed_ancestors(client, path)
+        blockers = _find_blockers(client, claims)
     if options.json:
         print_json(details_to_json(options.namespace, claims, info, closed_ancestors, blockers))
     else:
@@ -92,7 +92,7 @@ def _remaining_lock_delay(info: Description, closed_ancestors: dict[Path, Lapse]
     return max([info.closed_for, *(lapse.closed_for for lapse in closed_ancestors.values())])
 
 
-def _find_blockers(service: Client, claims: PathClaims) -> list[tuple[Path, LeaseView]]:
+def _find_blockers(client: Client, claims: PathClaims) -> list[tuple[Path, LeaseView]]:
     """Return the claims that block the first waiter on its other names, all of which must be granted together."""
     if not claims.waiting:
         return []
@@ -100,7 +100,7 @@ def _find_blockers(service: Client, claims: PathClaims) -> list[tuple[Path, Leas
     others = [resource for resource in first.resources if not overlaps(resource.path, claims.path)]
     blockers: list[tuple[Path, LeaseView]] = []
     for resource in others[:OTHER_NAMES_MAX]:
-        info = describe_if_allowed(service, resource.path)
+        info = describe_if_allowed(client, resource.path)
         if info is None or (resource.mode == Mode.COUNT and info.units + resource.count <= info.limit):
             continue
         ahead = [view for view in info.leases if not view.waiting or view.claim < first.claim]
@@ -167,7 +167,7 @@ def print_details(
     for view in claims.overlapping:
         _print_overlapping(view, claims.path)
     if claims.waiting:
-        _print_field("waiting", f"{len(claims.waiting)}, in this order")
+        _print_field("waiting", f"{len(claims.waiting)}, in queue order")
         for position, view in enumerate(claims.waiting, start=1):
             _print_waiter(position, view, claims.path)
     for path, view in blockers:
@@ -199,7 +199,7 @@ def print_details(
 
 def _print_semaphore(claims: PathClaims, info: Description) -> None:
     exclusive = any(resource_at(view, claims.path).mode == Mode.WRITE for view in claims.holders)
-    origin = "created" if info.created else "ephemeral: it exists only while it has holders or waiters"
+    origin = "created" if info.created else "ephemeral, exists only while it has holders or waiters"
     _print_field("semaphore", f"{info.limit if exclusive else info.units} of {info.limit} units held; {origin}")
     if info.created and info.data:
         _print_field("stored data", format_data(info.data))

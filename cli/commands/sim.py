@@ -120,17 +120,11 @@ def run(options: argparse.Namespace) -> int:
     is_single = options.seed is not None and options.worlds is None and vars(options)["for"] is None
     if options.trace and not is_single:
         options.parser.error("--trace requires --seed and cannot be used with --worlds or --for")
-    if is_single:
-        return _run_one(options)
-    return _run_many(options)
+    return _run_one(options) if is_single else _run_many(options)
 
 
 def _load(name: str) -> Any:
-    """Import a module from tests/sim.
-
-    Raises:
-        SourcesMissing: this file is not part of a source checkout.
-    """
+    """Import a module from tests/sim, which exists only in a source checkout."""
     tests = ROOT / "tests"
     if not (tests / "sim" / "world.py").is_file():
         raise SourcesMissing(
@@ -149,10 +143,10 @@ def _load_swarm(options: argparse.Namespace) -> Any:
         return _load("actors.swarm" if options.shells else "swarm")
 
 
-def _report_failure(options: argparse.Namespace, verdict: Any, changes: dict[str, Any]) -> None:
+def _report_failure(options: argparse.Namespace, verdict: Any, overrides: dict[str, Any]) -> None:
     """Print a failure and the command that reproduces it, then shrink it if requested."""
     mutant = options.mutant or ""
-    command = _load("actors.swarm" if options.shells else "shrink").command(verdict.seed, changes, mutant)
+    command = _load("actors.swarm" if options.shells else "shrink").command(verdict.seed, overrides, mutant)
     print(f"FAILED  {verdict.failure}\nreproduce: {command}")
     if options.shrink:
         _shrink(verdict, mutant)
@@ -160,9 +154,9 @@ def _report_failure(options: argparse.Namespace, verdict: Any, changes: dict[str
 
 def _run_one(options: argparse.Namespace) -> int:
     swarm = _load_swarm(options)
-    changes = _parse_overrides(options)
+    overrides = _parse_overrides(options)
     trace: list[str] = []
-    verdict = swarm.run_seed(options.seed, swarm.ALL, options.mutant or "", changes, trace if options.trace else None)
+    verdict = swarm.run_seed(options.seed, swarm.ALL, options.mutant or "", overrides, trace if options.trace else None)
     stats = swarm.Figures()
     stats.add(verdict)
     if options.json:
@@ -172,7 +166,7 @@ def _run_one(options: argparse.Namespace) -> int:
     for line in trace:
         print(line)
     if verdict.failure:
-        _report_failure(options, verdict, changes)
+        _report_failure(options, verdict, overrides)
         return exit_codes.FAILED
     print(_format_stats(stats, 0.0))
     return exit_codes.OK
@@ -180,7 +174,7 @@ def _run_one(options: argparse.Namespace) -> int:
 
 def _run_many(options: argparse.Namespace) -> int:
     swarm = _load_swarm(options)
-    changes = _parse_overrides(options)
+    overrides = _parse_overrides(options)
     seconds: float | None = vars(options)["for"]
     first_seed, default_worlds = secrets.randbelow(1_000_000_000), DEFAULT_WORLDS
     if options.mutant and not options.worlds and not seconds:
@@ -195,7 +189,7 @@ def _run_many(options: argparse.Namespace) -> int:
     stats = swarm.Figures()
     start = time.monotonic()
     last_redraw = 0.0
-    for verdict in swarm.run_seeds(seeds, options.jobs, options.mutant or "", changes):
+    for verdict in swarm.run_seeds(seeds, options.jobs, options.mutant or "", overrides):
         stats.add(verdict)
         if verdict.failure:
             break
@@ -206,14 +200,14 @@ def _run_many(options: argparse.Namespace) -> int:
     elapsed = time.monotonic() - start
     if sys.stderr.isatty() and not options.json:
         print("\r\x1b[K", end="", file=sys.stderr)
-    missed = [] if options.mutant or changes or stats.failures else stats.missed
+    missed = [] if options.mutant or overrides or stats.failures else stats.missed
     failed = bool(stats.failures or missed)
     if options.json:
         print_json(_stats_to_json(stats, elapsed))
         return exit_codes.FAILED if failed else exit_codes.OK
     print(_format_stats(stats, elapsed))
     for verdict in stats.failures:
-        _report_failure(options, verdict, changes)
+        _report_failure(options, verdict, overrides)
     if options.mutant and not stats.failures:
         print(f"{options.mutant} was not caught")
     if missed:
@@ -247,12 +241,12 @@ def _split_commas(text: str) -> list[str]:
 
 
 def _parse_overrides(options: argparse.Namespace) -> dict[str, Any]:
-    changes: dict[str, Any] = {}
+    overrides: dict[str, Any] = {}
     try:
-        changes = _load("options").parse(",".join(options.set))
+        overrides = _load("options").parse(",".join(options.set))
     except ValueError as error:
         options.parser.error(f"argument --set: {error}")
-    return changes
+    return overrides
 
 
 def _show_progress(done: int, worlds: int | None, elapsed: float, seconds: float | None) -> None:

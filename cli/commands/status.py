@@ -46,7 +46,7 @@ def register(commands: "Commands[Parser]") -> None:
         summary=SUMMARY,
         notes=NOTES,
         examples=EXAMPLES,
-        failure="no majority of the endpoints responds, there is no leader, or the endpoints span two clusters",
+        failure="a majority did not respond, there is no leader, or the endpoints span two clusters",
     )
     add_endpoints(parser)
     add_request_timeout(parser, 2.0)
@@ -166,7 +166,6 @@ def _print_counters(cluster: ClusterStatus) -> None:
 
 
 def format_members(status: StatusResponse) -> str:
-    """Format the membership that a node reports as a table."""
     return format_table(["NODE", "ENDPOINT"], [[member.node, member.endpoint] for member in status.members], ["NODE"])
 
 
@@ -182,7 +181,6 @@ def find_cluster_conflict(cluster: ClusterStatus) -> str:
 
 
 def explain_unhealthy(cluster: ClusterStatus) -> str:
-    """Explain why an unhealthy cluster cannot serve requests."""
     if outage := find_outage(cluster.conditions, leader=cluster.leader):
         return printable(str(outage))
     responded = f"only {len(cluster.answers)} of {len(cluster.nodes)} endpoints responded"

@@ -96,12 +96,12 @@ def run(options: argparse.Namespace) -> int:
         options.parser.error("--below requires a NAME")
     path = () if options.name is None else get_path(options)
     try:
-        with connect_client(options) as service:
-            monitor = OutageMonitor(service, options.endpoints)
+        with connect_client(options) as client:
+            monitor = OutageMonitor(client, options.endpoints)
             since: int | None = options.since
             while since is None:
                 since = monitor.poll_revision()
-            with service.watch(None if options.all else path, below=options.below or not path, since=since) as watch:
+            with client.watch(None if options.all else path, below=options.below or not path, since=since) as watch:
                 _follow(watch, monitor, path, options)
     except KeyboardInterrupt:
         return exit_codes.INTERRUPTED
@@ -140,9 +140,9 @@ def _detect_reset(revision: int | None, last_revision: int) -> bool:
 class OutageMonitor:
     """Reports on stderr when the service becomes unavailable and when it recovers."""
 
-    def __init__(self, service: Client, endpoints: Sequence[str]) -> None:
+    def __init__(self, client: Client, endpoints: Sequence[str]) -> None:
         self.available = False
-        self._service = service
+        self._client = client
         self._endpoints = list(endpoints)
         self._last_message = ""
 
@@ -151,7 +151,7 @@ class OutageMonitor:
         outage = _describe_outage(ask_status(self._endpoints, STATUS_TIMEOUT_S), self._endpoints)
         if not outage:
             try:
-                revision = self._service.revision()
+                revision = self._client.revision()
             except (Unavailable, ServiceBusy) as error:
                 outage = str(error)
             else:

@@ -12,9 +12,9 @@ from ...core import limits
 from ...transport.fd_limits import raise_fd_limit
 from ...transport.ports import format_listener_url, listen
 from .. import exit_codes
-from ..errors import ServerNotInstalled
+from ..errors import guard_import
 from ..log import CommandLog, add_log_format
-from ..options import add_endpoints, host, non_empty_str, non_negative_int, port
+from ..options import add_endpoints, bounded_int, host, non_empty_str, non_negative_int, port
 from ..parser import Commands, Parser, env_var_for
 
 SUMMARY = "Serve a dashboard, an HTTP lease API for scripts, and a lock API for Locktopus clients."
@@ -34,7 +34,6 @@ lessor web --host 0.0.0.0 --origin https://locks.example.com --access-token-file
 LOCKTOPUS_PORT=9010 lessor web --log-locks yes               with Locktopus settings
 """
 
-WEB_PACKAGES: Final = frozenset({"starlette", "uvicorn", "websockets"})
 ENV_PREFIX: Final = "LOCKTOPUS_"
 """`LOCKTOPUS_OPTIONS` use Locktopus's environment variables. Kubernetes sets LESSOR_PORT to mean something else."""
 
@@ -92,17 +91,12 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    try:
+    with guard_import("web", "starlette", "uvicorn", "websockets"):
         import uvicorn
         import websockets  # noqa: F401 - uvicorn would run without WebSocket support
 
         from ...web import make_app
         from ...web.auth import read_token
-    except ModuleNotFoundError as error:
-        missing = str(error.name).partition(".")[0]
-        if missing not in WEB_PACKAGES:
-            raise
-        raise ServerNotInstalled(f'{missing} is not installed; run: pip install "lessor[web]"') from None
     token = read_token(options.access_token_file)
     app = make_app(
         options.endpoints,
@@ -170,13 +164,6 @@ def _parse_yes_no(text: str) -> bool:
     raise argparse.ArgumentTypeError(f"must be yes or no, got {text!r}")
 
 
-def _parse_abandon_timeout(text: str) -> int:
-    number = non_negative_int(text)
-    if number > limits.ABANDON_TIMEOUT_MS_MAX:
-        raise argparse.ArgumentTypeError(f"must be between 0 and {limits.ABANDON_TIMEOUT_MS_MAX}, got {text!r}")
-    return number
-
-
 LOCKTOPUS_OPTIONS: Final[tuple[tuple[tuple[str, ...], str, Callable[[str], Any], str, str], ...]] = (
     (("-H", "--host"), "HOST", host, "127.0.0.1", "the address to listen on; 0.0.0.0 for all interfaces"),
     (("-p", "--port"), "PORT", port, "9009", "the port to listen on; 0 picks a free port"),
@@ -186,7 +173,7 @@ LOCKTOPUS_OPTIONS: Final[tuple[tuple[tuple[str, ...], str, Callable[[str], Any],
     (
         ("--default-abandon-timeout",),
         "MS",
-        _parse_abandon_timeout,
+        lambda text: bounded_int(text, limits.ABANDON_TIMEOUT_MS_MAX),
         "60000",
         "how long a lock outlives its connection unless the client sets a timeout",
     ),

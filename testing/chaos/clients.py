@@ -40,15 +40,11 @@ class ClientProcesses:
             self._spawn(self._observers, "observer_process", f"{OBSERVER_PREFIX}{number}")
 
     def fault_types(self) -> list[FaultType]:
-        # The pause outlasts the ttl, so the client wakes up as a stale holder.
+        # The pause outlasts the TTL, so the client wakes up as a stale holder.
         return [FaultType(PAUSE_CLIENT, Victim.CLIENT, self._pause, self._resume, (TTL_S + 0.5, TTL_S + 2.0))]
 
     def stop_clients(self) -> None:
-        """Shut the clients down gracefully and wait for them.
-
-        Raises:
-            OSError: a client could not write its history.
-        """
+        """Shut the clients down and wait for them. Raise OSError if one of them could not write its history."""
         self._stop(self._clients, "", DRAIN_TIMEOUT_S + GRACE_S)
 
     def stop_observers(self, final_revision: int) -> None:

@@ -33,7 +33,7 @@ class Victim(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class FaultType:
-    """A fault that the nemesis can inject. `inject` and `heal` take the number of a node or client."""
+    """A fault that the nemesis can inject. `inject` and `heal` take a node ID or a client number."""
 
     name: str
     victim: Victim
@@ -45,11 +45,7 @@ class FaultType:
 
 
 def select_faults(fault_types: list[FaultType], pattern: str, nodes: int, clients: int) -> list[FaultType]:
-    """Return the faults whose name contains `pattern` and that are possible with this many nodes and clients.
-
-    Raises:
-        BadRequest: a non-empty pattern leaves no faults.
-    """
+    """Return the applicable faults whose name contains `pattern`. Raise BadRequest if a pattern leaves none."""
     matches = [fault for fault in fault_types if pattern in fault.name]
     if pattern and not matches:
         names = ", ".join(repr(fault.name) for fault in fault_types)
@@ -73,27 +69,21 @@ class _ActiveFault:
 
 
 class Nemesis:
-    """Injects and heals faults.
+    """Injects faults into the nodes and clients, and heals them. Without `fault_types`, the clients run undisturbed.
 
-    Args:
-        fault_types: the faults to choose from. If empty, the clients run undisturbed.
-        endpoint_of: the client endpoint of each node that faults may target.
-        client_count: the number of client processes.
-        rng: the source of all random choices.
-        recorder: receives a record when a fault is healed.
-        report: receives a progress message when a fault is injected.
+    Each fault is announced through `report` when it is injected, and written to `recorder` when it is healed.
     """
 
     def __init__(
         self,
         fault_types: list[FaultType],
-        endpoint_of: Mapping[int, str],
+        endpoints: Mapping[int, str],
         client_count: int,
         rng: Random,
         recorder: Recorder,
         report: Callable[[str], None],
     ) -> None:
-        self._fault_types, self._endpoint_of, self._client_count = fault_types, endpoint_of, client_count
+        self._fault_types, self._endpoints, self._client_count = fault_types, endpoints, client_count
         self._rng, self._recorder, self._report = rng, recorder, report
         self._active: list[_ActiveFault] = []
 
@@ -129,7 +119,7 @@ class Nemesis:
         time.sleep(max(0.0, heal_at - now()))
         self._heal_all()
         # Until every node follows the leader again, another fault could cost the cluster its majority.
-        self._wait_for_leader(now() + RECOVERY_TIMEOUT_S, min_followers=len(self._endpoint_of))
+        self._wait_for_leader(now() + RECOVERY_TIMEOUT_S, min_followers=len(self._endpoints))
         time.sleep(self._rng.uniform(*QUIET_PERIOD_S))
 
     def _inject(self, fault_type: FaultType) -> None:
@@ -168,11 +158,11 @@ class Nemesis:
 
     def _healthy_nodes(self) -> list[int]:
         faulty = {node for fault in self._active if fault.type.victim is not Victim.CLIENT for node in fault.targets}
-        return [node for node in self._endpoint_of if node not in faulty]
+        return [node for node in self._endpoints if node not in faulty]
 
     def _wait_for_leader(self, deadline: float, min_followers: int = 0) -> int:
         """Poll `_find_leader` until it succeeds. Return 0 on timeout."""
-        while self._endpoint_of:
+        while self._endpoints:
             leader = self._find_leader(min_followers)
             if leader or now() > deadline:
                 return leader
@@ -181,8 +171,8 @@ class Nemesis:
 
     def _find_leader(self, min_followers: int = 0) -> int:
         """Return the leader if a majority, and at least `min_followers` nodes, follow it. Otherwise return 0."""
-        endpoints = [self._endpoint_of[node] for node in self._healthy_nodes()]
+        endpoints = [self._endpoints[node] for node in self._healthy_nodes()]
         if not endpoints:
             return 0
         statuses = ask_status(endpoints, STATUS_TIMEOUT_S).answers
-        return find_leader(statuses, max(min_followers, quorum(len(self._endpoint_of))))
+        return find_leader(statuses, max(min_followers, quorum(len(self._endpoints))))

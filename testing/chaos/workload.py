@@ -17,7 +17,7 @@ from .store import FencedStore
 
 TIMEOUT_S: Final = 15.0
 LONG_HOLD_PROBABILITY: Final = 0.05
-"""The chance that a lock is held for longer than its ttl, which forces a renewal."""
+"""The chance that a lock is held for longer than its TTL, which forces a renewal."""
 STALE_WRITE_PROBABILITY: Final = 0.5
 """The chance that a holder writes again after releasing, as a process would after a long pause."""
 

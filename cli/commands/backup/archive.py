@@ -52,11 +52,7 @@ class BackupHeader:
 def write_backup(path: Path, header: BackupHeader, chunks: Iterable[BackupChunk], *, overwrite: bool) -> BackupHeader:
     """Write a backup file atomically and return its final header.
 
-    If `path` is a symlink, write to its target and leave the link in place.
-
-    Raises:
-        BadRequest: the file exists and `overwrite` is False.
-        OSError: the file cannot be written.
+    If `path` is a symlink, write to its target. Raise BadRequest if the file exists and `overwrite` is False.
     """
     from ....storage.fsync import sync_directory, sync_file
 
@@ -81,9 +77,6 @@ def stream_backup(fd: int, header: BackupHeader, chunks: Iterable[BackupChunk]) 
     """Write a backup to a pipe or device and return its final header.
 
     The backup is buffered in memory first, because the transfer may restart and a stream cannot be rewound.
-
-    Raises:
-        OSError: the stream cannot be written.
     """
     buffer = io.BytesIO()
     header = _assemble(buffer, header, chunks)
@@ -115,12 +108,7 @@ def _assemble(
 
 
 def read_backup(path: Path) -> tuple[BackupHeader, bytes]:
-    """Read and verify a backup file. Return its header and snapshot.
-
-    Raises:
-        BadBackup: the file fails verification.
-        OSError: the file cannot be read.
-    """
+    """Read and verify a backup file, and return its header and snapshot. Raise BadBackup if it is invalid."""
     with path.open("rb") as file:
         return read_stream(file, str(path))
 
@@ -133,7 +121,7 @@ def read_stream(file: BinaryIO, name: str) -> tuple[BackupHeader, bytes]:
         raise BadBackup(f"{name} is not a lessor backup: {'unrecognized first line' if magic_line else 'it is empty'}")
     if (version := int(match[1])) != FORMAT_VERSION:
         raise BadBackup(
-            f"{name} has format {version}, but this release reads format {FORMAT_VERSION}; "
+            f"{name} has format version {version}, but this release only supports version {FORMAT_VERSION}; "
             "use the release that wrote it"
         )
     header_line = file.readline(LINE_BYTES_MAX)

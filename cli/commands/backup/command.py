@@ -17,8 +17,12 @@ from ....core.diagnostics.diagnosis import RECOVERY_HINT
 from ....core.errors import BadRequest, LessorError
 from ....core.wire.requests import BackupChunk
 from ... import exit_codes
-from ...errors import ServerNotInstalled, diagnose_outage, guard_server_import
-from ...options import add_endpoints, add_json, add_request_timeout, connect_client, non_empty_str
+from ...errors import MissingExtra, diagnose_outage, guard_server_import
+from ...options import (
+    connect_client,
+    non_empty_str,
+    setup_cluster_command,
+)
 from ...output import print_error, print_json
 from ...parser import Commands, Parser
 from ...tempdir import temporary_directory
@@ -75,10 +79,7 @@ def register(commands: "Commands[Parser]") -> None:
         redact=lambda text: str(parse_store_url(text)),
         help="with --from-data: the node's PostgreSQL database, if it uses one",
     )
-    add_endpoints(parser)
-    add_request_timeout(parser, 10.0)
-    add_json(parser)
-    parser.set_defaults(run=run, parser=parser)
+    setup_cluster_command(parser, run)
 
 
 def run(options: argparse.Namespace) -> int:
@@ -106,14 +107,14 @@ def run(options: argparse.Namespace) -> int:
             print_json({"file": str(destination.path), **asdict(header)})
         else:
             name = "stdout" if destination.is_stdout else destination.path
-            print(f"{name}: cluster {header.cluster!r} after slot {header.slot}, {header.bytes:,} bytes")
+            print(f"{name}: cluster {header.cluster!r} as of slot {header.slot}, {header.bytes:,} bytes")
     return exit_codes.OK
 
 
 def _back_up_cluster(options: argparse.Namespace, destination: Destination) -> BackupHeader:
-    with connect_client(options) as service:
-        _, status = find_source(service, options.endpoints, options.request_timeout)
-        with closing(fetch_state(service, options.endpoints, options.request_timeout)) as chunks:
+    with connect_client(options) as client:
+        _, status = find_source(client, options.endpoints, options.request_timeout)
+        with closing(fetch_state(client, options.endpoints, options.request_timeout)) as chunks:
             return destination.write(_new_header(status.cluster, status.identity), chunks)
 
 
@@ -121,7 +122,7 @@ def _back_up_stopped_node(options: argparse.Namespace, destination: Destination)
     with guard_server_import("lessor backup --from-data"):
         from ....storage.stopped_node import UnusableNode, read_stopped_node, require_data_directory
     if options.store and find_spec("psycopg") is None:
-        raise ServerNotInstalled('psycopg is not installed; run: pip install "lessor[postgresql]"')
+        raise MissingExtra('psycopg is not installed; run: pip install "lessor[postgresql]"')
     data_dir = options.from_data
     try:
         require_data_directory(data_dir)

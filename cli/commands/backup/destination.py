@@ -28,7 +28,6 @@ class Destination:
         return Path(os.path.realpath(self.path)).parent if self.fd is None else None
 
     def write(self, header: BackupHeader, chunks: Iterable[BackupChunk]) -> BackupHeader:
-        """Write the backup and return its final header."""
         if self.fd is None:
             return write_backup(self.path, header, chunks, overwrite=self.overwrite)
         return stream_backup(self.fd, header, chunks)
@@ -43,7 +42,6 @@ def open_destination(name: str, *, overwrite: bool) -> Iterator[Destination]:
     Raises:
         BadRequest: the destination is a directory or a terminal, its parent directory is missing, or it exists and
             `overwrite` is False.
-        OSError: the destination cannot be opened.
     """
     path = Path(name)
     try:
@@ -81,5 +79,5 @@ def _is_stdout(path: Path, file_stat: os.stat_result) -> bool:
 
 def _reject_terminal(fd: int, name: str) -> int:
     if os.isatty(fd):
-        raise BadRequest(f"{name} is a terminal, and a backup is binary data; redirect it to a file or a pipe")
+        raise BadRequest(f"{name} is a terminal and cannot receive a binary backup; redirect it to a file or a pipe")
     return fd

@@ -116,7 +116,7 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    with _open_service(options) as (service, node_pids, directory):
+    with _open_service(options) as (endpoints, node_pids, directory):
         filesystem = _filesystem_type(directory) if directory else None
         if not options.json:
             print(
@@ -126,7 +126,7 @@ def run(options: argparse.Namespace) -> int:
             )
         results = []
         for workers in options.workers:
-            results.append(_measure(service, node_pids, workers, min(workers, options.processes), options.seconds))
+            results.append(_measure(endpoints, node_pids, workers, min(workers, options.processes), options.seconds))
             if not options.json:
                 _print_result(results[-1], with_header=len(results) == 1)
     if options.json:
@@ -157,7 +157,7 @@ def _parse_directory(text: str) -> Path:
             f"{text!r} {'is not a directory' if path.exists() else 'does not exist; create it first'}"
         )
     if not os.access(path, os.W_OK | os.X_OK):
-        raise argparse.ArgumentTypeError(f"this user cannot write to {text!r}")
+        raise argparse.ArgumentTypeError(f"{text!r} is not writable")
     return path
 
 
@@ -175,7 +175,7 @@ def _open_service(options: argparse.Namespace) -> Iterator[tuple[list[str], dict
     """Yield the endpoints to measure and, if a local cluster was started, its PIDs and data directory."""
     if options.endpoints:
         if not ask_status(options.endpoints).answers:
-            raise Unavailable(f"no node answers at {','.join(options.endpoints)}", indefinite=False)
+            raise Unavailable(f"no node is responding at {','.join(options.endpoints)}", indefinite=False)
         yield options.endpoints, {}, None
         return
     require_server("lessor bench")
@@ -190,17 +190,17 @@ def _open_service(options: argparse.Namespace) -> Iterator[tuple[list[str], dict
 
 
 def _measure(
-    service: list[str], node_pids: dict[str, int], workers: int, processes: int, seconds: float
+    endpoints: list[str], node_pids: dict[str, int], workers: int, processes: int, seconds: float
 ) -> BenchResult:
     shares = [workers // processes + (index < workers % processes) for index in range(processes)]
-    clients = [_spawn_client(service, share, seconds, number) for number, share in enumerate(shares, 1)]
+    clients = [_spawn_client(endpoints, share, seconds, number) for number, share in enumerate(shares, 1)]
     pids = node_pids | {f"client{number}": client.pid for number, client in enumerate(clients, 1)}
     try:
         for client in clients:
             assert client.stdout is not None
             if client.stdout.readline() != "ready\n":
                 raise BenchFailed(f"a client process failed to start: {client.communicate()[1].strip()}")
-        _, counters_before = _query_leader_counters(service)
+        _, counters_before = _query_leader_counters(endpoints)
         cpu_before = {name: _cpu_seconds(pid) for name, pid in pids.items()}
         for client in clients:
             assert client.stdin is not None
@@ -208,7 +208,7 @@ def _measure(
             client.stdin.flush()
         reports = [_read_report(client, seconds) for client in clients]
         cpu_after = {name: _cpu_seconds(pid) for name, pid in pids.items()}
-        leader, counters_after = _query_leader_counters(service)
+        leader, counters_after = _query_leader_counters(endpoints)
         for client in clients:
             client.communicate(timeout=EXIT_TIMEOUT_S)
     finally:
@@ -228,8 +228,8 @@ def _measure(
     )
 
 
-def _spawn_client(service: list[str], workers: int, seconds: float, number: int) -> "subprocess.Popen[str]":
-    arguments = [",".join(service), str(workers), str(seconds), f"lock-{os.getpid()}-{number}", str(os.getpid())]
+def _spawn_client(endpoints: list[str], workers: int, seconds: float, number: int) -> "subprocess.Popen[str]":
+    arguments = [",".join(endpoints), str(workers), str(seconds), f"lock-{os.getpid()}-{number}", str(os.getpid())]
     return subprocess.Popen(  # noqa: S603 - trusted command
         build_command("lessor.cli.commands.bench.worker", *arguments),
         env=build_environment(),
@@ -250,9 +250,9 @@ def _read_report(client: "subprocess.Popen[str]", timeout: float) -> Any:
     return json.loads(line)
 
 
-def _query_leader_counters(service: list[str]) -> tuple[int, dict[str, int]]:
+def _query_leader_counters(endpoints: list[str]) -> tuple[int, dict[str, int]]:
     """Return the leader's node ID and its counters."""
-    cluster = ask_status(service)
+    cluster = ask_status(endpoints)
     status = next((status for status in cluster.answers if status.node == cluster.leader), None)
     return cluster.leader, {counter.name: counter.value for counter in status.counters} if status else {}
 

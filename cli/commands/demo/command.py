@@ -47,7 +47,7 @@ CONTENDER_NAMES: Final = "ABCD"
 PRIMARY_LEASE: Final = "the-primary"
 """A lease that the demo itself holds from start to finish."""
 PRIMARY_TTL_MAX_S: Final = 10.0
-"""Long enough to survive stalls on a busy machine. In short runs the ttl is half the run time. Two thirds of the run
+"""Long enough to survive stalls on a busy machine. In short runs the TTL is half the run time. Two thirds of the run
 remain after the kill, so the lease survives only if the new leader renews it."""
 SECONDS_MIN: Final = 4.0
 SECONDS_MAX: Final = 40.0
@@ -114,7 +114,7 @@ def run(options: argparse.Namespace) -> int:
         with temporary_directory("lessor-demo-") as directory:
             summary = _run_demo(directory, narrator, options.seconds, secure=options.secure)
     except KeyboardInterrupt as interrupt:
-        print_error("demo", "interrupted; all processes have ended")
+        print_error("demo", "interrupted; all processes were stopped")
         return exit_codes.from_interrupt(interrupt)
     except LessorError as error:
         print_error("demo", str(error))
@@ -194,19 +194,19 @@ class Demo:
 
     def run(self) -> Summary:
         cluster, print_step = self.cluster, self.narrator.print_step
-        self.narrator.print_title("lessor demo: three servers, four clients, one lock, and the leader is killed")
+        self.narrator.print_title("lessor demo: three servers, four clients, one lock and a leader crash")
         launched_at = time.monotonic()
         cluster.start()
         print_step("start", f"three nodes, each with its own process and data directory, at {cluster.endpoints}")
         leader = cluster.wait_for_leader()
-        print_step("elect", f"node {leader} leads, {time.monotonic() - launched_at:.1f} s after the start")
+        print_step("elect", f"node {leader} was elected leader after {time.monotonic() - launched_at:.1f} s")
         with connect(cluster.endpoints, NAMESPACE, holder="the demo", session_timeout=5) as client:
             ttl_s = min(PRIMARY_TTL_MAX_S, self.seconds / 2)
             primary = client.acquire(PRIMARY_LEASE, ttl_s, timeout=10)
-            print_step("hold", f"the demo holds {PRIMARY_LEASE!r} with a ttl of {ttl_s:g} s: token {primary.token}")
+            print_step("hold", f"the demo holds {PRIMARY_LEASE!r} with a TTL of {ttl_s:g} s: token {primary.token}")
             self.contenders.start()
             names = ", ".join(CONTENDER_NAMES)
-            print_step("compete", f"clients {names} want one lock; its holder writes to a shared file")
+            print_step("compete", f"clients {names} compete for one lock; the holder writes to a shared file")
             self._wait_for_first_grant()
             self.started_at = time.monotonic()
             self._show_progress_until(self.seconds / 3)
@@ -254,12 +254,12 @@ class Demo:
         self.kill_interval_ns = (before_ns, time.monotonic_ns())
         self.cluster.kill(victim)
         last = self.ledger.records[-1]
-        situation = f"{last.client} holds token {last.token}" if is_held else "the clients compete"
+        situation = f"{last.client} holds token {last.token}" if is_held else "the clients are competing"
         self.narrator.print_step("kill", f"SIGKILL to node {victim}, the leader, while {situation}", "red")
         leader = self.cluster.wait_for_leader(10, other_than=victim)
         elapsed_ms = (time.monotonic_ns() - before_ns) / 1e6
         self.narrator.print_step(
-            "elect", f"node {leader} leads, {elapsed_ms:.0f} ms after the kill; two of three nodes are enough"
+            "elect", f"node {leader} took over {elapsed_ms:.0f} ms after the kill; two of three nodes form a majority"
         )
         return victim
 
@@ -272,7 +272,7 @@ class Demo:
         self.cluster.start(node)
         self.cluster.wait_until_caught_up(node)
         elapsed = time.monotonic() - restarted_at
-        self.narrator.print_step("restart", f"node {node} is back with its old data, and caught up in {elapsed:.1f} s")
+        self.narrator.print_step("restart", f"node {node} restarted with its data and caught up in {elapsed:.1f} s")
 
     # --- the report --------------------------------------------------------------------------------------------------
 
@@ -293,7 +293,8 @@ class Demo:
         if token:
             holder = audit.spans[token][2]
             print_check(
-                f"the lock outlived the leader: {holder} released token {token} at the new one", passed=lock_survived
+                f"the lock outlived the leader: {holder} released token {token} after the failover",
+                passed=lock_survived,
             )
         print_check(f"{PRIMARY_LEASE!r} was held throughout with token {primary.token}", passed=primary_survived)
         self._print_conclusion(summary, audit)
@@ -321,9 +322,9 @@ class Demo:
             print_step("note", f"client {failure}", "yellow")
         self.narrator.print_line()
         if summary.passed:
-            print_step("result", "every promise was kept", "green")
+            print_step("result", "all guarantees held", "green")
         else:
-            print_step("result", "A PROMISE WAS BROKEN", "red")
+            print_step("result", "A GUARANTEE WAS VIOLATED", "red")
 
 
 def _is_still_held(client: Client, primary: Lease) -> bool:

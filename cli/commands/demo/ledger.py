@@ -43,7 +43,6 @@ class Ledger:
         self._guarded_fd = os.open(directory / "guarded", os.O_RDWR | os.O_CREAT, 0o644)
 
     def enter(self, token: int) -> None:
-        """Enter the critical section under `token`."""
         self.record(ENTER, token)
         try:
             os.close(os.open(self._marker, os.O_WRONLY | os.O_CREAT | os.O_EXCL))
@@ -54,7 +53,6 @@ class Ledger:
         os.pwrite(self._guarded_fd, f"{token:20}".encode(), 0)
 
     def leave(self, token: int) -> None:
-        """Leave the critical section."""
         if self._read_token() != token:
             self.record(OVERLAP, token, f"token {self._read_token()} was written concurrently")
         try:

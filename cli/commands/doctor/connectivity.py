@@ -25,7 +25,7 @@ def check_endpoints(cluster: ProbedCluster) -> list[Finding]:
             endpoints_by_node.setdefault(member.node, []).append(node.endpoint)
     for node_id, endpoints in endpoints_by_node.items():
         if len(endpoints) > 1:
-            text = f"{' and '.join(endpoints)} point to the same node {node_id}"
+            text = f"{' and '.join(endpoints)} refer to the same node {node_id}"
             findings.append(Finding(WARNING, "endpoints", text, "list each node only once", node_id))
     return findings or [Finding(GOOD, "endpoints", f"{pluralize(len(cluster.nodes), 'node')} can be reached from here")]
 

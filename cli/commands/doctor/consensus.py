@@ -42,7 +42,6 @@ def check_peers(cluster: ProbedCluster) -> list[Finding]:
 
 
 def _check_link(cluster: ProbedCluster, node_id: int, peer: MemberStatus) -> list[Finding]:
-    """Check the connection from a node to one of its peers."""
     if peer.unreached:
         ports = ", ".join(str(parse(peer.endpoint)[1] + role) for role in peer.unreached)
         text = f"node {node_id} cannot connect to node {peer.node} at {peer.endpoint}, port {ports}"
@@ -54,7 +53,7 @@ def _check_link(cluster: ProbedCluster, node_id: int, peer: MemberStatus) -> lis
     reverse_link = next((member for member in cluster.statuses[peer.node].members if member.node == node_id), None)
     if peer.heard or (reverse_link is not None and reverse_link.unreached):  # the latter is reported for the peer
         return []
-    text = f"node {node_id} receives nothing from node {peer.node}, although it can connect to it"
+    text = f"node {node_id} can connect to node {peer.node} but receives no messages from it"
     remedy = f"start both with the same --cluster and --cluster-name; see the log of node {node_id} for details"
     return [Finding(FAULT, "peers", text, remedy, node_id)]
 
@@ -66,17 +65,19 @@ def check_releases(cluster: ProbedCluster) -> list[Finding]:
     for node_id, status in statuses.items():
         nodes_by_release.setdefault(status.version, []).append(node_id)
         if not status.members:
-            text = f"node {node_id} runs release {status.version}, which does not report its peers, disk or clocks"
+            text = (
+                f"node {node_id} is running release {status.version}, which does not report its peers, disk or clocks"
+            )
             findings.append(Finding(WARNING, "releases", text, "upgrade it", node_id))
     if len(nodes_by_release) > 1:
         details = "; ".join(f"{format_nodes(nodes)}: {release}" for release, nodes in nodes_by_release.items())
-        text = f"the nodes run different releases ({details})"
+        text = f"the nodes are running different releases ({details})"
         findings.append(Finding(WARNING, "releases", text, "finish the upgrade"))
     if findings or not statuses:
         return findings
     (release,) = nodes_by_release
     versions = " and ".join(map(str, sorted({status.state_version for status in statuses.values()})))
-    return [Finding(GOOD, "releases", f"all nodes run release {release} with state version {versions}")]
+    return [Finding(GOOD, "releases", f"all nodes are running release {release} with state version {versions}")]
 
 
 def check_progress(cluster: ProbedCluster) -> list[Finding]:

@@ -19,9 +19,8 @@ class ProbeResult:
     """The raw observations from probing a cluster."""
 
     user_endpoints: tuple[str, ...]
-    """The endpoints that the user specified."""
     nodes: tuple[NodeStatus, ...]
-    """The latest status of those endpoints and of the members discovered through them."""
+    """The latest status of the user's endpoints and of the members discovered through them."""
     earlier: tuple[NodeStatus, ...] = ()
     """A slightly earlier sample, used to measure clock rates."""
     unresolved: tuple[str, ...] = ()
@@ -63,7 +62,6 @@ class ProbedCluster:
         self.nodes = max(groups.values(), key=len, default=[])
         """The nodes of this cluster that responded."""
         self.foreign_nodes = [node for node, _ in responses if node not in self.nodes]
-        """The nodes that belong to other clusters."""
         self._responses = [node.response for node in self.nodes if node.response is not None]
 
     @cached_property
@@ -86,7 +84,6 @@ class ProbedCluster:
 
     @cached_property
     def unresponsive(self) -> list[int]:
-        """The IDs of the members that did not respond."""
         return [node_id for node_id in self.members if node_id not in self.statuses]
 
     def node_id_at(self, endpoint: str) -> int:

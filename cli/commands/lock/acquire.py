@@ -34,10 +34,10 @@ class Acquisition:
     Once `done` is set, `outcome` is the lease, an exception, or None if `--timeout 0` found the lease taken.
     """
 
-    def __init__(self, service: Client, options: argparse.Namespace, signals: SignalReceiver) -> None:
+    def __init__(self, client: Client, options: argparse.Namespace, signals: SignalReceiver) -> None:
         self.done = False
         self.outcome: Lease | BaseException | None = None
-        self._service = service
+        self._client = client
         self._options = options
         self._signals = signals
         self.started = time.monotonic()
@@ -47,9 +47,9 @@ class Acquisition:
         options = self._options
         try:
             if options.timeout == 0:
-                self.outcome = self._service.try_acquire(options.resources, options.ttl, max_hold=options.max_hold)
+                self.outcome = self._client.try_acquire(options.resources, options.ttl, max_hold=options.max_hold)
             else:
-                self.outcome = self._service.acquire(
+                self.outcome = self._client.acquire(
                     options.resources, options.ttl, timeout=options.timeout, max_hold=options.max_hold
                 )
         except BaseException as error:  # noqa: BLE001 - re-raised by the main thread
@@ -78,10 +78,10 @@ def wait_for_lease(acquisition: Acquisition, signals: SignalReceiver, options: a
     return 0
 
 
-def report_not_granted(service: Client, options: argparse.Namespace) -> None:
+def report_not_granted(client: Client, options: argparse.Namespace) -> None:
     """Report that the lease was not granted, and what is blocking it."""
     try:
-        reason = _describe_blockers(service, options.resources)
+        reason = _describe_blockers(client, options.resources)
     except LessorError:
         reason = ""  # the outcome is already definite; this only adds detail
     status = "is not free" if options.timeout == 0 else f"was not granted within {format_duration(options.timeout)}"
@@ -89,7 +89,6 @@ def report_not_granted(service: Client, options: argparse.Namespace) -> None:
 
 
 def format_names(options: argparse.Namespace) -> str:
-    """Format the requested names for use in a message."""
     return ", ".join(quote_path(resource.path) for resource in options.resources)
 
 
@@ -107,26 +106,26 @@ def _diagnose_wait(options: argparse.Namespace) -> str:
     try:
         with connect(
             options.endpoints, options.namespace, holder=options.holder, request_timeout=QUERY_TIMEOUT_S
-        ) as service:
-            return _describe_blockers(service, options.resources)
+        ) as client:
+            return _describe_blockers(client, options.resources)
     except LessorError as error:
         return f"the service is not responding: {error}; still trying"
 
 
-def _describe_blockers(service: Client, resources: Sequence[Resource]) -> str:
+def _describe_blockers(client: Client, resources: Sequence[Resource]) -> str:
     """Describe who holds the resources and how many clients are ahead in the queue. Return "" if nothing blocks."""
     lapses: list[Lapse] = []
     holders: dict[int, str] = {}
     ahead: set[int] = set()
     for resource in resources:
-        info = service.about(resource.path)
+        info = client.about(resource.path)
         claims = claims_at(resource.path, info.leases)
         for view in (*claims.holders, *claims.overlapping):
             if conflicts_with(view, resource):
                 holders[view.claim] = _describe_holder(view, resource, include_name=len(resources) > 1)
-        ahead |= {view.claim for view in takewhile(lambda view: view.holder != service.holder, claims.waiting)}
+        ahead |= {view.claim for view in takewhile(lambda view: view.holder != client.holder, claims.waiting)}
         if not holders:
-            lapses += filter(None, (info.lapse, *find_closed_ancestors(service, resource.path).values()))
+            lapses += filter(None, (info.lapse, *find_closed_ancestors(client, resource.path).values()))
     longest = max(lapses, key=lambda lapse: lapse.closed_for, default=None)
     if not holders and longest is not None and longest.closed_for:
         if not longest.token:  # closed by a restore from backup, not by a lease

@@ -31,8 +31,10 @@ from .signals import FORWARDED, SignalReceiver
 
 PROGRESS_LOG: Final = logging.getLogger("lessor.client.shared.progress_log")
 RELEASE_TIMEOUT_S: Final = 2.0
+CHECK_INTERVAL_S: Final = 0.25
+"""How often to check the lease. A single timer would pause while the machine is suspended, but the lease does not."""
 
-Work = Callable[[Lease, SignalReceiver], int]
+LeaseCallback = Callable[[Lease, SignalReceiver], int]
 """Runs while the lease is held and returns the exit code, which is LEASE_LOST if the lease ended first."""
 
 
@@ -74,7 +76,7 @@ def add_claim_options(parser: Parser, *, max_hold_help: str) -> None:
         "-E",
         "--conflict-exit-code",
         metavar="CODE",
-        parse=_exit_code,
+        parse=_parse_exit_code,
         default=exit_codes.NOT_ACQUIRED,
         help="the exit code if the lease is not granted in time",
     )
@@ -95,13 +97,13 @@ def resolve_resources(options: argparse.Namespace) -> None:
     ]
 
 
-def work_under_lease(options: argparse.Namespace, work: Work) -> int:
-    """Wait for the lease, do the work, release the lease, and return the exit code."""
+def acquire_and_run(options: argparse.Namespace, callback: LeaseCallback) -> int:
+    """Wait for the lease, run the callback, release the lease, and return the exit code."""
     # Block the signals before the client starts its threads. They inherit the mask, so only this thread gets signals.
     signals = SignalReceiver(FORWARDED)
     PROGRESS_LOG.disabled = True  # these commands print their own progress messages
     try:
-        return _acquire_and_work(options, signals, work)
+        return _acquire_and_run(options, signals, callback)
     except Refused as error:
         # Avoid exit code 1, which could be mistaken for the exit code of the command that `lessor lock` runs.
         print_error(get_command_name(options), explain_error(error))
@@ -111,20 +113,20 @@ def work_under_lease(options: argparse.Namespace, work: Work) -> int:
         signals.restore()
 
 
-def _acquire_and_work(options: argparse.Namespace, signals: SignalReceiver, work: Work) -> int:
-    with connect_client(options, holder=options.holder) as service:
-        acquisition = Acquisition(service, options, signals)
+def _acquire_and_run(options: argparse.Namespace, signals: SignalReceiver, callback: LeaseCallback) -> int:
+    with connect_client(options, holder=options.holder) as client:
+        acquisition = Acquisition(client, options, signals)
         signal_exit_code = wait_for_lease(acquisition, signals, options)
         if signal_exit_code:
             return signal_exit_code
         outcome = acquisition.outcome
         if outcome is None or (isinstance(outcome, AcquireTimeout) and not outcome.indefinite):
-            report_not_granted(service, options)
+            report_not_granted(client, options)
             return int(options.conflict_exit_code)
         if isinstance(outcome, BaseException):
             raise outcome
         assert isinstance(outcome, Lease)
-        code = work(outcome, signals)
+        code = callback(outcome, signals)
         if outcome.held and code != exit_codes.LEASE_LOST:
             release(outcome, get_command_name(options))
         return code
@@ -153,7 +155,7 @@ def release(lease: Lease, command: str) -> bool:
     return released == [True]
 
 
-def _exit_code(text: str) -> int:
+def _parse_exit_code(text: str) -> int:
     if not text.isascii() or not text.isdigit() or int(text) > 255:
         raise argparse.ArgumentTypeError(f"must be between 0 and 255, got {text!r}")
     return int(text)

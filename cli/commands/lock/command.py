@@ -12,7 +12,7 @@ from ...names import PATH_HELP, add_name_argument
 from ...options import duration
 from ...output import format_duration, print_error
 from ...parser import Commands, Parser
-from .claim import add_claim_options, resolve_resources, work_under_lease
+from .claim import acquire_and_run, add_claim_options, resolve_resources
 from .supervisor import run_under_lease
 
 SUMMARY = "Acquire a lease on NAME, run a command while holding it, and release it when the command exits."
@@ -93,7 +93,7 @@ def run(options: argparse.Namespace) -> int:
         options.parser.error(f"--max-hold must be longer than {grace}, got {format_duration(options.max_hold)}")
     resolve_resources(options)
     error_code = _check_command(options.command_line[0])
-    return error_code or work_under_lease(options, lambda lease, signals: run_under_lease(lease, options, signals))
+    return error_code or acquire_and_run(options, lambda lease, signals: run_under_lease(lease, options, signals))
 
 
 def _check_command(command: str) -> int:

@@ -37,11 +37,7 @@ class ProcessTree:
     def __init__(
         self, command: Sequence[str], environment: Mapping[str, str], restore_signals: Callable[[], None]
     ) -> None:
-        """Start the command. `restore_signals` runs in the child before exec.
-
-        Raises:
-            OSError: the command cannot be executed.
-        """
+        """Start the command, or raise OSError. `restore_signals` runs in the child before exec."""
         # Become a subreaper, so that even the orphaned processes of a script can be found and stopped.
         adopt_orphans()
         self._descendants: list[ProcessId] = []
@@ -123,7 +119,7 @@ class ProcessTree:
 
 
 def diagnose_process_listing() -> str:
-    """Return the reason that processes cannot be listed, or "" if they can."""
+    """Return why processes cannot be listed, or "" if they can."""
     if _scan_processes():
         return ""
     return "/proc does not list them" if _LINUX else f"{PS_COMMAND[0]} does not list them"

@@ -75,7 +75,7 @@ class _BlockedSignals:
     def receive(self, timeout: float) -> ReceivedSignal | None:
         """Return the next signal, or None on timeout or if the wait was interrupted.
 
-        This calls libc directly because Python's `sigtimedwait` returns uninitialised memory as a signal if the process
+        This calls libc directly because Python's `sigtimedwait` returns uninitialized memory as a signal if the process
         was suspended past the timeout.
         """
         mask, info = _SignalSet(), _SignalInfo()

@@ -11,12 +11,10 @@ from ....client.sync.client import Lease
 from ... import exit_codes
 from ...output import format_duration
 from ...process import encode_for_environment
+from .claim import CHECK_INTERVAL_S
 from .messages import report
 from .processes import ProcessTree, diagnose_process_listing
 from .signals import FORWARDED, SignalReceiver
-
-CHECK_INTERVAL_S: Final = 0.25
-"""How often to check the lease. A single timer would pause while the machine is suspended, but the lease does not."""
 
 OTHER_USER_HINT: Final = "it runs as another user (use: sudo lessor lock NAME -- COMMAND)"
 

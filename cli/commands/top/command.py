@@ -7,7 +7,7 @@ import time
 from typing import Final
 
 from ... import exit_codes
-from ...errors import ServerNotInstalled
+from ...errors import guard_import
 from ...options import add_endpoints, connect_client, positive_duration
 from ...parser import Commands, Parser
 from .keyboard import cbreak_mode
@@ -49,15 +49,11 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    try:
+    with guard_import("top", "rich"):
         from rich.console import Console
-    except ModuleNotFoundError as error:
-        if str(error.name).partition(".")[0] != "rich":
-            raise
-        raise ServerNotInstalled('rich is not installed; run: pip install "lessor[top]"') from None
     console = Console(highlight=False)
-    with connect_client(options, description="lessor top") as service:
-        poller = ClusterPoller(service, options.endpoints)
+    with connect_client(options, description="lessor top") as client:
+        poller = ClusterPoller(client, options.endpoints)
         if options.once or not sys.stdout.isatty():
             result = poller.poll()
             console.print(render_screen(result, console.width))

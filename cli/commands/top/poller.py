@@ -23,11 +23,9 @@ LOSS_KINDS: Final = ("expired", "broken")
 
 @dataclass(frozen=True, slots=True)
 class PollResult:
-    """The state of the cluster at one poll."""
-
     cluster: ClusterStatus
     problem: str
-    """The reason the service is unavailable, or "" if it is available."""
+    """Why the service is unavailable, or "" if it is available."""
     overview: Overview | None
     """Holders and queues as of the last successful poll."""
     age_s: float
@@ -41,8 +39,8 @@ class PollResult:
 class ClusterPoller:
     """Polls a cluster, keeping the overview and the position in the event log between polls."""
 
-    def __init__(self, service: Client, endpoints: Sequence[str]) -> None:
-        self._service = service
+    def __init__(self, client: Client, endpoints: Sequence[str]) -> None:
+        self._client = client
         self._endpoints = endpoints
         self._overview: Overview | None = None
         self._overview_at = 0.0
@@ -57,7 +55,7 @@ class ClusterPoller:
         rate = None
         if not problem:
             try:
-                self._overview = build_overview(self._service.leases(all_namespaces=True))
+                self._overview = build_overview(self._client.leases(all_namespaces=True))
                 rate = self._read_events()
             except (Unavailable, ServiceBusy) as error:
                 problem = str(error)
@@ -68,7 +66,7 @@ class ClusterPoller:
 
     def _read_events(self) -> float | None:
         """Record the losses since the previous poll and return the event rate per second."""
-        revision, now = self._service.revision(), time.monotonic()
+        revision, now = self._client.revision(), time.monotonic()
         if revision < self._cursor:  # the cluster was replaced
             self._losses.clear()
             self._cursor = 0
@@ -76,7 +74,7 @@ class ClusterPoller:
         previous, self._last_sample = self._last_sample, (now, revision)
         self._cursor = max(self._cursor, revision - EVENT_WINDOW)
         while self._cursor < revision:
-            page = self._service.events(since=self._cursor)
+            page = self._client.events(since=self._cursor)
             self._losses.extendleft(event for event in page.events if event.kind in LOSS_KINDS)
             if page.revision <= self._cursor:
                 break

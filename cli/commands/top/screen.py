@@ -43,7 +43,6 @@ def render_screen(result: PollResult, width: int, height: int | None = None) -> 
 
 
 def _row_limit(result: PollResult, width: int, height: int | None) -> int | None:
-    """Return the maximum number of rows per list."""
     if height is None:
         return None
     stacked_lists = 2 if width >= WIDE_LAYOUT_COLUMNS else 3

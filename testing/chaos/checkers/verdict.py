@@ -53,7 +53,6 @@ def find_conflict(first: Iterable[Claimed], second: Iterable[Claimed]) -> Claime
 
 
 def count_units(path: tuple[str, ...], claims: Iterable[tuple[Claimed, ...]]) -> int:
-    """Return the total number of units of a semaphore in these claims."""
     resources = (resource for claim in claims for resource in claim)
     return sum(resource.count for resource in resources if resource.mode == UNITS and resource.path == path)
 

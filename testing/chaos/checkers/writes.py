@@ -30,7 +30,7 @@ def check_fenced_store(history: list[Record]) -> Verdict:
             message = f"{write.client} got {write.outcome!r} for {write.value}, but it is in the store {count} times"
             violations.append(Violation(write.returned, message))
         if write.outcome == REFUSED and (write.name not in newest or newest[write.name].token <= write.token):
-            message = f"{write.name} refused a write with token {write.token}, but has seen no newer token"
+            message = f"{write.name} rejected a write with token {write.token} without having seen a newer one"
             violations.append(Violation(write.returned, message))
     violations += [Violation(0.0, f"the store contains {value}, which nobody wrote") for value in counts]
     return Verdict("the store refuses old tokens", len(writes), tuple(violations))
@@ -74,7 +74,7 @@ def check_registers(history: list[Record]) -> Verdict:
             applied[read.name][read.version] = indefinite.pop(read.data)  # it may take effect once, at any time
         source = applied[read.name].get(read.version)
         if source is None or source.data != read.data:
-            reason = "no write explains that" if source is None else f"that version is {source.data!r}"
+            reason = "no such write exists" if source is None else f"that version is {source.data!r}"
             message = f"{read.client} read {read.data!r} as version {read.version} of {read.name}, but {reason}"
             violations.append(Violation(read.returned, message))
     for name, versions in applied.items():
