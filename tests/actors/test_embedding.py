@@ -63,7 +63,7 @@ def test_a_forked_child_that_leaves_the_with_block_does_not_stop_its_parents_nod
             if child:
                 assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 3
                 lease.renew()
-                assert os.path.isdir(node._temporary)
+                assert os.path.isdir(node._temp_dir)
                 print(client.acquire("y").held, node.failure)
             else:
                 module.STOP_TIMEOUT_S = 3_600

@@ -39,7 +39,7 @@ def send_raw(server: MonitoringServer, request: bytes) -> bytes:
 def test_pages_are_served_to_get_and_head_only(server: MonitoringServer) -> None:
     assert get(f"{server.url}/page") == get(f"{server.url}/page?x=1") == (200, b"text")
     assert get(f"{server.url}/page", "HEAD") == (200, b"")
-    assert get(f"{server.url}/other") == (404, b"the available pages are /page, /failing, /large\n")
+    assert get(f"{server.url}/other") == (404, b"available pages: /page, /failing, /large\n")
     for method in ("POST", "DELETE", "OPTIONS"):
         assert get(f"{server.url}/page", method)[0] == 405
     assert b"\r\nAllow: GET, HEAD\r\n" in send_raw(server, b"PUT /page HTTP/1.1\r\n\r\n")
@@ -60,7 +60,7 @@ def test_a_failing_page_is_logged_and_other_pages_still_work(
     server: MonitoringServer, caplog: pytest.LogCaptureFixture
 ) -> None:
     assert get(f"{server.url}/failing") == (500, b"internal error; see the node's log\n")
-    assert "cannot render the page /failing" in caplog.text
+    assert "failed to render /failing" in caplog.text
     assert get(f"{server.url}/page") == (200, b"text")
 
 

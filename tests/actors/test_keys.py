@@ -127,7 +127,7 @@ def test_error_reports_a_service_key_mismatch(single: Keyed, tmp_path: Path) -> 
     private, _ = make_key(tmp_path, "alice")
     with (
         lessor.connect(single.connect_to, key=private, request_timeout=300) as client,
-        pytest.raises(lessor.KeyRefused, match="has another service key than the one in"),
+        pytest.raises(lessor.KeyRefused, match="has another service key, not the one in"),
     ):
         client.leases()
 
@@ -136,7 +136,7 @@ def test_error_reports_a_node_without_keys(single: Keyed) -> None:
     with lessor.embedded() as plain:
         with (
             lessor.connect(plain.endpoints, key=single.key("alice"), request_timeout=300) as client,
-            pytest.raises(lessor.KeyRefused, match="uses no keys: connect without one"),
+            pytest.raises(lessor.KeyRefused, match="uses no keys; connect without one"),
         ):
             client.leases()
         counts = plain._node.counters.counts

@@ -30,7 +30,7 @@ class Actor:
         self.turns = 0
         self.stopped = threading.Event()
 
-    def begin(self):
+    def start_up(self):
         return True
 
     def take_turn(self):
@@ -98,7 +98,7 @@ def test_no_wake_up_is_missed_while_the_loop_keeps_changing_threads(actors, monk
     stall = threading.Event().wait
     for number in range(600):
         first, second = actors[number % 3], actors[(number + 1) % 3]
-        first.inbox.slow = number % 7 == 0
+        first.inbox.may_block = number % 7 == 0
         first.tell(lambda second=second, number=number: (stall(0.001 * (number % 5 == 0)), second.tell(number)))
         assert second.next() == number
 
@@ -124,7 +124,7 @@ def test_hung_turn_blocks_only_its_own_actor(actors):
 
 
 def test_slow_actor_runs_on_a_separate_thread(actors):
-    actors[0].inbox.slow = True
+    actors[0].inbox.may_block = True
     assert actors[0].call(threading.current_thread) is not actors[1].call(threading.current_thread)
 
 
@@ -156,7 +156,7 @@ def test_loop_resumes_after_a_long_turn_if_no_thread_can_start(actors, monkeypat
         raise RuntimeError("can't start new thread")
 
     monkeypatch.setattr(loop_module, "_start_thread", refuse)
-    actors[1].inbox.slow = True
+    actors[1].inbox.may_block = True
     assert actors[0].call(lambda: refused.wait(60))
     assert actors[1].call(lambda: "served") == "served"
 

@@ -104,7 +104,7 @@ def test_every_metric_changes_with_use(ready_node: tuple[Node, Monitor], monkeyp
     node, monitor = ready_node
     series = samples(monitor).keys()
     for name in (*GAUGES, *COUNTERS, *REFUSED):
-        node.counters.count(name)
+        node.counters.increment(name)
     monkeypatch.setattr(capacity, "STATE_WARNING_RATIO", -1)  # a condition that leaves the node ready
     with make_context() as context, RawClient(context, node.endpoints) as raw_client, monkeypatch.context() as patched:
         patched.setattr(limits, "GATEWAY_IN_FLIGHT_MAX", 0)

@@ -164,7 +164,7 @@ def test_a_port_in_use_is_reported_and_nothing_stays_open(nodes: ClusterFactory,
     with socket.create_server((HOST, port)):
         with pytest.raises(
             AddressInUse,
-            match=rf"cannot listen on tcp://{HOST}:{port} \({role.name.lower()}\): .*in use.* running there already\?",
+            match=rf"cannot listen on tcp://{HOST}:{port} \({role.name.lower()}\): .*in use.* already running there\?",
         ):
             Node(cluster.config(1))
         until(

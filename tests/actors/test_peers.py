@@ -37,7 +37,7 @@ def test_responsive_peers_are_not_logged() -> None:
 
 def test_an_unreachable_peer_is_logged_with_its_endpoint_at_growing_intervals() -> None:
     lines = run_checks(PeerHealth(1, ENDPOINTS), 7_200, seen={3}, connected={3})
-    assert lines[5].startswith("node 2 could not be reached at tcp://h2:7411 for 5 s: is it running")
+    assert lines[5].startswith("node 2 could not be reached at tcp://h2:7411 for 5 s; is it running")
     times = list(lines)
     gaps = [later - earlier for earlier, later in pairwise(times)]
     assert times[0] == SILENCE_MS // 1000
@@ -49,7 +49,7 @@ def test_connected_but_unresponsive_peer_is_logged_with_a_likely_cause() -> None
     """Its --cluster has the wrong endpoint for this node, so it is reachable but sends nothing here."""
     lines = run_checks(PeerHealth(1, ENDPOINTS), 20, seen={3}, connected={2, 3})
     assert list(lines) == [5]
-    assert "does its --cluster say that this node is at tcp://h1:7411?" in lines[5]
+    assert "check that its --cluster lists this node at tcp://h1:7411" in lines[5]
 
 
 def test_peer_that_also_ran_from_a_copy_is_logged_and_not_counted_as_seen() -> None:
@@ -68,8 +68,8 @@ def test_peer_that_sends_but_is_unreachable_is_logged() -> None:
     """The --cluster of this node has a wrong endpoint for that peer."""
     lines = run_checks(PeerHealth(1, ENDPOINTS), 20, seen={2, 3}, connected={3})
     assert lines == {
-        5: "node 2 could not be reached at tcp://h2:7411 for 5 s, though its packets arrive: "
-        "is its address in this node's --cluster right?"
+        5: "node 2 could not be reached at tcp://h2:7411 for 5 s, though its packets arrive; "
+        "check its address in this node's --cluster"
     }
 
 

@@ -43,7 +43,7 @@ def test_a_node_that_opens_its_data_is_alive_until_the_deadline() -> None:
     for _ in range(STARTUP_TIMEOUT_S):
         watchdog.check()
         assert systemd.last.keys() == {"WATCHDOG", "EXTEND_TIMEOUT_USEC", "STATUS"}
-    with pytest.raises(NodeHung, match="has not opened its data"):
+    with pytest.raises(NodeHung, match="did not open its data"):
         watchdog.check()
 
 
@@ -85,7 +85,7 @@ def test_persistent_conditions_are_logged_once_and_again_when_they_clear(caplog:
             log.update([ConditionKind.DISK_LOW.create(2, f"{check} left", "make room"), *brief])
         log.update([])
     logged = [record.getMessage() for record in caplog.records if record.name == module.log.name]
-    assert logged == [f"disk_low: {LOG_AFTER - 1} left; make room", "disk_low: no longer holds for node 2"]
+    assert logged == [f"disk_low: {LOG_AFTER - 1} left; make room", "disk_low: cleared for node 2"]
 
 
 def test_missing_or_full_notify_socket_logs_one_warning(path: str, caplog: pytest.LogCaptureFixture) -> None:

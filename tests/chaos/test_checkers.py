@@ -258,7 +258,7 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
             StoreWrite("a", "s", 2, "v3", 2.0, 2.1, REFUSED),
             Stored(1, "s", 2, "v2"),
         ],
-        "s refused a write with token 2, but has seen no newer token",
+        "s rejected a write with token 2 without having seen a newer one",
     ),
     "a write is lost": (
         writes.check_fenced_store,
@@ -273,12 +273,12 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
     "a refused write is read": (
         writes.check_registers,
         [put("x", 0, 0.0, REFUSED), saw("x", 1, 1.0)],
-        "b read 'x' as version 1 of r, but no write explains that",
+        "b read 'x' as version 1 of r, but no such write exists",
     ),
     "a write without an answer takes effect twice": (
         writes.check_registers,
         [put("x", 0, 0.0, UNKNOWN), saw("x", 1, 1.0), put("y", 2, 2.0), saw("x", 3, 3.0)],
-        "b read 'x' as version 3 of r, but no write explains that",
+        "b read 'x' as version 3 of r, but no such write exists",
     ),
     "a register accepts an old token": (
         writes.check_registers,

@@ -46,7 +46,7 @@ def test_a_known_bug_in_the_nodes_is_reported(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [
-        (["--report", "missing/report.html"], "--report: there is no directory"),
+        (["--report", "missing/report.html"], "--report: no such directory"),
         (["--clients", "0"], "--clients"),
         (["--seconds", "2h"], "--seconds must be at most 3600, got 7200"),
     ],

@@ -82,11 +82,11 @@ def test_faults_can_be_selected_by_name(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [
-        (["--nodes", "5"], "--nodes needs --local"),
+        (["--nodes", "5"], "--nodes requires --local"),
         (["--local", "--nodes", "10"], "--nodes must be between 1 and 9, got 10"),
         (["--clients", "33"], "--clients must be between 1 and 32, got 33"),
         (["--seconds", "2h"], "--seconds must be at most 3600, got 7200"),
-        (["--report", "missing/report.html"], "--report: there is no directory"),
+        (["--report", "missing/report.html"], "--report: no such directory"),
         (["--report", "tests"], "--report: tests is a directory"),
         (["--history", "."], "--history: . is not an empty directory"),
         (["--history", "Makefile/new"], "--history: cannot create the directory Makefile/new"),

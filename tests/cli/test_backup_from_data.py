@@ -143,7 +143,7 @@ def test_a_running_node_is_refused(run: Run, data: Path, file: Path) -> None:
     with lessor.embedded(data) as node:
         result = run("backup", str(file), "--from-data", str(data))
         assert result.code == exit_codes.FAILED
-        assert f"is in use by process {os.getpid()}: stop that node first" in result.err
+        assert f"is in use by process {os.getpid()}; stop that node first" in result.err
         assert write_register(node.endpoints)
     assert list(file.parent.iterdir()) == []
 
@@ -151,8 +151,8 @@ def test_a_running_node_is_refused(run: Run, data: Path, file: Path) -> None:
 def test_a_directory_that_is_not_a_node_is_refused(save: Save, stopped_node: Path, tmp_path: Path) -> None:
     (tmp_path / "empty").mkdir()
     for directory, message in (
-        (tmp_path / "typo", "there is no directory"),
-        (stopped_node / "node.db", "there is no directory"),
+        (tmp_path / "typo", "is not a directory"),
+        (stopped_node / "node.db", "is not a directory"),
         (tmp_path / "empty", "it has no node.db"),
         (stopped_node.parent, f"did you mean {stopped_node}?"),
     ):
@@ -195,8 +195,8 @@ def test_damaged_lease_tables_are_refused(save: Save, stopped_node: Path) -> Non
         connection.execute("UPDATE registers SET data = x'00'")
     result = save(stopped_node)
     assert result.code == exit_codes.FAILED
-    assert f"{stopped_node / 'leases.db'} is damaged" in result.err
-    assert result.err.endswith("Use another node's data, or an earlier backup\n")
+    assert f"{stopped_node / 'leases.db'} is corrupt" in result.err
+    assert result.err.endswith("Use another node's data or an earlier backup\n")
 
 
 def test_the_backup_is_not_written_into_the_directory(run: Run, stopped_node: Path) -> None:
@@ -246,6 +246,6 @@ def test_a_node_with_postgresql_is_saved(postgres_host: str, save: Save, data: P
     assert (read_registers(file), execute(commits)) == ([b"precious"], before)
     file.unlink()
     execute(drop)
-    assert "lacks the tables of a node" in expect_refusal(data, url)
+    assert "has no lessor tables" in expect_refusal(data, url)
     DataDirectory(data.with_name("other"), Identity("lessor", 2, (2,)), store=url).close()
     assert "belongs to node 2" in expect_refusal(data, url)

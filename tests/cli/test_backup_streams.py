@@ -50,7 +50,7 @@ def test_link_to_stdout_is_streamed_even_if_stdout_is_a_file(service: str, tmp_p
     with (tmp_path / "file").open("w+b") as file:
         result = run_process("backup", str(tmp_path / "link"), "--endpoints", service, stdout=file)
         file.seek(0)
-        assert f"after slot {read_stream(file, 'file')[0].slot}" in result.err
+        assert f"as of slot {read_stream(file, 'file')[0].slot}" in result.err
     assert (tmp_path / "link").is_symlink()
 
 

@@ -231,5 +231,5 @@ def test_an_early_ctrl_c_leaves_no_directory(tmp_path: Path) -> None:
     process.send_signal(signal.SIGINT)
     done = finish(process)
     assert done.code == exit_codes.INTERRUPTED
-    assert done.err == "lessor demo: interrupted; all processes have ended\n"
+    assert done.err == "lessor demo: interrupted; all processes were stopped\n"
     assert list(tmp_path.iterdir()) == []

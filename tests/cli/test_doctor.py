@@ -193,7 +193,7 @@ def test_closed_ports_between_nodes_are_reported() -> None:
         "member update 3 ENDPOINT" in expect_problem(result, FAULT, "peers", "node 2 cannot connect to node 3").remedy
     )
     expect_problem(
-        probe(status(1, unseen=[2]), status(2), status(3)), FAULT, "peers", "node 1 receives nothing from node 2"
+        probe(status(1, unseen=[2]), status(2), status(3)), FAULT, "peers", "node 1 can connect to node 2 but receives no"
     )
 
 
@@ -217,7 +217,7 @@ def test_node_on_the_previous_release_gets_an_upgrade_warning() -> None:
     old = dataclasses.replace(downgrade_to_v1(status(2, version="0.1.0")), counters=(Counter("journal_commits", 5),))
     reported = problems(probe(status(1), old, status(3)))
     assert [(finding.level, finding.check) for finding in reported] == [(WARNING, "releases")] * 2
-    assert "node 2 runs release 0.1.0, which does not report" in reported[0].text
+    assert "node 2 is running release 0.1.0, which does not report" in reported[0].text
     assert "nodes 1 and 3: 0.2.0; node 2: 0.1.0" in reported[1].text
 
 

@@ -50,7 +50,7 @@ class Members:
 
         def try_change() -> CliResult | None:
             result = self.run(kind, str(node), *options)
-            if f"node {node} leads: let another node lead" not in result.err:
+            if f"node {node} is the leader; transfer leadership" not in result.err:
                 return result
             transfer_leadership(endpoint, 0, 60)
             return None
@@ -259,12 +259,12 @@ def test_an_impossible_change_is_refused_with_the_reason(make_cluster: Callable[
             return True
 
         if (
-            is_refused(f"node {leader} leads: let another node lead first", "remove", str(leader))
-            and is_refused("node 7 is not a member: the members are 1, 2, 3", "remove", "7")
-            and is_refused("node 7 is not a member: the members are 1, 2, 3", "replace", "7")
+            is_refused(f"node {leader} is the leader; transfer leadership first", "remove", str(leader))
+            and is_refused("node 7 is not a member; the members are 1, 2, 3", "remove", "7")
+            and is_refused("node 7 is not a member; the members are 1, 2, 3", "replace", "7")
         ):
             members.nodes.pop(stopped).stop()
-            return is_refused(f"only node {leader} would: start node {stopped} first", "remove", str(remaining))
+            return is_refused(f"only node {leader} would; start node {stopped} first", "remove", str(remaining))
         return False
 
     until(all_refused, "a cluster that keeps its leader")
@@ -292,7 +292,7 @@ def test_with_keys_the_others_must_know_the_key_of_a_new_node(
         cluster.start()
         config = NodeConfig(4, cluster.endpoints | {4: endpoint}, tmp_path / "4", keys=own_keys, joins=True)
         cluster.nodes[4] = Node(config).start()
-        assert "first give every node the file node-4.pub" in run("member", "add", "4", endpoint, *target_args).err
+        assert "copy node-4.pub to every node first" in run("member", "add", "4", endpoint, *target_args).err
         shutil.copy(own_keys / "node-4.pub", cluster.keys)
         until(lambda: run("member", "add", "4", endpoint, *target_args).code == exit_codes.OK, "the nodes read the key")
         lost = ask_status(list(cluster.endpoints.values()), 60).leader % 3 + 1

@@ -89,7 +89,7 @@ def test_a_lack_of_file_descriptors_is_reported(monkeypatch: pytest.MonkeyPatch)
     ("error", "expected"),
     [
         (OSError(errno.EMFILE, "Too many open files"), "no file descriptors left"),
-        (RuntimeError("can't start new thread"), "can start no more threads"),
+        (RuntimeError("can't start new thread"), "cannot start any more threads"),
     ],
 )
 def test_exhausted_system_resource_is_named(

@@ -51,7 +51,7 @@ def test_node_shuts_down_cleanly_on_a_signal(signum: signal.Signals, arguments: 
         result = finish(process)
     assert result.code == exit_codes.OK
     assert result.out == ""
-    assert f"node 1 has stopped after {signum.name}" in result.err.splitlines()[-1]
+    assert f"node 1 stopped on {signum.name}" in result.err.splitlines()[-1]
 
 
 def test_a_node_started_by_nohup_ignores_sighup(arguments: list[str], endpoint: str) -> None:
@@ -62,7 +62,7 @@ def test_a_node_started_by_nohup_ignores_sighup(arguments: list[str], endpoint: 
     with lessor.connect(endpoint) as client:
         assert client.acquire("x", timeout=60).held
     process.terminate()
-    assert "has stopped after SIGTERM" in finish(process).err
+    assert "stopped on SIGTERM" in finish(process).err
 
 
 def test_a_lease_survives_a_restart_of_the_node(arguments: list[str], endpoint: str) -> None:
@@ -98,7 +98,7 @@ def test_json_log_has_one_object_per_event_including_shutdown(arguments: list[st
     assert (record["level"], record["node"]) == ("error", 1)
     assert "is in use by process" in record["message"]
     assert {tuple(event) for event in events} == {("time", "level", "logger", "node", "message", "exception")}
-    assert events[-1]["message"] == "node 1 has stopped after SIGTERM"
+    assert events[-1]["message"] == "node 1 stopped on SIGTERM"
     assert events[-1]["logger"] == "lessor"
 
 
@@ -134,7 +134,7 @@ def test_health_and_metrics_are_served_at_the_http_port_until_the_node_ends(
 ) -> None:
     process = lessor_process(*arguments, "--http-port", "0")
     try:
-        (url,) = re.findall(r"metrics are at (http://127\.0\.0\.1:\d+)/metrics\n", read_until(process, " leads "))
+        (url,) = re.findall(r"serving metrics at (http://127\.0\.0\.1:\d+)/metrics\n", read_until(process, " leads "))
         until(lambda: get(f"{url}/readyz")[1].startswith(b"ready\n"), "the node to be ready")
         assert b"\nlessor_leading 1.0\n" in get(f"{url}/metrics")[1]
         other = ["serve", "--node-id", "1", "--cluster", f"1=tcp://127.0.0.1:{free_port()}", "--data", f"{tmp_path}/2"]
@@ -163,7 +163,7 @@ def test_a_directory_of_a_newer_release_is_refused(arguments: list[str], endpoin
     directories = create_directories(tmp_path / "new", tmp_path, "lessor", {1: endpoint}, newer)
     result = expect_refusal(*arguments[:-1], str(directories[1]))
     assert result.code == exit_codes.NODE_UNUSABLE
-    hint = f"this release of lessor knows versions up to {versions.LATEST}: install the newer release on this node"
+    hint = f"but this release of lessor only supports versions up to {versions.LATEST}; upgrade this node"
     assert f"the cluster's state has version {versions.LATEST + 1}, {hint}" in result.err
 
 
@@ -222,7 +222,7 @@ def test_an_unwritable_data_directory_gives_exit_code_78(arguments: list[str], t
         result = expect_refusal(*arguments[:-1], path)
         assert result.code == exit_codes.NODE_UNUSABLE
         assert f"cannot use the data directory {path}: " in result.err
-        assert "let the node's user read and write it, or point --data at another directory" in result.err
+        assert "grant the node's user read and write access, or point --data at another directory" in result.err
     (tmp_path / "data" / "node.db").mkdir(parents=True)
     result = expect_refusal(*arguments)
     assert result.code == exit_codes.NODE_UNUSABLE

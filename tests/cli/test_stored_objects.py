@@ -97,14 +97,14 @@ def test_a_name_is_pinned_and_unpinned(cli: Run) -> None:
 def test_a_register_is_written_under_a_token_and_read_without_one(client: lessor.Client, cli: Run) -> None:
     with client.lock("state") as lease:
         token = ("--token", str(lease.token))
-        check_refused(cli("register", "get", "state"), "'state' has no register")
+        check_refused(cli("register", "get", "state"), "register 'state' in namespace 'default' not found")
         one = cli("register", "put", "state", "one", *token, "--version", "0", "--json").json["version"]
         output = cli("register", "put", "state", "two", *token).out
         assert cli("register", "get", "state").out == "two"
         register = cli("register", "get", "state", "--json").json
         two = register["version"]
         assert 0 < one < two
-        assert f"has version {two}" in output
+        assert f"is now at version {two}" in output
         assert (register["token"], register["data"]) == (lease.token, "two")
         assert cli("register", "ls", "--json").json["registers"] == [
             {"name": "state", "path": ["state"], "namespace": "default", "version": two, "token": lease.token}
@@ -112,7 +112,7 @@ def test_a_register_is_written_under_a_token_and_read_without_one(client: lessor
         assert cli("register", "ls").out.splitlines()[1].split() == ["state", str(two), str(lease.token)]
         check_refused(
             cli("register", "put", "state", "x", *token, "--version", f"{one}"),
-            f"has version {two}, expected version {one}; read it again",
+            f"is at version {two}, expected version {one}; read it again",
         )
         check_refused(
             cli("register", "put", "other", "x", *token),
@@ -170,7 +170,7 @@ def test_a_namespace_is_created_altered_described_and_dropped(cli: Run) -> None:
 def test_conflicting_namespace_settings_are_refused(cli: Run) -> None:
     result = cli("namespace", "create", "odd", "--default-ttl", "1h", "--ttl-max", "1m")
     assert result.code == exit_codes.USAGE
-    assert "the default ttl is longer than the maximum ttl" in result.err
+    assert "the default TTL is longer than the maximum TTL" in result.err
 
 
 def test_forced_drop_of_a_namespace_needs_a_confirmation(service: str, cli: Run) -> None:

@@ -155,7 +155,7 @@ for _ in range(4):
     asyncio.run(main())
     gc.collect()
     from lessor.client.shared import process_exit
-    for engine in list(process_exit._ending):
+    for engine in list(process_exit._stopping_engines):
         engine.join(60)
     open_files.append(len(os.listdir("/proc/self/fd")) if os.path.isdir("/proc/self/fd") else 0)
 assert open_files[1] == open_files[-1], open_files

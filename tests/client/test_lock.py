@@ -226,7 +226,7 @@ def test_the_asyncio_lock_has_the_same_methods(node: Embedded) -> None:
             assert await later
             await lock.release()  # acquired by the other task
             assert not lock.owned()
-            with pytest.raises(lessor.BadRequest, match="cancel_on_loss needs `async with`"):
+            with pytest.raises(lessor.BadRequest, match="cancel_on_loss requires `async with`"):
                 await client.lock("x", cancel_on_loss=True).acquire()
 
     asyncio.run(use())

@@ -45,7 +45,7 @@ def test_refusals_are_raised_and_other_results_returned() -> None:
     with pytest.raises(refusals.VersionConflict, match="has version 7") as caught:
         expect(VersionMismatch(7), Released)
     assert caught.value.version == 7
-    with pytest.raises(refusals.VersionConflict, match="no such register"):
+    with pytest.raises(refusals.VersionConflict, match="register not found"):
         expect(VersionMismatch(0), Released)
 
 

@@ -147,7 +147,7 @@ def test_a_lease_without_auto_renew_expires_at_its_deadline(make: Callable[..., 
     until(lambda: not lease.held, "it expired", timeout=1)
     assert lease.lost_reason.startswith("it expired"), "while this process stood still, as the case may be"
     assert lease.release() is False
-    with pytest.raises(LeaseLost, match="'x' is not held any more: it expired"):
+    with pytest.raises(LeaseLost, match="'x' is no longer held: it expired"):
         lease.renew()
 
 

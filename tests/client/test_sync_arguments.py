@@ -69,7 +69,7 @@ INVALID_ACQUIRES = [
     pytest.param({"ttl": 10**400}, "604800 s", id="huge ttl"),
     pytest.param({"ttl": "30"}, "number of seconds or a timedelta, got str", id="ttl that is text"),
     pytest.param({"ttl": True}, "or a timedelta, got bool", id="ttl that is a truth value"),
-    pytest.param({"ttl": None, "detached": True}, "needs a ttl", id="detached without ttl"),
+    pytest.param({"ttl": None, "detached": True}, "needs a TTL", id="detached without ttl"),
 ]
 
 

@@ -553,7 +553,7 @@ def test_leases_are_listed_by_name_by_namespace_and_all(juju: User) -> None:
         ("redis", "redis\t0", 60_000, "a holder's name must be printable"),
         ("redis", "redis/0", 99, "ttl must be between 0.1 s"),
         ("redis", "redis/0", 8 * 24 * HOUR, "ttl must be between 0.1 s and 604800 s"),
-        ("redis", "redis/0", 0, "a detached claim needs a ttl"),
+        ("redis", "redis/0", 0, "a detached claim needs a TTL"),
         ("r" * 1025, "redis/0", 60_000, "a name must have at most 1024 bytes"),
         ("redis", "r" * 256, 60_000, "a holder's name must have at most 255 bytes"),
     ],

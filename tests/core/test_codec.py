@@ -76,7 +76,7 @@ PINNED = """
 17 JournalPosition boot commits
 18 PositionQuery node boot
 19 PositionReport node boot positions
-20 Greeting cluster_name to_node to_incarnation age_ms incarnation settings obstacle
+20 PeerHello cluster_name to_node to_incarnation age_ms incarnation settings blocker
 21 ChangeCheck node attempt members subject applied_upto
 22 ChangeReport node attempt incarnation joined cluster_name epoch applied_upto probes configured
 23 Probe node attempt role

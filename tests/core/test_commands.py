@@ -137,7 +137,7 @@ def test_a_claim_for_all_free_units_must_be_alone_and_must_not_wait() -> None:
 
 
 def test_a_detached_lease_without_a_ttl_is_refused() -> None:
-    with pytest.raises(BadRequest, match="needs a ttl"):
+    with pytest.raises(BadRequest, match="needs a TTL"):
         check_operation(replace(DETACHED, ttl_ms=0))
 
 
@@ -317,8 +317,8 @@ def test_a_claim_may_name_a_resource_that_another_one_covers() -> None:  # Lockt
 
 PUT = PutRegister("default", A, 1, 0, b"")
 CONFIGS = [
-    ("default_ttl_ms", limits.TTL_MS_MIN, limits.TTL_MS_MAX, "default ttl must be between"),
-    ("ttl_max_ms", limits.TTL_MS_MIN, limits.TTL_MS_MAX, "maximum ttl must be between"),
+    ("default_ttl_ms", limits.TTL_MS_MIN, limits.TTL_MS_MAX, "default TTL must be between"),
+    ("ttl_max_ms", limits.TTL_MS_MIN, limits.TTL_MS_MAX, "maximum TTL must be between"),
     ("session_grace_ms", 0, limits.SESSION_GRACE_MS_MAX, "session grace must be between"),
     ("lock_delay_ms", 0, limits.LOCK_DELAY_MS_MAX, "lock delay must be between"),
     ("claims_max", 1, limits.CLAIMS_MAX, "limit on claims must be between"),
@@ -339,7 +339,7 @@ def test_each_setting_of_a_namespace_has_limits(name: str, low: int, high: int, 
 
 def test_a_default_ttl_is_no_longer_than_the_maximum() -> None:
     check_operation(CreateNamespace("n", NamespaceConfig(default_ttl_ms=500, ttl_max_ms=500)))
-    with pytest.raises(BadRequest, match="the default ttl is longer than the maximum ttl"):
+    with pytest.raises(BadRequest, match="the default TTL is longer than the maximum TTL"):
         check_operation(CreateNamespace("n", NamespaceConfig(default_ttl_ms=501, ttl_max_ms=500)))
 
 

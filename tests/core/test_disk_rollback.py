@@ -246,7 +246,7 @@ def test_the_node_can_restart_with_its_newest_disk(cluster: Cluster) -> None:
 
 def test_without_the_comparison_two_values_are_chosen(monkeypatch: pytest.MonkeyPatch) -> None:
     """Demonstrate the failure that the tests above guard against."""
-    monkeypatch.setattr(ComparingAcceptor, "_on_remembered", lambda *_: None)
+    monkeypatch.setattr(ComparingAcceptor, "_on_position_report", lambda *_: None)
     monkeypatch.setattr(limits, "POSITION_QUERY_TIMEOUT_MS", 0)
     monkeypatch.setattr(ComparingAcceptor, "comparing", property(lambda _: False, lambda *_: None), raising=False)
     conflicts = 0
@@ -390,8 +390,8 @@ def test_requests_deferred_during_the_comparison_are_answered_afterwards() -> No
     assert queried_nodes(one.step(Tick(0))) == [2, 3]
     assert not one.step(Prepare(Ballot(5, 2), 1)).sends
     assert not one.step(Accept(Ballot(5, 2), 1, b"x", 0)).writes
-    assert not one.step(PositionReport(2, one.boot, (JournalPosition(RANDOM_RANGE, 9),))).sends
-    effects = one.step(PositionReport(3, one.boot, ()))
+    assert not one.step(PositionReport(2, one.boot_id, (JournalPosition(RANDOM_RANGE, 9),))).sends
+    effects = one.step(PositionReport(3, one.boot_id, ()))
     assert effects.writes
     assert {type(send.message).__name__ for send in effects.sends} >= {"Promise", "Accepted"}
     assert one.wake_at_ms is None
@@ -401,11 +401,11 @@ def test_a_response_for_an_earlier_boot_is_ignored() -> None:  # a forged or lat
     one = acceptor(JournalPosition(RANDOM_RANGE, 0))
     one.recover()
     one.step(Tick(0))
-    one.step(PositionReport(2, one.boot + 1, (JournalPosition(99 * RANDOM_RANGE, 9),)))
-    one.step(PositionReport(7, one.boot, (JournalPosition(99 * RANDOM_RANGE, 9),)))
+    one.step(PositionReport(2, one.boot_id + 1, (JournalPosition(99 * RANDOM_RANGE, 9),)))
+    one.step(PositionReport(7, one.boot_id, (JournalPosition(99 * RANDOM_RANGE, 9),)))
     assert one.comparing
-    with pytest.raises(JournalRolledBack, match="node 2 remembers more"):
-        one.step(PositionReport(2, one.boot, (JournalPosition(99 * RANDOM_RANGE, 9),)))
+    with pytest.raises(JournalRolledBack, match="node 2 has observed commits"):
+        one.step(PositionReport(2, one.boot_id, (JournalPosition(99 * RANDOM_RANGE, 9),)))
 
 
 def membership(epoch: int, *voters: tuple[int, int], votes: bool = True) -> Membership:
@@ -435,11 +435,11 @@ def test_a_newly_admitted_node_queries_all_members_before_it_votes() -> None:  #
     assert one.step(membership(2, (1, 2), (2, 0), (3, 0))).writes
     assert queried_nodes(one.step(Tick(5))) == [2, 3]
     assert not one.step(Accept(Ballot(2 * EPOCH_STEP + 1, 2), 1, b"x", 0)).writes
-    one.step(PositionReport(2, one.boot, ()))
+    one.step(PositionReport(2, one.boot_id, ()))
     assert not one.publishes_position
-    with pytest.raises(JournalRolledBack, match="node 3 remembers more"):
-        one.step(PositionReport(3, one.boot, (JournalPosition(2 * RANDOM_RANGE, 9),)))
-    assert one.step(PositionReport(3, one.boot, ())).writes
+    with pytest.raises(JournalRolledBack, match="node 3 has observed commits"):
+        one.step(PositionReport(3, one.boot_id, (JournalPosition(2 * RANDOM_RANGE, 9),)))
+    assert one.step(PositionReport(3, one.boot_id, ())).writes
     assert one.publishes_position
 
 
@@ -448,22 +448,22 @@ def test_a_node_queries_new_members_before_it_votes_with_them() -> None:  # P1
     one = acceptor(JournalPosition(RANDOM_RANGE, 0))
     one.recover()
     one.step(Tick(0))
-    one.step(PositionReport(2, one.boot, ()))
-    one.step(PositionReport(3, one.boot, ()))
+    one.step(PositionReport(2, one.boot_id, ()))
+    one.step(PositionReport(3, one.boot_id, ()))
     assert one.publishes_position
     one.step(membership(1, (1, 0), (2, 0), (3, 1)))
     assert queried_nodes(one.step(Tick(5_000))) == [3]
     assert not one.step(Prepare(Ballot(EPOCH_STEP + 1, 2), 1)).sends
-    assert one.step(PositionReport(3, one.boot, ())).sends
+    assert one.step(PositionReport(3, one.boot_id, ())).sends
 
 
 def test_an_unreachable_new_member_delays_the_others_only_briefly() -> None:
     one = acceptor(JournalPosition(RANDOM_RANGE, 0))
     one.recover()
     one.step(Tick(0))
-    one.step(PositionReport(2, one.boot, ()))
+    one.step(PositionReport(2, one.boot_id, ()))
     one.step(Tick(1))  # a majority has answered
-    one.step(PositionReport(3, one.boot, ()))
+    one.step(PositionReport(3, one.boot_id, ()))
     one.step(membership(1, (1, 0), (2, 0), (3, 0), (4, 1)))
     one.step(Tick(5_000))
     one.step(Tick(4_999 + limits.POSITION_QUERY_TIMEOUT_MS))

@@ -25,36 +25,36 @@ def nodes(*, cut=(), **third):
         for sender, founding in found.items():
             for receiver in set(found) - {sender}:
                 if (sender, receiver) not in cut:
-                    found[receiver].receive(sender, founding.greeting(receiver, 0), 0)
+                    found[receiver].receive(sender, founding.hello(receiver, 0), 0)
     return found
 
 
 def test_the_initial_state_lists_every_data_directory_and_is_written_once():
-    found = nodes()[1].found(500, 0, LONG)
+    found = nodes()[1].bootstrap(500, 0, LONG)
     assert found.members.voters == tuple(Voter(node, at, 11 * node, 1) for node, at in ENDPOINTS.items())
     assert StateMachine.restore(initial_state(found).snapshot()).header.last_token == 500
     learner = Learner(1, (1, 2, 3), StateMachine(), 11, joined=True)
     assert not learner.membership.is_voter
     assert learner.step(found).writes == [ReplaceState()]
     assert learner.membership.is_voter
-    assert learner.step(nodes()[1].found(0, 0, LONG)).writes == []
+    assert learner.step(nodes()[1].bootstrap(0, 0, LONG)).writes == []
     assert learner.state.header.last_token == 500
 
 
 @pytest.mark.parametrize("link", [(a, b) for a in ENDPOINTS for b in ENDPOINTS if a != b])
 def test_no_cluster_is_founded_while_any_node_cannot_reach_another(link):
-    assert f"node {link[1]} has not heard from node {link[0]}" in nodes(cut=[link])[1].found(0, 0, LONG)
+    assert f"node {link[1]} has not heard from node {link[0]}" in nodes(cut=[link])[1].bootstrap(0, 0, LONG)
 
 
 def test_no_cluster_is_founded_on_stale_greetings_or_right_after_startup():
-    assert "has not heard" in nodes()[1].found(0, limits.GREETING_VALID_MS, LONG)
-    assert "listens for an existing cluster" in nodes()[1].found(0, 0, LONG - 1)
+    assert "has not heard" in nodes()[1].bootstrap(0, limits.GREETING_VALID_MS, LONG)
+    assert "is listening for an existing cluster" in nodes()[1].bootstrap(0, 0, LONG - 1)
 
 
 @pytest.mark.parametrize(
     ("third", "reason"),
     [
-        ({"joined": False}, "node 3 does not wait to be initialized"),
+        ({"joined": False}, "node 3 is not waiting to be initialized"),
         ({"cluster": "other"}, "--cluster-name other"),
         ({"strict": True}, "--strict-namespaces"),
         ({"endpoints": ENDPOINTS | {2: "tcp://x:1"}}, "2=tcp://x:1"),
@@ -62,18 +62,18 @@ def test_no_cluster_is_founded_on_stale_greetings_or_right_after_startup():
 )
 def test_members_with_different_configurations_are_refused(third, reason):
     with pytest.raises(BadRequest, match=reason):
-        nodes(**third)[1].found(0, 0, LONG)
+        nodes(**third)[1].bootstrap(0, 0, LONG)
 
 
 def test_only_the_lowest_node_founds_and_only_within_the_limit():
     with pytest.raises(BadRequest, match="only node 1"):
-        nodes()[2].found(0, 0, LONG)
+        nodes()[2].bootstrap(0, 0, LONG)
     with pytest.raises(BadRequest, match="--tokens-above must be at most"):
-        nodes()[1].found(limits.TOKENS_ABOVE_MAX + 1, 0, LONG)
+        nodes()[1].bootstrap(limits.TOKENS_ABOVE_MAX + 1, 0, LONG)
 
 
 def test_a_node_contacted_by_an_existing_cluster_does_not_found_another():
     admission = Admission(NodeSettings(1, "test", "0", {1: "tcp://a:1"}, incarnation=11, joined=True))
     admission.bind(5)
     with pytest.raises(BadRequest, match="lessor member replace 1"):
-        Founding(admission).found(0, 0, LONG)
+        Founding(admission).bootstrap(0, 0, LONG)

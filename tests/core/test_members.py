@@ -133,18 +133,18 @@ def test_one_member_is_replaced_added_moved_or_removed() -> None:
 @pytest.mark.parametrize(
     ("kind", "node", "endpoint", "reason"),
     [
-        (ChangeKind.REMOVE, 1, "", "node 1 leads"),
+        (ChangeKind.REMOVE, 1, "", "node 1 is the leader"),
         (ChangeKind.REMOVE, 4, "", "node 4 is not a member"),
         (ChangeKind.UPDATE, 4, "tcp://d:1", "node 4 is not a member"),
         (ChangeKind.UPDATE, 2, "", "must look like tcp://HOST:PORT"),
-        (ChangeKind.ADD, 2, "tcp://d:1", "node 2 is a member already"),
+        (ChangeKind.ADD, 2, "tcp://d:1", "node 2 is already a member"),
         (ChangeKind.ADD, 0, "tcp://d:1", "must be at least 1"),
         (ChangeKind.ADD, 4, "", "cannot join without an endpoint"),
         (ChangeKind.ADD, 4, "d:1", "must look like tcp://HOST:PORT"),
         (ChangeKind.ADD, 4, "tcp://d:65535", "the port of an endpoint"),
         (ChangeKind.ADD, 4, "tcp://*:1", "the host of an endpoint"),
         (ChangeKind.ADD, 4, "tcp://b:3", "nodes 2 and 4 overlap"),
-        (9, 4, "", "no change of kind 9"),
+        (9, 4, "", "unknown membership change kind 9"),
     ],
 )
 def test_an_invalid_change_is_refused(kind: int, node: int, endpoint: str, reason: str) -> None:
@@ -167,7 +167,7 @@ def test_a_repeated_request_changes_nothing() -> None:
 
 
 def test_a_request_based_on_stale_membership_is_refused() -> None:
-    with pytest.raises(BadRequest, match="the members have changed meanwhile"):
+    with pytest.raises(BadRequest, match="the membership has changed"):
         plan_change(1, REPLACED, ChangeMember(1, ChangeKind.REMOVE, 2, "", 0, 0), 1)
 
 
@@ -178,7 +178,7 @@ def test_a_directory_cannot_replace_itself_at_another_address() -> None:
 
 def test_no_change_leads_to_ballots_that_nodes_would_refuse() -> None:
     assert first_ballot(limits.EPOCHS_MAX + 1).counter == limits.BALLOT_COUNTER_MAX
-    with pytest.raises(BadRequest, match="which is the limit"):
+    with pytest.raises(BadRequest, match="membership changes has been reached"):
         request_change(ChangeKind.REMOVE, 2, after=Members(limits.EPOCHS_MAX, PRESENT))
 
 

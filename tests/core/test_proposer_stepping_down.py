@@ -212,7 +212,7 @@ def test_a_leader_with_a_role_that_hangs_steps_down_until_the_role_answers(hangs
     start_ms = proposer.now_ms
     pass_time(proposer, 5_000, present=tuple(role for role in roles if role is not hangs))
     assert proposer.core.stage is Stage.FOLLOWER
-    assert proposer.core.warning == f"its {hangs.name.lower().replace('_', ' ')} does not answer"
+    assert proposer.core.warning == f"its {hangs.name.lower().replace('_', ' ')} is not responding"
     assert proposer.now_ms - start_ms <= limits.ROLE_TIMEOUT_MS + limits.ROLE_CHECK_INTERVAL_MS + 100
     for _ in range(100):
         proposer.tick(1_000)

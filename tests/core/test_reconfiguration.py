@@ -118,14 +118,14 @@ def test_a_new_node_is_refused_if_one_port_is_closed_in_one_direction(sender, re
 def test_the_directory_and_the_name_of_the_new_node_must_be_right():
     network = Network()
     network.start(4, 4, 78)
-    assert "node 4 does not respond" in network.outcome(ADD)
+    assert "node 4 is not responding" in network.outcome(ADD)
     network.start(4, 4, name="other")
-    assert "has the --cluster-name 'other'" in network.outcome(ADD)
+    assert "is running with --cluster-name 'other'" in network.outcome(ADD)
 
 
 def test_a_node_that_is_being_replaced_does_not_stand_in_for_its_successor():
     network, request = Network(), ChangeMember(1, ChangeKind.REPLACE, 2, at(5), 77, 0)
-    assert "node 2 does not respond" in network.outcome(request)
+    assert "node 2 is not responding" in network.outcome(request)
     network.start(2, 5)
     assert network.outcome(request).voters[1] == Voter(2, at(5), 77, 1)
 
@@ -135,7 +135,7 @@ def test_a_change_that_would_cost_the_majority_is_refused(request_):
     network = Network()
     network.start(4, 4)
     del network.hosts[at(2)]
-    assert "would: start node 2 first" in network.outcome(request_)
+    assert "would; start node 2 first" in network.outcome(request_)
 
 
 def test_a_cluster_of_one_can_grow_and_one_of_two_cannot_replace_a_node():
@@ -143,7 +143,7 @@ def test_a_cluster_of_one_can_grow_and_one_of_two_cannot_replace_a_node():
     first.start(4, 4)
     assert len(first.outcome(ADD).voters) == 2
     second.start(2, 2)
-    assert "only node 1 would: add another node first" in second.outcome(
+    assert "only node 1 would; add another node first" in second.outcome(
         ChangeMember(1, ChangeKind.REPLACE, 2, "", 77, 0)
     )
 
@@ -159,7 +159,7 @@ def test_an_abandoned_change_yields_and_leaves_nothing_behind():
     network, other = Network(), ChangeMember(1, ChangeKind.REMOVE, 3, "", 0, 0)
     network.outcome(ADD, 500)
     assert 4 in network.hosts[at(2)].admission.routes
-    assert network.send(other).progress == "a change of node 4 is in progress"
+    assert network.send(other).progress == "a membership change for node 4 is in progress"
     network.run(limits.CHANGE_ABANDONED_MS)
     assert len(network.outcome(other).voters) == 2
     network.run(2 * limits.CHANGE_REPORT_TIMEOUT_MS)
@@ -187,7 +187,7 @@ def test_a_change_ends_with_the_term():
 def test_a_node_without_a_key_is_refused():
     network = Network()
     network.leader.step(StatusUpdate((), keyless_nodes=(4,)))
-    assert "first give every node the file node-4.pub" in network.send(ADD).refusal
+    assert "copy node-4.pub to every node first" in network.send(ADD).refusal
 
 
 @pytest.mark.parametrize("down", [(5,), (4, 5)])
@@ -195,7 +195,7 @@ def test_at_version_1_only_the_departing_node_may_be_down(down):
     network = Network(5, versions.FIRST)
     for node in down:
         del network.hosts[at(node)]
-    assert f"node {down[0]} is down or runs an older release" in network.outcome(
+    assert f"node {down[0]} is down or is running an older release" in network.outcome(
         ChangeMember(1, ChangeKind.REMOVE, 5, "", 0, 0)
     )
     assert set(network.to_proposer) == ({RaiseVersion(5)} if len(down) == 1 else set())

@@ -114,7 +114,7 @@ def test_the_error_for_a_second_process_names_the_one_that_uses_the_directory(tm
     process = run(HOLD, tmp_path / "data")
     assert process.stdout is not None
     assert process.stdout.readline() == "open\n"
-    with pytest.raises(ForeignDatabase, match=f"data is in use by process {process.pid}: stop that process"):
+    with pytest.raises(ForeignDatabase, match=f"data is in use by process {process.pid}; stop that process"):
         DataDirectory(tmp_path / "data", ALICE)
     finish(process)
     DataDirectory(tmp_path / "data", ALICE).close()
@@ -197,7 +197,7 @@ def test_a_node_that_lost_a_file_does_not_start(tmp_path: Path, name: str) -> No
     for _ in range(2):
         with pytest.raises(
             ForeignDatabase,
-            match=rf"{name} is missing: .*must not rejoin as node 1: replace node 1",
+            match=rf"{name} is missing: .*must not rejoin as node 1; replace node 1",
         ):
             DataDirectory(path, ALICE)
 
@@ -234,14 +234,14 @@ def test_files_that_are_not_lessor_databases_stop_the_node(tmp_path: Path, name:
     for number, content in enumerate((b"hello", b"hello" * 1_000, bytes(8_192))):
         path = create_directory(tmp_path / str(number))
         (path / name).write_bytes(content)
-        with pytest.raises(Corrupt, match=rf"{name} is damaged: .*replace node 1"):
+        with pytest.raises(Corrupt, match=rf"{name} is corrupt: .*replace node 1"):
             DataDirectory(path, ALICE)
 
 
 def test_a_database_of_the_wrong_kind_stops_the_node(tmp_path: Path) -> None:
     path = create_directory(tmp_path / "data")
     shutil.copy(path / "leases.db", path / "journal.db")
-    with pytest.raises(Corrupt, match=r"journal\.db is damaged"):
+    with pytest.raises(Corrupt, match=r"journal\.db is corrupt"):
         DataDirectory(path, ALICE)
 
 
@@ -275,7 +275,7 @@ def test_a_damaged_migration_name_is_not_mistaken_for_a_newer_version(
 ) -> None:
     path = create_directory(tmp_path / "data")
     execute_sql(path / f"{schema.kind}.db", f"UPDATE _sqlite_migrations SET name = {name} WHERE name = 'm000_meta'")
-    with pytest.raises(Corrupt, match=rf"{schema.kind}\.db is damaged: its list of migrations is invalid"):
+    with pytest.raises(Corrupt, match=rf"{schema.kind}\.db is corrupt: its list of migrations is invalid"):
         DataDirectory(path, ALICE)
 
 
@@ -290,7 +290,7 @@ def test_unknown_tables_are_refused(tmp_path: Path, name: str) -> None:
         DataDirectory(path, ALICE)
     execute_sql(path / name, "DROP TRIGGER helpful")
     execute_sql(path / name, "ALTER TABLE meta RENAME COLUMN cluster TO claster")
-    with pytest.raises(Corrupt, match=rf"{name} is damaged: its tables do not match the schema"):
+    with pytest.raises(Corrupt, match=rf"{name} is corrupt: its tables do not match the schema"):
         DataDirectory(path, ALICE)
 
 
@@ -407,7 +407,7 @@ def test_a_directory_with_node_files_in_a_subdirectory_is_refused(
     create_directory(tmp_path / subdirectory)
     before = sorted(tmp_path.iterdir())
     with pytest.raises(
-        ForeignDatabase, match=f"{subdirectory} has the files of a node: point --data at that directory"
+        ForeignDatabase, match=f"{subdirectory} contains a node's files; point --data at that directory"
     ):
         DataDirectory(tmp_path, ALICE, joins=joins)
     assert sorted(tmp_path.iterdir()) == before

@@ -22,8 +22,8 @@ def cantopen_error(path: Path) -> Exception:
     [
         (errno.ENOSPC, StorageFailed, "the disk is full"),
         (errno.EDQUOT, StorageFailed, "quota"),
-        (errno.EMFILE, StorageFailed, "limit on open files"),
-        (errno.EACCES, StorageForbidden, "let the node's user"),
+        (errno.EMFILE, StorageFailed, "open file limit"),
+        (errno.EACCES, StorageForbidden, "grant the node's user"),
     ],
 )
 def test_the_real_cause_is_named(

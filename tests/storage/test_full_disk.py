@@ -18,7 +18,7 @@ from .histories import ALICE, LeaseHistory, vote
 from .processes import FILL, finish, run
 
 DISK_FULL = (
-    r"cannot write to .*{}: database or disk is full \(SQLITE_FULL\); the disk is full: free some space, then restart"
+    r"cannot write to .*{}: database or disk is full \(SQLITE_FULL\); the disk is full; free up space and restart"
 )
 
 
@@ -65,7 +65,7 @@ def test_lease_tables_on_a_full_disk_keep_the_last_save(directory: DataDirectory
 
 def test_a_new_peer_that_cannot_be_stored_is_not_accepted(directory: DataDirectory) -> None:
     directory._database.connection.execute("PRAGMA query_only = ON").fetchone()
-    with pytest.raises(StorageFailed, match=r"cannot write to .*node\.db: .* \(SQLITE_READONLY\); let the node's user"):
+    with pytest.raises(StorageFailed, match=r"cannot write to .*node\.db: .* \(SQLITE_READONLY\); grant the node's user"):
         directory.record(2, 5)
     directory._database.connection.execute("PRAGMA query_only = OFF").fetchone()
     assert directory.roster.get(2) is None
@@ -148,7 +148,7 @@ def test_the_error_for_a_read_only_file_says_so(tmp_path: Path) -> None:
     error.sqlite_errorname = "SQLITE_CANTOPEN"
     translated = translate_sqlite_error(error, tmp_path / "journal.db", owner.node, "open", reading=True)
     assert isinstance(translated, StorageFailed)
-    assert "let the node's user read and write this file and its directory" in str(translated)
+    assert "grant the node's user read and write access to this file and its directory" in str(translated)
 
 
 def test_a_full_disk_at_startup_is_reported_as_such() -> None:
@@ -158,7 +158,7 @@ def test_a_full_disk_at_startup_is_reported_as_such() -> None:
     error.sqlite_errorname = "SQLITE_IOERR_SHMSIZE"
     translated = translate_sqlite_error(error, Path("node.db"), 1, "open", reading=True)
     assert isinstance(translated, StorageFailed)
-    assert "the disk is full: free some space" in str(translated)
+    assert "the disk is full; free up space" in str(translated)
 
 
 def test_an_unknown_sqlite_error_means_damage_when_reading_and_failure_when_writing() -> None:

@@ -386,7 +386,7 @@ def test_manual_changes_of_the_state_stop_the_node(directory: DataDirectory, cha
     with shell:
         assert shell.execute(change).rowcount == 1
     shell.close()
-    with pytest.raises(Corrupt, match=r"leases\.db is damaged.* replace node 1"):
+    with pytest.raises(Corrupt, match=r"leases\.db is corrupt.* replace node 1"):
         load(directory)
 
 

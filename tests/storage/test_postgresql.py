@@ -117,7 +117,7 @@ def test_commits_stay_synchronous_when_the_setting_changes(execute: Execute, pat
 def test_a_database_that_cannot_hold_every_character_is_refused(execute: Execute, path: Path, server: str) -> None:
     execute("DROP DATABASE IF EXISTS latin")
     execute("CREATE DATABASE latin ENCODING 'LATIN1' TEMPLATE template0")
-    with pytest.raises(StorageForbidden, match=r"has the encoding LATIN1; .*ENCODING 'UTF8'"):
+    with pytest.raises(StorageForbidden, match=r"encoding is LATIN1; .*ENCODING 'UTF8'"):
         open_directory(path, postgres_url(server, "latin"))
 
 
@@ -187,7 +187,7 @@ def test_a_database_serves_one_data_directory(
 ) -> None:
     """Nothing is deleted for a new directory: the database may have the promises of a running node."""
     fill(path, url, 1, 2)
-    with pytest.raises(ForeignDatabase, match=r"belongs to another node or data directory: point --store at an empty"):
+    with pytest.raises(ForeignDatabase, match=r"belongs to another node or data directory; point --store at an empty"):
         open_directory(tmp_path / "other", url, identity)
     assert slots(path, url) == [1, 2]
 
@@ -200,18 +200,18 @@ def test_the_databases_of_two_nodes_cannot_be_swapped(execute: Execute, tmp_path
     other = replace(ALICE, node=2)
     open_directory(tmp_path / "2", second, other).close()
     with pytest.raises(
-        ForeignDatabase, match=r"belongs to node 2 of .*, but this is node 1 .*: point --store at another"
+        ForeignDatabase, match=r"belongs to node 2 of .*, but this is node 1 .*; point --store at another"
     ):
         open_directory(tmp_path / "1", second)
     with pytest.raises(
-        ForeignDatabase, match=r"belongs to node 1 of .*, but this is node 2 .*: point --store at another"
+        ForeignDatabase, match=r"belongs to node 1 of .*, but this is node 2 .*; point --store at another"
     ):
         open_directory(tmp_path / "2", first, other)
 
 
 def test_a_directory_keeps_its_kind_of_store(tmp_path: Path, path: Path, url: PostgresqlUrl) -> None:
     open_directory(path, url).close()
-    with pytest.raises(ForeignDatabase, match=r"in a PostgreSQL database: pass its URL in --store"):
+    with pytest.raises(ForeignDatabase, match=r"in a PostgreSQL database; pass its URL in --store"):
         open_directory(path, None)
     open_directory(tmp_path / "files", None).close()
     with pytest.raises(ForeignDatabase, match=r"already contains a journal, which cannot be moved to --store"):
@@ -309,7 +309,7 @@ def test_p2_a_standby_that_takes_over_must_have_every_commit(
     if behind:
         for _ in range(2):
             with pytest.raises(
-                ForeignDatabase, match=r"has only 4 of the 6 commits of node 1: .*; if not, replace node 1 "
+                ForeignDatabase, match=r"has only 4 of the 6 commits of node 1: .*; otherwise, replace node 1 "
             ):
                 open_directory(path, postgres_url(standby))
         assert slots(path, postgres_url(server)) == [1, 2, 3, 4], "the former primary can still be used"
@@ -331,7 +331,7 @@ def test_a_damaged_or_missing_commit_count_stops_the_node(path: Path, url: Postg
     marks = path / "commits"
     intact = marks.read_bytes()
     marks.write_bytes(intact[:7] + b"\x00" + intact[8:])
-    with pytest.raises(Corrupt, match=r"commits is damaged: .* replace node 1"):
+    with pytest.raises(Corrupt, match=r"commits is corrupt: .* replace node 1"):
         open_directory(path, url)
     marks.unlink()
     with pytest.raises(ForeignDatabase, match=r"commits is missing"):
@@ -368,5 +368,5 @@ def test_an_operator_can_read_the_tables(execute: Execute, path: Path, url: Post
 def test_a_changed_row_stops_the_node(execute: Execute, path: Path, url: PostgresqlUrl) -> None:
     fill(path, url, 7)
     execute("UPDATE lessor_journal.votes SET entry = 'other'")
-    with pytest.raises(Corrupt, match=r"the journal in .* is damaged: the vote in slot 7 is invalid"):
+    with pytest.raises(Corrupt, match=r"the journal in .* is corrupt: the vote in slot 7 is invalid"):
         slots(path, url)

@@ -42,8 +42,8 @@ TRANSLATION: Final = """
 import os
 from lessor.transport import sockets
 
-go, proxies = sockets.Dealer.go, dict(pair.split("=") for pair in os.environ["PROXIES"].split())
-sockets.Dealer.go = lambda dealer, endpoint: go(dealer, proxies[endpoint])
+go, proxies = sockets.Dealer.connect_endpoint, dict(pair.split("=") for pair in os.environ["PROXIES"].split())
+sockets.Dealer.connect_endpoint = lambda dealer, endpoint: go(dealer, proxies[endpoint])
 """
 """Makes every Python process, including helper processes, connect to the nodes through the proxy network."""
 

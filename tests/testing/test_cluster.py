@@ -290,7 +290,7 @@ def test_expiring_a_session_passes_its_leases_on(three: Cluster) -> None:
 def test_a_lease_without_a_session_cannot_be_expired(alone: Cluster) -> None:
     client = alone.client()
     lease = client.acquire("job", ttl=30, detached=True)
-    with pytest.raises(ValueError, match="belongs to no session"):
+    with pytest.raises(ValueError, match="has no session"):
         alone.expire(lease)
     [view] = client.describe("job")
     assert alone.expire(view.session) == view.session
@@ -298,7 +298,7 @@ def test_a_lease_without_a_session_cannot_be_expired(alone: Cluster) -> None:
     lease.renew()
     gone = client.acquire("gone", ttl=30)
     gone.release()
-    with pytest.raises(ValueError, match="belongs to no session"):
+    with pytest.raises(ValueError, match="has no session"):
         alone.expire(gone)
 
 
@@ -309,9 +309,9 @@ def test_impossible_faults_are_refused(alone: Cluster) -> None:
     refused: list[tuple[Callable[[], object], str]] = [
         (lambda: alone.kill(2), r"node must be one of \[1\], got 2"),
         (lambda: alone.restart(0), "got 0"),
-        (alone.partition, "would cut nothing"),
-        (lambda: alone.partition(1, hears=True, heard=True), "would cut nothing"),
-        (lambda: alone.partition(1, peers=False, clients=False), "would cut nothing"),
+        (alone.partition, "would not block any traffic"),
+        (lambda: alone.partition(1, hears=True, heard=True), "would not block any traffic"),
+        (lambda: alone.partition(1, peers=False, clients=False), "would not block any traffic"),
         (lambda: alone.partition(2), "got 2"),
         (lambda: Cluster(0), "nodes must be between 1 and 9, got 0"),
         (lambda: Cluster(10), "nodes must be between 1 and 9, got 10"),
@@ -350,7 +350,7 @@ def test_a_node_that_ends_by_itself_is_reported(monkeypatch: pytest.MonkeyPatch)
         body()
 
 
-@pytest.mark.usefixtures("has_no_orphans")
+@pytest.mark.usefixtures("nothing_left")
 @pytest.mark.parametrize("processes", [False, True])
 def test_a_secure_cluster_accepts_only_its_key_and_has_the_same_faults(*, processes: bool) -> None:
     with Cluster(3 if not processes else 1, processes=processes, secure=True) as cluster:
@@ -368,7 +368,7 @@ def test_a_secure_cluster_accepts_only_its_key_and_has_the_same_faults(*, proces
 # --- processes -------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.usefixtures("has_no_orphans")
+@pytest.mark.usefixtures("nothing_left")
 def test_a_node_in_a_process_gets_real_signals() -> None:
     with Cluster(1, processes=True) as cluster:
         client = cluster.client(request_timeout=30)
@@ -428,7 +428,7 @@ def nothing_left(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[No
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.usefixtures("has_no_orphans")
+@pytest.mark.usefixtures("nothing_left")
 def test_a_failing_test_leaves_no_thread_file_or_directory() -> None:
     def body() -> None:
         with Cluster(3) as cluster:
@@ -443,7 +443,7 @@ def test_a_failing_test_leaves_no_thread_file_or_directory() -> None:
         body()
 
 
-@pytest.mark.usefixtures("has_no_orphans")
+@pytest.mark.usefixtures("nothing_left")
 @pytest.mark.parametrize("processes", [False, True])
 def test_a_node_whose_port_was_taken_moves_to_another(monkeypatch: pytest.MonkeyPatch, *, processes: bool) -> None:
     with socket.create_server(("127.0.0.1", free_base_port())) as taken:
@@ -455,7 +455,7 @@ def test_a_node_whose_port_was_taken_moves_to_another(monkeypatch: pytest.Monkey
             assert (ports, cluster.wait_for_leader()) == ([], 1)
 
 
-@pytest.mark.usefixtures("has_no_orphans")
+@pytest.mark.usefixtures("nothing_left")
 def test_a_cluster_that_cannot_start_leaves_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     start = ThreadNode.start
 

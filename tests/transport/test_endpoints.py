@@ -78,8 +78,8 @@ def test_a_list_of_endpoints_may_have_spaces_and_extra_commas() -> None:
 @pytest.mark.parametrize(
     ("endpoints", "reason"),
     [
-        ("", "give at least one endpoint, such as tcp://"),
-        (" , ,", "give at least one endpoint"),
+        ("", "specify at least one endpoint, such as tcp://"),
+        (" , ,", "specify at least one endpoint"),
         ("tcp://h1:7411,h2:7411", "must look like tcp://HOST:PORT, got 'h2:7411'"),
         ("tcp://h1:7411 tcp://h2:7411", "host of an endpoint"),
         ("tcp://h1:7411;tcp://h2:7411", "host of an endpoint"),
@@ -118,8 +118,8 @@ def test_the_largest_cluster_and_the_largest_node_number_are_accepted() -> None:
         ("1=h1:7411", "must look like tcp://HOST:PORT, got 'h1:7411'"),
         ("1==tcp://h1:7411", "must look like tcp://HOST:PORT, got '=tcp:"),
         ("1=tcp://h1:99999", "port of an endpoint"),
-        ("1=tcp://h1:7411,1=tcp://h2:7411", "node 1 is in the cluster twice"),
-        ("1=tcp://h1:7411,01=tcp://h2:7411", "node 1 is in the cluster twice"),
+        ("1=tcp://h1:7411,1=tcp://h2:7411", "node 1 is listed twice"),
+        ("1=tcp://h1:7411,01=tcp://h2:7411", "node 1 is listed twice"),
         (
             ",".join(f"{number}=tcp://h{number}:7411" for number in range(1, limits.NODES_MAX + 2)),
             f"a cluster must have at most {limits.NODES_MAX} nodes, got {limits.NODES_MAX + 1}",

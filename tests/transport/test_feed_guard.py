@@ -25,7 +25,7 @@ def test_flooding_subscriber_is_disconnected_while_the_socket_is_not_read(
         assert peer.is_closed()
     guard.close()
     assert (counts["subscriptions_endless"], failures) == (1, [])
-    assert " bytes of subscriptions; the connection is closed" in counts.texts[0]
+    assert " bytes of subscriptions; closing the connection" in counts.texts[0]
 
 
 def test_error_in_the_guard_thread_is_reported(

@@ -36,8 +36,8 @@ class FakeCounters:
         self.counts: Counter[str] = Counter()
         self.texts: list[str] = []
 
-    def count(self, name: str, times: int = 1) -> None:
-        self.counts[name] += times
+    def increment(self, name: str, amount: int = 1) -> None:
+        self.counts[name] += amount
 
     def warn(self, name: str, text: str) -> None:
         self.counts[name] += 1

@@ -40,7 +40,7 @@ def test_a_private_file_that_others_can_read_is_refused(keys: Path, caplog: pyte
         assert read_client(file).name == "alice"
     assert "is readable by its group" in caplog.text
     file.chmod(0o604)
-    with pytest.raises(BadRequest, match=f"every user of this machine can read .* run: chmod 600 {file}"):
+    with pytest.raises(BadRequest, match=f"is world-readable; run: chmod 600 {file}"):
         read_client(file)
 
 
@@ -55,7 +55,7 @@ def test_a_key_is_not_overwritten_unless_asked_to(keys: Path) -> None:
 
 @pytest.mark.parametrize("name", ["", "-x", "../x", "a/b", "a b", "ä", "x" * 65, ".hidden"])
 def test_invalid_key_name_is_refused(tmp_path: Path, name: str) -> None:
-    with pytest.raises(BadRequest, match="the name of a key must be 1 to 64"):
+    with pytest.raises(BadRequest, match="a key name must be 1 to 64"):
         make_key(tmp_path, name)
     assert not list(tmp_path.iterdir())
 
@@ -122,7 +122,7 @@ def test_a_damaged_public_file_makes_only_its_own_keys_invalid(keys: Path, caplo
 
 def test_error_reports_a_zeromq_build_without_curve(keys: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(zmq, "has", lambda feature: feature != "curve")
-    with pytest.raises(BadRequest, match="keys need CURVE, which this ZeroMQ was built without; install a wheel"):
+    with pytest.raises(BadRequest, match="keys require CURVE, which this build of ZeroMQ lacks; install a wheel"):
         read_client(keys / "alice.key")
 
 
@@ -197,7 +197,7 @@ def test_a_directory_that_disappears_is_logged(keys: Path, caplog: pytest.LogCap
     alice, directory = public_key(keys / "alice.key"), KeyDirectory(keys, 1)
     shutil.rmtree(keys)
     assert are_accepted(directory, alice) == [False]
-    assert f"cannot look for new keys in {keys}" in caplog.text
+    assert f"cannot scan {keys} for new keys" in caplog.text
 
 
 def test_overwritten_key_is_noticed_despite_an_unchanged_mtime(keys: Path) -> None:
@@ -223,7 +223,7 @@ def test_only_a_node_without_state_needs_the_keys_of_all_members(keys: Path, cap
     with pytest.raises(BadRequest, match="no public key for node 2"):
         directory.require_member_keys([1, 2])
     directory.require_member_keys([1, 2], has_state=True)
-    assert "node-2.pub: copy it there, unless that node was removed" in caplog.text
+    assert "node-2.pub; copy it there unless that node was removed" in caplog.text
 
 
 def test_new_key_trusts_the_current_service_key_but_not_a_retired_one(

@@ -138,7 +138,7 @@ def test_name_is_reached_once_it_becomes_resolvable(
     context: Context, hosts: Hosts, monkeypatch: pytest.MonkeyPatch, connect: Callable[[Context, str], Dealer]
 ) -> None:
     """In Docker and Kubernetes, a container's name resolves only after it has started."""
-    monkeypatch.setattr(Dealer, "_attempt_s", 0.0)
+    monkeypatch.setattr(Dealer, "_attempt_timeout_s", 0.0)
     port_number = free_port()
     port = bind_router(context, f"tcp://127.0.0.1:{port_number}")
     socket = connect(context, f"tcp://late.invalid:{port_number}")

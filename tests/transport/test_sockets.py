@@ -365,5 +365,5 @@ def test_client_reconnects_if_a_proxy_accepts_but_never_responds(
 def test_context_creation_fails_cleanly_if_threads_cannot_start(monkeypatch: pytest.MonkeyPatch) -> None:
     """ZeroMQ would abort the whole program."""
     monkeypatch.setattr(threading.Thread, "start", refuse_thread)
-    with pytest.raises(NoDescriptors, match="no more threads"):
+    with pytest.raises(NoDescriptors, match="cannot start any more threads"):
         sockets.make_context()

@@ -205,7 +205,7 @@ def test_breaking_a_lock_closes_its_connection_with_the_reason(web: WebClient, s
         send_action(client, "lock", ("write", ["x"]))
         operator.break_lease(receive(client)["token"], "host h7 is gone")
         response = client.recv(timeout=60)
-        assert response == "communication error: the lock is lost: an operator broke it: host h7 is gone"
+        assert response == "communication error: the lock was lost: an operator broke it: host h7 is gone"
 
 
 @pytest.mark.parametrize(
@@ -298,7 +298,7 @@ def test_a_client_is_notified_of_a_lost_lock_if_no_node_responds(
             assert lock(client, ("write", ["x"])) == "acquired"
             node.stop()
             response = client.recv(timeout=limits.WEB_TTL_MS_MIN / 1000 + 60)
-            assert str(response).startswith("communication error: the lock is lost: ")
+            assert str(response).startswith("communication error: the lock was lost: ")
             node = lessor.embedded(tmp_path, port)  # otherwise the web server's shutdown would wait for it
     finally:
         node.stop()

@@ -73,7 +73,7 @@ def test_any_thread_may_release_and_each_release_frees_one_lease(
 
     assert [each.result(60) for each in [background(release) for _ in range(8)]] == [True] * 8
     assert one.describe("s") == []
-    with pytest.raises(lessor.LockMisused, match="nothing was acquired"):
+    with pytest.raises(lessor.LockMisused, match="no lease was acquired"):
         pool.release()
 
 
