@@ -12,7 +12,7 @@ from typing import Any
 from ..core.ballot import Ballot
 from ..core.effects import Role
 from ..core.histogram import LATENCY_BOUNDS_MS, Histogram
-from ..core.paxos.rollback import UNKNOWN_POSITION, ComparingAcceptor, load_peer_positions, next_boot
+from ..core.paxos.rollback import UNKNOWN_POSITION, RollbackCheckingAcceptor, load_peer_positions, next_boot_id
 from ..core.wire.codec import INT_MAX
 from ..core.wire.messages import JournalPosition
 from ..storage.directory import DataDirectory
@@ -40,7 +40,7 @@ class AcceptorShell(Shell):
 
     role_name = "acceptor"
     turn_order = 4
-    core: ComparingAcceptor
+    core: RollbackCheckingAcceptor
 
     def __init__(
         self,
@@ -67,7 +67,7 @@ class AcceptorShell(Shell):
         state = self.journal.reconcile(self.journal.load(), self.applied_upto, self.snapshot_upto)
         headers, admission = self.links.headers, self.links.admission
         load_peer_positions(headers, state.peer_positions, self.membership, state.promised, admission.incarnation_of)
-        self.core = ComparingAcceptor(
+        self.core = RollbackCheckingAcceptor(
             self.links.sender.node,
             self.members,
             promised=state.promised,
@@ -75,8 +75,8 @@ class AcceptorShell(Shell):
             truncated_upto=state.truncated_upto,
             watermark=state.watermark,
             applied_upto=self.applied_upto,
-            boot=next_boot(state.boots, random.random()),  # noqa: S311 - not a secret
-            boots=state.boots,
+            boot_id=next_boot_id(state.boots, random.random()),  # noqa: S311 - not a secret
+            boot_history=state.boots,
             position=state.position,
             peers=headers,
             version=self.version,

@@ -4,7 +4,7 @@ import threading
 from collections.abc import Callable
 
 from ..core.paxos.admission import Admission
-from ..core.paxos.founding import Founding
+from ..core.paxos.founding import Bootstrapper
 from ..core.paxos.rollback import UNKNOWN_POSITION, Peer, PeerJournals, PeerPositions
 from ..core.wire.messages import JournalPosition
 from ..transport.headers import Header, encode_header
@@ -16,7 +16,7 @@ class Headers(PeerJournals):
     def __init__(self, admission: Admission) -> None:
         self.admission = admission
         """Kept up to date by the learner."""
-        self.founding = Founding(admission)
+        self.bootstrapper = Bootstrapper(admission)
         self.get_journal_position: Callable[[], JournalPosition] = lambda: UNKNOWN_POSITION
         """Returns this node's durable journal position, which is unknown until it can vote. Set by the acceptor."""
         self.recently_seen: tuple[int, ...] = ()

@@ -19,11 +19,11 @@ from .links import Links, RemoteRef
 
 log = logging.getLogger(__name__)
 
-GREETING_INTERVAL_MS = 1_000
+HELLO_INTERVAL_MS = 1_000
 """How often to send a hello to each peer. Followers exchange no other messages, but each needs to know which peers
 are up and must notify any that has lost its data directory."""
 
-GREETING_INTERVAL_WAITING_MS = 250
+HELLO_INTERVAL_WAITING_MS = 250
 """The interval while waiting for `lessor init`, which takes two rounds of hellos."""
 
 
@@ -106,9 +106,9 @@ class ProposerShell(Shell):
     def on_receive(self, batch: Batch) -> None:
         """Handle a batch. Periodically send hellos to the peers and log any problems with them."""
         super().on_receive(batch)
-        now, is_waiting = now_ms(), self.links.headers.founding.can_found
+        now, is_waiting = now_ms(), self.links.headers.bootstrapper.can_bootstrap
         if now >= self._next_hello_ms:
-            self._next_hello_ms = now + (GREETING_INTERVAL_WAITING_MS if is_waiting else GREETING_INTERVAL_MS)
+            self._next_hello_ms = now + (HELLO_INTERVAL_WAITING_MS if is_waiting else HELLO_INTERVAL_MS)
             connected = self.links.send_hello(Role.PROPOSER)
             admission = self.links.admission
             for line in self.links.peers.check(now, connected):

@@ -60,7 +60,7 @@ def seed(request: pytest.FixtureRequest) -> int:
 
 
 @pytest.fixture
-def chance(seed: int) -> random.Random:
+def rng(seed: int) -> random.Random:
     """Random numbers for a test, the same in every run."""
     return random.Random(seed)
 

@@ -13,7 +13,7 @@ from ..core.errors import Malformed
 from ..core.paxos.rollback import UNKNOWN_POSITION
 from ..core.value import value
 from ..core.wire.codec import INT_MAX, decode
-from ..core.wire.messages import Greeting, JournalPosition
+from ..core.wire.messages import JournalPosition, PeerHello
 
 _FIELDS: Final = Struct(">QQQ")
 _JOINED: Final = b"\1"
@@ -49,11 +49,11 @@ def decode_header(frames: Sequence[bytes]) -> Header:
     return Header(cluster, JournalPosition(boot_id, commits), frames[-2].startswith(_JOINED, _FIELDS.size))
 
 
-def decode_hello(frames: Sequence[bytes]) -> Greeting | None:
+def decode_hello(frames: Sequence[bytes]) -> PeerHello | None:
     """Decode the hello frame of a message received on a ROUTER, if any. Raise `Malformed` if it is invalid."""
     if len(frames) < 4 or not frames[-3]:
         return None
     hello = decode(frames[-3])
-    if not isinstance(hello, Greeting):
+    if not isinstance(hello, PeerHello):
         raise Malformed(f"the frame before the header must be a hello, got {type(hello).__name__}")
     return hello

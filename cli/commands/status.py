@@ -59,7 +59,7 @@ def run(options: argparse.Namespace) -> int:
     cluster = _mark_unresolved(ask_status(options.endpoints, options.request_timeout))
     if options.json:
         nodes = [node_to_json(node) for node in cluster.nodes]
-        print_json({"nodes": nodes, "conditions": [condition.to_json() for condition in cluster.conditions]})
+        print_json({"nodes": nodes, "conditions": [condition.as_json() for condition in cluster.conditions]})
     else:
         print(_format_nodes(cluster))
         if cluster.answers:
@@ -113,7 +113,7 @@ def node_to_json(node: NodeStatus) -> dict[str, Any]:
         "short_of_descriptors": status and bool(status.counter(DESCRIPTOR_SHORTAGE_COUNTER)),
         "members": status and [asdict(member) for member in status.members],
         "counters": status and {counter.name: counter.value for counter in status.counters},
-        "conditions": status and [condition.to_json() for condition in status.conditions],
+        "conditions": status and [condition.as_json() for condition in status.conditions],
     }
 
 

@@ -32,7 +32,7 @@ class Verdict(enum.Enum):
     """Where a response came from. The values are used as error messages."""
 
     OURS = ""
-    UNSURE = "the response does not identify its cluster"
+    UNIDENTIFIED = "the response does not identify its cluster"
     REPLACED = "the service was replaced by another cluster"
     RESTORED = "the service was restored to an earlier state"
 
@@ -85,12 +85,12 @@ class ClusterTracker:
         elif self.cluster and not cluster:
             if announced and sent_ms > self._counted_at_ms:
                 self._unidentified, self._counted_at_ms = self._unidentified + 1, now_ms
-            verdict = Verdict.REPLACED if self._unidentified >= UNIDENTIFIED_MAX else Verdict.UNSURE
+            verdict = Verdict.REPLACED if self._unidentified >= UNIDENTIFIED_MAX else Verdict.UNIDENTIFIED
         elif not self.cluster and leapt:
             verdict = Verdict.REPLACED  # without the jump, it could be the same cluster with a new identity
         else:
             verdict = Verdict.OURS
-        if verdict is not Verdict.UNSURE:
+        if verdict is not Verdict.UNIDENTIFIED:
             self.cluster, self._unidentified = cluster, 0
         return verdict
 

@@ -58,7 +58,7 @@ class SenderKind(enum.Enum):
     FIRST_CONTACT = enum.auto()  # an initial member not seen before: store its incarnation, then classify it again
     CANDIDATE = enum.auto()  # may only copy the log: a new node, or one that must learn that it was removed
     SOURCE = enum.auto()  # any node of the cluster from which this non-voting node catches up
-    UNFOUNDED = enum.auto()  # like this node, it belongs to no cluster yet
+    UNINITIALIZED = enum.auto()  # like this node, it belongs to no cluster yet
     STRANGER = enum.auto()  # it has a member's ID, but a different data directory
     FOREIGN = enum.auto()
 
@@ -146,7 +146,7 @@ class Admission:
         if self.settings.joined and not membership.is_voter:
             # The log that this node is replaying lists outdated members, so it cannot rely on them.
             if not origin.cluster:
-                return SenderKind.UNFOUNDED if origin.same_config else SenderKind.FOREIGN
+                return SenderKind.UNINITIALIZED if origin.same_config else SenderKind.FOREIGN
             return SenderKind.SOURCE if self.bind(origin.cluster) else SenderKind.FOREIGN
         if origin.incarnation and recorded.get(node) == origin.incarnation:
             return SenderKind.MEMBER

@@ -13,7 +13,7 @@ from ..state.machine import StateMachine
 from ..state.records import StateHeader
 from ..wire import versions
 from ..wire.entries import Members, Voter
-from ..wire.messages import FoundCluster, Greeting
+from ..wire.messages import BootstrapCluster, PeerHello
 from ..wire.results import truncate_detail
 from .admission import Admission
 
@@ -22,7 +22,7 @@ def initial_members(endpoints: Mapping[int, str], incarnations: Mapping[int, int
     return Members(1, tuple([Voter(node, endpoints[node], incarnations[node], 1) for node in sorted(endpoints)]))
 
 
-def initial_state(request: FoundCluster) -> StateMachine:
+def initial_state(request: BootstrapCluster) -> StateMachine:
     """Return the initial state of a new cluster. It counts as slot 1, so that empty nodes are behind it."""
     return StateMachine(
         StateHeader(
@@ -35,7 +35,7 @@ def initial_state(request: FoundCluster) -> StateMachine:
     )
 
 
-class Founding:
+class Bootstrapper:
     """Exchanges hellos with the peers to verify that all are empty and identically configured before bootstrapping."""
 
     def __init__(self, admission: Admission) -> None:
@@ -45,26 +45,26 @@ class Founding:
         strict = " --strict-namespaces" if settings.strict else ""
         self._options = f"--cluster-name {settings.cluster} --cluster {members}{strict}"
         self._peers = [node for node in sorted(settings.endpoints) if node != settings.node]
-        self._hellos: dict[int, tuple[Greeting, int]] = {}  # each peer's latest hello and its arrival time
+        self._hellos: dict[int, tuple[PeerHello, int]] = {}  # each peer's latest hello and its arrival time
 
     @property
-    def can_found(self) -> bool:
+    def can_bootstrap(self) -> bool:
         """Whether this node can still become an initial member of a new cluster."""
         return self._admission.is_joining and not self._admission.bound_cluster
 
-    def greeting(self, peer: int, now_ms: int) -> Greeting:
+    def hello(self, peer: int, now_ms: int) -> PeerHello:
         settings, admission = self._settings, self._admission
-        if self.can_found:
+        if self.can_bootstrap:
             blocker = truncate_detail(self._describe_missing_peer(now_ms) or self._describe_conflict(now_ms))
-            return Greeting(settings.cluster, peer, 0, 0, settings.incarnation, self._options, blocker)
+            return PeerHello(settings.cluster, peer, 0, 0, settings.incarnation, self._options, blocker)
         incarnation = admission.incarnation_of(peer) if admission.membership.is_voter else 0
-        return Greeting(settings.cluster, peer, incarnation, admission.age_ms)
+        return PeerHello(settings.cluster, peer, incarnation, admission.age_ms)
 
-    def receive(self, peer: int, hello: Greeting, now_ms: int) -> None:
-        if peer in self._peers and self.can_found:
+    def receive(self, peer: int, hello: PeerHello, now_ms: int) -> None:
+        if peer in self._peers and self.can_bootstrap:
             self._hellos[peer] = hello, now_ms
 
-    def bootstrap(self, tokens_above: int, now_ms: int, uptime_ms: int) -> FoundCluster | str:
+    def bootstrap(self, tokens_above: int, now_ms: int, uptime_ms: int) -> BootstrapCluster | str:
         """Return the message that bootstraps the cluster, or a description of what this node is still waiting for.
 
         Raises:
@@ -77,13 +77,13 @@ class Founding:
             raise BadRequest(_not_waiting_message(settings.node))
         if settings.node != min(settings.endpoints):
             raise BadRequest(f"only node {min(settings.endpoints)}, which has the lowest ID, can bootstrap the cluster")
-        if not self.can_found:
+        if not self.can_bootstrap:
             raise BadRequest(self._already_bound_message())
         if conflict := self._describe_conflict(now_ms):
             raise BadRequest(conflict)
         hellos = self._fresh_hellos(now_ms)
-        blockers = [self._describe_missing_peer(now_ms), *[hello.obstacle for hello in hellos.values()]]
-        if uptime_ms < limits.FOUNDING_LISTEN_MS:
+        blockers = [self._describe_missing_peer(now_ms), *[hello.blocker for hello in hellos.values()]]
+        if uptime_ms < limits.BOOTSTRAP_LISTEN_MS:
             blockers.append(f"node {settings.node} has just started and is listening for an existing cluster")
         if blocker := next(filter(None, blockers), ""):
             return blocker
@@ -94,7 +94,7 @@ class Founding:
         cluster = 1 + int.from_bytes(digest[:7], "big") % (2**53 - 1)
         if not self._admission.bind(cluster):
             raise BadRequest(self._already_bound_message())
-        return FoundCluster(cluster, members, tokens_above)
+        return BootstrapCluster(cluster, members, tokens_above)
 
     def _already_bound_message(self) -> str:
         node = self._settings.node
@@ -103,9 +103,9 @@ class Founding:
             "there. If that cluster is gone for good, restart the node on an empty directory"
         )
 
-    def _fresh_hellos(self, now_ms: int) -> dict[int, Greeting]:
+    def _fresh_hellos(self, now_ms: int) -> dict[int, PeerHello]:
         latest = sorted(self._hellos.items())
-        return {peer: hello for peer, (hello, at_ms) in latest if now_ms - at_ms < limits.GREETING_VALID_MS}
+        return {peer: hello for peer, (hello, at_ms) in latest if now_ms - at_ms < limits.HELLO_VALID_MS}
 
     def _describe_missing_peer(self, now_ms: int) -> str:
         hellos, settings = self._fresh_hellos(now_ms), self._settings

@@ -21,10 +21,10 @@ from ..wire.entries import Batch, Lead, Members, NoOp
 from ..wire.events import Event
 from ..wire.messages import (
     Accepted,
+    BootstrapCluster,
     CatchUpFrom,
     Chosen,
     FetchSnapshot,
-    FoundCluster,
     Installed,
     Leadership,
     Learn,
@@ -61,7 +61,7 @@ Message = (
     | FetchSnapshot
     | BackupRequest
     | SnapshotChunk
-    | FoundCluster
+    | BootstrapCluster
     | Probe
 )
 
@@ -120,7 +120,7 @@ class Learner:
         assert node in members
         self.node = node
         self.state = state
-        self._founders = members
+        self._configured_members = members
         self._incarnation = incarnation
         self._joined = joined
         self._change_members()
@@ -193,7 +193,7 @@ class Learner:
                 self._sender().handle_backup(message, self.state, effects)
             case SnapshotChunk():
                 self._on_chunk(message, effects)
-            case FoundCluster():
+            case BootstrapCluster():
                 if not self.applied_upto:
                     self._replace_state(initial_state(message), effects)
             case Probe():
@@ -209,7 +209,7 @@ class Learner:
         """Count votes against the membership in the state."""
         self._recorded_members = self.state.header.members
         self.membership = resolve_membership(
-            self._recorded_members, self._founders, self.node, self._incarnation, joined=self._joined
+            self._recorded_members, self._configured_members, self.node, self._incarnation, joined=self._joined
         )
         self.members = self.membership.nodes
         self.quorum = quorum(len(self.members))

@@ -55,7 +55,7 @@ UNKNOWN_POSITION: Final = JournalPosition(0, 0)
 """The position of a journal that does not count its commits yet, as in older releases."""
 
 
-def next_boot(boots: Sequence[JournalPosition], random: float) -> int:
+def next_boot_id(boots: Sequence[JournalPosition], random: float) -> int:
     """Return the next boot ID. `random` is in [0, 1)."""
     return (_boot_count(boots[-1].boot) + 1 if boots else 1) * RANDOM_RANGE + int(random * RANDOM_RANGE)
 
@@ -159,14 +159,14 @@ def load_peer_positions(
             peers.observe((node, incarnation or incarnation_of(node)), observation)
 
 
-class ComparingAcceptor(Acceptor):
+class RollbackCheckingAcceptor(Acceptor):
     """An acceptor that votes only after comparing its journal with what its peers have observed."""
 
     def __init__(
         self,
         *args: Any,
-        boot: int,
-        boots: tuple[JournalPosition, ...],
+        boot_id: int,
+        boot_history: tuple[JournalPosition, ...],
         position: int,
         peers: PeerJournals,
         version: int,
@@ -178,8 +178,8 @@ class ComparingAcceptor(Acceptor):
         count. All roles of the node share `peers`.
         """
         super().__init__(*args, **kwargs)
-        self.boot = boot
-        self.boots = boots
+        self.boot_id = boot_id
+        self.boot_history = boot_history
         self.position = position
         self.peer_journals = peers
         self.version = version
@@ -200,7 +200,7 @@ class ComparingAcceptor(Acceptor):
         """Extend `Acceptor.recover` to record this boot and start the comparison."""
         effects = super().recover()
         self._recovered = True
-        if self.boots or self.version > versions.FIRST:
+        if self.boot_history or self.version > versions.FIRST:
             self._record_boot(effects)
             self.comparing = bool(self._pending_peers)
         return effects
@@ -284,13 +284,13 @@ class ComparingAcceptor(Acceptor):
 
     def _record_boot(self, effects: Effects) -> None:
         self._counts_commits = True
-        self.boots = (*self.boots, JournalPosition(self.boot, self.position))[-limits.JOURNAL_BOOTS_RETAINED :]
-        effects.write(WriteBoots(self.boots))
+        self.boot_history = (*self.boot_history, JournalPosition(self.boot_id, self.position))[-limits.JOURNAL_BOOTS_RETAINED :]
+        effects.write(WriteBoots(self.boot_history))
 
     def _on_position_report(self, report: PositionReport, effects: Effects) -> None:
-        if report.boot != self.boot or report.node not in self._pending_peers:
+        if report.boot != self.boot_id or report.node not in self._pending_peers:
             return
-        if was_rolled_back(self.boots, report.positions):
+        if was_rolled_back(self.boot_history, report.positions):
             raise JournalRolledBack(self.node, report.node)
         self._pending_peers = tuple([peer for peer in self._pending_peers if peer != report.node])
         if self.comparing and not self._pending_peers:
@@ -321,7 +321,7 @@ class ComparingAcceptor(Acceptor):
             retry_ms = limits.ELECTION_RESEND_MS if self.comparing else limits.POSITION_QUERY_RETRY_MS
             self._request_at_ms = self._now_ms + retry_ms
             for peer in self._pending_peers:
-                effects.send(Address(peer, Role.ACCEPTOR), PositionQuery(self.node, self.boot))
+                effects.send(Address(peer, Role.ACCEPTOR), PositionQuery(self.node, self.boot_id))
 
     def _start_voting(self, effects: Effects) -> None:
         """Finish the comparison and handle the deferred requests."""

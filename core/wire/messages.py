@@ -229,7 +229,7 @@ class LostJournal:
 
 @wire(20)
 @value
-class Greeting:
+class PeerHello:
     """Sent to every peer each second, in a frame that older releases skip. It is accepted even from another cluster.
 
     `to_incarnation` is the incarnation that the sender has on record for `to_node`, or 0 if there is none. For
@@ -244,7 +244,7 @@ class Greeting:
     age_ms: int = 0
     incarnation: int = 0
     settings: Annotated[str, MaxBytes(limits.SETTINGS_BYTES_MAX)] = ""
-    obstacle: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)] = ""
+    blocker: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)] = ""
 
 
 # --- checks before a membership change (`core/paxos/reconfiguration.py`) ---------------------------------------------
@@ -370,7 +370,7 @@ class RaiseVersion:
 
 
 @value
-class FoundCluster:
+class BootstrapCluster:
     """Gateway to learner: if the state is still empty, initialize it for this new cluster."""
 
     cluster: int

@@ -238,7 +238,7 @@ class Condition:
     def __str__(self) -> str:
         return f"{self.cause}; {self.remedy}"
 
-    def to_json(self) -> dict[str, str | int | None]:
+    def as_json(self) -> dict[str, str | int | None]:
         """Return the JSON object used by the CLI and the HTTP API."""
         return asdict(self) | {"node": self.node or None}
 

@@ -20,13 +20,13 @@ from lessor.core.wire.messages import (
     Fetch,
     Fetched,
     FetchSnapshot,
-    Greeting,
     Heartbeat,
     HeartbeatResponse,
     InboundPositionQuery,
     JournalPosition,
     LostJournal,
     Nack,
+    PeerHello,
     PositionQuery,
     Prepare,
     PreVote,
@@ -75,10 +75,10 @@ def test_a_message_for_another_role_is_counted_and_dropped(node1: NodeLinks, rol
     assert node1.counts == {"messages_misplaced": len(misplaced)}
 
 
-def test_only_the_accepted_kinds_of_a_role_get_through(node1: NodeLinks, chance: random.Random) -> None:  # P11
+def test_only_the_accepted_kinds_of_a_role_get_through(node1: NodeLinks, rng: random.Random) -> None:  # P11
     for role, kinds in ACCEPTED_TYPES.items():
         unexpected = [
-            random_instance(chance, cls) for cls in CLASSES.values() if cls not in kinds and cls is not LostJournal
+            random_instance(rng, cls) for cls in CLASSES.values() if cls not in kinds and cls is not LostJournal
         ]
         assert node1.deliver_packet(role, *unexpected) == []
 
@@ -410,10 +410,10 @@ def test_a_packet_with_an_invalid_header_is_counted_and_dropped(node1: NodeLinks
 def test_a_greeting_is_read_even_if_its_sender_is_foreign(node1: NodeLinks) -> None:
     packet, header = encode_peer_packet(Sender(CLUSTER + 1, 7, 77), [GREETING]), encode_header(Header(5))
     greetings = [
-        Greeting("test", ME, 11, 1),
-        Greeting("other", ME, 12, 2),
-        Greeting("test", PEER, 12, 3),
-        Greeting("test", ME, 12, 4),
+        PeerHello("test", ME, 11, 1),
+        PeerHello("other", ME, 12, 2),
+        PeerHello("test", PEER, 12, 3),
+        PeerHello("test", ME, 12, 4),
     ]
     assert node1.deliver(Role.LEARNER, *[[encode(message), header, packet] for message in greetings]) == []
     assert node1.disowned == [(7, 4)]

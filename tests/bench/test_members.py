@@ -48,7 +48,7 @@ def test_no_lease_is_lost_or_granted_twice_while_each_node_is_replaced(program: 
 
 
 @pytest.mark.timeout(900)
-def test_nodes_killed_while_the_members_change_lose_nothing(program: Program, chance: random.Random) -> None:
+def test_nodes_killed_while_the_members_change_lose_nothing(program: Program, rng: random.Random) -> None:
     """Between a change and its installation anybody may die: the leader, a follower, or the new node."""
     with working_cluster(program) as (cluster, load):
         for epoch, node in enumerate(cluster.nodes, start=1):
@@ -56,7 +56,7 @@ def test_nodes_killed_while_the_members_change_lose_nothing(program: Program, ch
             where = ("--endpoints", cluster.endpoints, "--request-timeout", "120")
             command = lessor_process("member", "replace", str(node), *where, "--json")
             until(lambda epoch=epoch: any(a.epoch == epoch for a in cluster.status().answers), "the change")  # type: ignore[misc]
-            victim = chance.choice(cluster.nodes)
+            victim = rng.choice(cluster.nodes)
             cluster.kill(victim)
             cluster.start(victim)
             done = finish(command)

@@ -62,7 +62,7 @@ class Deployment:
 
 @pytest.fixture
 def deployment(tmp_path, run, monkeypatch):
-    monkeypatch.setattr(limits, "FOUNDING_LISTEN_MS", 0)
+    monkeypatch.setattr(limits, "BOOTSTRAP_LISTEN_MS", 0)
     with ExitStack() as stack:
         yield Deployment(tmp_path, run, stack)
 

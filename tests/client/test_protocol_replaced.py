@@ -76,7 +76,7 @@ def test_a_node_that_forgets_the_announcement_is_not_taken_for_another_cluster()
     origin = ClusterTracker()
     assert judged(origin, IDENTITY, 0) is Verdict.OURS
     for start in (100, 200, 300):
-        assert {judged(origin, 0, start + 2 * turn) for turn in range(UNIDENTIFIED_MAX - 1)} == {Verdict.UNSURE}
+        assert {judged(origin, 0, start + 2 * turn) for turn in range(UNIDENTIFIED_MAX - 1)} == {Verdict.UNIDENTIFIED}
         assert judged(origin, IDENTITY, start + 90) is Verdict.OURS
     assert [judged(origin, 0, 400 + 2 * turn) for turn in range(UNIDENTIFIED_MAX)][-1] is Verdict.REPLACED
 
@@ -84,7 +84,7 @@ def test_a_node_that_forgets_the_announcement_is_not_taken_for_another_cluster()
 def test_many_answers_to_one_burst_do_not_show_another_cluster() -> None:
     origin = ClusterTracker()
     assert judged(origin, IDENTITY, 0) is Verdict.OURS
-    assert {judged(origin, 0, 100) for _ in range(10 * UNIDENTIFIED_MAX)} == {Verdict.UNSURE}
+    assert {judged(origin, 0, 100) for _ in range(10 * UNIDENTIFIED_MAX)} == {Verdict.UNIDENTIFIED}
 
 
 def test_a_node_that_forgot_the_announcement_gets_it_again_and_no_lease_is_lost() -> None:

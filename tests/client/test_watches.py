@@ -124,22 +124,22 @@ def test_polling_slows_down_but_never_stops() -> None:
 
 @pytest.mark.parametrize("seed", range(20))
 def test_each_event_is_delivered_once_whatever_the_feed_loses(seed: int) -> None:
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     history: list[Event] = []
     state, told = WatchState("n", "x", 0, below=False), []
     for _ in range(2000):
-        for _ in range(chance.choice((0, 0, 1, 5))):
-            history.append(event(len(history) + 1, chance.choice("xy")))
-        state.hint([each for each in history[-5:] if chance.random() < 0.3])
-        if chance.random() < 0.1:
+        for _ in range(rng.choice((0, 0, 1, 5))):
+            history.append(event(len(history) + 1, rng.choice("xy")))
+        state.hint([each for each in history[-5:] if rng.random() < 0.3])
+        if rng.random() < 0.1:
             state.request_poll()
         if state.is_poll_due:
             after = state._cursor or 0
-            span = history[after : after + chance.choice((1, 3, 600))]
+            span = history[after : after + rng.choice((1, 3, 600))]
             state.handle_page(
                 Events(tuple(e for e in span if e.path == ("x",)), span[-1].revision if span else after, 0)
             )
-        told += drained(state) if chance.random() < 0.5 else []
+        told += drained(state) if rng.random() < 0.5 else []
     state.request_poll()
     while state.is_poll_due:
         rest = history[state._cursor or 0 :][:600]

@@ -61,7 +61,7 @@ def test_the_new_node_of_a_planned_change_may_copy_the_log_but_not_vote():
 
 def test_a_joining_node_stays_bound_to_the_first_cluster_across_a_restart():
     admission = node1(joined=True, cluster=0)
-    assert admission.classify(Origin(2, 22)) is SenderKind.UNFOUNDED
+    assert admission.classify(Origin(2, 22)) is SenderKind.UNINITIALIZED
     assert admission.classify(Origin(7, 77, OURS, same_config=False)) is SenderKind.SOURCE
     assert admission.classify(Origin(2, 22, 6)) is SenderKind.FOREIGN
     assert node1(joined=True, cluster=0, roster={JOINING: OURS}).classify(Origin(2, 22, 6)) is SenderKind.FOREIGN

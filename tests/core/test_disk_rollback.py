@@ -15,10 +15,10 @@ from lessor.core.paxos.proposer import Proposer, Stage
 from lessor.core.paxos.rollback import (
     RANDOM_RANGE,
     UNKNOWN_POSITION,
-    ComparingAcceptor,
     JournalRolledBack,
     PeerJournals,
-    next_boot,
+    RollbackCheckingAcceptor,
+    next_boot_id,
 )
 from lessor.core.wire import versions
 from lessor.core.wire.entries import Voter
@@ -76,7 +76,7 @@ class Cluster:
         node.peer_journals = PeerJournals()
         for peer, journal_position in disk.heard:
             node.peer_journals.observe(peer, journal_position)
-        acceptor = ComparingAcceptor(
+        acceptor = RollbackCheckingAcceptor(
             number,
             members,
             disk.promised,
@@ -84,8 +84,8 @@ class Cluster:
             disk.truncated_upto,
             disk.watermark,
             state.applied_upto,
-            boot=next_boot(disk.lives, self.rng.random()),
-            boots=disk.lives,
+            boot_id=next_boot_id(disk.lives, self.rng.random()),
+            boot_history=disk.lives,
             position=disk.position,
             peers=node.peer_journals,
             version=state.header.version,
@@ -246,9 +246,9 @@ def test_the_node_can_restart_with_its_newest_disk(cluster: Cluster) -> None:
 
 def test_without_the_comparison_two_values_are_chosen(monkeypatch: pytest.MonkeyPatch) -> None:
     """Demonstrate the failure that the tests above guard against."""
-    monkeypatch.setattr(ComparingAcceptor, "_on_position_report", lambda *_: None)
+    monkeypatch.setattr(RollbackCheckingAcceptor, "_on_position_report", lambda *_: None)
     monkeypatch.setattr(limits, "POSITION_QUERY_TIMEOUT_MS", 0)
-    monkeypatch.setattr(ComparingAcceptor, "comparing", property(lambda _: False, lambda *_: None), raising=False)
+    monkeypatch.setattr(RollbackCheckingAcceptor, "comparing", property(lambda _: False, lambda *_: None), raising=False)
     conflicts = 0
     for seed in range(2):
         cluster = Cluster(seed=seed)
@@ -360,7 +360,7 @@ def test_comparing_does_not_delay_nodes_that_start_together(
         return cluster.run(5_000, cluster.is_serving)
 
     took = [start_all(seed) for seed in range(4)]
-    monkeypatch.setattr(ComparingAcceptor, "comparing", property(lambda _: False, lambda *_: None), raising=False)
+    monkeypatch.setattr(RollbackCheckingAcceptor, "comparing", property(lambda _: False, lambda *_: None), raising=False)
     before = [start_all(seed) for seed in range(4)]
     assert max(took) < 5_000
     assert sum(took) <= sum(before) + 4 * 3 * STEP_MS
@@ -371,8 +371,8 @@ def test_comparing_does_not_delay_nodes_that_start_together(
 
 def acceptor(*boots: JournalPosition, version: int = versions.LATEST, members: tuple[int, ...] = (1, 2, 3)) -> Any:
     """Return the acceptor of node 1 after the given earlier boots."""
-    boot = next_boot(boots, 0.5)
-    return ComparingAcceptor(1, members, boot=boot, boots=boots, position=9, peers=PeerJournals(), version=version)
+    boot = next_boot_id(boots, 0.5)
+    return RollbackCheckingAcceptor(1, members, boot_id=boot, boot_history=boots, position=9, peers=PeerJournals(), version=version)
 
 
 def queried_nodes(effects: Effects) -> list[int]:

@@ -69,7 +69,7 @@ def test_a_leader_flushes_delayed_slots_before_it_hands_over(busy):
 
 
 @pytest.mark.parametrize("size", [2, 3, 4, 5, 7])
-def test_a_majority_gets_each_slot_immediately_and_every_peer_gets_it_once_in_order_and_on_time(size, chance: Random):
+def test_a_majority_gets_each_slot_immediately_and_every_peer_gets_it_once_in_order_and_on_time(size, rng: Random):
     proposer = leader(tuple(range(1, size + 1)))
     peers, first = proposer.core.peers, proposer.core.term.next_slot
     got, proposed_at = {peer: [] for peer in peers}, {}
@@ -80,10 +80,10 @@ def test_a_majority_gets_each_slot_immediately_and_every_peer_gets_it_once_in_or
             assert proposer.now_ms - proposed_at[slots[0]] <= DELAY_MS
 
     for slot in range(first, first + 40):
-        sent = propose(proposer, chance.randint(0, min(20, proposer.core.wake_at_ms - proposer.now_ms)))
+        sent = propose(proposer, rng.randint(0, min(20, proposer.core.wake_at_ms - proposer.now_ms)))
         proposed_at[slot] = proposer.now_ms
         assert 1 + sum(slot in slots for slots in sent.values()) >= quorum(size)
         note(sent)
-        note(choose(proposer, *chance.sample((NODE, *peers, 99), chance.randint(0, size))))
+        note(choose(proposer, *rng.sample((NODE, *peers, 99), rng.randint(0, size))))
     note(recipients(proposer.tick(proposer.core.wake_at_ms - proposer.now_ms)))
     assert got == {peer: list(proposed_at) for peer in peers}

@@ -5,14 +5,14 @@ import pytest
 from lessor.core import limits
 from lessor.core.errors import BadRequest
 from lessor.core.paxos.admission import Admission, NodeSettings
-from lessor.core.paxos.founding import Founding, initial_state
+from lessor.core.paxos.founding import Bootstrapper, initial_state
 from lessor.core.paxos.learner import Learner
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire.entries import Voter
 from lessor.core.wire.messages import ReplaceState
 
 ENDPOINTS = {1: "tcp://a:1", 2: "tcp://b:1", 3: "tcp://c:1"}
-LONG = limits.FOUNDING_LISTEN_MS
+LONG = limits.BOOTSTRAP_LISTEN_MS
 
 
 def nodes(*, cut=(), **third):
@@ -20,7 +20,7 @@ def nodes(*, cut=(), **third):
     found = {}
     for node in ENDPOINTS:
         settings = {"cluster": "test", "endpoints": ENDPOINTS, "joined": True} | (third if node == 3 else {})
-        found[node] = Founding(Admission(NodeSettings(node, version="0", incarnation=11 * node, **settings)))
+        found[node] = Bootstrapper(Admission(NodeSettings(node, version="0", incarnation=11 * node, **settings)))
     for _ in range(2):
         for sender, founding in found.items():
             for receiver in set(found) - {sender}:
@@ -47,7 +47,7 @@ def test_no_cluster_is_founded_while_any_node_cannot_reach_another(link):
 
 
 def test_no_cluster_is_founded_on_stale_greetings_or_right_after_startup():
-    assert "has not heard" in nodes()[1].bootstrap(0, limits.GREETING_VALID_MS, LONG)
+    assert "has not heard" in nodes()[1].bootstrap(0, limits.HELLO_VALID_MS, LONG)
     assert "is listening for an existing cluster" in nodes()[1].bootstrap(0, 0, LONG - 1)
 
 
@@ -76,4 +76,4 @@ def test_a_node_contacted_by_an_existing_cluster_does_not_found_another():
     admission = Admission(NodeSettings(1, "test", "0", {1: "tcp://a:1"}, incarnation=11, joined=True))
     admission.bind(5)
     with pytest.raises(BadRequest, match="lessor member replace 1"):
-        Founding(admission).bootstrap(0, 0, LONG)
+        Bootstrapper(admission).bootstrap(0, 0, LONG)

@@ -159,32 +159,32 @@ def test_two_clients_with_the_same_request_numbers_get_their_own_responses(leade
     ]
 
 
-def test_every_request_is_answered_exactly_once_in_random_runs(chance: random.Random) -> None:
+def test_every_request_is_answered_exactly_once_in_random_runs(rng: random.Random) -> None:
     """A request is pending until it is answered; a final leader change flushes the remaining ones."""
     harness = GatewayHarness()
     asked: list[tuple[ClientConnection, int]] = []
     leading = NO_BALLOT
     old: list[tuple[Ballot, int]] = []  # submitted commands, to be answered late, repeatedly, or under another ballot
     for turn in range(1, 1500):
-        match chance.randrange(8):
+        match rng.randrange(8):
             case 0:
-                leading = Ballot(turn, chance.choice((1, 2, 2, 3)))
+                leading = Ballot(turn, rng.choice((1, 2, 2, 3)))
                 role = "leader" if leading.node == 2 else "follower"
-                harness.step(Leadership(role, leading, leading.node), tick=chance.random() < 0.5)
+                harness.step(Leadership(role, leading, leading.node), tick=rng.random() < 0.5)
             case 1:
-                harness.step(Leadership("candidate", NO_BALLOT, 0), tick=chance.random() < 0.5)
+                harness.step(Leadership("candidate", NO_BALLOT, 0), tick=rng.random() < 0.5)
             case 2 if old:
-                ballot, tag = chance.choice(old)
+                ballot, tag = rng.choice(old)
                 harness.apply([(tag, Released())], ballot)
             case 3 if old:
                 ballot, _ = old[-1]
-                harness.apply([(tag, NotHeld()) for _, tag in chance.sample(old, min(5, len(old)))], ballot)
+                harness.apply([(tag, NotHeld()) for _, tag in rng.sample(old, min(5, len(old)))], ballot)
             case _:
-                connection = chance.choice((ALICE, BOB))
-                numbers = [len(asked) + more for more in range(1, chance.randrange(1, 5))]
+                connection = rng.choice((ALICE, BOB))
+                numbers = [len(asked) + more for more in range(1, rng.randrange(1, 5))]
                 asked += [(connection, number) for number in numbers]
                 requests = [ClientMessage(connection, request(number)) for number in numbers]
-                harness.step(*requests, tick=chance.random() < 0.8)
+                harness.step(*requests, tick=rng.random() < 0.8)
         old = [(ballot, command.tag) for ballot, command in harness.submitted[-20:]]
     harness.step(Leadership("follower", Ballot(10_000, 3), 3))
     answered = [(to, number) for to, message in harness.sent if (number := getattr(message, "number", 0))]

@@ -12,7 +12,7 @@ from lessor.core.paxos.rollback import (
     UNKNOWN_POSITION,
     PeerJournals,
     load_peer_positions,
-    next_boot,
+    next_boot_id,
     was_rolled_back,
 )
 from lessor.core.wire.entries import Voter
@@ -64,7 +64,7 @@ def test_exactly_the_commits_missing_from_a_copy_are_detected(seed: int) -> None
                 copies.append(disk)
             case "start" | "put back" as kwargs:
                 disk = disk if kwargs == "start" else rng.choice(copies)
-                boot = next_boot(disk.lives, rng.random())
+                boot = next_boot_id(disk.lives, rng.random())
                 number += 1  # a boot is itself a commit
                 boots = (*disk.lives, JournalPosition(boot, len(disk.commits)))
                 disk = Journal(boots, (*disk.commits, number))

@@ -176,9 +176,9 @@ def test_no_task_has_two_workers_after_an_outage(node: Embedded, monkeypatch: py
     with lessor.connect(node.endpoints) as client, lessor.connect(node.endpoints) as other:
         really = workers._try_each
 
-        def flaky(client: lessor.Client, names: list[str], *how: Any) -> list[Any]:
+        def flaky(client: lessor.Client, names: list[str], *args: Any, **kwargs: Any) -> list[Any]:
             first = "job-2" in names and not away.is_set()
-            found = really(client, ["job-1"], *how) if "job-1" in names else []
+            found = really(client, ["job-1"], *args, **kwargs) if "job-1" in names else []
             away.set()
             return [*found, lessor.Unavailable("no node answers", indefinite=False)] if first else found
 

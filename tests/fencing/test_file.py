@@ -170,9 +170,9 @@ def test_one_directory_stores_tokens_for_any_names(tmp_path: Path) -> None:
     assert sorted(entry.name for entry in tmp_path.iterdir()) == ["tokens"]
 
 
-def test_many_processes_end_with_the_highest_token(path: Path, chance: random.Random) -> None:
+def test_many_processes_end_with_the_highest_token(path: Path, rng: random.Random) -> None:
     """Readers always see complete content, and its token never decreases."""
-    tokens = [chance.randint(1_000, 9_999) for _ in range(240)]
+    tokens = [rng.randint(1_000, 9_999) for _ in range(240)]
     children = [
         subprocess.Popen([sys.executable, "-c", WRITE_ALL, path, *map(str, tokens[start::4])]) for start in range(4)
     ]
@@ -188,10 +188,10 @@ def test_many_processes_end_with_the_highest_token(path: Path, chance: random.Ra
     assert FileGuard(path).newest() == max(tokens)
 
 
-def test_many_threads_end_with_the_highest_token(path: Path, chance: random.Random) -> None:
+def test_many_threads_end_with_the_highest_token(path: Path, rng: random.Random) -> None:
     """Some threads share a guard, others have their own: a file lock belongs to the open file, not to the process."""
     shared = FileGuard(path)
-    tokens = [chance.randint(1_000, 9_999) for _ in range(160)]
+    tokens = [rng.randint(1_000, 9_999) for _ in range(160)]
     errors: list[BaseException] = []
 
     def write(batch: list[int]) -> None:

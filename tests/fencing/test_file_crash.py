@@ -104,7 +104,7 @@ def test_each_step_is_synced_before_the_next_one(tmp_path: Path, monkeypatch: py
     ]
 
 
-def test_a_kill_at_a_random_moment_leaves_a_complete_file(tmp_path: Path, chance: random.Random) -> None:
+def test_a_kill_at_a_random_moment_leaves_a_complete_file(tmp_path: Path, rng: random.Random) -> None:
     """Every reported write stays. At most one more write was done."""
     path = tmp_path / "report.csv"
     reported = 0
@@ -112,7 +112,7 @@ def test_a_kill_at_a_random_moment_leaves_a_complete_file(tmp_path: Path, chance
         child = subprocess.Popen([sys.executable, "-c", WRITE_FOREVER, path], stdout=subprocess.PIPE, text=True)
         assert child.stdout is not None
         with child:
-            lines = [child.stdout.readline() for _ in range(chance.randint(1, 20))]
+            lines = [child.stdout.readline() for _ in range(rng.randint(1, 20))]
             child.kill()
             lines += child.stdout.readlines()
         reported = int(lines[-1])

@@ -99,10 +99,10 @@ def test_check_and_store_are_one_step() -> None:
     assert gate.newest("job") == 8
 
 
-def test_many_threads_end_with_the_highest_token(chance: random.Random) -> None:
+def test_many_threads_end_with_the_highest_token(rng: random.Random) -> None:
     """The newest token never decreases, whatever the order of the threads."""
     gate = TokenGate()
-    tokens = [chance.randint(1, 1_000_000) for _ in range(4_000)]
+    tokens = [rng.randint(1, 1_000_000) for _ in range(4_000)]
     regressions: list[tuple[int, int]] = []
 
     def admit(batch: list[int]) -> None:

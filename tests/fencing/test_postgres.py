@@ -179,9 +179,9 @@ def test_an_sql_gate_commits_each_check_and_closes_its_connection(connect: Open)
     assert read_newest(connect) == 7
 
 
-def test_many_threads_end_with_the_highest_token(connect: Open, chance: random.Random) -> None:
+def test_many_threads_end_with_the_highest_token(connect: Open, rng: random.Random) -> None:
     """In the log, which has the order of the commits, no token is smaller than an earlier one."""
-    tokens = [chance.randint(1, 9_999) for _ in range(400)]
+    tokens = [rng.randint(1, 9_999) for _ in range(400)]
     errors: list[BaseException] = []
 
     def write_all(connection: Any, batch: list[int]) -> None:

@@ -255,9 +255,9 @@ def test_an_sql_gate_commits_each_check_and_closes_its_connection(path: Path) ->
     assert len(connections) == 2
 
 
-def test_many_threads_end_with_the_highest_token(path: Path, chance: random.Random) -> None:
+def test_many_threads_end_with_the_highest_token(path: Path, rng: random.Random) -> None:
     """In the log, which has the order of the commits, no token is smaller than an earlier one."""
-    tokens = [chance.randint(1, 9_999) for _ in range(160)]
+    tokens = [rng.randint(1, 9_999) for _ in range(160)]
     errors: list[BaseException] = []
 
     def write(batch: list[int]) -> None:
@@ -283,8 +283,8 @@ def test_many_threads_end_with_the_highest_token(path: Path, chance: random.Rand
     assert (read_log(path)[-1], read_newest(path)) == (max(tokens), max(tokens))
 
 
-def test_many_processes_end_with_the_highest_token(path: Path, chance: random.Random) -> None:
-    tokens = [chance.randint(1, 9_999) for _ in range(120)]
+def test_many_processes_end_with_the_highest_token(path: Path, rng: random.Random) -> None:
+    tokens = [rng.randint(1, 9_999) for _ in range(120)]
     children = [
         subprocess.Popen([sys.executable, "-c", LOG_ALL, path, *map(str, tokens[start::4])]) for start in range(4)
     ]

@@ -14,7 +14,7 @@ from lessor.core.paxos.founding import initial_members, initial_state
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.codec import INT_MAX
-from lessor.core.wire.messages import FoundCluster
+from lessor.core.wire.messages import BootstrapCluster
 from lessor.core.wire.requests import ChangeKind, ChangeMember, InitCluster
 
 from .clock import MS
@@ -82,7 +82,7 @@ class CarelessOperator:
             world.call_at(0, self._init_until_founded)
         elif founding == RESTORE:
             incarnations = {number: node.incarnation for number, node in world.nodes.items()}
-            state = initial_state(FoundCluster(OWN_ID, initial_members(world.endpoints(), incarnations), 0))
+            state = initial_state(BootstrapCluster(OWN_ID, initial_members(world.endpoints(), incarnations), 0))
             self.founded(state)
             for node in world.nodes.values():
                 node.disk = make_disk(state)
@@ -162,7 +162,7 @@ class CarelessOperator:
         elif kind == "of another cluster":
             incarnations = dict.fromkeys(wrong.endpoints, INT_MAX) | {wrong.number: wrong.incarnation}
             wrong.disk = make_disk(
-                initial_state(FoundCluster(FOREIGN_ID, initial_members(wrong.endpoints, incarnations), 0))
+                initial_state(BootstrapCluster(FOREIGN_ID, initial_members(wrong.endpoints, incarnations), 0))
             )
             wrong.joined = rng.random() < 0.5
         world.deploy(wrong)

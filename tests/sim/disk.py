@@ -10,7 +10,7 @@ from typing import Any
 
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.paxos.acceptor import Acceptor
-from lessor.core.paxos.rollback import ComparingAcceptor, PeerJournals, PeerPositions, next_boot
+from lessor.core.paxos.rollback import PeerJournals, PeerPositions, RollbackCheckingAcceptor, next_boot_id
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.codec import dumps
@@ -110,11 +110,11 @@ class Disk:
 
     def acceptor(
         self, node: int, members: tuple[int, ...], state: StateMachine, peers: PeerJournals, luck: float
-    ) -> ComparingAcceptor:
+    ) -> RollbackCheckingAcceptor:
         """Return the acceptor that starts from this journal."""
         votes = [self.votes[slot] for slot in sorted(self.votes)]
         self.life = 0
-        return ComparingAcceptor(
+        return RollbackCheckingAcceptor(
             node,
             members,
             self.promised,
@@ -122,8 +122,8 @@ class Disk:
             self.truncated_upto,
             self.watermark,
             state.applied_upto,
-            boot=next_boot(self.lives, luck),
-            boots=self.lives,
+            boot_id=next_boot_id(self.lives, luck),
+            boot_history=self.lives,
             position=self.position,
             peers=peers,
             version=state.header.version,

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lessor.core.paxos.membership import resolve_membership
-from lessor.core.paxos.rollback import JournalRolledBack, next_boot, was_rolled_back
+from lessor.core.paxos.rollback import JournalRolledBack, next_boot_id, was_rolled_back
 from lessor.core.wire.messages import JournalPosition
 
 from .clock import MS
@@ -68,7 +68,7 @@ class DiskRollback:
         if old_membership.nodes == (self.number,):
             return  # it would lead alone, and ask nobody
         world.run_until(world.now_us + SETTLE_MS * MS)
-        boots = (*copy.lives, JournalPosition(next_boot(copy.lives, 0.5), copy.position))
+        boots = (*copy.lives, JournalPosition(next_boot_id(copy.lives, 0.5), copy.position))
         awake = [other for other in world.nodes.values() if other.up and world.now_us >= other.paused_until_us]
         peer = (node.number, node.incarnation)
         others = [other for other in awake if other.admission.incarnation_of(node.number) == node.incarnation]

@@ -5,15 +5,15 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from lessor.actors.links import STALE_ROUTE_S
-from lessor.actors.proposer import GREETING_INTERVAL_MS, GREETING_INTERVAL_WAITING_MS
+from lessor.actors.proposer import HELLO_INTERVAL_MS, HELLO_INTERVAL_WAITING_MS
 from lessor.core.effects import Role
 from lessor.core.paxos.admission import JOINING, Admission, Origin, SenderKind
-from lessor.core.paxos.founding import Founding
+from lessor.core.paxos.founding import Bootstrapper
 from lessor.core.paxos.rollback import UNKNOWN_POSITION, PeerJournals
 from lessor.core.wire.messages import (
-    Greeting,
     InboundPositionQuery,
     JournalPosition,
+    PeerHello,
     PositionQuery,
     SupportedVersion,
     VersionQuery,
@@ -32,7 +32,7 @@ class Header:
     sender: "Node"
     origin: Origin
     journal_position: JournalPosition
-    greeting: Greeting | None
+    greeting: PeerHello | None
 
 
 class SimLinks:
@@ -41,7 +41,7 @@ class SimLinks:
     def __init__(self, node: "Node", admission: Admission) -> None:
         self.node = node
         self.admission = admission
-        self.founding = Founding(admission)
+        self.founding = Bootstrapper(admission)
         self.journals = PeerJournals()
         self.greet_at_ms = 0
         self._routes: dict[int, tuple[str, ...]] = {}
@@ -64,7 +64,7 @@ class SimLinks:
             self._routes = current
         return self._routes
 
-    def send(self, endpoint: str, role: Role, messages: Sequence[Any], greeting: Greeting | None = None) -> None:
+    def send(self, endpoint: str, role: Role, messages: Sequence[Any], greeting: PeerHello | None = None) -> None:
         """Send a packet to whichever node listens at `endpoint`."""
         node, admission, world = self.node, self.admission, self.node.world
         other = world.hosts.get(endpoint)
@@ -84,10 +84,10 @@ class SimLinks:
 
     def greet(self, now_ms: int) -> None:
         """Greet every peer."""
-        self.greet_at_ms = now_ms + (GREETING_INTERVAL_WAITING_MS if self.founding.can_found else GREETING_INTERVAL_MS)
+        self.greet_at_ms = now_ms + (HELLO_INTERVAL_WAITING_MS if self.founding.can_bootstrap else HELLO_INTERVAL_MS)
         for peer, endpoints in self.routes.items():
             for endpoint in endpoints:
-                self.send(endpoint, Role.PROPOSER, (), self.founding.greeting(peer, now_ms))
+                self.send(endpoint, Role.PROPOSER, (), self.founding.hello(peer, now_ms))
 
     # --- receiving ---------------------------------------------------------------------------------------------------
 
@@ -116,7 +116,7 @@ class SimLinks:
             for message in messages
         ]
 
-    def must_yield(self, peer: int, greeting: Greeting) -> bool:
+    def must_yield(self, peer: int, greeting: PeerHello) -> bool:
         """Process a greeting, and return whether the node must stop permanently."""
         node, admission = self.node, self.admission
         self.founding.receive(peer, greeting, node.clock.now_ms(node.world.now_us))

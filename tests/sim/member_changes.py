@@ -32,7 +32,7 @@ SHORT_TIMEOUTS: Final = {
     "VERSION_QUERY_INTERVAL_MS": 60,
     "VERSION_QUERY_TIMEOUT_MS": 400,
     "VERSION_ANNOUNCE_INTERVAL_MS": 200,
-    "FOUNDING_LISTEN_MS": 250,
+    "BOOTSTRAP_LISTEN_MS": 250,
     "FETCH_RETRY_MS": 60,
 }
 """Used in most worlds with an operator. With the real timeouts, a short world would see at most one change."""

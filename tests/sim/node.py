@@ -17,7 +17,7 @@ from lessor.core.gateway import ClientMessage, Gateway
 from lessor.core.paxos.admission import Admission, NodeSettings
 from lessor.core.paxos.learner import Events, Learner
 from lessor.core.paxos.proposer import Proposer, Stage
-from lessor.core.paxos.rollback import ComparingAcceptor, load_peer_positions
+from lessor.core.paxos.rollback import RollbackCheckingAcceptor, load_peer_positions
 from lessor.core.wire.messages import Alive, HandOver, LivenessCheck, Membership, PeerLost, ReplaceState, Tick
 from lessor.core.wire.requests import Announce, ChangeMember, InitCluster, Redirect, Request, StatusRequest
 from lessor.transport.packets import decode_packet, encode_packet
@@ -137,8 +137,8 @@ class Node:
         return core
 
     @property
-    def acceptor(self) -> ComparingAcceptor:
-        core: ComparingAcceptor = self.running_roles[Role.ACCEPTOR].core
+    def acceptor(self) -> RollbackCheckingAcceptor:
+        core: RollbackCheckingAcceptor = self.running_roles[Role.ACCEPTOR].core
         return core
 
     @property
@@ -470,7 +470,7 @@ class Node:
         if running.can_defer:
             running.deferrable = running.core.deferrable
         if running.has_timer and (wake_at_ms := running.core.wake_at_ms) is not None:
-            if greets and self.links.founding.can_found:
+            if greets and self.links.founding.can_bootstrap:
                 wake_at_ms = min(wake_at_ms, self.links.greet_at_ms)
             self._schedule(running, max(self.clock.when_us(wake_at_ms), world.now_us + 100))
 

@@ -14,14 +14,14 @@ from .processes import COMMIT, SAVE, finish, run
 pytestmark = pytest.mark.deep
 
 
-def test_acknowledged_writes_survive_a_kill_at_any_moment(tmp_path: Path, chance: random.Random) -> None:
+def test_acknowledged_writes_survive_a_kill_at_any_moment(tmp_path: Path, rng: random.Random) -> None:
     """P2, over several runs of one node: no acknowledged write is missing, and at most one more commit is found."""
     path = tmp_path / "data"
     acknowledged = 0
     for boot in range(5):
-        process = run(COMMIT, path, chance.randrange(1_000_000))
+        process = run(COMMIT, path, rng.randrange(1_000_000))
         assert process.stdout is not None
-        lines = [process.stdout.readline() for _ in range(chance.choice((0, 1, 30, 300, 600)))]
+        lines = [process.stdout.readline() for _ in range(rng.choice((0, 1, 30, 300, 600)))]
         process.kill()
         rest, errors = finish(process)
         assert errors == ""
@@ -37,14 +37,14 @@ def test_acknowledged_writes_survive_a_kill_at_any_moment(tmp_path: Path, chance
         acknowledged = last
 
 
-def test_a_kill_between_two_slices_of_a_save_leaves_the_last_saved_state(tmp_path: Path, chance: random.Random) -> None:
+def test_a_kill_between_two_slices_of_a_save_leaves_the_last_saved_state(tmp_path: Path, rng: random.Random) -> None:
     """P1: the lease tables always hold the state of one slot, at least as new as the last acknowledged one."""
     path = tmp_path / "data"
     saved, killed_between = "", 0
     for boot in range(1, 13):
         process = run(SAVE, path, boot)
         assert process.stdout is not None
-        lines = [process.stdout.readline() for _ in range(chance.randint(1, 60))]
+        lines = [process.stdout.readline() for _ in range(rng.randint(1, 60))]
         process.kill()
         rest, errors = finish(process)
         assert errors == ""

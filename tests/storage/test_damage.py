@@ -108,12 +108,12 @@ def has_remedy(error: Corrupt, path: Path) -> bool:
 
 @pytest.mark.parametrize("crashed", [False, True], ids=["closed", "crashed"])
 @pytest.mark.parametrize("damage", DAMAGES)
-def test_a_damaged_journal_is_detected(tmp_path: Path, chance: random.Random, damage: Damage, *, crashed: bool) -> None:
+def test_a_damaged_journal_is_detected(tmp_path: Path, rng: random.Random, damage: Damage, *, crashed: bool) -> None:
     model = ModelJournal()
     with DataDirectory(tmp_path / "data", ALICE) as directory:
         owner = directory._owner
         with directory.open_journal() as journal:
-            for writes in itertools.islice(journal_writes(chance), 60):
+            for writes in itertools.islice(journal_writes(rng), 60):
                 journal.commit(writes)
                 model.commit(writes)
             if crashed:  # part of the journal is in the database, and all of it in the log
@@ -124,7 +124,7 @@ def test_a_damaged_journal_is_detected(tmp_path: Path, chance: random.Random, da
     # a complete write-ahead log repairs any damage to the database
     detected = ["by the log"] if crashed else []
     for path, description in damaged_copies(
-        tmp_path / "original", tmp_path / "copy", "journal.db", chance, damage, detected
+        tmp_path / "original", tmp_path / "copy", "journal.db", rng, damage, detected
     ):
         result = read_journal(path, owner)
         if isinstance(result, Corrupt):
@@ -136,18 +136,18 @@ def test_a_damaged_journal_is_detected(tmp_path: Path, chance: random.Random, da
 
 
 @pytest.mark.parametrize("damage", DAMAGES)
-def test_damaged_lease_tables_are_detected(tmp_path: Path, chance: random.Random, damage: Damage) -> None:
+def test_damaged_lease_tables_are_detected(tmp_path: Path, rng: random.Random, damage: Damage) -> None:
     with DataDirectory(tmp_path / "data", ALICE) as directory:
         owner = directory._owner
         with directory.open_lease_tables() as tables:
-            history = LeaseHistory(chance, tables.load())
+            history = LeaseHistory(rng, tables.load())
             for _ in range(6):
                 history.apply_some(60)
                 tables.save(history.state)
     snapshot = history.state.snapshot()
     detected: list[str] = []
     for path, description in damaged_copies(
-        tmp_path / "data", tmp_path / "copy", "leases.db", chance, damage, detected
+        tmp_path / "data", tmp_path / "copy", "leases.db", rng, damage, detected
     ):
         result = read_leases(path, owner)
         if isinstance(result, Corrupt):
@@ -158,12 +158,12 @@ def test_damaged_lease_tables_are_detected(tmp_path: Path, chance: random.Random
 
 
 @pytest.mark.parametrize("damage", DAMAGES)
-def test_a_damaged_roster_is_detected(tmp_path: Path, chance: random.Random, damage: Damage) -> None:
+def test_a_damaged_roster_is_detected(tmp_path: Path, rng: random.Random, damage: Damage) -> None:
     with DataDirectory(tmp_path / "data", ALICE) as directory:
         incarnation = directory.incarnation
         directory.record(2, 5)
     detected: list[str] = []
-    for path, description in damaged_copies(tmp_path / "data", tmp_path / "copy", "node.db", chance, damage, detected):
+    for path, description in damaged_copies(tmp_path / "data", tmp_path / "copy", "node.db", rng, damage, detected):
         try:
             with DataDirectory(path, ALICE) as directory:
                 assert (directory.incarnation, directory.roster.get(2)) == (incarnation, 5), description
@@ -178,7 +178,7 @@ MAX_LOST_COMMITS: dict[Damage, int] = {flip_byte: 2, zero_sector: 2, swap_two_pa
 
 @pytest.mark.parametrize("damage", MAX_LOST_COMMITS)
 def test_a_write_ahead_log_that_lost_acknowledged_commits_is_detected(
-    tmp_path: Path, chance: random.Random, damage: Damage
+    tmp_path: Path, rng: random.Random, damage: Damage
 ) -> None:
     """P2: SQLite silently drops all frames after the damage."""
     states = [ModelJournal().load()]
@@ -186,7 +186,7 @@ def test_a_write_ahead_log_that_lost_acknowledged_commits_is_detected(
     with DataDirectory(tmp_path / "data", ALICE) as directory:
         owner = directory._owner
         with directory.open_journal() as journal:
-            for writes in itertools.islice(journal_writes(chance), 60):
+            for writes in itertools.islice(journal_writes(rng), 60):
                 journal.commit(writes)
                 model.commit(writes)
                 if writes:
@@ -194,7 +194,7 @@ def test_a_write_ahead_log_that_lost_acknowledged_commits_is_detected(
             crash_copy(directory.path, tmp_path / "original")
     detected = ["not wanted"] if damage is truncate_file else []
     name = "journal.db-wal"
-    for path, description in damaged_copies(tmp_path / "original", tmp_path / "copy", name, chance, damage, detected):
+    for path, description in damaged_copies(tmp_path / "original", tmp_path / "copy", name, rng, damage, detected):
         result = read_journal(path, owner)
         if isinstance(result, Corrupt):
             detected.append(description)
@@ -205,9 +205,9 @@ def test_a_write_ahead_log_that_lost_acknowledged_commits_is_detected(
             assert lost <= MAX_LOST_COMMITS[damage], f"{description}: {lost} commits are gone"
 
 
-def test_a_write_ahead_log_with_old_frames_at_its_end_is_valid(tmp_path: Path, chance: random.Random) -> None:
+def test_a_write_ahead_log_with_old_frames_at_its_end_is_valid(tmp_path: Path, rng: random.Random) -> None:
     """SQLite overwrites the log from its start, so older frames can remain at the end. That is not corruption."""
-    history = journal_writes(chance)
+    history = journal_writes(rng)
     model = ModelJournal()
     with DataDirectory(tmp_path / "data", ALICE) as directory, directory.open_journal() as journal:
         for number in range(200):
@@ -221,27 +221,27 @@ def test_a_write_ahead_log_with_old_frames_at_its_end_is_valid(tmp_path: Path, c
                 assert read_journal(tmp_path / f"copy{number}", directory._owner) == model.load()
 
 
-def test_a_commit_torn_by_a_power_failure_is_not_corruption(tmp_path: Path, chance: random.Random) -> None:
+def test_a_commit_torn_by_a_power_failure_is_not_corruption(tmp_path: Path, rng: random.Random) -> None:
     """Any sectors of an unacknowledged commit can have reached the disk. The node starts as if none had."""
-    history = (writes for writes in journal_writes(chance) if writes)
+    history = (writes for writes in journal_writes(rng) if writes)
     log = "journal.db-wal"
     model = ModelJournal()
     discarded = 0
     with DataDirectory(tmp_path / "data", ALICE) as directory, directory.open_journal() as journal:
         journal.commit([WritePeerPositions(())])  # its migration runs in separate transactions, which are synced before
         for number in range(4 * TRIALS_PER_FILE):
-            if chance.random() < 0.1:
+            if rng.random() < 0.1:
                 journal._database.checkpoint()  # the next commit writes from the start of the log
             before, state_before = crash_copy(directory.path, tmp_path / f"before{number}"), model.load()
-            writes = [write for _ in range(chance.choice((1, 1, 8))) for write in next(history)]
+            writes = [write for _ in range(rng.choice((1, 1, 8))) for write in next(history)]
             if number % 60 >= 58:  # more than SQLite's page cache can hold until the commit
-                writes += [vote(1_000_000 + index, entry=chance.randbytes(300_000)) for index in range(12)]
+                writes += [vote(1_000_000 + index, entry=rng.randbytes(300_000)) for index in range(12)]
             journal.commit(writes)
             model.commit(writes)
             old, new = (before / log).read_bytes(), (directory.path / log).read_bytes()
             torn = bytearray(new)
             for sector in range(512, len(new), 512):  # the first sector holds the header, which is synced separately
-                if chance.random() < 0.3:
+                if rng.random() < 0.3:
                     torn[sector : sector + 512] = old[sector : sector + 512].ljust(512, b"\0")
             (before / log).write_bytes(torn[: len(new)])
             result = read_journal(before, directory._owner)

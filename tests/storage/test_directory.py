@@ -323,9 +323,9 @@ def test_the_incarnation_of_a_new_peer_is_durable_before_it_is_accepted(director
 
 
 def test_threads_that_check_a_new_peer_at_the_same_time_agree_on_its_incarnation(
-    directory: DataDirectory, chance: random.Random
+    directory: DataDirectory, rng: random.Random
 ) -> None:
-    incarnations = chance.sample(range(1, INT_MAX), 16)
+    incarnations = rng.sample(range(1, INT_MAX), 16)
     barrier = threading.Barrier(len(incarnations))
     winners: list[int] = []
 
@@ -343,7 +343,7 @@ def test_threads_that_check_a_new_peer_at_the_same_time_agree_on_its_incarnation
     assert winners == [directory.roster[2]]
 
 
-def test_databases_can_be_opened_from_other_threads(directory: DataDirectory, chance: random.Random) -> None:
+def test_databases_can_be_opened_from_other_threads(directory: DataDirectory, rng: random.Random) -> None:
     """The acceptor and the learner open their own databases. The lock of the directory belongs to the process."""
     results: list[int] = []
 
@@ -354,7 +354,7 @@ def test_databases_can_be_opened_from_other_threads(directory: DataDirectory, ch
 
     def learner() -> None:
         with directory.open_lease_tables() as tables:
-            history = LeaseHistory(chance, tables.load())
+            history = LeaseHistory(rng, tables.load())
             history.apply_some(50)
             tables.save(history.state)
             results.append(tables.load().applied_upto)

@@ -41,7 +41,7 @@ def execute_sql(directory: DataDirectory, statement: str) -> int:
 
 
 def test_events_are_the_same_after_a_restart_at_any_time(
-    directory: DataDirectory, chance: random.Random, tmp_path: Path
+    directory: DataDirectory, rng: random.Random, tmp_path: Path
 ) -> None:
     """A crash loses uncommitted events together with the uncommitted state. The journal replays both."""
     log = HistoryGenerator(5, LATEST).generate(300)
@@ -52,9 +52,9 @@ def test_events_are_the_same_after_a_restart_at_any_time(
                 replay(state, log[:3])  # up to the upgrade: before it, no events are saved
             for _ in range(12):
                 saved = all_events(state)
-                for _ in range(chance.randint(0, 2)):
-                    replay(state, log[state.applied_upto :][: chance.randint(0, 6)])
-                    tables.save_partial(state, chance.choice((1, 3, 30)))
+                for _ in range(rng.randint(0, 2)):
+                    replay(state, log[state.applied_upto :][: rng.randint(0, 6)])
+                    tables.save_partial(state, rng.choice((1, 3, 30)))
                 tables.save(state)
                 assert all_events(load(directory)) == all_events(state)
                 assert all_events(state)[: len(saved)] == saved

@@ -48,9 +48,9 @@ def test_a_journal_on_a_full_disk_fails_with_the_cause_and_refuses_later_writes(
         assert journal.load() == before
 
 
-def test_lease_tables_on_a_full_disk_keep_the_last_save(directory: DataDirectory, chance: random.Random) -> None:
+def test_lease_tables_on_a_full_disk_keep_the_last_save(directory: DataDirectory, rng: random.Random) -> None:
     with directory.open_lease_tables() as tables:
-        history = LeaseHistory(chance, tables.load())
+        history = LeaseHistory(rng, tables.load())
         history.apply_some(30)
         tables.save(history.state)
         saved = [history.state.snapshot()]

@@ -75,10 +75,10 @@ def test_a_new_journal_has_promised_nothing(directory: DataDirectory) -> None:
 
 
 @on_each_store
-def test_committed_writes_survive_reopening(directory: DataDirectory, chance: random.Random) -> None:
+def test_committed_writes_survive_reopening(directory: DataDirectory, rng: random.Random) -> None:
     """P2: compared with a simple model, with reopenings in between."""
     model = ModelJournal()
-    history = journal_writes(chance)
+    history = journal_writes(rng)
     for _ in range(5):
         with directory.open_journal() as journal:
             assert journal.load() == model.load()

@@ -98,14 +98,14 @@ def test_new_lease_tables_hold_the_empty_state(directory: DataDirectory) -> None
 
 
 @on_each_store
-def test_a_state_saved_at_any_moment_is_loaded_byte_for_byte(directory: DataDirectory, chance: random.Random) -> None:
+def test_a_state_saved_at_any_moment_is_loaded_byte_for_byte(directory: DataDirectory, rng: random.Random) -> None:
     """P1, P5: including the clock, the last token, and the responses cached for retries."""
-    history = LeaseHistory(chance)
+    history = LeaseHistory(rng)
     for _ in range(8):
         with directory.open_lease_tables() as tables:
             history.continue_from(tables.load())
-            for _ in range(chance.randint(1, 6)):
-                history.apply_some(chance.randint(0, 120))
+            for _ in range(rng.randint(1, 6)):
+                history.apply_some(rng.randint(0, 120))
                 tables.save(history.state)
                 assert not history.state.claims.changed
                 assert not history.state.open_sessions.changed
@@ -114,11 +114,11 @@ def test_a_state_saved_at_any_moment_is_loaded_byte_for_byte(directory: DataDire
 
 
 @on_each_store
-def test_a_loaded_state_behaves_like_the_saved_one(directory: DataDirectory, chance: random.Random) -> None:
+def test_a_loaded_state_behaves_like_the_saved_one(directory: DataDirectory, rng: random.Random) -> None:
     """P1: queues and deadlines are not in the tables, but derived from them."""
     for _ in range(5):
-        history = LeaseHistory(chance)
-        history.apply_some(chance.randint(50, 300))
+        history = LeaseHistory(rng)
+        history.apply_some(rng.randint(50, 300))
         with directory.open_lease_tables() as tables:
             tables.replace(history.state)
             restarted = tables.load()
@@ -148,9 +148,9 @@ def test_every_kind_of_record_is_saved_and_loaded_byte_for_byte(directory: DataD
     assert set(kinds) == set(RECORD_KINDS), "every record type was covered"
 
 
-def test_a_state_saved_in_slices_is_consistent(directory: DataDirectory, chance: random.Random, tmp_path: Path) -> None:
+def test_a_state_saved_in_slices_is_consistent(directory: DataDirectory, rng: random.Random, tmp_path: Path) -> None:
     """P1: rows of an early slice can change before the commit, and a crash can leave slices behind."""
-    changed_again, history = 0, LeaseHistory(chance)
+    changed_again, history = 0, LeaseHistory(rng)
     for round_ in range(4):
         with directory.open_lease_tables() as tables:
             tables._database.connection.execute("PRAGMA cache_size = 1")  # writes slices to the log early
@@ -158,12 +158,12 @@ def test_a_state_saved_in_slices_is_consistent(directory: DataDirectory, chance:
             saved = history.state.snapshot()
             for save in range(5):
                 written: set[tuple[str, int]] = set()
-                for _ in range(chance.randint(0, 8)):
-                    history.apply_some(chance.randint(0, 30))
+                for _ in range(rng.randint(0, 8)):
+                    history.apply_some(rng.randint(0, 30))
                     changed = {
                         (name, record_id) for name, table in history.state.tables.items() for record_id in table.changed
                     }
-                    tables.save_partial(history.state, chance.choice((1, 3, 30)))
+                    tables.save_partial(history.state, rng.choice((1, 3, 30)))
                     remaining = {
                         (name, record_id) for name, table in history.state.tables.items() for record_id in table.changed
                     }
@@ -172,7 +172,7 @@ def test_a_state_saved_in_slices_is_consistent(directory: DataDirectory, chance:
                 crashed = crash_copy(directory.path, tmp_path / f"crash {round_} {save}")
                 with DataDirectory(crashed, ALICE) as copy:
                     assert load(copy).snapshot() == saved
-                if chance.random() < 0.8:
+                if rng.random() < 0.8:
                     tables.save(history.state)
                     assert not history.state.count_changes()
                     saved = history.state.snapshot()
@@ -221,9 +221,9 @@ def test_uncommitted_slices_are_rolled_back_when_the_tables_are_upgraded_replace
 
 
 @on_each_store
-def test_a_restart_replays_the_entries_after_the_last_save(directory: DataDirectory, chance: random.Random) -> None:
+def test_a_restart_replays_the_entries_after_the_last_save(directory: DataDirectory, rng: random.Random) -> None:
     with directory.open_lease_tables() as tables:
-        history = LeaseHistory(chance, tables.load())
+        history = LeaseHistory(rng, tables.load())
         history.apply_some(200)
         tables.save(history.state)
         unsaved = history.apply_some(150)
@@ -234,12 +234,12 @@ def test_a_restart_replays_the_entries_after_the_last_save(directory: DataDirect
 
 @on_each_store
 def test_a_replaced_state_is_loaded_byte_for_byte_and_can_be_saved_again(
-    directory: DataDirectory, chance: random.Random
+    directory: DataDirectory, rng: random.Random
 ) -> None:
     """P1: a snapshot replaces everything of the former state."""
     for _ in range(4):
-        stale, fresh = LeaseHistory(chance), LeaseHistory(chance)
-        fresh.apply_some(chance.randint(1, 400))
+        stale, fresh = LeaseHistory(rng), LeaseHistory(rng)
+        fresh.apply_some(rng.randint(1, 400))
         with directory.open_lease_tables() as tables:
             stale.apply_some(150)
             tables.replace(stale.state)
@@ -252,10 +252,10 @@ def test_a_replaced_state_is_loaded_byte_for_byte_and_can_be_saved_again(
 
 
 @on_each_store
-def test_the_slot_of_the_last_snapshot_is_remembered(directory: DataDirectory, chance: random.Random) -> None:
+def test_the_slot_of_the_last_snapshot_is_remembered(directory: DataDirectory, rng: random.Random) -> None:
     """The journal must delete the votes below it; see `Journal.reconcile`."""
     with directory.open_lease_tables() as tables:
-        history = LeaseHistory(chance, tables.load())
+        history = LeaseHistory(rng, tables.load())
         history.apply_some(10)
         tables.save(history.state)
         assert tables.snapshot_upto == 0
@@ -269,9 +269,9 @@ def test_the_slot_of_the_last_snapshot_is_remembered(directory: DataDirectory, c
         assert tables.load().applied_upto == 20
 
 
-def test_a_save_writes_only_what_changed(directory: DataDirectory, chance: random.Random) -> None:
+def test_a_save_writes_only_what_changed(directory: DataDirectory, rng: random.Random) -> None:
     with directory.open_lease_tables() as tables:
-        history = LeaseHistory(chance, tables.load())
+        history = LeaseHistory(rng, tables.load())
         history.apply_some(400)
         tables.save(history.state)
         history.apply_one()
@@ -301,13 +301,13 @@ def test_every_field_of_a_record_has_its_column(record: type, columns: dict[str,
 
 
 @on_each_store
-def test_only_the_state_of_these_tables_can_be_saved_into_them(directory: DataDirectory, chance: random.Random) -> None:
+def test_only_the_state_of_these_tables_can_be_saved_into_them(directory: DataDirectory, rng: random.Random) -> None:
     """A failing node may try to save a restored snapshot that was not yet written with `replace`."""
     with directory.open_lease_tables() as tables:
-        history = LeaseHistory(chance, tables.load())
+        history = LeaseHistory(rng, tables.load())
         history.apply_some(50)
         tables.save(history.state)
-        other = LeaseHistory(chance)
+        other = LeaseHistory(rng)
         other.apply_some(90)
         with pytest.raises(InvariantBroken, match=r"a state that was not loaded from .*lease"):
             tables.save(StateMachine.restore(other.state.snapshot()))
@@ -344,7 +344,7 @@ def test_an_operator_can_read_who_holds_what_while_the_node_runs(directory: Data
 
 
 @on_each_store
-def test_names_in_any_script_are_stored_unchanged(directory: DataDirectory, chance: random.Random) -> None:
+def test_names_in_any_script_are_stored_unchanged(directory: DataDirectory, rng: random.Random) -> None:
     names = ["日本", 'a"b\\c', "🔒", "x'y", "\x00\n"]
     resources = [(Resource((name,)),) for name in names]
     commands = [Command(0, 0, 0, 0, OpenSession(bytes(16), 60_000, "".join(names)))]

@@ -129,13 +129,13 @@ def replaced_state(history: LeaseHistory, tables: LeaseTables) -> None:
 
 @pytest.mark.parametrize("change", [many_changes, one_renewed_session, replaced_state])
 def test_p1_a_lost_page_write_in_the_lease_tables_stops_the_node(
-    tmp_path: Path, chance: random.Random, change: Callable[[LeaseHistory, LeaseTables], None]
+    tmp_path: Path, rng: random.Random, change: Callable[[LeaseHistory, LeaseTables], None]
 ) -> None:
     """P1: with ended leases, or without renewals, the node would differ from the others."""
     path = tmp_path / "data"
     file = path / "leases.db"
     with DataDirectory(path, ALICE) as directory, directory.open_lease_tables() as tables:
-        history = LeaseHistory(chance, tables.load())
+        history = LeaseHistory(rng, tables.load())
         history.apply_some(200)
         tables.save(history.state)
     before = file.read_bytes()

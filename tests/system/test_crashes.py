@@ -55,11 +55,11 @@ def all_held(endpoints: str) -> dict[str, int]:
         return {lease.name: lease.token for lease in client.leases()}
 
 
-def test_answered_grants_survive_the_kill_of_any_node(cluster: LocalCluster, chance: random.Random) -> None:
+def test_answered_grants_survive_the_kill_of_any_node(cluster: LocalCluster, rng: random.Random) -> None:
     """P2, P5: each node in turn gets SIGKILL at a random moment, while leases are granted."""
     with Grants(cluster.endpoints, "a") as one, Grants(cluster.endpoints, "b") as two:
-        for node in chance.sample(cluster.nodes, 3):
-            cluster.wait_until(one.has_at_least(len(one.answered) + chance.randrange(1, 20)), "grants")
+        for node in rng.sample(cluster.nodes, 3):
+            cluster.wait_until(one.has_at_least(len(one.answered) + rng.randrange(1, 20)), "grants")
             cluster.kill(node)
             cluster.wait_for_leader()
             cluster.start(node)

@@ -50,29 +50,29 @@ class Subscriber:
         return int(lines[-1].split()[0]) if lines else self._since
 
 
-def work(client: Client, chance: random.Random) -> None:
-    for _ in range(chance.randint(1, 20)):
-        client.acquire(("jobs", str(chance.randint(1, 5)))).release()
+def work(client: Client, rng: random.Random) -> None:
+    for _ in range(rng.randint(1, 20)):
+        client.acquire(("jobs", str(rng.randint(1, 5)))).release()
 
 
 def test_subscribers_of_two_nodes_get_the_same_events_despite_kills(tmp_path: Path) -> None:
     """Each one starts at another revision."""
-    chance = random.Random(11)
+    rng = random.Random(11)
     with Cluster(3) as cluster, cluster.client(request_timeout=60) as client:
-        work(client, chance)
+        work(client, rng)
         firsts = (0, client.revision() // 2)
         both = [Subscriber(tmp_path / str(node), cluster.endpoint_of(node), firsts[node - 1]) for node in (1, 2)]
         try:
             for _ in range(5):
                 killed = cluster.kill_leader()
-                stopped = [each for each in both if chance.random() < 0.6]
+                stopped = [each for each in both if rng.random() < 0.6]
                 for each in stopped:
                     each.kill()
-                work(client, chance)
+                work(client, rng)
                 for each in stopped:
                     each.start()
                 cluster.restart(killed)
-                work(client, chance)
+                work(client, rng)
             last = client.revision()
             for each in both:
                 until(lambda each=each: each.last >= last, f"it prints revision {last}")  # type: ignore[misc]

@@ -73,7 +73,7 @@ server.bind(("127.0.0.1", 53))  # takes each question, and answers none
 import lessor
 with lessor.embedded() as node, lessor.connect(node.endpoints, request_timeout=20) as client:
     client.acquire("before").release()
-    client._connection.do(lambda: client._connection._engine._pump._dealer("tcp://node9:7411"))
+    client._connection.run_step(lambda: client._connection._engine._pump._dealer("tcp://node9:7411"))
     assert b"node9" in server.recv(512)
     client.acquire("meanwhile", timeout=20).release()
     print("held")

@@ -30,16 +30,16 @@ SENDER = Sender(cluster=7, node=2, incarnation=INT_MAX)
 GOOD = to_list(Busy(5))
 
 
-def random_messages(chance: random.Random, count: int) -> list[Any]:
-    return [random_instance(chance, chance.choice(list(CLASSES.values()))) for _ in range(count)]
+def random_messages(rng: random.Random, count: int) -> list[Any]:
+    return [random_instance(rng, rng.choice(list(CLASSES.values()))) for _ in range(count)]
 
 
 # --- round trips -----------------------------------------------------------------------------------------------------
 
 
-def test_every_kind_of_message_is_unchanged_after_encoding_and_decoding(chance: random.Random) -> None:
+def test_every_kind_of_message_is_unchanged_after_encoding_and_decoding(rng: random.Random) -> None:
     for cls in CLASSES.values():
-        messages = [random_instance(chance, cls) for _ in range(5)]
+        messages = [random_instance(rng, cls) for _ in range(5)]
         assert decode_packet(encode_packet(messages)) == messages
         assert decode_peer_packet(encode_peer_packet(SENDER, messages)) == (SENDER, messages)
 
@@ -147,17 +147,17 @@ def test_truncated_packet_is_malformed(decode: Callable[[bytes], Any]) -> None:
 
 @pytest.mark.parametrize("decode", [decode_packet, decode_peer_packet])
 def test_random_and_damaged_bytes_raise_nothing_but_malformed(
-    chance: random.Random, decode: Callable[[bytes], Any]
+    rng: random.Random, decode: Callable[[bytes], Any]
 ) -> None:
     for _ in range(1500):
-        data = bytearray(encode_peer_packet(SENDER, random_messages(chance, chance.randrange(4))))
-        if decode is decode_packet or chance.random() < 0.2:
-            data = bytearray(encode_packet(random_messages(chance, chance.randrange(4))))
-        if chance.random() < 0.2:
-            data = bytearray(chance.randbytes(chance.randrange(200)))
-        for _ in range(chance.randrange(1, 4)):
+        data = bytearray(encode_peer_packet(SENDER, random_messages(rng, rng.randrange(4))))
+        if decode is decode_packet or rng.random() < 0.2:
+            data = bytearray(encode_packet(random_messages(rng, rng.randrange(4))))
+        if rng.random() < 0.2:
+            data = bytearray(rng.randbytes(rng.randrange(200)))
+        for _ in range(rng.randrange(1, 4)):
             if data:
-                data[chance.randrange(len(data))] = chance.randrange(256)
+                data[rng.randrange(len(data))] = rng.randrange(256)
         try:
             decode(bytes(data))
         except Malformed as error:

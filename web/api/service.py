@@ -149,7 +149,7 @@ class HttpApi:
     async def _fetch_nodes(self) -> dict[str, Any]:
         cluster = await asyncio.to_thread(ask_status, self._clients.endpoints, STATUS_TIMEOUT_S)
         nodes = [serialize_node(node, cluster.leader) for node in cluster.nodes]
-        conditions = [condition.to_json() for condition in cluster.conditions]
+        conditions = [condition.as_json() for condition in cluster.conditions]
         return {"healthy": cluster.healthy, "leader": cluster.leader or None, "nodes": nodes, "conditions": conditions}
 
     async def _fetch_overview(self) -> dict[str, Any]:

@@ -28,7 +28,7 @@ from lessor.core.gateway import ClientMessage
 from lessor.core.paxos.admission import Admission
 from lessor.core.paxos.learner import Learner
 from lessor.core.paxos.proposer import Proposer
-from lessor.core.paxos.rollback import ComparingAcceptor
+from lessor.core.paxos.rollback import RollbackCheckingAcceptor
 from lessor.core.wire.messages import Alive, HandOver, LivenessCheck, LostJournal, Membership, PeerLost, Tick
 from lessor.core.wire.requests import Redirect
 from lessor.storage.directory import DataDirectory, Identity
@@ -96,8 +96,8 @@ class ShellNode(Node):
         return core
 
     @property
-    def acceptor(self) -> ComparingAcceptor:
-        core: ComparingAcceptor = self.shells[Role.ACCEPTOR].core
+    def acceptor(self) -> RollbackCheckingAcceptor:
+        core: RollbackCheckingAcceptor = self.shells[Role.ACCEPTOR].core
         return core
 
     # --- start and stop ----------------------------------------------------------------------------------------------

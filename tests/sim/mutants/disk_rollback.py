@@ -6,7 +6,7 @@ from unittest import mock
 
 from lessor.core.effects import Effects
 from lessor.core.paxos import rollback
-from lessor.core.paxos.rollback import ComparingAcceptor
+from lessor.core.paxos.rollback import RollbackCheckingAcceptor
 from lessor.core.wire.messages import Membership
 
 from ..checkers.p1_rollback import RollbackSafety
@@ -35,7 +35,7 @@ def _nothing_compared() -> Iterator[None]:
 )
 def _admitted_unasked() -> Iterator[None]:
     def wrap(original: Any) -> Any:
-        def follow(self: ComparingAcceptor, changed: Membership, effects: Effects) -> None:
+        def follow(self: RollbackCheckingAcceptor, changed: Membership, effects: Effects) -> None:
             original(self, changed, effects)
             if self.comparing:
                 self._pending_peers = ()
@@ -43,5 +43,5 @@ def _admitted_unasked() -> Iterator[None]:
 
         return follow
 
-    with _replacing(ComparingAcceptor, "_change_members", wrap):
+    with _replacing(RollbackCheckingAcceptor, "_change_members", wrap):
         yield

@@ -26,7 +26,7 @@ def _former_majority() -> Iterator[None]:
     def wrap(original: Any) -> Any:
         def change(self: Learner) -> None:
             original(self)
-            self.quorum = min(self.quorum, quorum(len(self._founders)))
+            self.quorum = min(self.quorum, quorum(len(self._configured_members)))
 
         return change
 
