@@ -4,7 +4,7 @@ import threading
 from collections.abc import Callable
 
 from ..core.paxos.admission import Admission
-from ..core.paxos.founding import Bootstrapper
+from ..core.paxos.bootstrap import Bootstrapper
 from ..core.paxos.rollback import UNKNOWN_POSITION, Peer, PeerJournals, PeerPositions
 from ..core.wire.messages import JournalPosition
 from ..transport.headers import Header, encode_header

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from ..core.errors import BadRequest
-from ..core.paxos.founding import initial_members
+from ..core.paxos.bootstrap import initial_members
 from ..core.state.machine import StateMachine
 from ..core.wire.messages import Truncate
 from .directory import DataDirectory, Identity

@@ -43,8 +43,8 @@ from ..wire.messages import (
 )
 from ..wire.requests import Notice
 from ..wire.results import Result
+from .bootstrap import initial_state
 from .catch_up import CatchUp
-from .founding import initial_state
 from .membership import resolve_membership
 
 T = TypeVar("T")

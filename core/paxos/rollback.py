@@ -284,7 +284,9 @@ class RollbackCheckingAcceptor(Acceptor):
 
     def _record_boot(self, effects: Effects) -> None:
         self._counts_commits = True
-        self.boot_history = (*self.boot_history, JournalPosition(self.boot_id, self.position))[-limits.JOURNAL_BOOTS_RETAINED :]
+        self.boot_history = (*self.boot_history, JournalPosition(self.boot_id, self.position))[
+            -limits.JOURNAL_BOOTS_RETAINED :
+        ]
         effects.write(WriteBoots(self.boot_history))
 
     def _on_position_report(self, report: PositionReport, effects: Effects) -> None:

@@ -135,7 +135,10 @@ def flip_bit(data: bytes, offset: int) -> bytes:
         (lambda data: flip_bit(data, len(data) // 2), "is corrupt: checksum mismatch"),
         (lambda data: flip_bit(data, len(data) - 1), "is corrupt: checksum mismatch"),
         (lambda data: data + b"x", "is corrupt: checksum mismatch"),
-        (lambda data: data.replace(b"backup 1\n", b"backup 2\n", 1), "has format version 2, but this release only supports version 1"),
+        (
+            lambda data: data.replace(b"backup 1\n", b"backup 2\n", 1),
+            "has format version 2, but this release only supports version 1",
+        ),
     ],
 )
 def test_a_damaged_file_is_refused_with_the_reason(

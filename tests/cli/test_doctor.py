@@ -193,7 +193,10 @@ def test_closed_ports_between_nodes_are_reported() -> None:
         "member update 3 ENDPOINT" in expect_problem(result, FAULT, "peers", "node 2 cannot connect to node 3").remedy
     )
     expect_problem(
-        probe(status(1, unseen=[2]), status(2), status(3)), FAULT, "peers", "node 1 can connect to node 2 but receives no"
+        probe(status(1, unseen=[2]), status(2), status(3)),
+        FAULT,
+        "peers",
+        "node 1 can connect to node 2 but receives no",
     )
 
 

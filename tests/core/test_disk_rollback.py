@@ -248,7 +248,9 @@ def test_without_the_comparison_two_values_are_chosen(monkeypatch: pytest.Monkey
     """Demonstrate the failure that the tests above guard against."""
     monkeypatch.setattr(RollbackCheckingAcceptor, "_on_position_report", lambda *_: None)
     monkeypatch.setattr(limits, "POSITION_QUERY_TIMEOUT_MS", 0)
-    monkeypatch.setattr(RollbackCheckingAcceptor, "comparing", property(lambda _: False, lambda *_: None), raising=False)
+    monkeypatch.setattr(
+        RollbackCheckingAcceptor, "comparing", property(lambda _: False, lambda *_: None), raising=False
+    )
     conflicts = 0
     for seed in range(2):
         cluster = Cluster(seed=seed)
@@ -360,7 +362,9 @@ def test_comparing_does_not_delay_nodes_that_start_together(
         return cluster.run(5_000, cluster.is_serving)
 
     took = [start_all(seed) for seed in range(4)]
-    monkeypatch.setattr(RollbackCheckingAcceptor, "comparing", property(lambda _: False, lambda *_: None), raising=False)
+    monkeypatch.setattr(
+        RollbackCheckingAcceptor, "comparing", property(lambda _: False, lambda *_: None), raising=False
+    )
     before = [start_all(seed) for seed in range(4)]
     assert max(took) < 5_000
     assert sum(took) <= sum(before) + 4 * 3 * STEP_MS
@@ -372,7 +376,9 @@ def test_comparing_does_not_delay_nodes_that_start_together(
 def acceptor(*boots: JournalPosition, version: int = versions.LATEST, members: tuple[int, ...] = (1, 2, 3)) -> Any:
     """Return the acceptor of node 1 after the given earlier boots."""
     boot = next_boot_id(boots, 0.5)
-    return RollbackCheckingAcceptor(1, members, boot_id=boot, boot_history=boots, position=9, peers=PeerJournals(), version=version)
+    return RollbackCheckingAcceptor(
+        1, members, boot_id=boot, boot_history=boots, position=9, peers=PeerJournals(), version=version
+    )
 
 
 def queried_nodes(effects: Effects) -> list[int]:

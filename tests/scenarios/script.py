@@ -327,7 +327,9 @@ def _outcome(client: Client, outcome: Any) -> str:
                 f"denied, {outcome.holder} has token={outcome.token}" if outcome.token else f"denied, {show(outcome)}"
             )
         case LessorError():
-            text = re.sub(r" If the majority is permanently lost.*`", "", str(outcome))  # the advice would not fit into a line
+            text = re.sub(
+                r" If the majority is permanently lost.*`", "", str(outcome)
+            )  # the advice would not fit into a line
             return f"{type(outcome).__name__}, {'indefinite' if outcome.indefinite else 'definite'}: {text}"
         case None:
             return "done"

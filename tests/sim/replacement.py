@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from lessor.client.sansio.records import LeaseRecord
 from lessor.core.ballot import Ballot
-from lessor.core.paxos.founding import initial_members
+from lessor.core.paxos.bootstrap import initial_members
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.restore import build_initial_state
 from lessor.core.wire.entries import Batch, Lead

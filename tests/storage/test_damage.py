@@ -146,9 +146,7 @@ def test_damaged_lease_tables_are_detected(tmp_path: Path, rng: random.Random, d
                 tables.save(history.state)
     snapshot = history.state.snapshot()
     detected: list[str] = []
-    for path, description in damaged_copies(
-        tmp_path / "data", tmp_path / "copy", "leases.db", rng, damage, detected
-    ):
+    for path, description in damaged_copies(tmp_path / "data", tmp_path / "copy", "leases.db", rng, damage, detected):
         result = read_leases(path, owner)
         if isinstance(result, Corrupt):
             detected.append(description)

@@ -65,7 +65,9 @@ def test_lease_tables_on_a_full_disk_keep_the_last_save(directory: DataDirectory
 
 def test_a_new_peer_that_cannot_be_stored_is_not_accepted(directory: DataDirectory) -> None:
     directory._database.connection.execute("PRAGMA query_only = ON").fetchone()
-    with pytest.raises(StorageFailed, match=r"cannot write to .*node\.db: .* \(SQLITE_READONLY\); grant the node's user"):
+    with pytest.raises(
+        StorageFailed, match=r"cannot write to .*node\.db: .* \(SQLITE_READONLY\); grant the node's user"
+    ):
         directory.record(2, 5)
     directory._database.connection.execute("PRAGMA query_only = OFF").fetchone()
     assert directory.roster.get(2) is None

@@ -30,6 +30,9 @@ def test_leases_are_granted_while_the_disk_of_the_leader_hangs(tmp_path: Path) -
                 client.acquire(f"meanwhile{round_}", ttl=600).release()
                 print(f"the disk of node {leader} hangs: a lease was granted after {time.monotonic() - began:.2f} s")
                 assert cluster.wait_for_leader(other_than=leader) != leader
-                assert f"node {leader} is stepping down: no command was decided for" in cluster.log_path(leader).read_text()
+                assert (
+                    f"node {leader} is stepping down: no command was decided for"
+                    in cluster.log_path(leader).read_text()
+                )
                 hangs.unlink()
                 cluster.wait_until_caught_up(leader)

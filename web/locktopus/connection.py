@@ -19,7 +19,7 @@ from ...client.errors import LeaseLost, LessorError
 from ...core import limits
 from ...core.wire.resources import Resource, format_quoted_path
 from .messages import ACQUIRED, ENQUEUED, LOCK, READY, RELEASE, encode_response, parse_request
-from .positions import QueuePoller
+from .queue_poller import QueuePoller
 
 PROTOCOL_ERROR: Final = 3000
 """The WebSocket close code after an error. The error message precedes it in a text frame."""

@@ -21,7 +21,7 @@ from ...core.errors import BadRequest
 from ..clients import ClientPool
 from ..errors import reject_websocket
 from .connection import LocktopusConnection
-from .positions import QueuePoller
+from .queue_poller import QueuePoller
 
 NAMESPACE_REQUIRED: Final = "URL parameter 'namespace' is required"
 

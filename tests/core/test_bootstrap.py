@@ -5,7 +5,7 @@ import pytest
 from lessor.core import limits
 from lessor.core.errors import BadRequest
 from lessor.core.paxos.admission import Admission, NodeSettings
-from lessor.core.paxos.founding import Bootstrapper, initial_state
+from lessor.core.paxos.bootstrap import Bootstrapper, initial_state
 from lessor.core.paxos.learner import Learner
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire.entries import Voter
