@@ -25,6 +25,8 @@ from ..support.target import (
 )
 from ..support.waiting import until
 
+pytestmark = pytest.mark.deep
+
 
 def send_endless_message(target: Target, role: Role, part: bytes) -> None:
     """Send frames with the MORE flag until the node closes the connection."""

@@ -2,10 +2,14 @@
 
 import random
 
+import pytest
+
 from lessor.core.effects import Role
 
 from ..support.sockets import zmtp_frame
 from ..support.target import ENDED, MB, MEMORY_MAX, Target, attack, working_target
+
+pytestmark = pytest.mark.deep
 
 
 def test_subscription_floods_are_disconnected_and_leak_no_memory() -> None:

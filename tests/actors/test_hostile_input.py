@@ -5,6 +5,8 @@ import struct
 from contextlib import ExitStack
 from typing import Any
 
+import pytest
+
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Role
@@ -49,6 +51,8 @@ from ..support.target import (
     attack,
 )
 from ..support.wire_values import CLASSES, array, bignum, head, number, octets, random_instance, tag, text
+
+pytestmark = pytest.mark.deep
 
 # --- bytes that are not ZeroMQ ---------------------------------------------------------------------------------------
 

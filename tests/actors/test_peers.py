@@ -131,6 +131,7 @@ def test_a_peer_of_another_cluster_is_logged_soon_and_not_for_each_packet() -> N
 ClusterFactory = Callable[[int], Nodes]
 
 
+@pytest.mark.deep
 def test_nodes_with_different_cluster_lists_log_it(nodes: ClusterFactory, caplog: pytest.LogCaptureFixture) -> None:
     pair = nodes(2)
     with caplog.at_level(logging.WARNING):
@@ -146,6 +147,7 @@ def matching_lines(caplog: pytest.LogCaptureFixture, fragment: str) -> str:
     return "\n".join(line for line in caplog.text.splitlines() if fragment in line)
 
 
+@pytest.mark.deep
 def test_a_node_logs_which_peers_are_missing_and_when_they_return(
     nodes: ClusterFactory, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -67,6 +67,7 @@ def test_the_upstream_tooz_suite_passes() -> None:
     )
 
 
+@pytest.mark.deep
 def test_the_documented_example_runs(node: Embedded, capsys: pytest.CaptureFixture[str]) -> None:
     page = (ROOT / "docs" / "tooz.md").read_text(encoding="utf-8")
     [block] = re.findall(r"^```python\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)
@@ -103,6 +104,7 @@ def test_a_coordinator_must_be_started_first(node: Embedded) -> None:
         coordination.get_coordinator(tooz_url(node.endpoints), b"one").create_group(b"g")
 
 
+@pytest.mark.deep
 def test_one_heartbeat_renews_groups_and_leaderships_in_one_packet(
     start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -124,6 +126,7 @@ def test_one_heartbeat_renews_groups_and_leaderships_in_one_packet(
     assert [number for number in sent if number > 1] == [6]
 
 
+@pytest.mark.deep
 def test_a_coordinator_can_be_stopped_without_the_service() -> None:
     with lessor.embedded() as stopped_node:
         coordinator = coordination.get_coordinator(f"{tooz_url(stopped_node.endpoints)}?timeout=0.5", b"one")
@@ -135,6 +138,7 @@ def test_a_coordinator_can_be_stopped_without_the_service() -> None:
     assert not coordinator.heart.is_alive()
 
 
+@pytest.mark.deep
 def test_a_member_without_heartbeats_loses_its_membership(start: Start) -> None:
     coordinator, other = start("one", "?timeout=0.5"), start("other")
     coordinator.join_group_create(b"g")
@@ -179,6 +183,7 @@ def expire(member: Any, observer: Any, *groups: bytes) -> None:
 SHORT = "?membership_timeout=0.3"
 
 
+@pytest.mark.deep
 def test_a_heartbeat_rejoins_with_the_capabilities(start: Start, caplog: pytest.LogCaptureFixture) -> None:
     coordinator, other = start("one", SHORT), start("other")
     expire(coordinator, other, b"g")
@@ -187,6 +192,7 @@ def test_a_heartbeat_rejoins_with_the_capabilities(start: Start, caplog: pytest.
     assert "'one' rejoined group 'g'" in caplog.text
 
 
+@pytest.mark.deep
 @pytest.mark.system
 def test_a_member_returns_after_an_outage() -> None:
     with Cluster(1) as cluster:
@@ -205,6 +211,7 @@ def test_a_member_returns_after_an_outage() -> None:
         coordinator.stop()
 
 
+@pytest.mark.deep
 def test_a_group_that_was_left_is_not_rejoined(start: Start) -> None:
     coordinator, other = start("one", SHORT), start("other")
     expire(coordinator, other, b"g")
@@ -214,6 +221,7 @@ def test_a_group_that_was_left_is_not_rejoined(start: Start) -> None:
     assert other.get_members(b"g").get() == set()
 
 
+@pytest.mark.deep
 def test_a_heartbeat_raises_for_a_deleted_group_and_rejoins_the_others(start: Start) -> None:
     coordinator, other = start("one", SHORT), start("other")
     expire(coordinator, other, b"deleted", b"g")
@@ -224,6 +232,7 @@ def test_a_heartbeat_raises_for_a_deleted_group_and_rejoins_the_others(start: St
     coordinator.heartbeat()
 
 
+@pytest.mark.deep
 def test_a_heartbeat_raises_while_another_process_has_the_name(start: Start) -> None:
     coordinator, twin = start("one", SHORT), start("one", "?membership_timeout=600")
     expire(coordinator, twin, b"g")
@@ -235,6 +244,7 @@ def test_a_heartbeat_raises_while_another_process_has_the_name(start: Start) -> 
     assert twin.get_members(b"g").get() == {b"one"}
 
 
+@pytest.mark.deep
 def test_a_member_that_was_removed_stays_out(start: Start) -> None:
     coordinator, twin = start("one", "?timeout=600"), start("one")
     coordinator.join_group_create(b"g")
@@ -265,6 +275,7 @@ def test_stop_releases_every_lock_and_locks_work_after_a_restart(node: Embedded)
         assert observer.leases() == []
 
 
+@pytest.mark.deep
 @pytest.mark.system
 def test_a_forked_child_uses_groups_and_leaves_those_of_its_parent_alone(node: Embedded) -> None:
     program = """

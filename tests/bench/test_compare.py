@@ -12,6 +12,8 @@ from lessor.client.interpreter import build_environment
 
 from ..support.project import ROOT
 
+pytestmark = pytest.mark.deep
+
 LITTLE = ["--rounds", "2", "--seconds", "0.3", "--workers", "3", "--kept", "0", "--failovers", "0"]
 
 

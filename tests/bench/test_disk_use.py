@@ -8,6 +8,8 @@ from lessor.core import limits
 
 from .conftest import Program
 
+pytestmark = pytest.mark.deep
+
 
 def test_the_journal_and_the_lease_tables_reuse_their_space(
     program: Program, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -7,7 +7,7 @@ import pytest
 
 from ..support.project import ROOT
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.deep]
 
 
 def test_both_ways_are_measured() -> None:

@@ -8,7 +8,7 @@ import pytest
 from ..support.project import ROOT
 from .conftest import Program
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.deep]
 
 
 def run(*words: str) -> subprocess.CompletedProcess[str]:

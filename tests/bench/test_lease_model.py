@@ -16,7 +16,7 @@ from lessor.testing.local_cluster import LocalCluster
 from ..support.project import ROOT
 from .conftest import Program
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.deep]
 
 
 def run(*words: str) -> subprocess.CompletedProcess[str]:

@@ -3,7 +3,11 @@
 import subprocess
 import sys
 
+import pytest
+
 from ..support.project import ROOT
+
+pytestmark = pytest.mark.deep
 
 
 def test_every_client_holds_its_lock_until_the_end() -> None:

@@ -14,6 +14,8 @@ from ..cli.commands import finish, lessor_process, run_process
 from ..support.waiting import until
 from .conftest import Program
 
+pytestmark = pytest.mark.deep
+
 
 @contextmanager
 def working_cluster(program: Program) -> Iterator[tuple[LocalCluster, Any]]:

@@ -8,7 +8,7 @@ import pytest
 
 from ..support.project import ROOT
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.deep]
 
 
 def test_one_request_for_a_hundred_leases_takes_less_than_a_fifth_of_the_time() -> None:

@@ -7,7 +7,7 @@ import pytest
 
 from ..support.project import ROOT
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.deep]
 
 
 def test_the_cost_of_subscribers_is_printed() -> None:

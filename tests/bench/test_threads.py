@@ -8,7 +8,7 @@ import pytest
 
 from ..support.project import ROOT
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.deep]
 
 
 def test_each_node_is_measured() -> None:

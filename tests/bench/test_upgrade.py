@@ -13,6 +13,8 @@ from ..support.project import ROOT
 from ..support.waiting import until
 from .conftest import Program
 
+pytestmark = pytest.mark.deep
+
 
 @pytest.mark.timeout(900)
 def test_no_lease_is_lost_or_ends_early_while_each_node_is_upgraded(program: Program, tmp_path: Path) -> None:

@@ -26,6 +26,7 @@ def test_the_mean_batch_counts_only_this_run() -> None:
     assert _mean_batch({}, {}) is None
 
 
+@pytest.mark.deep
 @pytest.mark.system
 def test_bench_starts_and_measures_a_cluster() -> None:
     def measured() -> CliResult | None:
@@ -59,6 +60,7 @@ def test_bench_measures_a_running_service(service: str, run: Run) -> None:
     assert line.split()[0] == "2"
 
 
+@pytest.mark.deep
 @pytest.mark.system
 def test_bench_ignores_the_endpoints_in_the_environment(
     service: str, run: Run, monkeypatch: pytest.MonkeyPatch

@@ -191,6 +191,7 @@ def test_only_zero_has_no_bar() -> None:
 # The demo.
 
 
+@pytest.mark.deep
 @pytest.mark.system
 def test_the_demo_keeps_every_promise_and_removes_its_files(tmp_path: Path) -> None:
     """The longer it runs, the longer its lease lasts, which must outlive a stall."""
@@ -224,6 +225,7 @@ def test_a_signal_that_ends_the_demo_ends_all_its_processes(number: signal.Signa
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.deep
 @pytest.mark.system
 def test_an_early_ctrl_c_leaves_no_directory(tmp_path: Path) -> None:
     process = lessor_process("demo", env=os.environ | {"TMPDIR": str(tmp_path)})

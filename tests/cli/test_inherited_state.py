@@ -124,6 +124,7 @@ def test_an_unwritable_stderr_does_not_change_the_exit_code(service: str, client
         assert conflict.code == 9
 
 
+@pytest.mark.deep
 def test_a_blocked_stderr_does_not_delay_stopping_the_command(service: str, client: lessor.Client) -> None:
     """P8: writing to a full pipe blocks, for instance while `less` shows the first page."""
     read_end, write_end = os.pipe()
@@ -142,6 +143,7 @@ def test_a_blocked_stderr_does_not_delay_stopping_the_command(service: str, clie
 # --- locale ----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.deep
 def test_names_are_the_same_in_an_ascii_locale(service: str, client: lessor.Client) -> None:
     plain = os.environ | ASCII | {"LESSOR_ENDPOINTS": service}
     with client.lock("Grüße") as lease:
@@ -174,6 +176,7 @@ def test_undecodable_text_stays_unchanged() -> None:
 # --- processes -------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("proc", ["umount -l /proc", "mount -t tmpfs none /proc", "true"])
 def test_the_command_is_killed_even_if_proc_does_not_show_it(service: str, proc: str) -> None:
     """P8: as in a chroot, or with another PID namespace's /proc, where the PIDs refer to other processes."""

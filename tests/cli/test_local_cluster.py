@@ -16,6 +16,7 @@ from ..support.waiting import until
 from .commands import run_process
 
 
+@pytest.mark.deep
 @pytest.mark.system
 def test_nodes_can_be_killed_stopped_paused_and_restarted(tmp_path: Path) -> None:
     with LocalCluster(3, tmp_path) as cluster:

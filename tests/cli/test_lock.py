@@ -97,6 +97,7 @@ def test_lock_holds_several_names_and_paths_at_once(service: str, client: lessor
     assert finish(process).out == "left\nusers/42\n"
 
 
+@pytest.mark.deep
 def test_readers_share_a_lock_and_writers_do_not(service: str, client: lessor.Client) -> None:
     with client.lock(read("cat")):
         assert run_process(*lock(service, "cat", "--read", "--timeout", "0"), "true").code == 0
@@ -106,6 +107,7 @@ def test_readers_share_a_lock_and_writers_do_not(service: str, client: lessor.Cl
         assert "(read, token" in result.err
 
 
+@pytest.mark.deep
 def test_lock_takes_units_of_a_semaphore_while_some_are_free(service: str, client: lessor.Client) -> None:
     with client.lock(units("seats", 3, limit=4)):
         args = ("--count", "1", "--limit", "4", "--timeout", "0")
@@ -123,6 +125,7 @@ def test_a_refusal_of_the_service_has_its_own_exit_code(service: str, tmp_path: 
     assert not (tmp_path / "ran").exists()
 
 
+@pytest.mark.deep
 def test_the_command_is_stopped_before_max_hold(service: str) -> None:
     result = run_process(*lock(service, "x", "--max-hold", "2s", "--grace", "1500ms"), "sleep", "60")
     assert result.code == exit_codes.LEASE_LOST
@@ -148,6 +151,7 @@ class SlowStart:
         return True
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize(
     ("ttl", "max_hold", "reason"),
     [(600, 30, "the lease reaches its --max-hold of 30.0s in 2"), (30, 600, "could not be renewed")],
@@ -195,6 +199,7 @@ def test_the_lock_is_held_while_the_command_runs_and_then_released(
     assert finish(process).code == 0
 
 
+@pytest.mark.deep
 def test_lock_reports_who_holds_a_name_that_is_not_free(service: str, client: lessor.Client, tmp_path: Path) -> None:
     """P9: exit code 120 means that the command definitely did not run."""
     ran = tmp_path / "ran"
@@ -213,6 +218,7 @@ def test_lock_reports_who_holds_a_name_that_is_not_free(service: str, client: le
     assert not ran.exists()
 
 
+@pytest.mark.deep
 def test_lock_reports_the_holder_while_waiting(service: str, client: lessor.Client) -> None:
     lease = client.acquire("x")
     process = lessor_process(*lock(service, "x"), "true")
@@ -223,6 +229,7 @@ def test_lock_reports_the_holder_while_waiting(service: str, client: lessor.Clie
     assert "acquired 'x' after" in result.err
 
 
+@pytest.mark.deep
 def test_lock_waits_for_a_service_that_is_down(tmp_path: Path) -> None:
     port = free_port()
     endpoint = f"tcp://127.0.0.1:{port}"
@@ -264,6 +271,7 @@ def test_progress_messages_back_off(monkeypatch: pytest.MonkeyPatch, *, quiet: b
     until(lambda: len(reports) == (0 if quiet else 6), "all messages were printed")
 
 
+@pytest.mark.deep
 def test_quiet_hides_progress_messages(service: str, client: lessor.Client) -> None:
     lease = client.acquire("x")
     process = lessor_process(*lock(service, "x", "--quiet"), "true")
@@ -272,6 +280,7 @@ def test_quiet_hides_progress_messages(service: str, client: lessor.Client) -> N
     assert finish(process).err == ""
 
 
+@pytest.mark.deep
 def test_lock_exits_with_121_if_the_service_does_not_answer() -> None:
     result = run_process(*lock(DEAD_ENDPOINT, "x", "--timeout", "200ms"), "true")
     assert result.code == exit_codes.UNAVAILABLE
@@ -280,6 +289,7 @@ def test_lock_exits_with_121_if_the_service_does_not_answer() -> None:
     assert result.code == exit_codes.UNAVAILABLE
 
 
+@pytest.mark.deep
 def test_a_missing_command_is_reported_without_waiting(service: str, client: lessor.Client, tmp_path: Path) -> None:
     plain = tmp_path / "plain"
     plain.write_text("text")
@@ -295,12 +305,14 @@ def test_a_missing_command_is_reported_without_waiting(service: str, client: les
     assert f"cannot run {plain}: " in result.err
 
 
+@pytest.mark.deep
 def test_a_ttl_out_of_bounds_is_refused(service: str) -> None:
     result = run_process(*lock(service, "x", "--ttl", "1ms"), "true")
     assert result.code == exit_codes.USAGE
     assert "ttl" in result.err
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGHUP, signal.SIGINT, signal.SIGUSR1])
 def test_signals_are_forwarded_and_the_lock_is_held_until_the_command_ends(
     signum: signal.Signals, service: str, client: lessor.Client
@@ -327,6 +339,7 @@ sys.exit(9)
     lease.release()
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGINT])
 def test_a_signal_while_waiting_leaves_no_claim_in_the_queue(
     signum: signal.Signals, service: str, client: lessor.Client
@@ -340,6 +353,7 @@ def test_a_signal_while_waiting_leaves_no_claim_in_the_queue(
         assert len(client.describe("x")) == 1
 
 
+@pytest.mark.deep
 def test_the_command_ends_when_lessor_is_killed(service: str, client: lessor.Client, tmp_path: Path) -> None:
     """Otherwise nothing would stop the command when the lease ends."""
     pid_file = tmp_path / "pid"
@@ -355,6 +369,7 @@ def test_the_command_ends_when_lessor_is_killed(service: str, client: lessor.Cli
     assert client.release(client.describe("x")[0].token)
 
 
+@pytest.mark.deep
 def test_a_lost_lease_stops_the_command_and_its_child_processes(tmp_path: Path) -> None:
     """P8: they get SIGTERM before the lease ends and SIGKILL when it ends, even outside the process group."""
     pid_file = tmp_path / "pid"
@@ -373,6 +388,7 @@ def test_a_lost_lease_stops_the_command_and_its_child_processes(tmp_path: Path) 
     assert has_process_exited(other)
 
 
+@pytest.mark.deep
 def test_a_command_that_stops_on_sigterm_is_not_killed(tmp_path: Path) -> None:
     with lessor.embedded(tmp_path / "data") as node:
         process = lessor_process(*lock(node.endpoints, "x", "--ttl", "7", "--grace", "3500ms"), *GO)
@@ -384,6 +400,7 @@ def test_a_command_that_stops_on_sigterm_is_not_killed(tmp_path: Path) -> None:
     assert "killed" not in result.err
 
 
+@pytest.mark.deep
 def test_a_loss_reported_by_the_service_stops_the_command_at_once(service: str, client: lessor.Client) -> None:
     """P8: the command must not run until the next deadline, which can be far away."""
     process = lessor_process(*lock(service, "x", "--ttl", "60"), *GO)
@@ -395,6 +412,7 @@ def test_a_loss_reported_by_the_service_stops_the_command_at_once(service: str, 
     assert "the lease was lost: the service reports that it is no longer held" in result.err
 
 
+@pytest.mark.deep
 def test_operators_reason_is_reported(service: str, client: lessor.Client) -> None:
     process = lessor_process(*lock(service, "x", "--ttl", "60"), *GO)
     assert process.stdout is not None

@@ -53,6 +53,7 @@ UNKNOWN = f"tcp://{UNKNOWN_HOST}:7411"
 UNRESOLVED = f"the host name '{UNKNOWN_HOST}' cannot be resolved"
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("command", [("ls", "--request-timeout", "200ms"), ("status", "--request-timeout", "200ms")])
 def test_an_unresolvable_host_name_is_reported(command: tuple[str, ...], run: Run) -> None:
     result = run(*command, "--endpoints", f"{UNKNOWN},{DEAD_ENDPOINT}")
@@ -61,6 +62,7 @@ def test_an_unresolvable_host_name_is_reported(command: tuple[str, ...], run: Ru
     assert "resolved" not in str(run(*command, "--endpoints", DEAD_ENDPOINT))
 
 
+@pytest.mark.deep
 @pytest.mark.system
 @pytest.mark.parametrize("command", [("watch",), ("lock", "x")])
 def test_an_unresolvable_host_name_is_reported_while_waiting(command: tuple[str, ...]) -> None:
@@ -71,6 +73,7 @@ def test_an_unresolvable_host_name_is_reported_while_waiting(command: tuple[str,
     finish(process)
 
 
+@pytest.mark.deep
 @pytest.mark.system
 def test_a_node_reports_that_its_own_host_name_is_unresolvable(tmp_path: Path) -> None:
     node = ("serve", "--node-id", "1", "--data", str(tmp_path / "data"))
@@ -80,6 +83,7 @@ def test_a_node_reports_that_its_own_host_name_is_unresolvable(tmp_path: Path) -
     assert UNRESOLVED in run_process(*node, "--cluster", f"1={DEAD_ENDPOINT}", "--bind", UNKNOWN_HOST).err
 
 
+@pytest.mark.deep
 @pytest.mark.system
 @pytest.mark.parametrize("bind", ["", "192.0.2.1"])
 def test_a_node_reports_that_its_address_belongs_to_another_machine(bind: str, tmp_path: Path) -> None:
@@ -107,6 +111,7 @@ def test_commands_that_need_the_server_report_how_to_install_it(
     assert "pykka" in result.err
 
 
+@pytest.mark.deep
 def test_python_m_lessor_runs_the_command() -> None:
     assert run_process("--version").out == f"lessor {lessor.__version__}\n"
 
@@ -119,6 +124,7 @@ def test_a_closed_output_pipe_ends_the_command_quietly(service: str) -> None:
     assert (result.code, result.err) == (exit_codes.BROKEN_PIPE, "")
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("command", ["ls", "status --json", "--help"])
 @pytest.mark.parametrize("redirected", [">/dev/full", ">&-"])
 def test_unwritable_output_gives_one_line_and_exit_code_74(command: str, redirected: str, service: str) -> None:
@@ -185,12 +191,14 @@ def test_ctrl_c_ends_a_command_quietly_however_early_it_comes(loaded: str) -> No
     assert [line for line in result.err.splitlines() if not line.startswith(("import time:", "lessor watch: "))] == []
 
 
+@pytest.mark.deep
 def test_the_installed_command_runs() -> None:
     script = Path(sys.executable).parent / "lessor"
     result = subprocess.run([script, "--version"], capture_output=True, text=True, check=False)
     assert result.stdout.startswith("lessor ")
 
 
+@pytest.mark.deep
 def test_every_public_name_can_be_imported_although_loading_is_lazy() -> None:
     result = subprocess.run([sys.executable, "-c", "from lessor import *; connect"], capture_output=True, check=False)
     assert result.returncode == 0, result.stderr

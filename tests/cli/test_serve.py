@@ -44,6 +44,7 @@ def serving(*arguments: str, **settings: Any) -> "Iterator[subprocess.Popen[str]
         finish(process)
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP])
 def test_node_shuts_down_cleanly_on_a_signal(signum: signal.Signals, arguments: list[str]) -> None:
     with serving(*arguments) as process:
@@ -54,6 +55,7 @@ def test_node_shuts_down_cleanly_on_a_signal(signum: signal.Signals, arguments: 
     assert f"node 1 stopped on {signum.name}" in result.err.splitlines()[-1]
 
 
+@pytest.mark.deep
 def test_a_node_started_by_nohup_ignores_sighup(arguments: list[str], endpoint: str) -> None:
     args = ("nohup", sys.executable, "-m", "lessor", *arguments)
     process = subprocess.Popen(args, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
@@ -65,6 +67,7 @@ def test_a_node_started_by_nohup_ignores_sighup(arguments: list[str], endpoint: 
     assert "stopped on SIGTERM" in finish(process).err
 
 
+@pytest.mark.deep
 def test_a_lease_survives_a_restart_of_the_node(arguments: list[str], endpoint: str) -> None:
     with serving(*arguments) as process, lessor.connect(endpoint) as client:
         token = client.acquire("x", ttl=60, detached=True).token
@@ -74,6 +77,7 @@ def test_a_lease_survives_a_restart_of_the_node(arguments: list[str], endpoint: 
         assert client.describe("x")[0].token == token
 
 
+@pytest.mark.deep
 def test_the_log_has_one_line_with_a_time_for_each_event(arguments: list[str]) -> None:
     process = lessor_process(*arguments)
     line, *others = read_until(process, " leads ").splitlines()
@@ -87,6 +91,7 @@ def test_the_log_has_one_line_with_a_time_for_each_event(arguments: list[str]) -
     assert (level, message[:19]) == ("info", "node 1 of cluster '")
 
 
+@pytest.mark.deep
 def test_json_log_has_one_object_per_event_including_shutdown(arguments: list[str]) -> None:
     json_log = (*arguments, "--log-format", "json")
     with serving(*arguments, "--log-format", "json") as process:
@@ -121,6 +126,7 @@ def test_node_refuses_to_run_with_assertions_disabled(arguments: list[str], tmp_
     assert not (tmp_path / "data").exists()
 
 
+@pytest.mark.deep
 def test_a_port_or_directory_in_use_is_reported(arguments: list[str], endpoint: str, tmp_path: Path) -> None:
     with serving(*arguments):
         result = expect_refusal(*arguments[:-1], str(tmp_path / "other"))
@@ -129,6 +135,7 @@ def test_a_port_or_directory_in_use_is_reported(arguments: list[str], endpoint: 
         assert expect_refusal(*arguments).code == exit_codes.NODE_FAILED, "the other process may be about to end"
 
 
+@pytest.mark.deep
 def test_health_and_metrics_are_served_at_the_http_port_until_the_node_ends(
     arguments: list[str], tmp_path: Path
 ) -> None:
@@ -149,6 +156,7 @@ def test_health_and_metrics_are_served_at_the_http_port_until_the_node_ends(
         assert finish(process).code == exit_codes.OK
 
 
+@pytest.mark.deep
 def test_the_directory_of_another_node_is_refused(arguments: list[str], endpoint: str, tmp_path: Path) -> None:
     with serving(*arguments):
         pass
@@ -157,6 +165,7 @@ def test_the_directory_of_another_node_is_refused(arguments: list[str], endpoint
     assert expect_refusal(*arguments, "--cluster-name", "other").code == exit_codes.NODE_UNUSABLE
 
 
+@pytest.mark.deep
 def test_a_directory_of_a_newer_release_is_refused(arguments: list[str], endpoint: str, tmp_path: Path) -> None:
     newer = StateMachine(StateHeader(version=versions.LATEST + 1))
     (tmp_path / "new").mkdir()
@@ -167,6 +176,7 @@ def test_a_directory_of_a_newer_release_is_refused(arguments: list[str], endpoin
     assert f"the cluster's state has version {versions.LATEST + 1}, {hint}" in result.err
 
 
+@pytest.mark.deep
 def test_a_damaged_journal_is_reported_with_its_file(arguments: list[str], tmp_path: Path) -> None:
     with serving(*arguments):
         pass
@@ -177,6 +187,7 @@ def test_a_damaged_journal_is_reported_with_its_file(arguments: list[str], tmp_p
     assert str(journal) in result.err
 
 
+@pytest.mark.deep
 def test_a_node_id_outside_the_cluster_is_refused(arguments: list[str]) -> None:
     arguments[2] = "7"
     result = expect_refusal(*arguments)
@@ -184,6 +195,7 @@ def test_a_node_id_outside_the_cluster_is_refused(arguments: list[str]) -> None:
     assert "node 7 is not in the cluster" in result.err
 
 
+@pytest.mark.deep
 def test_node_exits_immediately_when_its_disk_fails(arguments: list[str], endpoint: str) -> None:
     """A node that lacks a role must not go on (docs/architecture.md, "The roles of a node")."""
 
@@ -207,6 +219,7 @@ def test_node_exits_immediately_when_its_disk_fails(arguments: list[str], endpoi
     assert "critical" in result.err.splitlines()[-1]
 
 
+@pytest.mark.deep
 def test_a_connection_closed_during_the_handshake_is_logged(arguments: list[str], endpoint: str) -> None:
     """This does not indicate an attack: a client that exits right after starting does the same."""
     with serving(*arguments) as process:
@@ -216,6 +229,7 @@ def test_a_connection_closed_during_the_handshake_is_logged(arguments: list[str]
         assert "during its handshake: the peer does not speak ZeroMQ, or hung up immediately" in line
 
 
+@pytest.mark.deep
 def test_an_unwritable_data_directory_gives_exit_code_78(arguments: list[str], tmp_path: Path) -> None:
     """The code tells supervisors not to restart the node."""
     for path in ("/proc/lessor", "/sys/lessor"):  # not even root can create these
@@ -250,6 +264,7 @@ sys.stdin.read()
     assert run_process(*arguments, "--parent", "1").code == 0
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("below", ["", "deep/below"])
 def test_a_file_as_data_directory_is_refused(below: str, endpoint: str, tmp_path: Path) -> None:
     """Exit code 2 tells supervisors not to restart the node."""

@@ -73,6 +73,7 @@ def test_top_reports_an_unresponsive_service(run: Run) -> None:
     assert result.out.startswith("no node answers")
 
 
+@pytest.mark.deep
 def test_top_shows_as_many_rows_as_fit_on_the_screen(service: str, client: lessor.Client) -> None:
     leases = [client.acquire(f"job-{number}", ttl=60) for number in range(15)]
     snapshot = ClusterPoller(client, [service]).poll()
@@ -85,6 +86,7 @@ def test_top_shows_as_many_rows_as_fit_on_the_screen(service: str, client: lesso
         lease.release()
 
 
+@pytest.mark.deep
 def test_top_shows_the_losses_among_the_latest_events(
     service: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -149,6 +151,7 @@ def top(endpoints: str, directory: Path) -> Iterator[Terminal]:
         os.close(terminal.slave)
 
 
+@pytest.mark.deep
 @pytest.mark.system
 @pytest.mark.parametrize(
     ("stop", "code"),
@@ -171,6 +174,7 @@ def test_top_refreshes_until_it_is_stopped(
     assert terminal.process.returncode in (code, -(code - 128))
 
 
+@pytest.mark.deep
 @pytest.mark.system
 def test_top_continues_after_an_outage(tmp_path: Path) -> None:
     with Cluster(1) as cluster, cluster.client() as client, top(cluster.endpoint_of(1), tmp_path) as terminal:

@@ -42,6 +42,7 @@ def read_events(process: "subprocess.Popen[str]", count: int) -> list[dict[str, 
     return [json.loads(process.stdout.readline()) for _ in range(count)]
 
 
+@pytest.mark.deep
 def test_watch_prints_the_events_of_a_lease(service: str, client: lessor.Client) -> None:
     with watching(service, "--json") as process:
         with client.lock("x", ttl=30) as lease:
@@ -53,6 +54,7 @@ def test_watch_prints_the_events_of_a_lease(service: str, client: lessor.Client)
     assert granted["revision"] + 2 == renewed["revision"] + 1 == released["revision"]
 
 
+@pytest.mark.deep
 def test_watch_prints_only_the_requested_names(service: str, client: lessor.Client) -> None:
     with (
         lessor.connect(service, namespace="other") as elsewhere,
@@ -69,6 +71,7 @@ def test_watch_prints_only_the_requested_names(service: str, client: lessor.Clie
         assert kinds == ["session_opened", "granted", "released", "granted", "released"]
 
 
+@pytest.mark.deep
 def test_watch_below_includes_deeper_paths(service: str, client: lessor.Client) -> None:
     with (
         watching(service, "--path", "users", "--json") as exact,
@@ -83,6 +86,7 @@ def test_watch_below_includes_deeper_paths(service: str, client: lessor.Client) 
         assert events[-1]["others"] == [["users", "43"]]
 
 
+@pytest.mark.deep
 def test_watch_since_a_revision_prints_each_event_once(service: str, client: lessor.Client) -> None:
     with watching(service, "again", "--json") as process:
         lease = client.acquire("again")
@@ -184,6 +188,7 @@ def test_revision_reset_is_reported(run: Run, monkeypatch: pytest.MonkeyPatch) -
     assert result.err.count("revisions have been reset") == 1
 
 
+@pytest.mark.deep
 def test_watch_prints_one_readable_line_for_each_event(service: str, client: lessor.Client) -> None:
     with watching(service) as process:
         with client.lock("x", ttl=30) as lease:
@@ -197,6 +202,7 @@ def test_watch_prints_one_readable_line_for_each_event(service: str, client: les
     assert without_progress(result.err) == ""
 
 
+@pytest.mark.deep
 def test_watch_reports_and_waits_for_a_service_that_is_down() -> None:
     port = free_port()
     process = lessor_process("watch", "--endpoints", f"tcp://127.0.0.1:{port}")
@@ -207,6 +213,7 @@ def test_watch_reports_and_waits_for_a_service_that_is_down() -> None:
     finish(process)
 
 
+@pytest.mark.deep
 def test_watch_continues_after_an_outage(tmp_path: Path) -> None:
     port = free_port()
     endpoint = f"tcp://127.0.0.1:{port}"

@@ -253,6 +253,7 @@ LEFT = {
 }
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("program", LEFT.values(), ids=LEFT)
 def test_a_program_that_exits_without_closing_releases_its_leases(
     node: Embedded, observer: lessor.Client, program: str
@@ -331,6 +332,7 @@ print(time.monotonic() - began)
 """
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("program", [LEFT_OPEN, LEFT_OPEN_IN_A_LOOP], ids=["blocking", "asyncio"])
 def test_a_program_whose_service_is_gone_exits_within_seconds(program: str) -> None:
     with lessor.embedded() as node:
@@ -352,6 +354,7 @@ for client in clients:
 """
 
 
+@pytest.mark.deep
 def test_many_asyncio_clients_whose_service_is_gone_end_in_parallel() -> None:
     with lessor.embedded() as node:
         told = run_with_normal_exit(MANY_LEFT_OPEN + GONE, node.endpoints, "gone", f"tcp://127.0.0.1:{free_port()}")
@@ -576,6 +579,7 @@ client.close()
 """
 
 
+@pytest.mark.deep
 def test_a_fork_during_requests_of_other_threads_leaves_a_working_client(
     node: Embedded, observer: lessor.Client
 ) -> None:

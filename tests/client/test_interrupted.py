@@ -20,6 +20,8 @@ from lessor.actors.embedded import Embedded
 from ..support.progress import without_progress
 from ..support.waiting import until
 
+pytestmark = pytest.mark.deep
+
 
 class TimeLimit(Exception):
     """Raised by a signal handler."""

@@ -59,6 +59,7 @@ def start(node: Embedded, body: str, more: str = "", shortest: float = 1.0) -> t
     raise AssertionError("no lease is kept until its keeper is there")
 
 
+@pytest.mark.deep
 def test_a_keeper_renews_while_the_parent_holds_the_gil(node: Embedded, observer: lessor.Client) -> None:
     work = "print(lease.held, lease.state.value, flush=True); print(lease.release())"
 
@@ -73,6 +74,7 @@ def test_a_keeper_renews_while_the_parent_holds_the_gil(node: Embedded, observer
     assert any(is_kept(ttl) for ttl in escalating_timeouts(1.0))
 
 
+@pytest.mark.deep
 def test_a_lease_without_a_keeper_expires_while_the_parent_holds_the_gil(node: Embedded) -> None:
     plain = HOLD.replace(', keeper="process", {more}', "").replace("{ttl}", "1.0").split("print(")[0]
     program = plain + "hold_the_gil(4)\nprint(lease.held)"
@@ -80,6 +82,7 @@ def test_a_lease_without_a_keeper_expires_while_the_parent_holds_the_gil(node: E
     assert told.stdout.strip() == "False"
 
 
+@pytest.mark.deep
 def test_a_keeper_stops_renewing_when_its_parent_dies(node: Embedded, observer: lessor.Client) -> None:
     process, pid = start(node, "hold_the_gil(90)")
     process.kill()
@@ -88,6 +91,7 @@ def test_a_keeper_stops_renewing_when_its_parent_dies(node: Embedded, observer: 
     until(lambda: observer.describe("x") == [], "the lease runs out")
 
 
+@pytest.mark.deep
 def test_a_keeper_kills_its_parent_at_the_deadline_with_on_lost_kill(node: Embedded) -> None:  # P8
     process, pid = start(node, "hold_the_gil(90)", 'on_lost="kill"')
     node.stop()
@@ -96,6 +100,7 @@ def test_a_keeper_kills_its_parent_at_the_deadline_with_on_lost_kill(node: Embed
     until(lambda: has_process_exited(pid), "the keeper has ended")
 
 
+@pytest.mark.deep
 def test_a_keeper_stops_renewing_without_progress(node: Embedded, observer: lessor.Client) -> None:
     process, _ = start(node, "hold_the_gil({ttl} + 4); print(lease.held, lease.loss.value)", "progress_timeout=1")
     until(lambda: observer.describe("x") == [], "the lease runs out")
@@ -111,6 +116,7 @@ def test_a_keeper_needs_a_ttl_and_auto_renew(node: Embedded, options: dict[str, 
         client.acquire("x", keeper="process", **options)  # type: ignore[arg-type]
 
 
+@pytest.mark.deep
 def test_a_dead_keeper_is_reaped_and_logged_and_the_parent_renews(
     observer: lessor.Client, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -181,6 +187,7 @@ def test_acquire_returns_only_once_the_keeper_renews(node: Embedded, keeper_gate
     asyncio.run(body())
 
 
+@pytest.mark.deep
 def test_progress_timeout_counts_from_when_the_keeper_is_ready(observer: lessor.Client, keeper_gate: Path) -> None:
     def survives_a_slow_start(ttl: float) -> bool:
         delay = threading.Thread(target=keeper_gate.write_text, args=(f"import time; time.sleep({3 * ttl})",))

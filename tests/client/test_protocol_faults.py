@@ -16,6 +16,8 @@ from lessor.core.wire.results import Denied, Released, Renewed
 from ..support.fake_service import FakeClient, Outcome, World
 from .faults import each_fault
 
+pytestmark = pytest.mark.deep
+
 SETTLE_MS = 4_000
 """Enough for late packets, a ping and retries."""
 

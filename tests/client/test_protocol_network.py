@@ -25,6 +25,8 @@ from lessor.transport.packets import encode_packet
 
 from ..support.fake_service import LATENCY_MS, FakeClient, Hop, Outcome, World
 
+pytestmark = pytest.mark.deep
+
 READ = Describe("default", ("x",))
 
 

@@ -202,6 +202,7 @@ def test_a_watch_omits_events_from_before_its_start(client: lessor.Client) -> No
         assert before <= watch.revision <= client.revision()
 
 
+@pytest.mark.deep
 def test_a_watch_reads_past_events_across_pages(client: lessor.Client) -> None:
     since = client.revision()
     for _ in range(EVENT_PAGE_MAX):
@@ -263,6 +264,7 @@ def test_a_watch_closes_at_once_while_no_node_answers() -> None:
         reader.join()
 
 
+@pytest.mark.deep
 def test_next_respects_its_timeout_while_no_node_answers() -> None:
     """In both clients: the request itself would wait much longer."""
     away = f"tcp://127.0.0.1:{free_port()}"
@@ -372,6 +374,7 @@ def test_discarded_events_are_reported_as_missed(tmp_path: Path, monkeypatch: py
             assert next_events(watch, 1) == [Missed(2, now - 4)]
 
 
+@pytest.mark.deep
 def test_a_watch_survives_a_leaders_death_and_restarts() -> None:
     """Each grant of a name that is acquired repeatedly appears once and in order."""
     with Cluster(3) as cluster, cluster.client(request_timeout=60) as client, cluster.client() as reader:

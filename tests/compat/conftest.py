@@ -11,7 +11,7 @@ from ..storage.histories import ALICE
 from .service import WAYS, Service, User
 
 
-@pytest.fixture(autouse=True, params=WAYS)
+@pytest.fixture(autouse=True, params=[WAYS[0], *[pytest.param(way, marks=pytest.mark.deep) for way in WAYS[1:]]])
 def service(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Service]:
     if request.param != "restarted":
         service = Service(request.param)

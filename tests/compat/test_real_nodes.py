@@ -45,6 +45,8 @@ from lessor.testing import Cluster
 from ..support.waiting import until
 from .wire import Wire
 
+pytestmark = pytest.mark.deep
+
 HELD, WAITING = ClaimPhase.HELD, ClaimPhase.WAITING
 
 T = TypeVar("T")

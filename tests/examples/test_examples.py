@@ -106,6 +106,7 @@ def start(node: Embedded) -> Iterator[Start]:
         child.end()
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_the_next_process_starts_at_once_when_the_holder_stops(start: Start, number: int) -> None:
     first = start("lock", "--semaphore", "x", "--ttl", TTL_S)
@@ -120,6 +121,7 @@ def test_the_next_process_starts_at_once_when_the_holder_stops(start: Start, num
     assert second.stop() == 0
 
 
+@pytest.mark.deep
 def test_the_next_process_starts_after_the_ttl_when_the_holder_is_killed(start: Start) -> None:
     first = start("lock", "--ttl", 1)
     first.prints("working with token 1")
@@ -169,6 +171,7 @@ def test_workers_share_tasks_and_take_over_from_one_that_stops(start: Start, nod
         assert client.leases() == []
 
 
+@pytest.mark.deep
 def test_no_task_has_two_workers_after_an_outage(node: Embedded, monkeypatch: pytest.MonkeyPatch) -> None:
     """P3: a running task stays with its worker. When its lease is released, its thread has ended."""
     example = runpy.run_path(str(ROOT / "examples" / "workers.py"))
@@ -201,6 +204,7 @@ def working() -> list[str]:
     return [thread.name for thread in threading.enumerate() if "(work)" in thread.name]
 
 
+@pytest.mark.deep
 def test_only_one_host_runs_the_job(start: Start) -> None:
     """P3: a host that starts late does not repeat the job."""
     children = [start("singleton_job", "--min-hold", 600) for _ in range(3)]
@@ -211,6 +215,7 @@ def test_only_one_host_runs_the_job(start: Start) -> None:
     assert late.process.wait(TIMEOUT_S) == 1
 
 
+@pytest.mark.deep
 def test_the_next_host_runs_a_job_that_was_stopped(start: Start) -> None:
     first = start("singleton_job", "--work", 600)
     first.prints("running")
@@ -221,6 +226,7 @@ def test_the_next_host_runs_a_job_that_was_stopped(start: Start) -> None:
     assert second.process.wait(TIMEOUT_S) == 0
 
 
+@pytest.mark.deep
 def test_candidates_lead_in_turn_and_all_observe_the_leader(start: Start) -> None:
     first = start("leader", "--value", "a", "--ttl", TTL_S)
     first.prints("leading with token 1")
@@ -242,6 +248,7 @@ FLAGS = {
 }
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("name", FLAGS)
 def test_the_help_of_each_example_lists_its_options(start: Start, name: str) -> None:
     child = start(name, "--help")

@@ -78,6 +78,7 @@ def test_the_last_example_runs_with_the_first_token_of_a_cluster(capsys: pytest.
     assert capsys.readouterr().out == "1 was overtaken by 2\n"
 
 
+@pytest.mark.deep
 def test_the_postgresql_code_on_the_page_runs(
     names: dict[str, Any], open_postgres: Callable[..., Any], postgres_host: str
 ) -> None:

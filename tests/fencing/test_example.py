@@ -9,6 +9,8 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 import lessor
 from lessor.actors.embedded import Embedded
 
@@ -25,6 +27,7 @@ def runs(path: Path) -> list[int]:
         return [token for (token,) in connection.execute("SELECT token FROM runs ORDER BY rowid")]
 
 
+@pytest.mark.deep
 def test_parallel_runs_take_turns(node: Embedded, tmp_path: Path) -> None:
     path = tmp_path / "app.sqlite3"
     environment = {**os.environ, "LESSOR_ENDPOINTS": node.endpoints}
@@ -35,6 +38,7 @@ def test_parallel_runs_take_turns(node: Embedded, tmp_path: Path) -> None:
     assert runs(path) == sorted(runs(path))
 
 
+@pytest.mark.deep
 def test_a_run_that_was_stopped_during_its_work_is_refused(node: Embedded, tmp_path: Path) -> None:
     """P3, P5: the experiment that the example describes."""
 
@@ -65,6 +69,7 @@ def parse_token_line(line: str) -> int:
     return int(line.rsplit(maxsplit=1)[-1])
 
 
+@pytest.mark.deep
 def test_a_run_without_a_lease_reports_it(node: Embedded, tmp_path: Path) -> None:
     with lessor.connect(node.endpoints) as client, client.lock("nightly-job"):
         child = start("--endpoints", node.endpoints, "--database", tmp_path / "x", "--wait", 0)

@@ -49,6 +49,7 @@ def path(tmp_path: Path) -> Path:
     return tmp_path / "report.csv"
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("write", [pytest.param(WRITE, id="at once"), pytest.param(WRITE_SLOWLY, id="over the pause")])
 def test_a_holder_that_was_paused_cannot_replace_the_file(overtake: Overtake, path: Path, write: str) -> None:
     """P3, P5; and a holder that is paused during its write does not block others."""
@@ -170,6 +171,7 @@ def test_one_directory_stores_tokens_for_any_names(tmp_path: Path) -> None:
     assert sorted(entry.name for entry in tmp_path.iterdir()) == ["tokens"]
 
 
+@pytest.mark.deep
 def test_many_processes_end_with_the_highest_token(path: Path, rng: random.Random) -> None:
     """Readers always see complete content, and its token never decreases."""
     tokens = [rng.randint(1_000, 9_999) for _ in range(240)]

@@ -171,6 +171,7 @@ def test_invalid_headers_are_refused(value: str) -> None:
 # --- refused requests ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.deep
 def test_a_holder_that_was_paused_is_refused_over_http(overtake: Overtake, app: App, kind: str, gate: Gate) -> None:
     """P3, P5, for each kind of gate."""
     with app.serve(kind, gate) as address:
@@ -260,6 +261,7 @@ def test_a_request_is_refused_if_the_gate_cannot_check_it(app: App, kind: str) -
     assert (status, body["error"], app.written) == (503, "guard_unavailable", [])
 
 
+@pytest.mark.deep
 def test_many_clients_end_with_the_highest_token(app: App, kind: str, gate: Gate) -> None:
     with app.serve(kind, gate) as address, ThreadPoolExecutor(8) as pool:
         tokens = [token * 37 % 101 for token in range(1, 101)]

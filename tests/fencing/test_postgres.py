@@ -15,6 +15,8 @@ from ..support import postgres
 from ..support.waiting import until
 from .conftest import Overtake
 
+pytestmark = pytest.mark.deep
+
 GUARD = SqlGuard.postgresql()
 Open = Callable[..., Any]
 

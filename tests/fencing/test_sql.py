@@ -91,6 +91,7 @@ def log(connection: sqlite3.Connection, token: int) -> None:
     connection.execute("INSERT INTO log (token) VALUES (?)", [token])
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("write", [pytest.param(WRITE, id="at once"), pytest.param(WRITE_SLOWLY, id="over the pause")])
 def test_a_holder_that_was_paused_cannot_write_to_the_database(overtake: Overtake, path: Path, write: str) -> None:
     """P3, P5."""

@@ -3,7 +3,11 @@
 import signal
 from collections.abc import Callable
 
+import pytest
+
 from .recipe import SOON_S, Recipe, check_turns
+
+pytestmark = pytest.mark.deep
 
 
 def test_another_host_runs_the_job_when_one_stops_and_when_one_is_killed(recipe: Callable[[str], Recipe]) -> None:

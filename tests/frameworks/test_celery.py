@@ -4,8 +4,12 @@ import os
 import signal
 from collections.abc import Callable
 
+import pytest
+
 from ..support.waiting import until
 from .recipe import Recipe
+
+pytestmark = pytest.mark.deep
 
 WORKER = "celery -A tasks worker --loglevel INFO"
 CALL = """celery -A tasks call tasks.import_day --args '["2027-01-31"]'"""

@@ -21,6 +21,7 @@ def site(recipe: Callable[[str], Recipe]) -> Recipe:
     return site
 
 
+@pytest.mark.deep
 def test_hosts_take_turns_when_one_stops_and_when_one_is_killed(site: Recipe) -> None:
     last = check_turns(site, "python manage.py import_orders --wait 60", stopped=143)
     site.finish_work()

@@ -4,6 +4,7 @@ import shlex
 import signal
 from collections.abc import Callable
 
+import pytest
 import yaml
 
 from lessor.core.endpoints import parse_list
@@ -29,6 +30,7 @@ def container_command(site: Recipe, manifest: str) -> str:
     return site.commands[-1]
 
 
+@pytest.mark.deep
 def test_jobs_take_turns_when_one_stops_and_when_one_is_killed(recipe: Callable[[str], Recipe]) -> None:
     site = recipe("kubernetes")
     last = check_turns(site, container_command(site, "import-orders.yaml"), stopped=128 + signal.SIGTERM)
@@ -49,6 +51,7 @@ def test_no_job_starts_during_maintenance(recipe: Callable[[str], Recipe]) -> No
     assert (maintenance.wait(SOON_S), job.wait(SOON_S)) == (0, 0)
 
 
+@pytest.mark.deep
 def test_maintenance_is_not_started_again_after_its_hour(recipe: Callable[[str], Recipe]) -> None:
     site = recipe("kubernetes")
     manifest = site.folder / "no-imports.yaml"

@@ -4,8 +4,12 @@ import os
 import signal
 from collections.abc import Callable
 
+import pytest
+
 from ..support.waiting import until
 from .recipe import SOON_S, Recipe
+
+pytestmark = pytest.mark.deep
 
 COMMAND = "pytest -n 2"
 

@@ -21,6 +21,8 @@ import lessor
 from ..support.waiting import until
 from .recipe import SOON_S
 
+pytestmark = pytest.mark.deep
+
 APPLICATION = """
 import json, os, lessor
 

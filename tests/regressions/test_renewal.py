@@ -32,6 +32,7 @@ print(lease.held, lease.release())
 """
 
 
+@pytest.mark.deep
 def test_dask_loses_its_lease_while_the_task_holds_the_gil(run: Run) -> None:
     """Dask renews its semaphore in the worker's interpreter, so a task that holds the GIL loses its slot."""
     results = (run(f"TTL = {ttl}\n{HOLD_THE_GIL}") for ttl in escalating_timeouts(1.5))
@@ -49,6 +50,7 @@ def test_dask_task_continues_after_its_renewals_stopped() -> None:
     assert other.holds(waiting.lease)
 
 
+@pytest.mark.deep
 def test_agno_worker_blocks_its_own_renewals(node: Embedded, namespace: str, client: lessor.Client) -> None:
     """agno and Prefect renew in the event loop that the work blocks. Here a keeper process can renew."""
 

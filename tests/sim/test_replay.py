@@ -11,6 +11,8 @@ from .full_model.mutants import BUSY_WORLD
 from .replay import BUGS
 from .world import World
 
+pytestmark = pytest.mark.deep
+
 ROOT = Path(__file__).resolve().parents[2]
 NODES = 3
 BUSY = BUSY_WORLD | {

@@ -16,6 +16,8 @@ from .actors.world import ShellWorld
 from .single_fault import HANGS, MachineFault
 from .swarm import Figures, run_world
 
+pytestmark = pytest.mark.deep
+
 ROOT = Path(__file__).resolve().parents[2]
 SECONDS = float(os.environ.get("LESSOR_SHELLS_SECONDS", "7"))
 """How long the swarm runs; `LESSOR_SHELLS_SECONDS=600 make deep` runs a large one."""

@@ -181,6 +181,7 @@ def test_every_marked_state_is_required_or_listed_as_rare() -> None:
     assert marked <= {*EVERY, *RARE}
 
 
+@pytest.mark.deep
 def test_a_failing_world_is_shrunk_and_fails_in_the_same_way() -> None:
     name = "clock_runs_fast"
     failing = next(verdict for seed in range(1, 200) if (verdict := run_seed(seed, ALL, name)).promise == "P4")

@@ -70,6 +70,7 @@ def test_only_its_user_can_read_the_directory_of_a_node(directory: DataDirectory
     assert stat.S_IMODE(directory.path.stat().st_mode) == 0o700
 
 
+@pytest.mark.deep
 def test_a_first_opening_killed_at_any_line_can_be_repeated(tmp_path: Path, seed: int) -> None:
     """The node has promised nothing before initialization completes, so it does not have to be replaced."""
     process = run(DIE_DURING_INIT, tmp_path, 37, seed)

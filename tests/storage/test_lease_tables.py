@@ -393,6 +393,7 @@ def test_manual_changes_of_the_state_stop_the_node(directory: DataDirectory, cha
 # --- P10: bounded ----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.deep
 def test_churn_leaves_nothing_behind(directory: DataDirectory) -> None:
     """P10: after twenty thousand names there is neither a leftover row nor a larger file."""
     sizes, log_sizes = [], []

@@ -95,6 +95,6 @@ from lessor.client.aio import connection as _3
 from lessor.client.shared import process_exit as _2
 from lessor.client.sync import connection as _1
 for _module in (_1, _2, _3):
-    _module.CLOSE_TIMEOUT_MS = _module.END_TIMEOUT_MS = {1_000 * TEST_CLOSE_TIMEOUT_S}
+    _module.CLOSE_TIMEOUT_MS = _module.SHUTDOWN_TIMEOUT_MS = {1_000 * TEST_CLOSE_TIMEOUT_S}
 """
 """Source code that applies the same timeouts in a subprocess."""

@@ -26,7 +26,7 @@ from ..support.believer import QUERIES, Probe, now_ns, read_probes, spans
 from ..support.processes import process_state
 from ..support.waiting import until
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.deep]
 
 TTL: Final = 2.5
 LATE: Final = 20.0

@@ -13,7 +13,7 @@ from lessor.testing.local_cluster import LocalCluster
 
 from ..support.waiting import until
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.deep]
 
 
 class Grants:

@@ -23,7 +23,7 @@ DESCRIPTORS, CLIENTS = 256, 400
 LOOKS = 500
 """The shortage is watched at least so often, so that the arrival of all clients at once is a small part of it."""
 
-pytestmark = [pytest.mark.system, pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")]
+pytestmark = [pytest.mark.deep, pytest.mark.system, pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")]
 
 
 @pytest.fixture

@@ -6,11 +6,15 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from lessor.client.sync.client import Client
 from lessor.testing import Cluster
 
 from ..support.project import ROOT
 from ..support.waiting import until
+
+pytestmark = pytest.mark.deep
 
 PAGE = (ROOT / "docs" / "feed.md").read_text(encoding="utf-8")
 _, SUBSCRIBER = re.findall(r"^```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)

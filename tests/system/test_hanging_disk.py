@@ -10,7 +10,7 @@ import lessor
 from lessor.client.interpreter import build_environment
 from lessor.testing.local_cluster import LocalCluster
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.deep]
 
 HANGING_DISK = Path(__file__).parents[1] / "support" / "hanging_disk"
 

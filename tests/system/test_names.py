@@ -11,6 +11,8 @@ import pytest
 from ..support.sockets import free_port
 from ..support.waiting import until
 
+pytestmark = pytest.mark.deep
+
 OWN = ["unshare", "--mount"] if os.geteuid() == 0 else ["unshare", "--map-root-user", "--mount"]
 LESSOR = [sys.executable, "-m", "lessor"]
 NODES = (1, 2, 3)

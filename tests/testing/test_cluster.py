@@ -67,6 +67,7 @@ def test_a_lease_keeps_its_token_when_the_leader_is_killed(three: Cluster) -> No
     lease.renew()  # needs the restarted node
 
 
+@pytest.mark.deep
 def test_nothing_is_granted_without_a_majority(three: Cluster) -> None:
     client = three.client(session_timeout=60)
     lease = client.acquire("job", ttl=None)
@@ -95,6 +96,7 @@ def test_only_a_restart_in_order_lets_the_node_finish(alone: Cluster, monkeypatc
     lease.renew()
 
 
+@pytest.mark.deep
 def test_a_node_killed_during_a_step_writes_and_sends_nothing(alone: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     [node] = alone._launcher.handles.values()
     assert isinstance(node, ThreadNode)
@@ -140,6 +142,7 @@ def cut_off_leader(cluster: Cluster) -> int:
         cluster.heal()
 
 
+@pytest.mark.deep
 def test_a_leader_without_its_peers_grants_nothing(three: Cluster) -> None:  # P3
     client = three.client()
     lease = client.acquire("job", ttl=30)
@@ -157,6 +160,7 @@ def test_a_leader_without_its_peers_grants_nothing(three: Cluster) -> None:  # P
     assert client.describe("other")[0].token == other.token
 
 
+@pytest.mark.deep
 def test_a_client_without_the_cluster_loses_its_lease_in_time(three: Cluster) -> None:  # P8
     lease = three.client(request_timeout=0.2).acquire("job", ttl=2)
     three.partition(*three.nodes, peers=False)
@@ -172,6 +176,7 @@ def test_a_client_without_the_cluster_loses_its_lease_in_time(three: Cluster) ->
     assert three.client().acquire("job", timeout=60).token > lease.token
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("hears", [True, False], ids=["it hears", "it is heard"])
 def test_a_leader_that_is_cut_off_in_one_direction_is_replaced(three: Cluster, *, hears: bool) -> None:
     leader = three.wait_for_leader()
@@ -213,6 +218,7 @@ def test_a_majority_that_is_cut_off_together_elects_a_leader(three: Cluster) -> 
 # --- pause -----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.deep
 def test_pausing_the_leader_loses_no_lease(three: Cluster) -> None:  # P4
     client = three.client()
     lease = client.acquire("job", ttl=30)
@@ -226,6 +232,7 @@ def test_pausing_the_leader_loses_no_lease(three: Cluster) -> None:  # P4
     assert [view.token for view in client.describe("job")] == [lease.token]
 
 
+@pytest.mark.deep
 def test_pausing_the_whole_cluster_does_not_shorten_leases(alone: Cluster) -> None:  # P4: its clock stands still
     client, hasty = alone.client(), alone.client(request_timeout=2)
     lease = client.acquire("job", ttl=60)
@@ -327,6 +334,7 @@ def test_impossible_faults_are_refused(alone: Cluster) -> None:
         alone.wait_for_leader(0.1)
 
 
+@pytest.mark.deep
 def test_a_node_that_ends_by_itself_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     def broken(_shell: AcceptorShell, _writes: Any) -> None:
         raise OSError("the disk is gone")
@@ -469,6 +477,7 @@ def test_a_cluster_that_cannot_start_leaves_nothing(monkeypatch: pytest.MonkeyPa
         Cluster(3)
 
 
+@pytest.mark.deep
 def test_node_processes_end_with_the_process_that_started_them() -> None:
     program = (
         "import os; from lessor.testing import Cluster; cluster = Cluster(2, processes=True); cluster.pause(1)\n"

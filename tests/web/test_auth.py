@@ -198,7 +198,7 @@ def test_the_token_comes_from_a_private_file_or_the_environment(
         read_token(str(file))
     file.write_text("a-token-from-a-file\r\n")
     file.chmod(0o644)
-    with pytest.raises(BadRequest, match="the access token .* is world-readable"):
+    with pytest.raises(BadRequest, match=r"the access token .* is world-readable"):
         read_token(str(file))
     file.chmod(0o600)
     assert read_token(str(file)) == "a-token-from-a-file"

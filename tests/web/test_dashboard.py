@@ -53,6 +53,7 @@ def client(service: str) -> Iterator[lessor.Client]:
         yield connected
 
 
+@pytest.mark.deep
 @needs_browser
 def test_evaluate_returns_none_if_the_page_unloads(web: WebClient, page: Page) -> None:
     page.open(f"http://{web.address}/")
@@ -61,6 +62,7 @@ def test_evaluate_returns_none_if_the_page_unloads(web: WebClient, page: Page) -
     page.wait_for("#status", "leader: node 1")
 
 
+@pytest.mark.deep
 @needs_browser
 def test_a_lock_is_shown_with_its_holder_and_can_be_broken_with_a_reason(
     web: WebClient, page: Page, client: lessor.Client, service: str
@@ -87,6 +89,7 @@ def test_a_lock_is_shown_with_its_holder_and_can_be_broken_with_a_reason(
     page.wait_for("#losses", "x", "second", "broken: h7 is gone")
 
 
+@pytest.mark.deep
 @needs_browser
 def test_names_that_look_like_html_are_shown_as_text_and_can_be_searched(
     web: WebClient, page: Page, client: lessor.Client
@@ -106,6 +109,7 @@ def test_names_that_look_like_html_are_shown_as_text_and_can_be_searched(
         assert page.evaluate("document.title") == f"{name} – lessor"
 
 
+@pytest.mark.deep
 @needs_browser
 @pytest.mark.parametrize("width", [400, 1_400])
 def test_pages_fit_in_narrow_and_wide_windows(web: WebClient, page: Page, client: lessor.Client, width: int) -> None:
@@ -117,6 +121,7 @@ def test_pages_fit_in_narrow_and_wide_windows(web: WebClient, page: Page, client
             assert page.evaluate(f"{root}.scrollWidth <= {root}.clientWidth"), "the page scrolls horizontally"
 
 
+@pytest.mark.deep
 @needs_browser
 def test_navigation_leaves_no_open_connections(web: WebClient, page: Page, client: lessor.Client) -> None:
     """A browser allows six connections per host, and each page opens an event stream."""
