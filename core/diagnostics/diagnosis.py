@@ -245,7 +245,7 @@ def _diagnose_non_member(status: StatusResponse, newest: StatusResponse) -> Cond
         remedy = f"stop it; or, if it is new and its admission has failed, run `{admit}` again"
     else:
         remedy = f"stop it; to bring it back, start it with --join on an empty directory, and run `{admit}`"
-    return ConditionKind.REMOVED.create(node, f"node {node} is no longer a member, and can be stopped", remedy)
+    return ConditionKind.REMOVED.create(node, f"node {node} is no longer a member and can be stopped", remedy)
 
 
 def _admission_condition(node: int, command: str) -> Condition:

@@ -123,7 +123,7 @@ def test_a_node_joins_and_another_leaves(nodes: Callable[[int], Nodes]) -> None:
             )
             if leading_ballot(cluster.endpoints.values()) != ballot:
                 return False
-            assert "leads" in reason
+            assert "is the leader" in reason
             removed = next(node for node in cluster.endpoints if node != ballot.node)
             if not change(cluster, ChangeKind.REMOVE, removed):
                 return False

@@ -12,7 +12,7 @@ import yaml
 
 import lessor
 from lessor.actors.expiry_timer import ExpiryTimerShell
-from lessor.actors.monitoring.metrics import COUNTERS, GAUGES, REFUSED
+from lessor.actors.monitoring.metrics import COUNTERS, GAUGES, REJECTION_COUNTERS
 from lessor.actors.monitoring.monitor import Monitor
 from lessor.actors.node import Node
 from lessor.core import limits
@@ -103,7 +103,7 @@ def test_documented_metrics_match_those_served(ready_node: tuple[Node, Monitor])
 def test_every_metric_changes_with_use(ready_node: tuple[Node, Monitor], monkeypatch: pytest.MonkeyPatch) -> None:
     node, monitor = ready_node
     series = samples(monitor).keys()
-    for name in (*GAUGES, *COUNTERS, *REFUSED):
+    for name in (*GAUGES, *COUNTERS, *REJECTION_COUNTERS):
         node.counters.increment(name)
     monkeypatch.setattr(capacity, "STATE_WARNING_RATIO", -1)  # a condition that leaves the node ready
     with make_context() as context, RawClient(context, node.endpoints) as raw_client, monkeypatch.context() as patched:

@@ -80,7 +80,7 @@ def test_bench_ignores_the_endpoints_in_the_environment(
 def test_bench_reports_a_service_that_does_not_answer(run: Run) -> None:
     done = run("bench", "--endpoints", DEAD_ENDPOINT)
     assert (done.code, done.out) == (exit_codes.UNAVAILABLE, "")
-    assert f"no node is responding at {DEAD_ENDPOINT}" in done.err
+    assert f"no response from {DEAD_ENDPOINT}" in done.err
 
 
 @pytest.mark.parametrize("by_flag", [True, False])

@@ -99,7 +99,7 @@ def test_nodes_with_different_options_are_refused(deployment):
         deployment.start(node, joins=True, strict=node == 3)
     refused = deployment.run("init")
     assert refused.code == exit_codes.FAILED
-    assert "--strict-namespaces`: start all nodes with the same options" in refused.err
+    assert "--strict-namespaces`; start all nodes with the same options" in refused.err
 
 
 def test_founder_of_a_grown_cluster_does_not_bootstrap_again_after_losing_its_data(deployment):

@@ -156,7 +156,7 @@ def test_the_old_disk_of_a_replaced_node_is_no_longer_a_member(members: Members)
     assert members.run("replace", str(node)).code == exit_codes.OK
     members.nodes.pop(node).stop()
     members.nodes[node] = members.start_node(node)
-    assert f"node {node} is no longer a member, and can be stopped" in members.status()
+    assert f"node {node} is no longer a member and can be stopped" in members.status()
     assert members.run("list").code == exit_codes.OK
 
 
@@ -175,9 +175,9 @@ def test_a_node_joins_and_leaves(members: Members, caplog: pytest.LogCaptureFixt
         "epoch": 2,
         "members": {str(node): address for node, address in members.endpoints.items()},
     }
-    until(lambda: "node 4 is no longer a member, and can be stopped" in caplog.text, "the removal to be logged")
+    until(lambda: "node 4 is no longer a member and can be stopped" in caplog.text, "the removal to be logged")
     members.endpoints[4] = endpoint
-    assert "node 4 is no longer a member, and can be stopped" in members.status()
+    assert "node 4 is no longer a member and can be stopped" in members.status()
 
 
 def test_a_founder_that_never_started_can_be_replaced_or_removed(tmp_path: Path, run: Run) -> None:

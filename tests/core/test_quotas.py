@@ -158,9 +158,9 @@ def off_by_one(check: Around, self: Context, kind: str, maximum: int, usage: Cou
 @pytest.mark.parametrize(
     ("target", "name", "mutant"),
     [
-        (claims, "count", only_sessions_count),
-        (claims, "count", never_decrements),
-        (sessions, "count", never_decrements),
+        (claims, "adjust_count", only_sessions_count),
+        (claims, "adjust_count", never_decrements),
+        (sessions, "adjust_count", never_decrements),
         (Context, "check_count_quota", all_keys_share),
         (Context, "check_count_quota", off_by_one),
     ],

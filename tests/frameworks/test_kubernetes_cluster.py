@@ -18,7 +18,7 @@ from ..support.project import ROOT
 from ..support.waiting import until
 from .recipe import BLOCK
 
-pytestmark = [pytest.mark.timeout(600)  # building images takes longer than any other test may, pytest.mark.deep]
+pytestmark = [pytest.mark.timeout(600), pytest.mark.deep]  # building images takes longer than any other test may
 
 PAGE = (ROOT / "docs/frameworks/kubernetes.md").read_text(encoding="utf-8")
 DEPLOYMENT = (ROOT / "docs/deployment.md").read_text(encoding="utf-8")

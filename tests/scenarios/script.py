@@ -328,8 +328,8 @@ def _outcome(client: Client, outcome: Any) -> str:
             )
         case LessorError():
             text = re.sub(
-                r" If the majority is permanently lost.*`", "", str(outcome)
-            )  # the advice would not fit into a line
+                r" \(is a majority of the nodes running.*\)", "", str(outcome)
+            )  # the hint is too long for a line
             return f"{type(outcome).__name__}, {'indefinite' if outcome.indefinite else 'definite'}: {text}"
         case None:
             return "done"

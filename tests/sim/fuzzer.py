@@ -62,7 +62,7 @@ class SilentCounters(NodeCounters):
     """Counts warnings without logging them."""
 
     def warn(self, name: str, text: str) -> None:
-        self.count(name)
+        self.increment(name)
 
 
 class PeerIngress(Links):

@@ -7,15 +7,21 @@ import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from importlib import import_module
 from multiprocessing.pool import AsyncResult
+from pathlib import Path
 from typing import Any
 
 from .checkers.base import Checker, Violation
 from .checkers.catalogue import ALL
-from .full_model import version_mutants  # noqa: F401 - they register their mutants
 from .mutants.registry import MUTANTS
 from .sometimes import missed, never
 from .world import World
+
+# Importing a module registers its mutants. They are discovered, so that none can be left out by mistake.
+for _module in sorted(Path(__file__).with_name("mutants").glob("*.py")):
+    import_module(f".mutants.{_module.stem}", __package__)
+import_module(".full_model.version_mutants", __package__)
 
 COLLECT_EVERY = 20
 """Worlds between two garbage collections: a world is full of reference cycles and is discarded as a whole."""

@@ -168,7 +168,7 @@ def test_close_is_idempotent(tmp_path: Path) -> None:
 )
 def test_a_directory_with_another_identity_is_refused(tmp_path: Path, identity: Identity, message: str) -> None:
     path = create_directory(tmp_path / "data")
-    with pytest.raises(ForeignDatabase, match=rf"node\.db {message}:.* point --data at another directory"):
+    with pytest.raises(ForeignDatabase, match=rf"node\.db {message};.* point --data at another directory"):
         DataDirectory(path, identity)
     with DataDirectory(path, ALICE) as directory:  # the refusal changed nothing
         assert directory.identity == ALICE

@@ -46,7 +46,7 @@ def test_a_private_file_that_others_can_read_is_refused(keys: Path, caplog: pyte
 
 def test_a_key_is_not_overwritten_unless_asked_to(keys: Path) -> None:
     before = (keys / "alice.pub").read_text()
-    with pytest.raises(BadRequest, match="has a key 'alice'; --replace generates a new one"):
+    with pytest.raises(BadRequest, match="has a key named 'alice'; --replace generates a new one"):
         make_key(keys, "alice")
     assert (keys / "alice.pub").read_text() == before
     _, new = make_key(keys, "alice", replace=True)
@@ -252,7 +252,7 @@ def test_node_warns_if_its_own_public_key_file_is_outdated(keys: Path, caplog: p
 
 def test_a_new_key_replaces_no_link_or_pipe(keys: Path) -> None:
     (keys / "bob.pub").symlink_to("target")
-    with pytest.raises(BadRequest, match="has a key 'bob'"):
+    with pytest.raises(BadRequest, match="has a key named 'bob'"):
         make_key(keys, "bob")
     _, public = make_key(keys, "bob", replace=True)
     assert ((keys / "bob.pub").is_symlink(), (keys / "target").read_text()) == (True, f"{public}\n")
