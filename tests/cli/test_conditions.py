@@ -191,6 +191,7 @@ def test_a_store_that_hangs(deployment: Deployment, monkeypatch: pytest.MonkeyPa
         unblock.set()
 
 
+@pytest.mark.deep
 def test_a_reader_that_lets_the_write_ahead_log_grow(deployment: Deployment, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(acceptor, "PROBE_INTERVAL_MS", 100)
     monkeypatch.setattr(capacity, "WAL_SLACK_BYTES", 1024 * 1024)
@@ -216,6 +217,7 @@ def test_a_reader_that_lets_the_write_ahead_log_grow(deployment: Deployment, mon
         deployment.expect_condition(1, "wal_growing", "keeps a read transaction open on leases.db", ready=True)
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize(
     ("name", "expected", "setting", "value"),
     [
@@ -242,6 +244,7 @@ def test_resource_shortage(
         deployment.expect_condition(1, name, expected, ready=True)
 
 
+@pytest.mark.deep
 def test_a_store_that_hangs_while_the_cluster_is_idle(deployment: Deployment, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(acceptor, "PROBE_INTERVAL_MS", 100)
     deployment.start(1, size=1)

@@ -120,6 +120,7 @@ def test_a_node_with_a_new_disk_replaces_the_one_with_its_number(members: Member
     assert (again.code, again.json["epoch"]) == (exit_codes.OK, 1)
 
 
+@pytest.mark.deep
 def test_a_leader_that_never_met_a_lost_node_replaces_it(make_cluster: Callable[..., Members]) -> None:
     """It must not mistake the new node for the lost one: only a node with an empty log can be admitted."""
     members = make_cluster(5)
@@ -180,6 +181,7 @@ def test_a_node_joins_and_leaves(members: Members, caplog: pytest.LogCaptureFixt
     assert "node 4 is no longer a member and can be stopped" in members.status()
 
 
+@pytest.mark.deep
 def test_a_founder_that_never_started_can_be_replaced_or_removed(tmp_path: Path, run: Run) -> None:
     for kind in ("replace", "remove"):
         members = Members(tmp_path / kind, run, 3, running=(1, 2))
@@ -219,6 +221,7 @@ def test_cluster_recovers_after_all_addresses_change_and_stores_the_new_ones(
     }
 
 
+@pytest.mark.deep
 def test_a_node_is_not_admitted_while_it_cannot_reach_the_address_that_would_be_stored(
     tmp_path: Path, run: Run
 ) -> None:
@@ -242,6 +245,7 @@ def test_an_endpoint_that_is_not_valid_is_a_usage_error(run: Run) -> None:
     assert "must look like tcp://HOST:PORT" in result.err
 
 
+@pytest.mark.deep
 def test_an_impossible_change_is_refused_with_the_reason(make_cluster: Callable[[], Members]) -> None:
     def all_refused() -> bool:
         """Return False after an unexpected election, since a node may have been removed."""

@@ -75,10 +75,10 @@ def test_the_version_never_decreases_and_the_first_identity_is_kept() -> None:
 
 def test_a_state_of_a_newer_release_stops_the_node_and_says_what_to_do() -> None:
     newer = versions.LATEST + 1
-    with pytest.raises(ForeignDatabase, match=f"has version {newer}.*install the newer release"):
+    with pytest.raises(ForeignDatabase, match=f"has version {newer}.*upgrade this node"):
         applied(upgrade(newer, 1))
     snapshot = StateMachine(StateHeader(version=newer)).snapshot()
-    with pytest.raises(ForeignDatabase, match=f"has version {newer}.*install the newer release"):
+    with pytest.raises(ForeignDatabase, match=f"has version {newer}.*upgrade this node"):
         StateMachine.restore(snapshot)
 
 

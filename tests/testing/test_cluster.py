@@ -490,3 +490,10 @@ def test_node_processes_end_with_the_process_that_started_them() -> None:
     assert len(pids) == 2, done.stderr
     shutil.rmtree(directory)  # the killed process could not do it
     until(lambda: not any(Path("/proc", pid, "exe").exists() for pid in pids), "the processes to end")
+
+
+def test_status_keeps_its_released_attributes() -> None:
+    with Cluster(1) as cluster:
+        (node,) = until(lambda: [node for node in cluster.status().nodes if node.answer], "the node to respond")
+    assert (node.answer.node, node.refused, node.rejected) == (1, False, "")
+    assert 0 < node.asked_ns <= node.answered_ns

@@ -414,6 +414,7 @@ def test_without_suspects_messages_are_read_normally(port: GuardedPort, monkeypa
 # --- unread messages --------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("body", [b"", b"a usual request, " * 10], ids=["empty", "usual"])
 def test_a_connection_that_sends_much_more_than_is_read_is_closed(
     port: GuardedPort, monkeypatch: pytest.MonkeyPatch, body: bytes
