@@ -1,7 +1,7 @@
 """Paxos ballot numbers.
 
 Ballots are unique and totally ordered (Paxos Made Simple, §2.2). The upper half of the counter is the epoch, which
-counts membership changes. Every ballot of a new membership is therefore higher than all ballots of the old one, and
+counts membership changes. Every ballot under a new membership is therefore higher than any under the old one, and
 every vote and promise identifies the membership it belongs to.
 """
 
@@ -33,7 +33,7 @@ NO_BALLOT = Ballot(0, 0)
 
 
 def first_ballot(epoch: int) -> Ballot:
-    """Return a ballot below all those used in `epoch` and above all those of earlier epochs."""
+    """Return a ballot below all those used in `epoch` and above all those used in earlier epochs."""
     return Ballot(epoch * EPOCH_STEP, 0)
 
 

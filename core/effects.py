@@ -22,7 +22,7 @@ class Role(enum.IntEnum):
 class ClientConnection:
     """A client's connection to this gateway, identified by its ZeroMQ identity.
 
-    The remaining fields travel with the connection so that no request is ever authorized without them.
+    The other fields are kept with the identity so that no request is ever authorized without them.
     """
 
     identity: bytes
@@ -42,7 +42,7 @@ class Address:
 
 @value
 class DirectAddress:
-    """A role on whichever node listens at `endpoint`. Unlike with an `Address`, no other endpoint is tried."""
+    """A role on whichever node is listening at `endpoint`. Unlike with an `Address`, no other endpoint is tried."""
 
     endpoint: str
     role: Role

@@ -1,6 +1,6 @@
 """Parses and validates endpoints, raising `BadRequest` for invalid ones.
 
-A node listens for clients on its base port and for its peers on the following ports.
+A node listens for clients on its base port and for its peers on the ports just above it.
 """
 
 import itertools
@@ -13,7 +13,7 @@ from .errors import BadRequest
 from .wire.codec import INT_MAX
 
 _HOST: Final = re.compile(r"[0-9A-Za-z][0-9A-Za-z._-]*|\[?[0-9A-Fa-f:.]+(%[0-9A-Za-z]+)?\]?")
-"""A host name, or an IPv4 or IPv6 address. ZeroMQ would not reject most other strings until it connects."""
+"""A host name, or an IPv4 or IPv6 address. ZeroMQ rejects most other strings only when it tries to connect."""
 
 
 def parse(endpoint: str) -> tuple[str, int]:

@@ -10,13 +10,13 @@ class LessorError(Exception):
     """Base class of all lessor errors.
 
     `indefinite` is True if the request may have taken effect or still may, and False if it certainly did not. The
-    distinction is Jepsen's.
+    terminology comes from Jepsen.
     """
 
     indefinite: bool = False
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """Support copying and pickling regardless of the constructor's signature, for example in a process pool."""
+        """Support copying and pickling (as in a process pool), whatever the constructor's signature."""
         return _rebuild_error, (type(self), self.args), self.__dict__
 
 

@@ -9,7 +9,8 @@ from .wire.messages import ExpiryDue, Leadership, NextDeadline, Tick
 Message = NextDeadline | Leadership | Tick
 
 EXPIRY_RETRY_MS = 50
-"""The timer fires again if no batch has passed the deadline by then. The lease clock may lag this node's clock."""
+"""The timer fires again after this long if no batch has advanced the lease clock past the deadline. That can happen
+because the lease clock may lag behind this node's clock."""
 
 
 class ExpiryTimer:
@@ -18,7 +19,7 @@ class ExpiryTimer:
     def __init__(self, node: int) -> None:
         self.node = node
         self.is_leader = False
-        self.remaining_ms: int | None = None  # until the new deadline; the next tick turns it into `due_at_ms`
+        self.remaining_ms: int | None = None  # time to the new deadline; the next tick converts it to `due_at_ms`
         self.due_at_ms: int | None = None
 
     def step(self, message: Message) -> Effects:

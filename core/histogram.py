@@ -20,4 +20,4 @@ class Histogram:
 
 
 LATENCY_BOUNDS_MS: Final = (0.1, 0.3, 1, 3, 10, 30, 100, 300, 1_000, 3_000, 10_000)
-"""Bucket bounds for work that normally takes milliseconds, and seconds when something is wrong."""
+"""Bucket bounds for work that normally takes milliseconds, but can take seconds when something is wrong."""

@@ -25,7 +25,7 @@ from .wire.resources import Mode, Resource, covers
 
 @value
 class Requirement:
-    """A right required from state version `since`. With `anywhere`, a grant on any path in the namespace will do."""
+    """A right required as of state version `since`. With `anywhere`, a grant on any path in the namespace will do."""
 
     right: Right
     namespace: str
@@ -35,7 +35,7 @@ class Requirement:
 
 
 UNDECLARED: Final = Requirement(Right.OPERATE, ALL_NAMESPACES, since=versions.FIRST)
-"""The requirement of an undeclared message. No grant satisfies it."""
+"""The requirement for an undeclared message. No grant satisfies it."""
 
 
 class ClaimLike(Protocol):
@@ -82,7 +82,7 @@ class Lookup:
 NO_STATE: Final = Lookup()
 
 Declaration = Callable[[Any, Lookup], Iterable[Requirement]]
-"""Computes the requirements of a message."""
+"""Computes the requirements for a message."""
 
 
 def is_satisfied(grants: Sequence[Grant], requirement: Requirement) -> bool:
@@ -149,14 +149,14 @@ def _attach_session(operation: commands.AttachSession, lookup: Lookup) -> Iterat
 
 
 def _end_session(operation: commands.EndSession, lookup: Lookup) -> Iterator[Requirement]:
-    """Ending a session breaks its leases, which may be in other namespaces than the session itself."""
+    """Ending a session breaks its leases, which may be in namespaces other than the session's own."""
     for namespace in lookup.namespace_of(operation.session):
         yield Requirement(Right.MANAGE, namespace)
     yield from _on_claims(Right.MANAGE, lookup.claims_of(operation.session), versions.INDIRECT_RIGHTS)
 
 
 def _write_register(operation: commands.PutRegister | commands.EraseRegister, lookup: Lookup) -> Iterator[Requirement]:
-    """Require HOLD on the lease's path too: tokens are guessable, and its holder relies on being the only writer."""
+    """Require HOLD on the lease's path too: tokens are guessable, and the holder expects to be the only writer."""
     namespace, path = operation.namespace, operation.path
     yield Requirement(Right.HOLD, namespace, path)
     for claim in lookup.lease(operation.token):
@@ -182,7 +182,7 @@ def _with_data(data: bytes, claims: Iterable[ClaimLike], since: int) -> Iterator
 
 
 def _pin(operation: commands.Pin, lookup: Lookup) -> Iterator[Requirement]:
-    """A pin keeps the leases on its path from expiring, and they may hold other paths as well."""
+    """A pin keeps the leases on its path from expiring, and those leases may hold other paths as well."""
     yield Requirement(Right.MANAGE, operation.namespace, operation.path)
     claims = lookup.claims_on(operation.namespace, operation.path)
     yield from _on_claims(Right.MANAGE, claims, versions.INDIRECT_RIGHTS)

@@ -47,7 +47,10 @@ class _LazyInit:
 
 
 def _stub(generate: Callable[[], Any]) -> Callable[..., Any]:
-    """Return a plain function. With a descriptor for `==` or `hash`, Python would swallow exceptions such as Ctrl-C."""
+    """Return a plain function that generates the real method when it is first called.
+
+    If `__eq__` or `__hash__` were a descriptor, Python would swallow its exceptions, including `KeyboardInterrupt`.
+    """
 
     def method(*arguments: Any) -> Any:
         return generate()(*arguments)

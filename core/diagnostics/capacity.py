@@ -9,7 +9,7 @@ from .conditions import ConditionKind
 
 JOURNAL_SLOW_US: Final = 50_000
 """A grant waits for one write on a majority of nodes, which takes 1 to 10 ms on a server's disk. Above this threshold,
-the disk is busy with other work or has no fast sync."""
+the disk is either busy with other work or slow to sync."""
 
 JOURNAL_STUCK_US: Final = limits.LEADER_STUCK_MS * 1_000 // 3
 """A leader steps down if nothing is chosen for `LEADER_STUCK_MS`. That is likely once the median write takes a third of
@@ -28,19 +28,19 @@ WAL_SLACK_BYTES: Final = 16 * 1024 * 1024
 """The write-ahead log of the lease tables stays this large even if the state is empty."""
 
 DESCRIPTORS_WARNING_RATIO: Final = 0.8
-"""A node refuses connections once only its reserved descriptors are left. Warning earlier leaves time to raise the
+"""A node refuses connections once only its reserved descriptors are left. An early warning leaves time to raise the
 limit."""
 
 STATE_WARNING_RATIO: Final = 0.8
-"""A full state accepts no additions. Warning earlier leaves time to find out who is filling it."""
+"""Nothing can be added once the state is full. An early warning leaves time to find out who is filling it."""
 
 STATE_FULL_BYTES: Final = limits.STATE_BYTES_MAX - limits.BATCH_BYTES_MAX
-"""The state rejects whatever would exceed its limit, so it never reaches it exactly. No command is larger than a
-batch."""
+"""A command that would exceed the size limit is rejected, so the state fills up just short of the limit. The margin is
+one batch, since no command is larger than that."""
 
 
 def diagnose_capacity(status: StatusResponse) -> list[Condition]:
-    """Return the node's capacity conditions. A counter that it does not report is assumed to be healthy."""
+    """Return the node's capacity conditions. Any counter missing from the status is assumed to be healthy."""
     checks = (_check_disk_space, _check_disk_speed, _check_wal, _check_descriptors, _check_state_size)
     return [condition for check in checks for condition in check(status)]
 

@@ -73,7 +73,8 @@ _NOT_READY: Final = (
 def prevents_readiness(condition: Condition) -> bool:
     """Return whether this condition makes the node that reports it not ready.
 
-    Other conditions must not: an orchestrator would take the node out of service, and that does not fix a bad disk.
+    Other conditions must not affect readiness: an orchestrator would take the node out of service, which would not fix
+    a problem such as a bad disk.
     """
     return condition.name in _NOT_READY
 
@@ -84,7 +85,7 @@ def sort_by_severity(conditions: Iterable[Condition]) -> tuple[Condition, ...]:
 
 
 def find_condition(conditions: Iterable[Condition], *kinds: ConditionKind) -> Condition | None:
-    """Return the first condition that has one of these kinds."""
+    """Return the first condition of any of the given kinds."""
     return next((condition for condition in conditions if condition.name in kinds), None)
 
 

@@ -1,4 +1,4 @@
-"""Derives node and cluster conditions, each with a cause and a remedy. All tools rely on this one diagnosis.
+"""Derives node and cluster conditions, each with a cause and a remedy. All tools share this logic.
 
 Every node diagnoses itself and includes the result in its status. A caller that has the status of several nodes knows
 more about membership and availability than any one of them, so `diagnose_cluster` recomputes those conditions by the
@@ -16,8 +16,9 @@ from .capacity import diagnose_capacity
 from .conditions import ConditionKind, find_condition, sort_by_severity
 
 EXIT_TIMEOUT_S: Final = 120
-"""How long a role may be unresponsive before the node exits, whether or not a supervisor checks its health. Peers
-retain their journals this long for a node that is installing a snapshot, the longest task of any role."""
+"""How long a role may be unresponsive before the node exits, whether or not a supervisor checks its health. This
+matches how long peers retain their journals for a node that is installing a snapshot, which is the longest task that
+any role performs."""
 
 PEER_DISCOVERY_US: Final = 3_000_000
 """After this much uptime, a node has heard from every running peer, since peers greet each other every second."""
@@ -53,7 +54,7 @@ class Observations:
     """What a node knows about itself beyond its status."""
 
     vitals: Vitals = Vitals()
-    configured: tuple[tuple[int, str], ...] = ()  # the members in its `--cluster`
+    configured: tuple[tuple[int, str], ...] = ()  # the members listed in `--cluster`
     contacted: bool = False  # whether an existing cluster has contacted this node
     disowned_by: int = 0  # a peer that recently reported a different data directory for this node
     closed_until_ms: int = 0  # after a restore, the lease clock time at which grants resume
@@ -63,7 +64,7 @@ class Observations:
 
 
 def diagnose_node(status: StatusResponse, observations: Observations) -> tuple[Condition, ...]:
-    """Return the conditions of a node and of its cluster as that node sees it, most severe first."""
+    """Return the node and cluster conditions as seen by this node, most severe first."""
     node, vitals = status.node, observations.vitals
     conditions = [*diagnose_unresponsive(node, vitals.unresponsive), *diagnose_capacity(status)]
     if vitals.starting:
@@ -86,7 +87,7 @@ def diagnose_starting(node: int) -> Condition:
 
 
 def diagnose_unresponsive(node: int, roles: Iterable[tuple[Role, int]]) -> Iterator[Condition]:
-    """Yield a condition for each pair of a role and the seconds that it has been unresponsive."""
+    """Yield a condition for each unresponsive role, given as a (role, seconds without a response) pair."""
     for role, seconds in roles:
         cause = f"the {role.name.lower().replace('_', ' ')} of node {node} has not responded for {seconds} s"
         remedy = "restart the node"
@@ -170,7 +171,7 @@ def diagnose_cluster(responses: Mapping[str, StatusResponse | None]) -> tuple[Co
         if members:
             waiting = [status.node for status in statuses if _is_empty(status) and status not in members]
             availability = _check_availability(members, hung, unreachable, size=len(newest.members) or len(responses))
-            # If a down member has a replacement waiting, its condition already gives the next step.
+            # If a replacement is waiting for a member that is down, the replacement's condition says what to do.
             conditions += [condition for condition in availability if condition.node not in waiting]
             conditions += _check_leader_agreement(members)
     return sort_by_severity(dict.fromkeys(conditions))
@@ -190,7 +191,7 @@ def filter_members(statuses: Sequence[StatusResponse]) -> list[StatusResponse]:
 
 
 def _collect_reported(statuses: Sequence[StatusResponse], members: Sequence[StatusResponse]) -> list[Condition]:
-    """Collect each node's own conditions, and the cluster-wide ones of the most up-to-date member."""
+    """Collect each node's own conditions, plus the cluster-wide ones reported by the most up-to-date member."""
     most_advanced = max(members, key=lambda status: status.applied_upto, default=None)
     return [
         condition
@@ -258,8 +259,8 @@ def _check_availability(
 ) -> Iterator[Condition]:
     """Yield conditions for a missing leader and for members that are down.
 
-    `statuses` come from those of the `size` members that responded. `hung` lists the nodes with an unresponsive role,
-    and `unreachable` the endpoints that did not respond.
+    The cluster has `size` members, and `statuses` come from the ones that responded. `hung` lists the nodes with an
+    unresponsive role, and `unreachable` the endpoints that did not respond.
     """
     members, leader, needed = newest_status(statuses).members, _latest_leader(statuses), quorum(size)
     running = {status.node for status in statuses}

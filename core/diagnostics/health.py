@@ -1,4 +1,4 @@
-"""Tracks health over time: whether a node's roles respond, and whether it keeps up with the log."""
+"""Tracks health over time: whether a node's roles are responding, and whether it is keeping up with the log."""
 
 from collections import deque
 from typing import Final
@@ -18,7 +18,8 @@ READINESS_TIMEOUT_S: Final = 5
 """How long a role may be unresponsive before the node is considered not ready."""
 
 STARTUP_TIMEOUT_S: Final = 900
-"""How long a node may take to open its data. This is much longer, because it reads and verifies all of it."""
+"""How long a node may take to open its data. This is much longer than the other timeouts, because the node reads and
+verifies all its data at startup."""
 
 
 @value

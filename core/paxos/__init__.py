@@ -1,1 +1,1 @@
-"""Multi-Paxos: the proposer, acceptor and learner, and changes of membership."""
+"""Multi-Paxos: the proposer, acceptor and learner, and membership changes."""

@@ -1,10 +1,11 @@
 """The acceptor: makes promises, casts votes and journals both (Paxos Made Simple §2.2, extended to many slots).
 
 Invariants:
-- Its promise never decreases, and it accepts nothing below it.
-- It responds only after its promise or vote is durable: the shell commits the writes before it sends.
-- It votes only for ballots of the epoch in which its node is a member, according to the lease state on disk.
-- Its vote in a slot that its learner has applied has the chosen value, so it can serve peers until it truncates it.
+- Its promise never decreases, and it never accepts a ballot lower than the one it has promised.
+- It responds only after its promise or vote is durable: the shell commits the writes before sending.
+- It votes only for ballots from the epoch of the lease state on disk, and only if its node is a member in that epoch.
+- Once the local learner has applied a slot, the vote in that slot holds the chosen value, so it can be served to peers
+  until it is truncated.
 """
 
 from collections.abc import Iterable
@@ -53,7 +54,7 @@ class Acceptor:
         watermark: tuple[Ballot, int] = (NO_BALLOT, 0),
         applied_upto: int = 0,
     ) -> None:
-        """Start from the journal's contents. `applied_upto` is the last slot in the lease state."""
+        """Start from the journal's contents. `applied_upto` is the last slot applied to the lease state."""
         assert node in members
         self.node = node
         self.members = members
@@ -99,7 +100,7 @@ class Acceptor:
         return effects
 
     def recover(self) -> Effects:
-        """After a restart, replay to the learner the journalled slots that the saved lease state lacks."""
+        """After a restart, send the learner any journalled slots that are missing from the saved lease state."""
         effects = Effects()
         for slot in sorted(slot for slot in self.votes if slot > self.applied_upto):
             effects.send(self._learner, Learn(self.votes[slot]))
@@ -120,8 +121,8 @@ class Acceptor:
             return
         if not self._may_vote(ballot):
             return
-        # The promise and the votes are taken in one step, so no vote for a lower ballot can be missing from the
-        # response. Later pages are safe too, because the promise already rules such votes out.
+        # The promise is made and the votes are read in a single step, so no vote for a lower ballot can be missing from
+        # the response. Later pages are safe too, because the promise already rules such votes out.
         self._promise(ballot, effects)
         votes, next_page = self._paginate(sorted(slot for slot in self.votes if slot >= prepare.from_slot))
         effects.send(proposer, Promise(ballot, self.node, prepare.from_slot, votes, next_page, self.truncated_upto))
@@ -136,8 +137,8 @@ class Acceptor:
         if not self._may_vote(ballot):
             return
         self._promise(ballot, effects)  # otherwise a delayed `Accept` with a lower ballot could overwrite this vote
-        # A truncated slot is chosen, so acknowledge it without a vote. A later ballot proposes the same value. An
-        # earlier one may not, but then a majority has promised a higher ballot and rejects it.
+        # A truncated slot is chosen, so acknowledge it without storing a vote. Any later ballot proposes the chosen
+        # value. An earlier ballot might not, but a majority has promised a higher one and will reject it.
         if accept.slot > self.truncated_upto:
             vote = self.votes.get(accept.slot)
             if vote is None or vote.ballot != ballot:
@@ -156,8 +157,8 @@ class Acceptor:
     def _may_vote(self, ballot: Ballot) -> bool:
         """Return whether this node may vote for a ballot that is not below its promise.
 
-        A ballot of a later epoch must wait until this node's saved lease state has reached that epoch. So once the new
-        members have a leader, a majority of them has the change on disk, and the old members are no longer needed.
+        A ballot from a later epoch must wait until this node's saved lease state has reached that epoch. So once the
+        new members have a leader, a majority of them has the change on disk, and the old members are no longer needed.
         """
         return self.is_voter and ballot.epoch == self.epoch
 
@@ -232,7 +233,7 @@ class Acceptor:
         effects.write(Truncate(upto))
 
     def _paginate(self, slots: list[int]) -> tuple[tuple[Vote, ...], int]:
-        """Return the votes for as many `slots` as fit into a page, and the first slot that did not fit, or 0."""
+        """Return one page of votes for `slots`, and the first slot that did not fit (0 if they all did)."""
         page: list[Vote] = []
         size = 0
         for slot in slots:

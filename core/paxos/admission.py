@@ -1,8 +1,8 @@
 """Peer admission and routing, and the rule for when a node must yield to an older cluster.
 
 A member is identified by its node ID and the incarnation of its data directory, both recorded in the log. An address
-proves nothing, so a node may try several. Before state version 4, each peer instead trusts the first incarnation that
-it sees for each initial member.
+proves nothing, so a node is free to try several addresses for a peer. Before state version 4, each peer instead trusts
+the first incarnation that it sees for each initial member.
 """
 
 import enum
@@ -19,10 +19,10 @@ from ..wire.messages import ChangeCheck, ChangeReport, Fetch, Fetched, FetchSnap
 from .membership import resolve_voters
 
 ESTABLISHED: Final = INT_MAX
-"""The age of a cluster that never yields."""
+"""The age reported by an established cluster, which never yields to another."""
 
 JOINING: Final = 0
-"""The roster key, in place of a node ID, under which a joining node stores the cluster that it has begun to copy."""
+"""A reserved roster key (not a node ID) under which a joining node records which cluster it has started copying."""
 
 _COPY_REQUESTS: Final = (Fetch, FetchSnapshot)
 _FROM_CANDIDATES: Final = (*_COPY_REQUESTS, ChangeReport, Probe)
@@ -57,7 +57,7 @@ class SenderKind(enum.Enum):
     MEMBER = enum.auto()
     FIRST_CONTACT = enum.auto()  # an initial member not seen before: store its incarnation, then classify it again
     CANDIDATE = enum.auto()  # may only copy the log: a new node, or one that must learn that it was removed
-    SOURCE = enum.auto()  # any node of the cluster from which this non-voting node catches up
+    SOURCE = enum.auto()  # any node in the cluster that this non-voting node is catching up from
     UNINITIALIZED = enum.auto()  # like this node, it belongs to no cluster yet
     STRANGER = enum.auto()  # it has a member's ID, but a different data directory
     FOREIGN = enum.auto()
@@ -71,7 +71,7 @@ class SenderKind(enum.Enum):
     def binds(self, message: object) -> bool:
         """Return whether a non-voting node must store the sender's cluster before it handles this message.
 
-        Otherwise it could continue with the log of another cluster after a restart.
+        Otherwise, after a restart, it could resume copying from a different cluster's log.
         """
         return self is SenderKind.SOURCE and isinstance(message, _BINDING)
 
@@ -79,8 +79,8 @@ class SenderKind(enum.Enum):
 class Admission:
     """A node's view of its peers, shared by all roles: each attribute has one writer and is replaced atomically.
 
-    It may be ahead of a role that has not seen a change yet. That is safe: an acceptor votes only in the epochs in
-    which its own directory is a member, and votes count only within their epoch.
+    This view may reflect a membership change that some role has not seen yet. That is safe: an acceptor votes only in
+    the epochs in which its own directory is a member, and votes count only within their epoch.
     """
 
     def __init__(self, settings: NodeSettings, roster: Mapping[int, int] | None = None) -> None:
@@ -124,11 +124,11 @@ class Admission:
 
     @property
     def bound_cluster(self) -> int:
-        """The identity of the only cluster that this node accepts packets from, or 0 if none has contacted it."""
+        """The identity of the only cluster that this node accepts packets from, or 0 if no cluster has made contact."""
         return self.cluster or self._binding.get(JOINING, 0)
 
     def bind(self, cluster: int) -> bool:
-        """Atomically bind this node to `cluster` unless it is already bound. Return whether it is bound to it."""
+        """Atomically bind this node to `cluster` if it is unbound. Return whether it is now bound to `cluster`."""
         return cluster == (self.cluster or self._binding.setdefault(JOINING, cluster))
 
     def incarnation_of(self, node: int) -> int:
@@ -144,7 +144,7 @@ class Admission:
         if node == self.settings.node or (own and origin.cluster not in (0, own)):
             return SenderKind.FOREIGN
         if self.settings.joined and not membership.is_voter:
-            # The log that this node is replaying lists outdated members, so it cannot rely on them.
+            # The log that this node is replaying lists outdated members, so that list cannot be trusted.
             if not origin.cluster:
                 return SenderKind.UNINITIALIZED if origin.same_config else SenderKind.FOREIGN
             return SenderKind.SOURCE if self.bind(origin.cluster) else SenderKind.FOREIGN
@@ -171,10 +171,10 @@ class Admission:
 
     @property
     def age_ms(self) -> int:
-        """The lease clock while this cluster could have been created by accident, and `ESTABLISHED` after that.
+        """The lease clock time, or `ESTABLISHED` once this cluster can no longer be an accidental duplicate.
 
         A node that has lost its directory and restarts with its old options bootstraps a second cluster, on its own or
-        through a deployment that runs `lessor init` at every start. That is ruled out if this cluster was restored,
+        through a deployment that runs `lessor init` on every start. That is ruled out if this cluster was restored,
         reconfigured or run by an earlier release, or if three empty initial members have all connected: a cluster that
         loses that many nodes at once has also lost its majority.
         """
@@ -199,7 +199,7 @@ class Admission:
     def routes(self) -> dict[int, tuple[str, ...]]:
         """Each peer's stored, planned and configured (`--cluster`) addresses. Packets are sent to all of them.
 
-        The same object is returned until they change.
+        The same dict is returned until the addresses change.
         """
         membership, planned = self.membership, self._planned
         cached_membership, cached_plan, routes = self._routes

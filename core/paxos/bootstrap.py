@@ -1,7 +1,7 @@
 """Bootstraps a cluster from nodes that were started with `--join` on empty directories (`lessor init`).
 
-The node with the lowest ID writes the initial state, which names every member's directory. Bootstrapping is that
-single write, so it is atomic and cannot happen twice. The other nodes then catch up like any lagging node.
+The node with the lowest ID writes the initial state, which identifies every member's data directory. Bootstrapping is
+that single write, so it is atomic and cannot happen twice. The other nodes then catch up like any lagging node.
 """
 
 import hashlib
@@ -23,7 +23,7 @@ def initial_members(endpoints: Mapping[int, str], incarnations: Mapping[int, int
 
 
 def initial_state(request: BootstrapCluster) -> StateMachine:
-    """Return the initial state of a new cluster. It counts as slot 1, so that empty nodes are behind it."""
+    """Return the initial state of a new cluster. It counts as slot 1, so that empty nodes have to catch up."""
     return StateMachine(
         StateHeader(
             applied_upto=1,
@@ -89,7 +89,7 @@ class Bootstrapper:
             return blocker
         incarnations = {node: hello.incarnation for node, hello in hellos.items()}
         members = initial_members(settings.endpoints, incarnations | {settings.node: settings.incarnation})
-        # The ID is as random as the incarnations, and limited to 53 bits so that a JSON number represents it exactly.
+        # The ID gets its randomness from the incarnations. It is limited to 53 bits to fit exactly in a JSON number.
         digest = hashlib.sha256(str([voter.incarnation for voter in members.voters]).encode()).digest()
         cluster = 1 + int.from_bytes(digest[:7], "big") % (2**53 - 1)
         if not self._admission.bind(cluster):

@@ -1,4 +1,4 @@
-"""Fetches the chosen slots that a learner lacks from its peers, as votes or as a snapshot.
+"""Fetches a learner's missing slots from its peers, either as votes or as a snapshot.
 
 Peers serve only what they have applied, so any of them can be the source. The choice of source and the timeouts here
 affect only how fast a node catches up.
@@ -14,7 +14,7 @@ from ..errors import Malformed
 from ..wire.messages import CatchUpFrom, Fetch, FetchSnapshot, Membership, SnapshotChunk
 
 SOURCE_TIMEOUT_MS: Final = 5 * limits.FETCH_RETRY_MS
-"""A peer that has sent part of a snapshot is asked for the rest, even if it no longer leads. Once it has been
+"""A peer that has sent part of a snapshot is asked for the rest, even if it is no longer the leader. Once it has been
 unresponsive for this long, the other peers are asked in turn as well, and the first to respond becomes the source."""
 
 
@@ -25,7 +25,7 @@ class SnapshotDownload:
     requested_at_ms: int = 0
     slot: int = 0  # 0 until the first chunk arrives
     data: bytearray = field(default_factory=bytearray)
-    other_sources: dict[int, None] = field(default_factory=dict)  # asked too, and may take over with a first chunk
+    other_sources: dict[int, None] = field(default_factory=dict)  # also asked; may take over by sending chunk 0
 
 
 class CatchUp:
@@ -33,13 +33,13 @@ class CatchUp:
 
     def __init__(self, node: int) -> None:
         self._node = node
-        self.hint: CatchUpFrom | None = None  # a peer that is known to be ahead, from the proposer or a member change
-        self.progressed = False  # votes or a snapshot arrived since the last request
+        self.hint: CatchUpFrom | None = None  # a peer known to be ahead, per the proposer or a membership change
+        self.progressed = False  # whether votes or a snapshot have arrived since the last request
         self._now_ms = 0
         self._gap_since_ms: int | None = None
         self._requested = False
-        self._timeouts = 0  # selects the source, so each request that times out moves on to the next peer
-        self._prefers_leader = False  # over the hinted peer, which is unresponsive
+        self._timeouts = 0  # selects the source, so that each timeout moves on to the next peer
+        self._prefers_leader = False  # whether to ask the leader because the hinted peer is unresponsive
         self._download: SnapshotDownload | None = None
 
     def follow_new_leader(self) -> None:
@@ -63,7 +63,7 @@ class CatchUp:
         if hint is not None and 0 < hint.epoch <= membership.epoch:
             hint = self.hint = None  # from now on, the leaders of this epoch announce what is chosen
         if hint is not None and applied_upto < hint.chosen_upto and not use_leader:
-            # The hint is newer than the watermark, whose leader may be dead, or be this node before a restart.
+            # The hint is newer than the watermark, whose leader may be dead or may be this node before it restarted.
             source, chosen_upto = hint.node, hint.chosen_upto
         if applied_upto >= chosen_upto or source == self._node:
             self._gap_since_ms = self._download = None
@@ -76,7 +76,7 @@ class CatchUp:
 
     def _request_votes(self, sources: tuple[int, ...], applied_upto: int, effects: Effects) -> None:
         if self._gap_since_ms is None and not self.progressed:
-            self._gap_since_ms = self._now_ms  # wait first: the vote may be passing through this node's own journal
+            self._gap_since_ms = self._now_ms  # wait first: the local acceptor may still be journalling the vote
         elif self.progressed or self._now_ms - (self._gap_since_ms or 0) >= limits.FETCH_RETRY_MS:
             if self._requested and not self.progressed:
                 self._timeouts += 1
@@ -87,8 +87,8 @@ class CatchUp:
     def _next_source(self, sources: tuple[int, ...], *, exclude: int = 0) -> int:
         """Return the peer to ask, or 0 if there is none. `sources` are in order of preference.
 
-        The preferred source may be a leader that has just died. This node should catch up from another peer before it
-        leads, or it would have to propose every missing slot again.
+        The preferred source may be a leader that has just died. This node should catch up from another peer before
+        becoming leader, or it would have to propose every missing slot again.
         """
         peers = [node for node in dict.fromkeys(sources) if node not in (self._node, NO_BALLOT.node, exclude)]
         return peers[self._timeouts % len(peers)] if peers else 0
@@ -96,13 +96,16 @@ class CatchUp:
     # --- snapshots ---------------------------------------------------------------------------------------------------
 
     def start_download(self, source: int, applied_upto: int, effects: Effects) -> None:
-        """Request a snapshot from a peer that has truncated the missing slots, unless one is being received."""
+        """Request a snapshot from a peer that has truncated the missing slots, unless a download is in progress."""
         if self._download is None:
             self._download = SnapshotDownload(source, self._now_ms)
             self._request_chunk(self._download, applied_upto, effects)
 
     def receive_chunk(self, chunk: SnapshotChunk, applied_upto: int, effects: Effects) -> bytearray | None:
-        """Store a chunk and request the next one. Return the complete snapshot, or raise `Malformed` if too large."""
+        """Store a chunk and request the next one. Return the snapshot once it is complete.
+
+        Raises `Malformed` if the snapshot is too large.
+        """
         download = self._download
         if download is not None and chunk.node in download.other_sources and not chunk.offset:
             download = self._download = SnapshotDownload(chunk.node, self._now_ms)

@@ -13,8 +13,9 @@ from ..wire.messages import Accept
 class FanOut:
     """The recipients of one term's `Accept`s.
 
-    Until a slot is chosen, all acceptors get each one immediately. Then the majority that chose the last slot is
-    preferred. All followers race for slots that are still open at a flush, so a slow or dead one is soon replaced.
+    Until the first slot is chosen, every `Accept` goes to all acceptors immediately. After that, the majority that
+    chose the last slot is preferred. A flush lets all followers vote on the slots that are still open, so a preferred
+    follower that is slow or dead is soon replaced.
     """
 
     def __init__(self, node: int, peers: tuple[int, ...]) -> None:
@@ -29,11 +30,11 @@ class FanOut:
 
     @property
     def due_ms(self) -> int | None:
-        """When to call `flush`, or None if nothing is delayed. After an idle period, that is immediately."""
+        """When to call `flush`, or None if nothing is delayed. After an idle period, a flush is due at once."""
         return self._flush_at_ms if self._delayed else None
 
     def send(self, accept: Accept, effects: Effects) -> None:
-        """Send to the preferred majority and queue for the others."""
+        """Send `accept` to the preferred majority, and queue it for the other followers."""
         for acceptor in self._preferred:
             effects.send(acceptor, accept)
         if self._others:

@@ -39,16 +39,16 @@ class LeaderTerm:
         recovered: list[bytes],
         sealed: bool,
     ) -> None:
-        """Propose the `recovered` entries from `from_slot` on. `sealed` means that the last one is `Members`."""
+        """Propose the `recovered` entries from `from_slot` on. `sealed` means that they end with `Members`."""
         self.ballot = ballot
         self.next_slot = from_slot
         self.lead_slot = from_slot + len(recovered)
         self.backlog = deque(recovered if sealed else [*recovered, encode(Lead(ballot))])
-        self.sealed = sealed  # later slots belong to the next members, so nothing more may be proposed
+        self.sealed = sealed  # later slots belong to the next epoch, so nothing more may be proposed
         self.change: Members | None = None  # to be proposed once no slot is in flight
         self.pending: deque[bytes] = deque()  # commands for the next batches
         self.batch_due = False  # propose a batch even without commands, to advance the lease clock
-        self.in_flight: dict[int, tuple[bytes, int, int]] = {}  # by slot: the entry, when first sent, when last sent
+        self.in_flight: dict[int, tuple[bytes, int, int]] = {}  # slot -> (entry, first sent at, last sent at)
         self.elapsed_ms = 0
         self.clock_started = False  # the time before the first tick may predate the end of phase 1
         self.heartbeat_at_ms = now_ms
@@ -63,14 +63,14 @@ class LeaderTerm:
         assert len(self.pending) <= limits.PROPOSER_QUEUE_MAX, "the gateway bounds what is in flight"
 
     def complete(self, applied_upto: int, voters: tuple[int, ...], now_ms: int, effects: Effects) -> None:
-        """Stop tracking the slots that were applied. `voters` chose the last of them."""
+        """Stop tracking applied slots. `voters` are the nodes whose votes chose the last one."""
         if self.in_flight:
             for slot in [slot for slot in self.in_flight if slot <= applied_upto]:
                 del self.in_flight[slot]
             self.fan_out.prefer(voters, now_ms, applied_upto, effects)
 
     def advance_clock(self, now_ms: int, gap_ms: int) -> None:
-        """Add the time since the last tick to the term, unless clients could not have been served in it.
+        """Add the time since the last tick to the term's clock, unless clients could not be served during it.
 
         A lease clock that runs slow only lengthens leases, which is safe (P4). Counting a stall, or time in which
         nothing is chosen, would expire sessions whose pings are queued behind the timestamp.
@@ -94,7 +94,7 @@ class LeaderTerm:
                     effects.send(acceptor, accept)
 
     def propose(self, now_ms: int, wall_ms: int, applied_upto: int, effects: Effects) -> None:
-        """Propose entries until the window is full or none is ready."""
+        """Propose entries until the window is full or there is nothing ready to propose."""
         while len(self.in_flight) < limits.WINDOW_SLOTS and (entry := self._next_entry(wall_ms)) is not None:
             slot = self.next_slot
             self.next_slot += 1
@@ -104,13 +104,14 @@ class LeaderTerm:
 
     def _next_entry(self, wall_ms: int) -> bytes | None:
         if self.backlog:
-            # `Lead` waits until all earlier slots are chosen. Otherwise a third leader could find it behind a batch of
-            # the previous leader that arrived after our phase 1, and the same time would count twice.
+            # `Lead` waits until all earlier slots are chosen. Otherwise a third leader could find it after a batch from
+            # the previous leader that arrived after our phase 1, and the same interval would be counted twice.
             return None if len(self.backlog) == 1 and self.in_flight else self.backlog.popleft()
         if self.sealed:
             return None
         if self.change is not None:
-            # The change waits likewise, so once it is chosen, the old members have decided all their slots.
+            # A change also waits for earlier slots, so by the time it is chosen, the old members have decided all their
+            # slots.
             if self.in_flight:
                 return None
             self.sealed = True
@@ -121,7 +122,7 @@ class LeaderTerm:
         commands = _take_batch(self.pending)
         self._counters.batches += 1
         self._counters.commands += len(commands)
-        # Both ends of the term are rounded down to milliseconds. Without subtracting one, the sum over all terms could
+        # Both ends of the term are rounded down to whole milliseconds. Subtract 1 ms, or the sum over all terms could
         # run ahead of real time.
         return encode(Batch(self.ballot, max(0, self.elapsed_ms - 1), commands, wall_ms))
 

@@ -3,7 +3,7 @@
 Invariants:
 - It applies a slot only once it knows the chosen value: see `Learner._chosen_vote`.
 - It applies every slot exactly once, in order and without gaps.
-- It reports results only for the ballot under which this node leads: only those commands came through its gateway.
+- It reports results only for the ballot under which this node is leading: only those commands came through its gateway.
 """
 
 from typing import TypeVar
@@ -129,8 +129,8 @@ class Learner:
         self.leading = NO_BALLOT
         self.watermark = (NO_BALLOT, 0)
         self.highest = NO_BALLOT
-        self._accepted: dict[int, Vote] = {}  # accepted by this node's acceptor, not applied yet
-        self._accepted_by: dict[int, dict[Ballot, dict[int, None]]] = {}  # by slot and ballot: the nodes that accepted
+        self._accepted: dict[int, Vote] = {}  # accepted by the local acceptor but not yet applied
+        self._accepted_by: dict[int, dict[Ballot, dict[int, None]]] = {}  # slot -> ballot -> nodes that accepted
         self._voters: dict[int, None] = {}  # the nodes that accepted the last applied slot
         self._chosen: dict[int, Vote] = {}  # chosen, waiting for earlier slots
         self._catch_up = CatchUp(node)
@@ -144,10 +144,10 @@ class Learner:
         self._reported_saved = state.applied_upto
         self._reported_summary = Summary(0, 0, 0, 0, 0, 0, 0)
         self._reported_summary_at_ms = -limits.SUMMARY_INTERVAL_MS
-        self._snapshot_sender: SnapshotSender | None = None  # only while peers fetch snapshots
+        self._snapshot_sender: SnapshotSender | None = None  # exists only while peers are fetching snapshots
         self._log_retained_after = 0
         self._log_retained_bytes = 0
-        self._unsaved_bytes = 0  # of the entries applied since the last save
+        self._unsaved_bytes = 0  # the size of the entries applied since the last save
         self.warning = ""  # for operators; cleared once the shell has logged it
         self._gateway = Address(node, Role.GATEWAY)
         self._proposer = Address(node, Role.PROPOSER)
@@ -202,7 +202,7 @@ class Learner:
 
     @property
     def applied_upto(self) -> int:
-        """The last slot that the lease state contains."""
+        """The last slot applied to the lease state."""
         return self.state.header.applied_upto
 
     def _change_members(self) -> None:
@@ -233,12 +233,12 @@ class Learner:
         if vote is None:
             return None
         # The watermark says that the slot is chosen, but not with which value. A leader proposes one value per slot,
-        # and gives up rather than announce a slot that a higher ballot chose (`Proposer._on_progress`). So a vote under
-        # its ballot has the chosen value. A vote under any other ballot may not.
+        # and steps down rather than announce a slot that was chosen in a higher ballot (`Proposer._on_progress`). So a
+        # vote under its ballot holds the chosen value, whereas a vote under any other ballot might not.
         ballot, chosen_upto = self.watermark
         if slot <= chosen_upto and vote.ballot == ballot:
             return vote
-        # Votes for different ballots do not add up, and a majority of this epoch says nothing about another one.
+        # Votes for different ballots cannot be combined, and a majority in this epoch is not a quorum in any other.
         voters = self._accepted_by.get(slot, {}).get(vote.ballot, ())
         if len(voters) >= self.quorum and vote.ballot.epoch == self.membership.epoch:
             return vote
@@ -298,7 +298,8 @@ class Learner:
     def _report(self, changed: Membership | None, effects: Effects) -> None:
         header = self.state.header
         applied_upto, version = header.applied_upto, header.version
-        # Tell the acceptor first: it drops a `Prepare` of an unknown epoch, and its own proposer sends only one.
+        # Tell the acceptor first: it drops a `Prepare` from an unknown epoch, and the local proposer does not resend
+        # it.
         if self.saved_upto != self._reported_saved:
             self._reported_saved = self.saved_upto
             progress = Progress(applied_upto, self._truncatable_upto(), self.highest, version, changed)
@@ -316,7 +317,7 @@ class Learner:
             effects.send(self._gateway, self._reported_summary)
         if self.leading != NO_BALLOT:
             clock, deadline, reported = header.clock_ms, self.state.next_deadline_ms(), self._reported_deadline_ms
-            # The timer need not know of a later deadline: once the clock passes the earlier one, this runs again.
+            # A later deadline need not be reported yet: this code runs again once the clock passes the earlier one.
             if (deadline and (not reported or deadline < reported)) or (reported and reported <= clock):
                 self._reported_deadline_ms = deadline
                 effects.send(self._timer, NextDeadline(clock, deadline))
@@ -336,7 +337,7 @@ class Learner:
 
     @property
     def deferrable(self) -> tuple[type, ...]:
-        """The messages that need not wake this role: its own acceptor's vote, when that cannot complete a quorum."""
+        """The messages that need not wake this role: the local acceptor's vote, when that cannot complete a quorum."""
         needs_peers = self.quorum > 1 and not self._accepted_by and self.watermark[1] <= self.state.header.applied_upto
         return (Learn,) if needs_peers else ()
 

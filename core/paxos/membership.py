@@ -1,7 +1,7 @@
 """Cluster membership, which changes one node at a time through the log.
 
 A change is the last entry that the old members decide, and the new members decide all later slots (docs/protocol.md,
-"Members"). Every ballot carries the epoch of its membership, so votes of one epoch never count in another.
+"Members"). Every ballot carries its membership epoch, so votes from one epoch never count in another.
 """
 
 from collections.abc import Iterable, Mapping
@@ -19,7 +19,7 @@ from ..wire.requests import ChangeKind, ChangeMember
 def resolve_membership(
     members: Members, configured: tuple[int, ...], node: int, incarnation: int, *, joined: bool
 ) -> Membership:
-    """Return the membership as seen by `node`, whose data directory is `incarnation`.
+    """Return the membership as seen by `node`, whose data directory is identified by `incarnation`.
 
     `configured` lists the members in its `--cluster`. `joined` means that its directory was not created by an implicit
     bootstrap, so it votes only if the log lists it.
@@ -31,12 +31,15 @@ def resolve_membership(
 
 
 def is_same_node(voter: Voter, node: int, incarnation: int, *, joined: bool) -> bool:
-    """Return whether `voter` is this node with this directory. An initial member's may not be recorded yet."""
+    """Return whether `voter` is this node with this data directory.
+
+    An initial member's incarnation may not have been recorded yet.
+    """
     return voter.node == node and (voter.incarnation == incarnation if voter.incarnation else not joined)
 
 
 def resolve_voters(membership: Membership, configured: Mapping[int, str]) -> tuple[Voter, ...]:
-    """Return the members, falling back to `--cluster` for endpoints that the log lacks."""
+    """Return the members, falling back to `--cluster` for endpoints that are not in the log."""
     voters = membership.voters or tuple([Voter(node, "") for node in membership.nodes])
     return tuple([replace(voter, endpoint=voter.endpoint or configured.get(voter.node, "")) for voter in voters])
 
@@ -117,7 +120,7 @@ def plan_change(epoch: int, current: tuple[Voter, ...], request: ChangeMember, l
 
 def _is_in_effect(epoch: int, current: tuple[Voter, ...], existing: Voter | None, request: ChangeMember) -> bool:
     if request.kind == ChangeKind.REMOVE:
-        # The log keeps no list of existing members. But if every change so far added a current member, none was
+        # The log keeps no list of former members. But if every change so far added a current member, none was
         # ever removed, so the node ID in the request must be a typo.
         return existing is None and epoch > len({voter.since for voter in current if voter.since})
     if existing is None:

@@ -16,7 +16,7 @@ class FollowerTracker:
     """The activity and progress of the followers during one term."""
 
     def __init__(self, now_ms: int, peers: Iterable[int]) -> None:
-        self._responded: dict[int, None] = {}  # since the last tick
+        self._responded: dict[int, None] = {}  # the followers that have responded since the last tick
         self._seen_at_ms = dict.fromkeys(peers, now_ms)  # a new leader assumes that all are active
         self._applied_upto: dict[int, int] = {}
 
@@ -32,7 +32,7 @@ class FollowerTracker:
         self._responded = {}
 
     def active(self, now_ms: int) -> list[int]:
-        """Return the followers that responded within an election timeout. The others may follow another leader."""
+        """Return the followers that responded within an election timeout. The rest may have a new leader."""
         timeout_ms = limits.ELECTION_TIMEOUT_MIN_MS + limits.ELECTION_TIMEOUT_JITTER_MS
         return [node for node, at_ms in self._seen_at_ms.items() if now_ms - at_ms < timeout_ms]
 
@@ -66,7 +66,7 @@ class FollowerReports:
 
 
 class VersionUpgrade:
-    """Raises the version of the replicated state once every member runs a release that supports the new one.
+    """Raises the version of the replicated state once every member is running a release that supports the new one.
 
     An earlier announcement proves nothing, because the member may have been downgraded since. It only prompts the
     leader to send a query, and all members must respond to the same query.

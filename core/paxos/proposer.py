@@ -1,12 +1,12 @@
-"""The proposer: runs elections and proposes batches as leader (Paxos Made Simple §3, with Ongaro's pre-vote).
+"""The proposer: runs elections and, once elected, proposes batches (Paxos Made Simple §3, with Ongaro's pre-vote).
 
 Invariants:
-- It proposes under a ballot only after completing phase 1 for it. Its own acceptor promises the ballot first, so that a
-  restart cannot use it twice.
+- It proposes under a ballot only after completing phase 1 for it. Its own acceptor promises the ballot first, so that
+  the ballot cannot be reused after a restart.
 - It proposes one value per slot and ballot.
 - A new leader first re-proposes what phase 1 found (a no-op in each gap), then `Lead`, then its own batches.
 - Its timestamps never advance faster than its monotonic clock, and do not advance while it is stalled.
-- It proposes nothing after a membership change, and counts only promises for ballots of its own epoch.
+- It proposes nothing after a membership change, and counts only promises for ballots in its own epoch.
 - It steps down if nothing gets chosen, or if another role on its node hangs.
 """
 
@@ -85,8 +85,8 @@ class Stage(enum.Enum):
     """The stages from follower to leader."""
 
     FOLLOWER = "follower"
-    PRE_CANDIDATE = "pre-candidate"  # collects pre-votes
-    CANDIDATE = "candidate"  # collects promises
+    PRE_CANDIDATE = "pre-candidate"  # collecting pre-votes
+    CANDIDATE = "candidate"  # collecting promises
     LEADER = "leader"
 
 
@@ -96,10 +96,10 @@ class PhaseOne:
 
     from_slot: int
     started_at_ms: int
-    next_pages: dict[int, int]  # by node: the slot at which the next page of its promise starts
+    next_pages: dict[int, int]  # node -> the slot at which the next page of its promise starts
     has_own_promise: bool = False
     promised: dict[int, None] = field(default_factory=dict)  # the nodes whose last page has arrived
-    votes: dict[int, Vote] = field(default_factory=dict)  # by slot: the vote with the highest ballot
+    votes: dict[int, Vote] = field(default_factory=dict)  # slot -> the vote with the highest ballot
 
 
 @dataclass
@@ -131,8 +131,8 @@ class Proposer:
     ) -> None:
         """Start as a follower.
 
-        `promised` is the promise of this node's acceptor, `version` the version of its lease state, and `incarnation`
-        identifies its data directory.
+        `promised` is the ballot that the local acceptor has promised, `version` is the state version, and `incarnation`
+        identifies this node's data directory.
         """
         assert node in members
         self.node = node
@@ -143,11 +143,11 @@ class Proposer:
         self.term: LeaderTerm | None = None
         self.highest = promised  # the highest ballot seen in any message
         self.applied_upto = applied_upto
-        self.version = version  # of the lease state at `applied_upto`
+        self.version = version  # the state version as of `applied_upto`
         self.now_ms = 0
         self.random = 0.5
         self.counters = BatchCounters()
-        self.warning = ""  # why it stepped down; cleared once the shell has logged it
+        self.warning = ""  # why this node stepped down; cleared once the shell has logged it
         # Failure detection. Messages carry no time, so they set flags that the next tick turns into deadlines.
         self.leader = NO_BALLOT
         self._reports = FollowerReports(node)
@@ -157,10 +157,10 @@ class Proposer:
         self._leader_just_lost = False  # the connection broke since the last tick
         # When to campaign. This depends on how earlier elections and terms went.
         self._election_at_ms = 0
-        self._backoff = 0.0  # the minimum delay, in units of the retry spread, that the next tick adds to the election
+        self._backoff = 0.0  # the minimum election delay for the next tick to apply, in units of the retry jitter
         self._highest_pre_vote = NO_BALLOT  # the highest ballot for which a peer requested a pre-vote
-        self._last_successful = promised  # the last ballot that is known to have chosen a slot
-        self._promise_ms = 0  # how long this node's acceptor took for its last promise
+        self._last_successful = promised  # the last ballot in which a value is known to have been chosen
+        self._promise_ms = 0  # how long the local acceptor took to store its last promise
         self._abstention = Abstention()
         self._roles = RoleLiveness()
         self._progress_timeout = ProgressTimeout()
@@ -173,20 +173,21 @@ class Proposer:
 
     @property
     def ballot(self) -> Ballot:
-        """Its ballot as candidate or leader; `NO_BALLOT` as follower."""
+        """The current ballot, or `NO_BALLOT` if this node is a follower."""
         owner = self.term or self.candidacy
         return NO_BALLOT if owner is None else owner.ballot
 
     @property
     def _has_prepared(self) -> bool:
-        """Whether acceptors may have promised its ballot. A pre-vote binds nobody."""
+        """Whether acceptors may have promised the current ballot. Pre-votes are not binding."""
         return self.stage in (Stage.CANDIDATE, Stage.LEADER)
 
     def step(self, message: Message) -> Effects:
         effects = Effects()
         match message:
             case Submit():
-                # Commands for an ended term are dropped. The gateway responds to them when it learns of the end.
+                # Drop commands from an earlier term. The gateway responds to them once it learns that the term has
+                # ended.
                 if self.term is not None and message.ballot == self.term.ballot:
                     self.term.submit(message.commands)
             case Tick():
@@ -226,7 +227,7 @@ class Proposer:
 
     @property
     def deferrable(self) -> tuple[type, ...]:
-        """The messages that need not wake this role: `Progress`, unless proposals wait for a free slot."""
+        """The messages that need not wake this role: `Progress`, unless proposals are waiting for a free slot."""
         return () if self.term is not None and self.term.has_queued_work else (Progress,)
 
     @property
@@ -248,8 +249,8 @@ class Proposer:
             self._last_successful = progress.ballot
             self._observe_ballot(progress.ballot)
         if progress.ballot > self.ballot and self._has_prepared:
-            # Another leader got values chosen, which may differ from what this node proposed in those slots. If it
-            # announced them as chosen under its own ballot, followers would apply the values that it had sent them.
+            # Another leader got values chosen, which may differ from what this node proposed in those slots. If this
+            # node announced the slots as chosen under its own ballot, followers would apply its proposals instead.
             self._give_up(effects)
         elif self.term is not None:
             self.term.complete(self.applied_upto, progress.voters, self.now_ms, effects)
@@ -273,7 +274,7 @@ class Proposer:
         self.quorum = quorum(len(self.members))
 
     def _change_members(self, new: Membership | None, effects: Effects) -> None:
-        """Adopt a new membership. Promises of the old members say nothing about the new ones, so any term ends."""
+        """Adopt a new membership. This ends any term, since promises from the old members do not bind the new ones."""
         if new is None or new.epoch < self.epoch or (new.epoch, new.is_voter) == (self.epoch, self._is_voter):
             return
         if self.term is not None:
@@ -320,7 +321,7 @@ class Proposer:
         self._leader_lost = False
         self._progress_timeout.record_heartbeat(self.now_ms, heartbeat.chosen_upto)
         self._abstention.record_heartbeat(ballot, heartbeat.chosen_upto)
-        if is_new or heartbeat.chosen_upto > self.applied_upto:  # otherwise the learner of an idle node can sleep
+        if is_new or heartbeat.chosen_upto > self.applied_upto:  # avoid waking the learner on an idle node
             effects.send(self._learner, Watermark(ballot, heartbeat.chosen_upto))
         for report in self._reports.take_due(ballot, self.now_ms, self.applied_upto, self.version):
             effects.send(sender, report)
@@ -330,7 +331,7 @@ class Proposer:
             self._leader_lost = self._leader_just_lost = True
 
     def _on_pre_vote(self, request: PreVote, effects: Effects) -> None:
-        """Grant a pre-vote unless a leader is alive, so that a node that was partitioned away cannot depose one."""
+        """Grant a pre-vote unless a leader is alive, so that a node returning from a partition cannot depose it."""
         self._catch_up_to_epoch(request.ballot, request.node, effects)  # a joining node may know only old members
         if request.node not in self.peers:
             return
@@ -342,7 +343,8 @@ class Proposer:
             case _:
                 granted = False
         if granted and request.ballot > self._highest_pre_vote:
-            # Let the other candidate go first, but only once per ballot: a node that receives nothing keeps asking.
+            # Let the other candidate go first, but only once per ballot: a node that cannot receive our responses would
+            # keep asking forever.
             if self.stage is Stage.PRE_CANDIDATE:
                 self._become_follower(NO_BALLOT, effects)
             self._backoff = 1.0
@@ -390,7 +392,8 @@ class Proposer:
                 if peer not in phase_one.promised:
                     effects.send(Address(peer, Role.ACCEPTOR), Prepare(candidacy.ballot, phase_one.next_pages[peer]))
         else:
-            candidacy.give_up_at_ms = self.now_ms + limits.CANDIDACY_MS  # a new ballot would wait for the same disk
+            # Still waiting for the local disk, so a new ballot would not help.
+            candidacy.give_up_at_ms = self.now_ms + limits.CANDIDACY_MS
 
     def _on_pre_vote_response(self, response: PreVoteResponse, effects: Effects) -> None:
         self._observe_ballot(response.highest)
@@ -428,7 +431,8 @@ class Proposer:
             return
         for vote in promise.votes:
             # If a value was chosen in a slot, every majority contains a vote for it, and every higher ballot proposed
-            # it too. So the vote with the highest ballot is safe to propose. Earlier epochs chose nothing here.
+            # it too. So the vote with the highest ballot is safe to propose. No value was chosen for these slots in an
+            # earlier epoch.
             best = phase_one.votes.get(vote.slot)
             if vote.ballot.epoch == self.epoch and (best is None or best.ballot < vote.ballot):
                 phase_one.votes[vote.slot] = vote
@@ -438,12 +442,12 @@ class Proposer:
             candidacy.give_up_at_ms = self.now_ms + max(self._candidacy_timeout_ms(), 4 * self._promise_ms)
             self._request_votes(candidacy, effects)
         if promise.from_slot != phase_one.next_pages[promise.node]:
-            return  # a duplicate: requesting the next page again would duplicate all that follow
+            return  # a duplicate: requesting the next page again would duplicate every later page
         if promise.next_page:
             phase_one.next_pages[promise.node] = promise.next_page
             effects.send(Address(promise.node, Role.ACCEPTOR), Prepare(candidacy.ballot, promise.next_page))
             return
-        phase_one.promised[promise.node] = None  # only a complete promise counts: any page may have a chosen value
+        phase_one.promised[promise.node] = None  # only a complete promise counts: any page may hold a chosen value
         if len(phase_one.promised) >= self.quorum:
             self._become_leader(candidacy.ballot, phase_one, effects)
 
@@ -507,7 +511,7 @@ class Proposer:
         term.advance_clock(now_ms, gap_ms)
         term.followers.tick(now_ms, stalled=stalled)
         if 1 + len(term.followers.active(now_ms)) < self.quorum:
-            self._step_down(term, effects)  # the majority may have another leader by now, so release the clients
+            self._step_down(term, effects)  # the majority may have another leader by now, so let clients fail over
             return
         self.warning = self._reason_to_step_down(term, gap_ms if stalled else 0)
         if self.warning:
@@ -581,7 +585,7 @@ class Proposer:
             # Give a running leader time to send a heartbeat. A single node need not wait.
             delay_ms = limits.ELECTION_FIRST_MIN_MS + int(self.random * limits.ELECTION_FIRST_JITTER_MS)
             self._election_at_ms = self.now_ms + (delay_ms if self.peers else 0)
-            self._ping_roles(effects)  # a hung role is detected only after its first response
+            self._ping_roles(effects)  # a role must respond once before it can be detected as hung
         if self._heartbeat_received:
             self._heartbeat_received = False
             self._leader_seen_at_ms = self.now_ms
@@ -595,16 +599,16 @@ class Proposer:
     def _apply_backoff(self) -> None:
         if self._backoff:
             # Elections take longer with slow disks, and a candidate that starts too soon would abort the current one.
-            spread_ms = max(limits.ELECTION_RETRY_JITTER_MS * self._backoff_factor(), 2 * self._promise_ms)
-            until_ms = self.now_ms + int((self._backoff + self.random) * spread_ms)
+            jitter_ms = max(limits.ELECTION_RETRY_JITTER_MS * self._backoff_factor(), 2 * self._promise_ms)
+            until_ms = self.now_ms + int((self._backoff + self.random) * jitter_ms)
             self._election_at_ms = max(self._election_at_ms, until_ms)
             self._backoff = 0.0
 
     def _backoff_factor(self) -> int:
-        """Return the factor for election timeouts, which doubles with each ballot that chose nothing.
+        """Return the multiplier for election timeouts, which doubles with each failed ballot.
 
-        All nodes see these ballots, so they back off together. Pre-votes consume no ballot, so a partitioned node does
-        not back off, and reacts as fast as ever when the network heals.
+        All nodes see these ballots, so they back off together. Pre-votes do not use up ballots, so a partitioned node
+        does not back off, and reacts as fast as ever when the network heals.
         """
         last = max(self._last_successful, first_ballot(self.highest.epoch))
         failed = self.highest.counter - last.counter - 1  # the highest one may still succeed

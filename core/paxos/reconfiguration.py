@@ -37,7 +37,7 @@ class Participant:
         self.until_ms: int | None = None  # when the plan expires, unless the leader resends it
 
     def check(self, check: ChangeCheck, applied_upto: int, effects: Effects) -> None:
-        """Probe the other side, catch up if this node is new, and report."""
+        """Send probes, catch up if this node is new, and report back to the leader."""
         settings, membership = self._admission.settings, self._admission.membership
         subject = next((voter for voter in check.members.voters if voter.node == check.subject), None)
         is_subject = subject is not None and is_same_node(
@@ -82,16 +82,16 @@ class _Attempt:
 
     request: ChangeMember
     members: Members
-    number: int = 0  # random; set at the first tick, as are the times
+    number: int = 0  # random; set on the first tick, along with the timestamps
     started_ms: int = 0
-    requested: bool = True  # since the last tick
+    requested: bool = True  # whether the client has polled since the last tick
     requested_ms: int = 0
-    unblocked_ms: int = 0  # the last time that nothing but a node's catch-up was outstanding
+    unblocked_ms: int = 0  # when the change was last waiting for nothing except a node to catch up
     check_at_ms: int = 0
     target: int = 0  # the slot that the changed node should reach
     target_ms: int = 0
-    arrived: list[ChangeReport] = field(default_factory=list)  # since the last tick
-    reports: dict[int, tuple[ChangeReport, int]] = field(default_factory=dict)  # by node, with the time of arrival
+    arrived: list[ChangeReport] = field(default_factory=list)  # reports received since the last tick
+    reports: dict[int, tuple[ChangeReport, int]] = field(default_factory=dict)  # node -> (report, arrival time)
     progress: str = "the nodes are checking the change"
     refusal: str = ""
     proposed: bool = False
@@ -109,7 +109,7 @@ class Coordinator:
     def request(self, request: ChangeMember, client: ClientConnection, *, key_missing: bool = False) -> str:
         """Start or continue a change. Return what it is waiting for, or "" once it is in effect.
 
-        `key_missing` means that this node uses keys but has none for the changed node. Raises `BadRequest` if the
+        `key_missing` means that keys are in use but this node has none for the changed node. Raises `BadRequest` if the
         change is rejected, in which case it had no effect.
         """
         request, membership, attempt = replace(request, number=0), self._admission.membership, self._attempt
@@ -133,8 +133,8 @@ class Coordinator:
         return self._attempt.progress
 
     def _is_abandoned(self, attempt: _Attempt) -> bool:
-        unrequested_ms = 0 if attempt.requested else self._now_ms - attempt.requested_ms
-        return not attempt.proposed and unrequested_ms >= limits.CHANGE_ABANDONED_MS
+        idle_ms = 0 if attempt.requested else self._now_ms - attempt.requested_ms
+        return not attempt.proposed and idle_ms >= limits.CHANGE_ABANDONED_MS
 
     def receive(self, report: ChangeReport) -> None:
         """Record a report for the next tick."""
@@ -257,7 +257,7 @@ class Coordinator:
                 remedy = f"run `lessor member update {other.node} ENDPOINT` first"
                 return _cannot_reach_message(subject.node, other, role, remedy)
         if is_new and not report.configured and not self._admission.membership.epoch:
-            # Its state has no addresses yet. After a restart it could not fetch the very entry that admits it.
+            # The new node's state has no addresses yet, so after a restart it could not fetch the entry that admits it.
             expected = ",".join(f"{voter.node}={voter.endpoint}" for voter in (*others, subject))
             return f"node {subject.node} has different addresses in its --cluster; start it with {expected}"
         if not others and self._admission.settings.endpoints[self._node] != subject.endpoint:  # no peer can probe it
@@ -270,7 +270,8 @@ class Coordinator:
         if report is None or request.kind == ChangeKind.UPDATE:
             return ""
         if request.kind == ChangeKind.REMOVE:
-            # Afterwards no node sends it the log, so it would never learn that it can stop.
+            # Let the node catch up first. No one sends it the log once it is removed, so it would otherwise never learn
+            # that it can stop.
             timed_out = self._now_ms - attempt.started_ms >= limits.CHANGE_BLOCKED_MS
             done = report.applied_upto >= attempt.target or timed_out
         else:

@@ -1,22 +1,23 @@
 """Detects that a node's disk was rolled back to an older copy, before the node votes again.
 
 Such a node has lost promises and votes, and could help to choose a second value in a slot. It cannot detect this by
-itself, so its peers act as witnesses. A journal counts its commits and records each boot of its node with the count at
-that time. Every packet of a voting node carries the journal's durable position (P2), which its peers remember. A
-journal that is behind such a position was rolled back. Boot IDs are partly random, so two boots from the same copy
-get different IDs.
+itself, so its peers act as witnesses. A journal counts its commits and records the count each time its node boots.
+Every packet from a voting node carries the journal's durable position (P2), which its peers remember. A journal that is
+behind such a position was rolled back. Boot IDs are partly random, so two boots from the same copy get different IDs.
 
 A starting node queries its peers for these positions and defers `Prepare` and `Accept` messages until
 - every peer has responded, or
 - a majority has responded, and the other peers are unreachable or have had a second to respond.
 
-It does the same when it or another member is admitted: a new member may have joined before the disk was restored.
+The node repeats this check whenever it or another member is admitted, because the new member may have joined before the
+disk was restored.
 
 A peer responds even if it may not vote yet, so nodes that start together do not wait for each other. An unreachable
-peer is queried as soon as it is back. If it remembers a later position, the node stops, even if it has voted since.
+peer is queried as soon as it is back. If that peer remembers a later position, the node stops, even if it has voted in
+the meantime.
 
-The check is enabled once the replicated state has a version that the first release cannot read, because that release
-cannot open a journal that counts its commits.
+The check is enabled only once the replicated state has a version that the first release cannot read, because that
+release cannot open a journal that counts its commits.
 """
 
 from collections import deque
@@ -84,7 +85,7 @@ def _boot_count(boot_id: int) -> int:
 class PeerJournals:
     """The journal positions that a node has observed in its peers' packets.
 
-    They are keyed by node and incarnation, so a late packet of a replaced node is never held against its successor.
+    They are keyed by node and incarnation, so a late packet from a replaced node is never held against its successor.
     """
 
     def __init__(self) -> None:
@@ -119,7 +120,7 @@ class PeerJournals:
     def record_boot(self, peer: Peer, boot_id: int) -> tuple[JournalPosition, ...]:
         """Return the positions of a peer that has booted, and ignore its earlier boots from now on.
 
-        Otherwise a vote from an earlier boot could arrive late and be counted, although the node has lost it.
+        Otherwise a vote from an earlier boot could arrive late and be counted, even though the peer has lost it.
         """
         self._latest_boot[peer] = max(_boot_count(boot_id), self._latest_boot.get(peer, 0))
         return self.positions(peer)
@@ -134,7 +135,7 @@ class PeerJournals:
 
 
 class JournalRolledBack(LessorError):
-    """The journal of `node` lacks commits that `peer` has observed, so the disk was restored from an older copy."""
+    """`peer` has observed commits missing from `node`'s journal, so that disk was restored from an older copy."""
 
     def __init__(self, node: int, peer: int) -> None:
         super().__init__(f"node {peer} has observed commits that are missing from node {node}'s journal")
@@ -151,7 +152,7 @@ def load_peer_positions(
 ) -> None:
     """Load the positions stored in the journal into `peers`.
 
-    A position without an incarnation belongs to the node that was a member in the epoch of the journal's promise.
+    A position without an incarnation belongs to the node that was a member in the epoch of the promised ballot.
     """
     replaced = [voter.node for voter in membership.voters if voter.since > promised.epoch]
     for (node, incarnation), observation in stored:
@@ -184,14 +185,14 @@ class RollbackCheckingAcceptor(Acceptor):
         self.peer_journals = peers
         self.version = version
         self.comparing = False
-        self.connected: Sequence[int] = ()  # the connected peers; the shell sets this before each batch while comparing
-        self._recovered = False  # until then, membership changes come from the saved state
+        self.connected: Sequence[int] = ()  # connected peers; set by the shell before each batch while comparing
+        self._recovered = False  # before recovery, membership changes come from the saved state
         self._counts_commits = False
         self._pending_peers = tuple([member for member in self.members if member != self.node])
         self._deferred: deque[Prepare | Accept] = deque(maxlen=limits.DEFERRED_MESSAGES_MAX)
         self._now_ms = 0
         self._request_at_ms = 0
-        self._majority_at_ms: int | None = None  # when a majority had responded
+        self._majority_at_ms: int | None = None  # when responses from a majority were first seen
         self._saved_positions: PeerPositions = ()
         self._write_positions_at_ms = 0
         self._has_new_writes = False
@@ -250,7 +251,7 @@ class RollbackCheckingAcceptor(Acceptor):
     def _change_members(self, membership: Membership, effects: Effects) -> None:
         """Compare the journal with what the new members have observed as well.
 
-        They may have joined before this node's disk was restored, even if the older copy does not know them.
+        They may have joined before this node's disk was restored, even if the older copy has no record of them.
         """
         joined = [voter.node for voter in membership.voters if voter.since > self.promised.epoch]
         if self.node in joined:  # until now it had no peers to compare with
@@ -273,7 +274,7 @@ class RollbackCheckingAcceptor(Acceptor):
             self._start_voting(effects)
 
     def _member_positions(self) -> PeerPositions:
-        """Return the members' positions for storage. Older releases can read them only without incarnations."""
+        """Return the members' positions to store, omitting incarnations while older releases must read them."""
         recorded = {voter.node: voter.incarnation for voter in self.voters}
         with_incarnations = self.version >= versions.INCARNATIONS
         return tuple(

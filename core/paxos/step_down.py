@@ -1,6 +1,7 @@
 """When a leader should step down, and when a node should stay out of an election.
 
-These rules affect only liveness. Paxos is safe no matter which node leads or how many believe that they do.
+These rules affect only liveness. Paxos is safe no matter which node is the leader, or how many nodes believe that they
+are.
 """
 
 from typing import Final
@@ -22,21 +23,21 @@ class ProgressTimeout:
         self.timeout_ms = 0
         self._progress_at_ms = 0  # when a slot was last chosen, or the first open one was proposed
         self._stepped_down_at_ms: int | None = None
-        self._applied_upto = 0  # when it stepped down
+        self._applied_upto = 0  # as of the last step-down
 
     def start_term(self, now_ms: int, promise_ms: int) -> None:
         """Set the timeout for a new term. `promise_ms` is how long this node's disk took to store its promise."""
         self._progress_at_ms = now_ms
         stepped_down_ms = self._stepped_down_at_ms
         repeated = stepped_down_ms is not None and now_ms - stepped_down_ms < limits.LEADER_STUCK_WINDOW_MS
-        # A slot may wait for the previous commit, its own commit, and one of the learner.
+        # A slot may have to wait for three commits: the previous one, its own, and one by the learner.
         self.timeout_ms = max(limits.LEADER_STUCK_MS, 4 * promise_ms, 2 * self.timeout_ms if repeated else 0)
 
     def record_progress(self, now_ms: int) -> None:
         self._progress_at_ms = now_ms
 
     def stuck_ms(self, now_ms: int, stalled_ms: int, *, slots_open: bool) -> int:
-        """Return how long no slot has been chosen, excluding time in which the whole node was stalled."""
+        """Return how long the leader has gone without a slot being chosen, not counting node-wide stalls."""
         self._progress_at_ms = self._progress_at_ms + stalled_ms if slots_open else now_ms
         return now_ms - self._progress_at_ms
 
@@ -52,10 +53,10 @@ class ProgressTimeout:
 
 
 class RoleLiveness:
-    """Pings the diskless roles of a leader's node. The other roles prove their liveness by getting slots chosen."""
+    """Pings the diskless roles on the leader's node. The other roles prove their liveness by getting slots chosen."""
 
     def __init__(self) -> None:
-        self._responded: dict[Role, bool] = {}  # a role that never responded is absent: it may still be starting
+        self._responded: dict[Role, bool] = {}  # omits roles that have never responded: they may still be starting
         self._pinged_at_ms: dict[Role, int] = {}
 
     def record_response(self, role: Role) -> None:
@@ -87,13 +88,13 @@ class RoleLiveness:
 
 
 class Abstention:
-    """Keeps a node out of elections after it stepped down for lack of progress, or while it is far behind."""
+    """Keeps a node out of elections after it has stepped down for lack of progress, or while it is far behind."""
 
     def __init__(self) -> None:
         self._until_ms: int | None = None
         self._leader = NO_BALLOT  # the ballot of the last heartbeat
         self._chosen_upto = 0  # according to that heartbeat
-        self._yielded_after = NO_BALLOT  # the last leader after which this node let the others campaign first
+        self._yielded_after = NO_BALLOT  # the value of `_leader` when this node last let others campaign first
 
     def start(self, now_ms: int) -> None:
         self._until_ms = now_ms + limits.LEADER_COOLDOWN_MS
@@ -103,14 +104,14 @@ class Abstention:
         self._until_ms = None
 
     def is_active(self, now_ms: int) -> bool:
-        """Return whether this node still abstains after stepping down."""
+        """Return whether this node is still abstaining after stepping down."""
         return self._until_ms is not None and now_ms < self._until_ms
 
     def record_heartbeat(self, leader: Ballot, chosen_upto: int) -> None:
         self._leader, self._chosen_upto = leader, chosen_upto
 
     def yield_if_behind(self, applied_upto: int) -> bool:
-        """Return whether to let the others campaign first. A node yields once per leader, so someone always runs."""
+        """Return whether to let others campaign first. A node yields once per leader, so elections cannot stall."""
         if self._leader == self._yielded_after or self._chosen_upto - applied_upto <= limits.ELECTION_LAG_SLOTS:
             return False
         self._yielded_after = self._leader
